@@ -50,11 +50,11 @@ incidents: ## cause twelve incidents in real fleets and check the alerts, in thr
 	@go test -C examples/observability/incidents -tags full,incidents -count=1 -v -run TestAllIncidents $(TESTFLAGS)
 
 simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one)
-	@cd simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
+	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
 
 chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas)
 	@scripts/install redis-server postgres
-	@cd chaos && go run . -topology $(or $(TOPOLOGY),single) -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
+	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
 
 compat: ## run nodes of each release and of this tree side by side on one Redis, and judge what they read: DURATION (default 1m)
 	@scripts/install redis-server
@@ -62,16 +62,16 @@ compat: ## run nodes of each release and of this tree side by side on one Redis,
 
 mutants: ## run caches that are broken on purpose under the same judge, to see each of them caught
 	@scripts/install redis-server
-	@cd chaos && go run . -mutant all
+	@cd test/chaos && go run . -mutant all
 
 model: ## check the protocol in a model checker, and that it fails without each of its precautions
-	@model/check
+	@test/model/check
 
 lint: ## check format, go vet and golangci-lint
 	@scripts/lint
 
 docs: ## regenerate docs/configuration.md from the source
-	@go test -vet=off -count=1 ./integration/manual -run TestConfigurationPage -update
+	@go test -vet=off -count=1 ./test/integration/manual -run TestConfigurationPage -update
 
 api: ## compare the exported API with each release, and fail on what is gone or changed
 	@scripts/api

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/expiry"
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 )
 
 // The user's functions may panic, call runtime.Goexit, or return a nil pointer as an error. The adapters in this file make

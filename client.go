@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/audit"
+	"github.com/go-nearcache/nearcache/internal/cache/audit"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/reads"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 

@@ -5,9 +5,9 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/valuecodec"
 )
 
 // A Codec converts between values and what Redis stores. Redis stores the result of Encode unchanged, so any program can read it.

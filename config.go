@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/expiry"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // A Config describes one cache of a client. Name and Prefix are required. The zero value of any other field means its default.

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -1,9 +1,9 @@
 package nearcache
 
 import (
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 )
 
 func init() {

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // Health says whether the client can keep all its guarantees, and if not, why.

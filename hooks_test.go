@@ -14,8 +14,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // looked is what the handler answers to the parameter top.

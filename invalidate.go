@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 

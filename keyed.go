@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/go-nearcache/nearcache/internal/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 )
 
 // Keyed is a view of a cache with typed keys. A key is an integer, a string type, a type with MarshalText and UnmarshalText such as

@@ -3,7 +3,7 @@ package nearcache_test
 import (
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

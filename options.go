@@ -17,8 +17,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/identity"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

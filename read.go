@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/reads"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

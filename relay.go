@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 

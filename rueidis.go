@@ -8,9 +8,9 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/inputs"
-	"github.com/go-nearcache/nearcache/internal/node"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/expiry"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
-	"github.com/go-nearcache/nearcache/internal/tags"
 )
 
 // A Tagged is a cache whose items have tags, such as their tenant. InvalidateTag invalidates all items of a tag on every node

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // This file is a tour of the design, from end to end.
@@ -22,7 +22,7 @@ import (
 //
 // Most tests begin with StartNetwork: a server, and a node behind a proxy, whose L1 holds "old" under the key "k". Network.Write changes that
 // key behind the node's back. The server is a real one, except in RunVirtual and Virtual, which run in virtual time on an in-memory Redis.
-// The facts about Redis that the design relies on are tested in integration/client/tracking_facts_test.go.
+// The facts about Redis that the design relies on are tested in test/integration/client/tracking_facts_test.go.
 
 func TestTour(t *testing.T) {
 	t.Parallel()

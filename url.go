@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
 )
 
 // ParseURL returns Options whose field Redis connects to the server of a URL. Add Prefixes, and pass the result to [Open].

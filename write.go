@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // besideMany compares a read that misses while a GetMany of 10,000 cold items is under way with one that is alone.

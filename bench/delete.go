@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // deletions compares the deletion of an item with the DEL that it sends, for callers whose context cannot end and for others, who may leave before the

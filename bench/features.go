@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // features compares hits of caches that have one option each with those of a cache that has none: what is set, and has nothing to do for a hit,

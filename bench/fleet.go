@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // A crowd is nodes that follow a primary, or its replicas.

@@ -10,7 +10,7 @@ import (
 	fast "github.com/goccy/go-json"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // codecs compares the default codec with other libraries that read and write the same. With GOEXPERIMENT=jsonv2 it runs on encoding/json/v2 itself.

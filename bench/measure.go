@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // A contender does the same work as others in its own way: n operations for one of several goroutines.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/dgraph-io/ristretto/v2"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

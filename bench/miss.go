@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // misses compares a read that Redis serves with the two commands that it sends. Every key is read once by a node that starts cold.

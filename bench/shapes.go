@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/compress"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 const shapesBudget = 16 << 20

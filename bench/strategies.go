@@ -18,7 +18,7 @@ import (
 	"github.com/redis/rueidis/rueidisaside"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // A strategy is a contender of the write workload. Each keeps its library's defaults, and its local cache has room for all rows.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // audience is who follows what while writes are measured.

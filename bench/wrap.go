@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // wraps compares DoCache of a wrapped client with rueidis's own: a hit, the memory of replies, and an MGET of which L1 lacks a few keys.

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/go-nearcache/nearcache/internal/measure"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // The write workload: a service of several nodes reads rows through its cache, and invalidates a row after each commit.

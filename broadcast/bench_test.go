@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // newBus makes a bus that is closed when the test ends.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // memoryHarness runs the suite on a Network. Disconnecting it is its broker going away.

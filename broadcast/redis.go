@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
 )
 
 // RedisOptions configure the Redis transports. The zero value of every field but Client.InitAddress means its default.

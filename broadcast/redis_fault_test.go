@@ -13,9 +13,9 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 const patience = time.Minute

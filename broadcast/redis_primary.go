@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
 )
 
 // primary keeps the connections of a transport on the primary that one address leads to. After a failover the address leads to

@@ -10,8 +10,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // TestStartWithoutRedis: a bus is made while its server is away, says so, and works when the server is there.

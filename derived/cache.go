@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
-	"github.com/go-nearcache/nearcache/internal/inflight"
-	"github.com/go-nearcache/nearcache/internal/inputs"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

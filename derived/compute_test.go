@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 var errBroken = errors.New("broken")

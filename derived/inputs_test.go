@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 func TestEveryKindOfReadIsAnInput(t *testing.T) {

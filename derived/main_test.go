@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	. "github.com/go-nearcache/nearcache/internal/harness"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 

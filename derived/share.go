@@ -3,7 +3,7 @@ package derived
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 )
 
 // A queue lets one shared computation of a key run at a time. Cache.mu guards it.

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // shortCommand is the capacity of the slices for the parts of a command. It keeps most of them on the stack.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestDerivedValuesRecordCommands(t *testing.T) {

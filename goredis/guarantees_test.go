@@ -13,8 +13,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // The tests of this file check the go-redis column of docs/guarantees.md, in virtual time.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // overwriteUnseen writes "new" to "test:k" while no invalidation arrives.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/inflight"
 )
 
 // record makes the commands of a Compute its inputs. The caller sends them with the returned context, which keeps the handshakes

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // open returns a cache that is closed when the test ends, with one live shard.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	. "github.com/go-nearcache/nearcache/internal/harness"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 

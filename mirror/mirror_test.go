@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/session"

@@ -12,13 +12,13 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/inflight"
-	"github.com/go-nearcache/nearcache/internal/inputs"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/reads"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )

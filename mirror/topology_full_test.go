@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	. "github.com/go-nearcache/nearcache/internal/harness"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestAClusterFailover(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 

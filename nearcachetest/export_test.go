@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // DialMemory is Dial for the in-memory Redis, so that tests of faults run in virtual time.

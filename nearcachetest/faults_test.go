@@ -10,10 +10,10 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // open opens a client that is closed with the test. options are the program's, with the test's own Redis or Bus.

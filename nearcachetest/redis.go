@@ -6,7 +6,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A Redis is a server in the memory of the test. Make it with [NewRedis]. Caches on it do all that they do in production: every client sees

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
 // A Push is an invalidation message: what one turn of the server's event loop changed under one prefix.

@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/wrote"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
 // Header is the HTTP header that carries the token, in responses and in requests. It is for clients without a cookie jar.

@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/go-nearcache/nearcache/internal/wrote"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
 // maxHeld is the longest body that a response holds back. net/http buffers about as much, so the user waits no longer.

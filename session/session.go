@@ -31,7 +31,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/wrote"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
 // Options configure a [Guard]. Only Clients is required. The other fields apply to [Guard.Middleware].

@@ -11,7 +11,7 @@ import (
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
-	"github.com/go-nearcache/nearcache/internal/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
 )
 
 // classify names the class of an error; the zero failure is success.

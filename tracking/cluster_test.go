@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // topologies collects what a link tells of the slots.

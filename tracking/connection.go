@@ -11,8 +11,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/identity"
-	"github.com/go-nearcache/nearcache/internal/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // A connection is one dedicated RESP3 connection to one server. Only what this package asks for travels on it: there is no

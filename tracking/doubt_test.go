@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 func TestDoubtEndsTheLinkThatItIsAbout(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/forward"
-	"github.com/go-nearcache/nearcache/internal/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 )
 
 // silence is an answer that is not given.

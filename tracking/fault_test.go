@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // healed waits for the next live link after the call with index from and checks that it carries pushes.

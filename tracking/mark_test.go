@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // data is what a fake server says of its data.

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
 )
 
 // Defaults of [Options].

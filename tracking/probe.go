@@ -15,7 +15,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/probe"
+	"github.com/go-nearcache/nearcache/internal/redis/probe"
 )
 
 // Probe proves that changes under prefix really are announced. It opens a link of its own, sets and deletes a key over another

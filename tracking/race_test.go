@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // In these tests the handler is held in the middle of a push, or the bytes of a push are held back, while the link is lost: the

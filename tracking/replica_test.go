@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // positions keeps what Options.Position is told.

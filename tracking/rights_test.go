@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // Redis 8.10 and later leave out of pushes what the link's user may not read. A proxy plays such a server: a right that is revoked ends the link, and

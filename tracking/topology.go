@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
 // A Topology is who owns which slots of a cluster, as one of its nodes sees it.

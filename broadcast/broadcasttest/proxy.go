@@ -5,7 +5,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/forward"
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 )
 
 // Proxy forwards TCP connections to a broker and can misbehave: the faults of a network without touching the broker.

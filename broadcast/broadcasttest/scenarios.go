@@ -478,7 +478,7 @@ func (s *suite) close() {
 		s.Errorf("subscribe after Close gave %v, want ErrClosed", err)
 	}
 	// Proxies belong to the harness and end with it.
-	const proxy = "github.com/go-nearcache/nearcache/internal/forward.(*Forwarder)."
+	const proxy = "github.com/go-nearcache/nearcache/internal/testenv/forward.(*Forwarder)."
 	ignored := []goleak.Option{before, goleak.IgnoreAnyFunction(proxy + "accept"), goleak.IgnoreAnyFunction(proxy + "join"),
 		goleak.IgnoreAnyFunction(proxy + "copy"),
 		// memberlist lets a probe that is under way end by itself.

@@ -30,7 +30,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 

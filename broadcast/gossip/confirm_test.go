@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
-	"github.com/go-nearcache/nearcache/internal/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // TestSlowAnswers: where answers take long, questions are not repeated meanwhile, or they would keep everybody busy. When answers are quick again,

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/broadcast/gossip"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // config runs the suite in virtual time. The large fleets of NEARCACHE_FAULT_NODES are also measured, so they run in real time, over sockets.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/gossip"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // What happens to fleets as people deploy them: seeds are replaced, networks are cut, addresses are wrong or get new owners.

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/broadcast/gossip"
-	"github.com/go-nearcache/nearcache/internal/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
 
 const patience = time.Minute

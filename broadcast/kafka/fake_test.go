@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
-	"github.com/go-nearcache/nearcache/internal/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
 
 // startCluster starts what the tests run on. With the build tag kafkabroker that is a real broker.

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/broadcast/kafka"
-	"github.com/go-nearcache/nearcache/internal/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
 
 // modes are the two ways to consume.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // newBus makes a bus that is closed when the test ends.

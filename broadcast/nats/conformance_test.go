@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func TestConformanceCore(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // onEach runs a test on core NATS and on JetStream.

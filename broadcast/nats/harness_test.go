@@ -19,8 +19,8 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // broker is a real nats-server within the test. It can be stopped and started again, with what it has stored.

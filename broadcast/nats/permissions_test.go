@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // limited is a user who may do no more than the documentation of New and NewJetStream asks for.

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // cluster is two servers. Nodes are told of one of them, in turns, and learn of the other.

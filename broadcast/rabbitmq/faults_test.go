@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/broadcast/rabbitmq"
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/rabbittest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/rabbittest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func fanoutFault(t *testing.T, name string, cause func(broadcasttest.Fault)) broadcasttest.Outcome {

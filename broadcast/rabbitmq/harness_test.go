@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/broadcast/rabbitmq"
-	"github.com/go-nearcache/nearcache/internal/rabbittest"
+	"github.com/go-nearcache/nearcache/internal/testenv/rabbittest"
 )
 
 // harness runs the suite on the real broker. Each node reaches it through a proxy of its own, which causes the faults of the

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

@@ -22,7 +22,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/go-nearcache/nearcache/internal/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // Exit codes.

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 const nodesHelp = `

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // costOfTelling is what it costs the server to tell one client of one change. It was measured for docs/operations.md.

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // Six of ten changes are of visits, three of carts and one of a user.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // A running command shows what it has written so far.

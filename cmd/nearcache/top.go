@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/hotkeys"
-	"github.com/go-nearcache/nearcache/internal/keycodec"
 )
 
 // An activity is what nearcache.InspectHandler answers to the parameter top.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestTop(t *testing.T) {

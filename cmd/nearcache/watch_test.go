@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/keycodec"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestWatch(t *testing.T) {

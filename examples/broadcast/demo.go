@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/examples/data"
 	"github.com/go-nearcache/nearcache/examples/transports"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 const (

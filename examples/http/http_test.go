@@ -18,9 +18,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/ports"
-	"github.com/go-nearcache/nearcache/internal/redistest"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

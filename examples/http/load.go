@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 var errNoAnswer = errors.New("no request was answered in time")

@@ -19,7 +19,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 func main() {

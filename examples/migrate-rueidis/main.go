@@ -18,8 +18,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
-	"github.com/go-nearcache/nearcache/internal/forward"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 func main() {

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
-	"github.com/go-nearcache/nearcache/internal/measure"
-	"github.com/go-nearcache/nearcache/internal/postgrestest"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // route is the key of the page. Its inputs are the two airports.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // width is that of a line of the timeline.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // A step shows one thing. It returns the evidence that it was seen, or an error that says what was seen instead.

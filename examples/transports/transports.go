@@ -29,8 +29,8 @@ import (
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
 	"github.com/go-nearcache/nearcache/broadcast/rabbitmq"
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
-	"github.com/go-nearcache/nearcache/internal/rabbittest"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/rabbittest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // Names are the names that [Open] knows.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/inflight"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // The methods in this file are for package goredis, which sends its own misses. It gives a command as its parts: the name that CacheableName returns, then the key.

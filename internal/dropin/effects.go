@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/go-nearcache/nearcache/internal/inflight"
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/servers"
-	"github.com/go-nearcache/nearcache/internal/wrote"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // Effects are what commands that bypass L1 mean for it. The zero value has none.

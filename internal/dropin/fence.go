@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // fences advance the watermark in the background, so that reads hit again before the next heartbeat.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // Fields of a hash (Redis 7.4) and members of a set (Redis 8.12) may have a TTL of their own. Both are called fields here. The server sends the invalidation only when it

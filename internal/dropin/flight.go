@@ -6,7 +6,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 )
 
 // A replyFlight is one DoCache on its way to Redis, shared by the readers that arrive meanwhile.

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // Invalidations call ClientOption.OnInvalidations, on a goroutine of its own: a link must not wait for it, and the function may read through the client.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/l2"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // LiteralPrefixes accepts the patterns that mean a prefix, such as "user:*", and returns that prefix. It fails for other patterns, which would match no key.

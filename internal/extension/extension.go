@@ -3,8 +3,8 @@
 package extension
 
 import (
-	"github.com/go-nearcache/nearcache/internal/node"
-	"github.com/go-nearcache/nearcache/internal/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 )
 
 var (

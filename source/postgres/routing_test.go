@@ -15,9 +15,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/l2"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	internal "github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
 )

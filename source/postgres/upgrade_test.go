@@ -16,7 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/go-nearcache/nearcache/internal/postgrestest"
+	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/source/postgres"
 )
 

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
-	"github.com/go-nearcache/nearcache/internal/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 var rulesFile = flag.String("rules", "../alerts.yaml", "the alert rules to test")

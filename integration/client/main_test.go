@@ -1,9 +1,0 @@
-package client_test
-
-import (
-	"testing"
-
-	"github.com/go-nearcache/nearcache/internal/harness"
-)
-
-func TestMain(m *testing.M) { harness.Main(m) }

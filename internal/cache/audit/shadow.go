@@ -1,0 +1,62 @@
+package audit
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+// Shadow is the readthrough.Sampler that compares the hits of one cache with its loader, one at a time.
+type Shadow[V any] struct {
+	budget
+	reads  *readthrough.Pipeline[V]
+	counts *Counts
+	busy   atomic.Bool
+}
+
+// NewShadow returns a Shadow that adds its results to counts.
+func NewShadow[V any](o Options, reads *readthrough.Pipeline[V], counts *Counts) *Shadow[V] {
+	s := &Shadow[V]{reads: reads, counts: counts}
+	s.init(o)
+	return s
+}
+
+// Sample starts a comparison for some hits.
+func (s *Shadow[V]) Sample(ctx context.Context, hit readthrough.Hit[V]) {
+	if !hit.Found.Absent && hit.Stores() && s.sampler.Picks(hit.Hash, hit.Began) {
+		s.start(ctx, hit)
+	}
+}
+
+func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
+	if !s.allow() || !s.busy.CompareAndSwap(false, true) {
+		s.counts.Skipped.Add(1)
+		return
+	}
+	s.reads.Scope.Go(ctx, func(ctx context.Context) {
+		defer s.busy.Store(false)
+		s.compare(ctx, hit)
+	})
+}
+
+func (s *Shadow[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
+	p := s.reads
+	value, err := p.FromSource(ctx, hit.Key, hit.Caller)
+	if err == nil && p.Codec.Equal(hit.Found.Value, value) {
+		s.counts.Same.Add(1)
+		return
+	}
+	serves := false
+	if errs.Failure(err) == nil {
+		_, serves = p.ServesAfterFence(ctx, hit)
+	}
+	if !serves {
+		s.counts.Unresolved.Add(1)
+		return
+	}
+	s.report(ctx, p.Node.Logger, slog.LevelWarn, "nearcache: L1 serves what the source no longer holds: a writer has not deleted the key", p.Keys.Full(hit.Key),
+		slog.String("cache", p.Keys.Cache), slog.Uint64("different", s.counts.Different.Add(1)), slog.Uint64("same", s.counts.Same.Load()))
+}

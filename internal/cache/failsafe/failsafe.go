@@ -1,0 +1,167 @@
+// Package failsafe remembers the last good value of each item beyond its expiry.
+//
+// The values count towards the budget of L1, but live in a shard of their own that no push and no disconnect touches.
+package failsafe
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Config holds the options of one cache.
+type Config struct {
+	Cache                         string
+	MaxAge, RetryAfter, SourceLag time.Duration
+
+	// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
+	DeletedSince func(ctx context.Context, keys []string, since []localcache.Instant) []bool
+}
+
+// A Store implements readthrough.FailSafe. Forget, Flush and Close may be called on nil.
+type Store[V any] struct {
+	config  Config
+	view    *localcache.View[entry[V]] // keyed by the twins of the cache's hashes
+	shard   *localcache.Shard
+	deleted *readthrough.LagMarks
+	sizes   heapsize.Sizer[V]
+
+	mu    sync.Mutex // makes the check of a token and the fill one step
+	drops dropLog
+}
+
+type entry[V any] struct {
+	key     string
+	value   V
+	fetched localcache.Instant
+	failure *atomic.Pointer[failure] // of the last load
+}
+
+type failure struct {
+	err   error
+	until localcache.Instant
+}
+
+// failureBytes is what entry.failure points to.
+const failureBytes = 16
+
+// New returns an empty store in local.
+func New[V any](local *localcache.Cache, config Config) *Store[V] {
+	s := &Store[V]{
+		config: config, view: localcache.NewView[entry[V]](local, config.Cache+" last good"), shard: local.NewShard(),
+		deleted: readthrough.NewLagMarks(config.SourceLag), sizes: heapsize.New[V](),
+	}
+	s.shard.Renew(localcache.Now())
+	return s
+}
+
+// Token implements readthrough.FailSafe.
+func (s *Store[V]) Token() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.drops.count
+}
+
+// Observe implements readthrough.FailSafe.
+func (s *Store[V]) Observe(o readthrough.Observation[V]) {
+	switch {
+	case o.Absent:
+		s.drop(o.Hash)
+	case o.Err != nil:
+		if e := s.get(o.Hash); e != nil && s.config.RetryAfter > 0 {
+			e.failure.Store(&failure{err: o.Err, until: localcache.Now().Add(s.config.RetryAfter)})
+		}
+	case o.Loaded && s.deleted.Within(o.Hash, o.Fetched): // a lagging source may still have a deleted item
+	default:
+		s.remember(o)
+	}
+}
+
+func (s *Store[V]) remember(o readthrough.Observation[V]) {
+	e := entry[V]{key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched, failure: new(atomic.Pointer[failure])}
+	twin, cost := o.Hash.Twin(), s.sizes.Of(&e.value)+int64(len(o.Key))+failureBytes
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.
+	for again := !s.drops.since(o.Token, o.Hash); again; {
+		again = s.view.Fill(twin, s.view.Token(twin, s.shard), e, o.Expires.Add(s.config.MaxAge), cost) == localcache.FillInvalidated
+	}
+}
+
+// Peek implements readthrough.FailSafe.
+func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
+	if e := s.get(hash); e != nil {
+		now := localcache.Now()
+		last.Value, last.Age = &e.value, now.Sub(e.fetched)
+		if failed := e.failure.Load(); failed != nil && now < failed.until {
+			last.Backoff = failed.err
+		}
+	}
+	return last
+}
+
+// DropDeleted implements readthrough.FailSafe.
+func (s *Store[V]) DropDeleted(ctx context.Context, hashes []localcache.Key) {
+	var held []localcache.Key
+	var keys []string
+	var fetched []localcache.Instant
+	for _, hash := range hashes {
+		if e := s.get(hash); e != nil {
+			held, keys, fetched = append(held, hash), append(keys, e.key), append(fetched, e.fetched)
+		}
+	}
+	for i, deleted := range s.config.DeletedSince(ctx, keys, fetched) {
+		if deleted {
+			s.drop(held[i])
+		}
+	}
+}
+
+// Forget drops an item that was written or deleted.
+func (s *Store[V]) Forget(hash localcache.Key) {
+	if s != nil {
+		s.deleted.Mark(hash)
+		s.drop(hash)
+	}
+}
+
+// Flush is Forget for all items.
+func (s *Store[V]) Flush() {
+	if s != nil {
+		s.deleted.MarkAll()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.drops.addAll()
+		s.shard.Flush()
+	}
+}
+
+// Close releases the store's part of L1.
+func (s *Store[V]) Close() {
+	if s != nil {
+		s.view.Close()
+		s.shard.Close()
+	}
+}
+
+func (s *Store[V]) get(hash localcache.Key) *entry[V] {
+	if e, result := s.view.Get(hash.Twin(), localcache.Now(), 0); result == localcache.Hit {
+		return e
+	}
+	return nil
+}
+
+func (s *Store[V]) drop(hash localcache.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drops.add(hash)
+	if _, held := s.view.FilledAt(hash.Twin()); held { // an invalidation also costs the running fills of other keys
+		s.view.Invalidate(hash.Twin(), localcache.Local)
+	}
+}

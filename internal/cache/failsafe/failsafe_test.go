@@ -1,0 +1,168 @@
+package failsafe
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+type observation = readthrough.Observation[string]
+
+// A fixture is a store in virtual time.
+type fixture struct {
+	*Store[string]
+	t    *testing.T
+	hash func(key string) localcache.Key
+}
+
+func run(t *testing.T, config Config, test func(*testing.T, fixture)) {
+	t.Helper()
+	virtualtime.Test(t, func(t *testing.T) {
+		local, err := localcache.New(localcache.Options{MaxBytes: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer local.Close()
+		config.MaxAge = time.Hour
+		s := New[string](local, config)
+		defer s.Close()
+		test(t, fixture{s, t, localcache.NewView[string](local, "test").Key})
+	})
+}
+
+// fetch begins a fetch that finds a value with a TTL of one minute.
+func (f fixture) fetch(key, value string) observation {
+	now := localcache.Now()
+	return observation{Key: key, Hash: f.hash(key), Token: f.Token(), Value: value, Fetched: now, Expires: now.Add(time.Minute)}
+}
+
+// expect checks the last good value of a key. The empty string means none.
+func (f fixture) expect(when, key, want string) {
+	f.t.Helper()
+	got := ""
+	if value := f.Peek(f.hash(key)).Value; value != nil {
+		got = *value
+	}
+	if got != want {
+		f.t.Errorf("%s: the last good value of %q is %q, want %q", when, key, got, want)
+	}
+}
+
+func TestAValueLastsForMaxAgeBeyondItsExpiry(t *testing.T) {
+	run(t, Config{}, func(_ *testing.T, f fixture) {
+		f.Observe(f.fetch("k", "v"))
+		time.Sleep(time.Minute + time.Hour - time.Second)
+		f.expect("before MaxAge", "k", "v")
+		time.Sleep(2 * time.Second)
+		f.expect("after MaxAge", "k", "")
+	})
+}
+
+func TestARunningFetchCannotBringBackADroppedValue(t *testing.T) {
+	for name, c := range map[string]struct {
+		drop  func(fixture)
+		other string
+	}{
+		"Forget":  {func(f fixture) { f.Forget(f.hash("k")) }, "v"},
+		"absence": {func(f fixture) { f.Observe(observation{Hash: f.hash("k"), Absent: true}) }, "v"},
+		"Flush":   {func(f fixture) { f.Flush() }, ""},
+	} {
+		run(t, Config{}, func(_ *testing.T, f fixture) {
+			running, other := f.fetch("k", "old"), f.fetch("other", "v")
+			f.Observe(running)
+			c.drop(f)
+			f.Observe(running)
+			f.Observe(other)
+			f.expect(name, "k", "")
+			f.expect(name, "other", c.other)
+			f.Observe(f.fetch("k", "new"))
+			f.expect("a fetch after "+name, "k", "new")
+		})
+	}
+}
+
+func TestALaggingSourceCannotBringBackADeletedValue(t *testing.T) {
+	run(t, Config{SourceLag: time.Second}, func(_ *testing.T, f fixture) {
+		load := func(value string) {
+			o := f.fetch("k", value)
+			o.Loaded = true
+			f.Observe(o)
+		}
+		f.Forget(f.hash("k"))
+		load("lagging")
+		f.expect("a load within the lag", "k", "")
+		f.Observe(f.fetch("k", "from Redis"))
+		f.expect("a fetch within the lag", "k", "from Redis")
+		time.Sleep(time.Second)
+		load("current")
+		f.expect("a load after the lag", "k", "current")
+	})
+}
+
+func TestAFailedLoadBacksOffForRetryAfter(t *testing.T) {
+	run(t, Config{RetryAfter: time.Second}, func(t *testing.T, f fixture) {
+		failed := observation{Hash: f.hash("k"), Err: errors.New("the source is down")}
+		expect := func(when string, want error) {
+			if last := f.Peek(failed.Hash); last.Value == nil || !errors.Is(last.Backoff, want) {
+				t.Errorf("%s: got %+v; want the value and %v", when, last, want)
+			}
+		}
+		f.Observe(f.fetch("k", "v"))
+		f.Observe(failed)
+		expect("after the failure", failed.Err)
+		time.Sleep(time.Second)
+		expect("after RetryAfter", nil)
+		f.Observe(failed)
+		f.Observe(f.fetch("k", "v"))
+		expect("after a success", nil)
+	})
+}
+
+func TestDropDeletedKeepsOnlyTheOthers(t *testing.T) {
+	run(t, Config{}, func(t *testing.T, f fixture) {
+		f.config.DeletedSince = func(_ context.Context, keys []string, _ []localcache.Instant) []bool {
+			f.Forget(f.hash("deleted meanwhile"))
+			return lists.Map(keys, func(key string) bool { return key == "deleted elsewhere" })
+		}
+		keys := []string{"unknown", "deleted elsewhere", "deleted meanwhile", "kept"}
+		for _, key := range keys[1:] {
+			f.Observe(f.fetch(key, "v"))
+		}
+		time.Sleep(time.Second)
+		f.DropDeleted(t.Context(), lists.Map(keys, f.hash))
+		for _, key := range keys[:3] {
+			f.expect("after DropDeleted", key, "")
+		}
+		if last := f.Peek(f.hash("kept")); last.Value == nil || last.Age != time.Second {
+			t.Errorf("the kept value: %+v", last)
+		}
+	})
+}
+
+func TestTheDropLogIsBoundedAndMissesNoDrop(t *testing.T) {
+	run(t, Config{}, func(t *testing.T, f fixture) {
+		var log dropLog
+		nth, untouched := func(n uint64) localcache.Key { return f.hash(strconv.FormatUint(n, 10)) }, f.hash("untouched")
+		for n := uint64(1); n <= 4*maxDrops; n++ {
+			log.add(nth(n))
+			if size := len(log.recent) + len(log.older); size > 2*maxDrops {
+				t.Fatalf("after %d drops the log holds %d keys", n, size)
+			}
+			if log.since(n-min(n, maxDrops), untouched) || log.since(n, nth(n)) {
+				t.Fatalf("after %d drops the log is not exact for the last %d", n, maxDrops)
+			}
+			for _, earlier := range []uint64{1, (n + 1) / 2, n} {
+				if !log.since(earlier-1, nth(earlier)) {
+					t.Fatalf("after %d drops the log misses drop %d", n, earlier)
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,330 @@
+// Package inputs records which Redis keys a computation has read, and tells whether its result is still valid.
+//
+// A read adds its key to the computation's [Set] before it looks at anything. The set notes the epoch of the key's server.
+// From then on an invalidation of the key ends the set, as it ends the token of a fetch. So a set that has not ended is as
+// fresh as the oldest watermark of its servers, for as long as their epochs last.
+package inputs
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Max is the limit on the inputs of a set.
+const Max = 10_000
+
+// Package derived documents these errors.
+var (
+	ErrTooMany     = fmt.Errorf("more than %d inputs: store the result in a cache with a loader, or read the keys from a mirror", Max)
+	ErrOtherClient = errors.New("an input belongs to another client: make all caches that Compute reads on the client of the derived cache")
+)
+
+// An End says why a set is not valid.
+type End struct {
+	Input   string // may be empty
+	Reason  string // a sentence, without its subject if that is the input
+	Changed bool   // the input was written
+}
+
+// Reasons of an End with an input.
+const (
+	Bypassed  = "is bypassed or untracked, or its cache is closed"
+	Failed    = "could not be read, or only as a stale value"
+	untracked = "was read while no tracking connection covered it"
+)
+
+func changed(key string) *End { return &End{Input: key, Reason: "has changed", Changed: true} }
+
+func (e *End) String() string {
+	if e.Input == "" {
+		return e.Reason
+	}
+	return fmt.Sprintf("the input %.200q %s", e.Input, e.Reason)
+}
+
+// A source is a server that announces changes of inputs, in the epoch in which they were read.
+type source struct {
+	shard   *localcache.Shard
+	epoch   uint64
+	primary *servers.Server // the server itself, unless it is a replica
+}
+
+// A Set holds the inputs of one computation. The methods that record may be called on nil and from any goroutine, and do
+// nothing after Seal. The other methods require a sealed set.
+type Set struct {
+	end      atomic.Pointer[End]
+	sources  []source
+	first    [1]source   // backs sources for one server, so that a hit reads one cache line of the set
+	mirrored bool        // an input comes from a mirror
+	written  atomic.Bool // an input has changed, whatever has ended the set
+
+	index    *Index
+	pool     *servers.Pool
+	mu       sync.Mutex
+	seen     map[input]bool // nil once the set is sealed
+	links    []*link
+	replicas []source // may answer, and then become sources
+	deadline localcache.Instant
+	err      error
+}
+
+// NewSet returns an empty set for the client with these servers. The caller must Release it.
+func (x *Index) NewSet(pool *servers.Pool) *Set {
+	s := &Set{index: x, pool: pool, seen: make(map[input]bool), deadline: localcache.Never}
+	s.sources = s.first[:0]
+	return s
+}
+
+// finish ends the set. The first reason stays.
+func (s *Set) finish(end *End) {
+	if end.Changed {
+		s.written.Store(true)
+	}
+	s.end.CompareAndSwap(nil, end)
+}
+
+// refuse is finish during the recording. Its reason replaces a change, because that alone would not last.
+func (s *Set) refuse(end *End) {
+	if s.finish(end); !end.Changed && s.end.Load().Changed {
+		s.end.Store(end)
+	}
+}
+
+// record calls do under the lock, unless the set is nil, sealed or has failed.
+func (s *Set) record(do func()) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.seen != nil && s.err == nil {
+		do()
+	}
+}
+
+// Add makes a key of the client with these servers an input. Call it before the read.
+func (s *Set) Add(pool *servers.Pool, key string) {
+	s.record(func() {
+		if in := (input{key: key}); s.link(pool, in) {
+			s.follow(in, pool.Of("", key))
+		}
+	})
+}
+
+// AddPrefix is Add for all keys under a prefix, present or not.
+func (s *Set) AddPrefix(pool *servers.Pool, prefix string) {
+	s.addAtAll(pool, input{key: prefix, isPrefix: true})
+}
+
+// AddAnywhere is Add for a reader that also accepts the key from the server to which its slot is migrating.
+func (s *Set) AddAnywhere(pool *servers.Pool, key string) { s.addAtAll(pool, input{key: key}) }
+
+func (s *Set) addAtAll(pool *servers.Pool, in input) {
+	s.record(func() {
+		if !s.link(pool, in) {
+			return
+		}
+		s.mirrored = true
+		all, err := pool.Every()
+		if err != nil {
+			s.finish(&End{Input: in.String(), Reason: untracked})
+		}
+		for _, server := range all {
+			s.follow(in, server)
+		}
+	})
+}
+
+// link enters an input into the index. It reports false if the set has failed instead.
+func (s *Set) link(pool *servers.Pool, in input) bool {
+	switch {
+	case pool != s.pool:
+		s.err = fmt.Errorf("%.200q: %w", in, ErrOtherClient)
+	case s.seen[in]:
+	case len(s.links) == Max:
+		s.err = ErrTooMany
+	default:
+		in.key = strings.Clone(in.key) // rueidis reuses the memory of commands
+		l := &link{input: in, set: s}
+		s.seen[in], s.links = true, append(s.links, l)
+		s.index.insert(l)
+	}
+	return s.err == nil
+}
+
+// follow adds a primary as a source, and notes the replica that may answer for it.
+func (s *Set) follow(in input, primary *servers.Server) {
+	epoch := primary.Shard.Epoch()
+	if epoch == 0 || primary.Degraded() { // a mode gets worse before its epoch begins
+		s.refuse(&End{Input: in.String(), Reason: untracked})
+	}
+	s.addSource(source{primary.Shard, epoch, primary})
+	if replica := primary.Replica.Load(); replica != nil {
+		if from := (source{replica.Shard, replica.Shard.Epoch(), primary}); from.epoch != 0 && !slices.Contains(s.replicas, from) {
+			s.replicas = append(s.replicas, from)
+		}
+	}
+}
+
+func (s *Set) addSource(from source) {
+	if !slices.Contains(s.sources, from) {
+		s.sources = append(s.sources, from)
+	}
+}
+
+// Confirm records the epoch under which a key was answered, and when the answer expires. Another epoch than Add has noted
+// means that the key has moved to another server in between.
+func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
+	s.record(func() {
+		s.deadline = min(s.deadline, deadline)
+		answered := func(from source) bool { return from.epoch == epoch }
+		if i := slices.IndexFunc(s.replicas, answered); i >= 0 {
+			s.addSource(s.replicas[i])
+		} else if !slices.ContainsFunc(s.sources, answered) {
+			s.finish(&End{Input: key, Reason: untracked})
+		}
+	})
+}
+
+// ExpireAt records when an input expires.
+func (s *Set) ExpireAt(deadline localcache.Instant) {
+	s.record(func() { s.deadline = min(s.deadline, deadline) })
+}
+
+// Refuse records a read whose result must not be kept. The arguments are those of an [End].
+func (s *Set) Refuse(input, reason string) {
+	s.record(func() { s.refuse(&End{Input: input, Reason: reason}) })
+}
+
+// Changed records that an input is being written, whether or not its invalidation has arrived.
+func (s *Set) Changed(key string) { s.record(func() { s.finish(changed(key)) }) }
+
+// Include adds the inputs of a sealed set. So the bound does not add up over levels, and the other result may leave L1.
+func (s *Set) Include(other *Set) {
+	s.record(func() {
+		if other.pool != s.pool {
+			s.err = ErrOtherClient
+			return
+		}
+		for _, l := range other.links {
+			if !s.link(other.pool, l.input) {
+				return
+			}
+		}
+		for _, from := range other.sources {
+			s.addSource(from)
+		}
+		s.deadline, s.err = min(s.deadline, other.deadline), other.err
+		s.mirrored = s.mirrored || other.mirrored
+		if end := other.End(); end != nil { // last, so that every invalidation reaches one of the two sets
+			s.refuse(end)
+		}
+		if other.Written() {
+			s.written.Store(true)
+		}
+	})
+}
+
+// Seal ends the recording. The error is an ErrTooMany or an ErrOtherClient.
+func (s *Set) Seal() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.seen = nil; s.err != nil {
+		s.finish(&End{Reason: s.err.Error()})
+	}
+	return s.err
+}
+
+var released = &End{Reason: "a later computation has replaced it"}
+
+// Discard is Release with a reason.
+func (s *Set) Discard(reason string) {
+	s.finish(&End{Reason: reason})
+	s.Release()
+}
+
+// Release ends the set and takes it out of the index. It may be called more than once.
+func (s *Set) Release() {
+	s.finish(released)
+	for _, l := range s.links {
+		stripe := s.index.stripeOf(l.input)
+		stripe.Lock()
+		stripe.remove(l)
+		stripe.Unlock()
+	}
+}
+
+// Covers reports whether the inputs include every write acknowledged before notBefore. It ignores the deadline.
+// It is on the hit path.
+func (s *Set) Covers(notBefore localcache.Instant) bool {
+	for _, from := range s.sources {
+		// The watermark comes first: a write that it covers has already ended the epoch or the set.
+		if from.shard.AsOf() < notBefore || from.shard.Epoch() != from.epoch {
+			return false
+		}
+	}
+	return (!s.mirrored || s.pool.Contained() >= notBefore) && s.end.Load() == nil
+}
+
+var epochOver = &End{Reason: "L1 was flushed, or the tracking connection of an input was lost"}
+
+// End returns why no fence can make the set valid, or nil.
+func (s *Set) End() *End {
+	end := s.end.Load()
+	if end == nil && slices.ContainsFunc(s.sources, func(from source) bool { return from.shard.Epoch() != from.epoch }) {
+		return epochOver
+	}
+	return end
+}
+
+// Behind returns the primaries to fence so that all watermarks reach notBefore, and the oldest watermark.
+func (s *Set) Behind(notBefore localcache.Instant) (primaries []*servers.Server, asOf localcache.Instant) {
+	asOf = localcache.Never
+	for _, from := range s.sources {
+		watermark := from.shard.AsOf()
+		if asOf = min(asOf, watermark); watermark < notBefore && !slices.Contains(primaries, from.primary) {
+			primaries = append(primaries, from.primary)
+		}
+	}
+	return primaries, asOf
+}
+
+// Written reports whether an input has changed since it was added.
+func (s *Set) Written() bool { return s.written.Load() }
+
+// Mirrored reports whether an input comes from a mirror.
+func (s *Set) Mirrored() bool { return s.mirrored }
+
+// Deadline returns when the first input expires.
+func (s *Set) Deadline() localcache.Instant { return s.deadline }
+
+// Len returns the number of inputs.
+func (s *Set) Len() int { return len(s.links) }
+
+// Names returns the inputs, sorted. A prefix ends with "*".
+func (s *Set) Names() []string {
+	names := lists.Map(s.links, (*link).String)
+	slices.Sort(names)
+	return names
+}
+
+// linkBytes is a link as the allocator rounds it, and a slot in a half-full map.
+const linkBytes = 48 + 48
+
+// Bytes returns the memory of the set, with its share of the index.
+func (s *Set) Bytes() int64 {
+	bytes := int(unsafe.Sizeof(*s)) + (cap(s.sources)+cap(s.replicas))*int(unsafe.Sizeof(source{})) + cap(s.links)*int(unsafe.Sizeof(s))
+	for _, l := range s.links {
+		bytes += linkBytes + (len(l.key)+15)&^15
+	}
+	return int64(bytes)
+}

@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/hotkeys"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// An Activity counts hits and invalidations by key while an operator watches. Hit and Evicted may be called on nil.
+type Activity struct {
+	hits, invalidations hotkeys.Counter
+
+	byCache map[string]*CacheActivity // by name; the map itself never changes
+	mu      sync.Mutex
+	strange uint64
+}
+
+// CacheActivity is the part of a Report about one cache.
+type CacheActivity struct {
+	Name      string        `json:"name"`
+	Prefix    keycodec.Text `json:"prefix"`
+	Hits      uint64        `json:"hits"`      // from L1
+	Announced uint64        `json:"announced"` // invalidations under the prefix
+	Evicted   uint64        `json:"evicted"`   // those that L1 held
+}
+
+// A Report is what InspectHandler returns for the parameter top.
+type Report struct {
+	For       time.Duration   `json:"for_ns"`
+	Prefixes  []keycodec.Text `json:"prefixes"`
+	Caches    []CacheActivity `json:"caches"`
+	Strange   uint64          `json:"strange"` // invalidations of keys that belong to no cache
+	Hot       []hotkeys.Count `json:"hot"`
+	Announced []hotkeys.Count `json:"announced"`
+}
+
+// Activity returns the running recording, or nil.
+func (n *Node) Activity() *Activity { return n.activity.Load() }
+
+// Watch records activity until the period or ctx ends or the node closes. It reports the top keys. Concurrent callers take turns.
+// The function hits returns the L1 hits of a cache so far.
+func (n *Node) Watch(ctx context.Context, top int, period time.Duration, hits func(*Cache) uint64) Report {
+	n.watching.Lock()
+	defer n.watching.Unlock()
+	a, caches, began := &Activity{byCache: make(map[string]*CacheActivity)}, n.Caches(), time.Now()
+	before := lists.Map(caches, hits)
+	for _, c := range caches {
+		a.byCache[c.Name] = &CacheActivity{Name: c.Name, Prefix: keycodec.Text(c.Prefix)}
+		if c.Typed != nil {
+			c.Typed.SetWatched(true)
+			defer c.Typed.SetWatched(false)
+		}
+	}
+	n.activity.Store(a)
+	select {
+	case <-time.After(period):
+	case <-ctx.Done():
+	case <-n.done:
+	}
+	n.activity.Store(nil)
+	report := Report{For: time.Since(began), Prefixes: keycodec.Texts(n.Servers.Prefixes), Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	report.Strange, report.Caches = a.strange, make([]CacheActivity, len(caches))
+	for i, c := range caches {
+		report.Caches[i] = *a.byCache[c.Name]
+		report.Caches[i].Hits = max(hits(c), before[i]) - before[i]
+	}
+	return report
+}
+
+// Hit counts a read that L1 answered.
+func (a *Activity) Hit(prefix, key string) {
+	if a != nil {
+		a.hits.Add(prefix, key)
+	}
+}
+
+// Evicted counts an entry that another writer's invalidation evicted.
+func (a *Activity) Evicted(cache string) {
+	if a != nil && a.byCache[cache] != nil { // else the cache is newer than the recording
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.byCache[cache].Evicted++
+	}
+}
+
+func (a *Activity) announced(key string, holder *Cache) {
+	a.invalidations.Add("", key)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if holder == nil {
+		a.strange++
+	} else if c := a.byCache[holder.Name]; c != nil {
+		c.Announced++
+	}
+}

@@ -1,0 +1,219 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Invalidate evicts a Redis key from all caches that may hold it.
+func (n *Node) Invalidate(full string, cause localcache.Cause) {
+	n.tellMirrors(full, cause == localcache.Local)
+	if cause == localcache.Local {
+		n.Servers.Saw(full)
+	} else if a := n.activity.Load(); a != nil && !servers.IsOwnKey(full) {
+		a.announced(full, n.holder(full))
+	}
+	for c := range n.Holders(full) {
+		c.Invalidate(full, cause)
+	}
+	n.Inputs.Invalidate(full)
+}
+
+// Overwritten evicts keys that this node writes or deletes, together with their fail-safe values. A writer calls it before the
+// command and again after the reply, because the reply can overtake the push.
+func (n *Node) Overwritten(full ...string) {
+	for _, key := range full {
+		n.tellMirrors(key, true)
+		n.Servers.Saw(key)
+		for c := range n.Holders(key) {
+			c.Invalidate(key, localcache.Local)
+			if c.Typed != nil {
+				c.Typed.Overwritten(key)
+			}
+		}
+		n.Inputs.Invalidate(key)
+	}
+}
+
+// Announce tells the caller's session and degraded nodes about keys that this node wrote. It goes on after ctx has ended.
+func (n *Node) Announce(ctx context.Context, full []string) {
+	wrote.Note(ctx)
+	if n.Peers == nil {
+		return
+	}
+	done := make(chan struct{})
+	if ctx.Done() == nil || !n.spawn(ctx, nil, func(ctx context.Context) {
+		defer close(done)
+		n.Peers.Help(ctx, full)
+	}) {
+		n.Peers.Help(ctx, full)
+		return
+	}
+	_ = background.Wait(ctx, done)
+}
+
+// Fence implements Client.Fence. Values that Redis did not store have no invalidations to wait for, so it drops them.
+func (n *Node) Fence(ctx context.Context) error {
+	began := localcache.Now()
+	err := n.Servers.Fence(ctx)
+	if err == nil {
+		n.Unstored.Flush()
+		for _, m := range n.allMirrors() {
+			_ = n.Servers.CheckContained(ctx, began) // otherwise the mirror's reads have to check
+			m.Fenced(began)
+		}
+	}
+	return err
+}
+
+// FlushLocal empties L1 and voids all running fetches.
+func (n *Node) FlushLocal(why servers.FlushReason) {
+	n.Local.Flush()
+	for _, m := range n.allMirrors() {
+		m.Flushed()
+	}
+	if n.Bus != nil { // with Redis, a flush of L1 says nothing about the source
+		for c := range n.typed {
+			c.Typed.Emptied()
+		}
+	}
+	n.Servers.SawAll()
+	n.flushed(why)
+	n.wakeAll()
+}
+
+func (n *Node) flushed(why servers.FlushReason) {
+	n.Flushes[why].Add(1)
+	for _, c := range n.Caches() {
+		c.Flushed(why)
+	}
+}
+
+func (n *Node) wakeAll() {
+	for c := range n.typed {
+		c.Typed.WakeAll()
+	}
+	for _, m := range n.allMirrors() {
+		m.Wake()
+	}
+}
+
+// Flush implements Client.Flush.
+func (n *Node) Flush(ctx context.Context) error {
+	if n.Closed() {
+		return errs.ErrClosed
+	}
+	n.FlushLocal(servers.FlushManual)
+	bus := n.Announcer()
+	if bus == nil {
+		return nil
+	}
+	err := bus.AnnounceEverything(ctx)
+	if err == nil {
+		return nil
+	}
+	if n.Bus != nil {
+		n.Remote.Undelivered.AnnouncePrefix("")
+		n.Remote.Undelivered.DeliverLater()
+		err = errs.Pending(err)
+	}
+	return fmt.Errorf("nearcache: flush: %w", err)
+}
+
+// Delete deletes Redis keys and leaves deletion markers for at least goneTTL. It returns nil, or one result per key.
+// The caller has called Begin.
+func (n *Node) Delete(ctx context.Context, full []string, goneTTL time.Duration) []error {
+	n.Overwritten(full...)
+	defer n.Overwritten(full...)
+	defer n.Announce(ctx, full)
+	return n.Remote.DeleteMarked(ctx, full, goneTTL)
+}
+
+// DeletePrefix deletes all keys under a prefix, now or once Redis is back. The caller has called Begin.
+func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
+	wrote.Note(ctx)
+	queue := &n.Remote.Undelivered
+	times := queue.AnnouncePrefix(prefix) // a read of such a key now deletes it first
+	n.FlushLocal(servers.FlushManual)
+	err := n.Remote.Outlast(ctx, func(ctx context.Context) error {
+		err := n.Remote.EmptyPrefix(ctx, prefix, nil)
+		if err == nil {
+			queue.TakenPrefix(prefix, times)
+		} else {
+			queue.DeliverLater()
+		}
+		return err
+	})
+	if err != nil {
+		return errs.Pending(err)
+	}
+	return nil
+}
+
+// Clear unlinks the items of the cache with this prefix. It spares nested caches and deletion markers, and calls pause between batches.
+func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.Context, keys int) error) (removed int64, err error) {
+	markEmptied := func() error { return n.Remote.MarkEmptied(ctx, func(other string) bool { return other == prefix }) }
+	all, err := n.Servers.Every()
+	if err != nil {
+		return 0, err
+	}
+	if err := markEmptied(); err != nil {
+		return 0, err
+	}
+	spared := n.prefixesUnder(prefix)
+	for _, s := range all {
+		if err := n.Remote.Scan(ctx, s, prefix, func(keys []string, more bool) error {
+			keys = slices.DeleteFunc(keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsMark(key) })
+			n.Overwritten(keys...)
+			unlinked, err := n.Remote.Unlink(ctx, keys)
+			removed += unlinked
+			n.Announce(ctx, keys)
+			if err == nil && more {
+				err = pause(ctx, len(keys))
+			}
+			return err
+		}); err != nil {
+			return removed, err
+		}
+	}
+	return removed, markEmptied()
+}
+
+// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
+// It reads the deletion markers in Redis for keys whose invalidations may have been missed.
+func (n *Node) DeletedSince(ctx context.Context, prefix string, keys []string, since []localcache.Instant) []bool {
+	deleted := make([]bool, len(keys))
+	var unsure []int
+	for i, key := range keys {
+		if n.mayMissDeletions(prefix, key, since[i]) {
+			unsure = append(unsure, i)
+		}
+	}
+	if len(unsure) > 0 {
+		for j, until := range n.Remote.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
+			deleted[unsure[j]] = until >= since[unsure[j]]
+		}
+	}
+	return deleted
+}
+
+func (n *Node) mayMissDeletions(prefix, key string, since localcache.Instant) bool {
+	return n.Bus == nil && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).ToldSince(since, n.Servers.MaxStaleness))
+}
+
+// MustCheck reports whether DeletedSince would ask Redis about a key, and could expect an answer.
+func (n *Node) MustCheck(prefix, key string, since localcache.Instant) bool {
+	s := n.Servers.Of(prefix, key)
+	reachable := !s.Away() && (s.Degraded() || s.Shard.AsOf() >= localcache.Now().Add(-n.Servers.MaxStaleness))
+	return reachable && n.mayMissDeletions(prefix, key, since)
+}

@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/peers"
+	"github.com/go-nearcache/nearcache/internal/cache/refill"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A listener is a Node as the lower packages see it. It implements servers.News, peers.News and l2.Caches.
+type listener Node
+
+func (l *listener) Invalidate(key string) { (*Node)(l).Invalidate(key, localcache.Tracking) }
+func (l *listener) Announced(key string)  { (*Node)(l).Invalidate(key, localcache.Broadcast) }
+func (l *listener) Forget(key string)     { (*Node)(l).Overwritten(key) }
+
+func (l *listener) ForgetAll(why servers.FlushReason)          { (*Node)(l).FlushLocal(why) }
+func (l *listener) Deleted(ctx context.Context, keys []string) { (*Node)(l).Announce(ctx, keys) }
+func (l *listener) Adopt(bypasses map[string]peers.Bypass)     { (*Node)(l).adoptBypasses(bypasses) }
+
+func (l *listener) Bypasses() map[string]peers.Bypass {
+	l.registering.Lock()
+	defer l.registering.Unlock()
+	return maps.Clone(l.bypasses)
+}
+
+func (l *listener) Flushed(why servers.FlushReason) {
+	if why != servers.FlushReconnect {
+		l.Unstored.Flush() // its entries belong to no server
+	}
+	(*Node)(l).flushed(why)
+}
+
+func (l *listener) Wake() {
+	(*Node)(l).wakeAll()
+	l.Remote.Undelivered.Hurry() // a connection may have come up
+}
+
+// Linked starts the refill of what L1 held before the reconnect.
+func (l *listener) Linked(s *servers.Server, resumed bool) {
+	n := (*Node)(l)
+	if resumed {
+		n.Resumed.Add(1)
+	}
+	if !s.Shard.Keeps() {
+		return
+	}
+	epoch := s.Shard.Beginnings()
+	if n.Names == nil || !n.spawn(context.Background(), nil, func(ctx context.Context) {
+		defer s.Shard.Forget(epoch)
+		var caches []refill.Cache
+		for c := range n.typed {
+			caches = append(caches, c.Typed)
+		}
+		n.Refiller.Run(ctx, s, epoch, resumed, caches)
+	}) {
+		s.Shard.Forget(epoch)
+	}
+}
+
+func (l *listener) Marks(key string) (lag, gone time.Duration) {
+	if c := (*Node)(l).holder(key); c != nil {
+		return c.LagTTL, c.GoneTTL
+	}
+	return 0, 0
+}
+
+func (l *listener) Emptied(chosen func(prefix string) bool) (emptied []l2.Emptied) {
+	for c := range (*Node)(l).typed {
+		if chosen(c.Prefix) {
+			c.Typed.Emptied()
+			emptied = append(emptied, l2.Emptied{Prefix: c.Prefix, Lag: c.LagTTL, Gone: c.GoneTTL})
+		}
+	}
+	return emptied
+}
+
+func (l *listener) PrefixOf(key string) string {
+	if c := (*Node)(l).holder(key); c != nil {
+		return c.Prefix
+	}
+	return ""
+}
+
+func (l *listener) CacheOf(key string) (prefix string, others []string, reloads bool) {
+	c := (*Node)(l).holder(key)
+	if c == nil || c.Typed == nil {
+		return "", nil, false
+	}
+	return c.Prefix, (*Node)(l).prefixesUnder(c.Prefix), c.Reloads
+}

@@ -1,0 +1,231 @@
+// Package node holds what all caches of one client share: connections, L1, telemetry and the directory of caches.
+// It routes each invalidation to the caches that may hold the key.
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/names"
+	"github.com/go-nearcache/nearcache/internal/cache/peers"
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/refill"
+	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// A Config is what Open needs. The root package derives it from validated Options.
+type Config struct {
+	// Servers has the user's settings. Open adds the parts that the node owns.
+	Servers servers.Config
+
+	Telemetry telemetry.Options
+	MaxBytes  int64
+	Rules     reads.Rules
+	Bus       *broadcast.Bus // may be nil
+	BusTopic  string
+
+	BusOnly           bool          // there is no Redis
+	StartWithoutRedis bool          // see Options
+	DegradedTTL       time.Duration // see Options; negative turns L1 off
+
+	// The root package defines the public error types.
+	WrongType func(key, kind string) error
+	Panicked  func(function string, ending *guard.Ending) error
+}
+
+// A Node is one client. All methods may be called from any goroutine.
+type Node struct {
+	Local         *localcache.Cache
+	Unstored      *localcache.Shard // for loaded values that Redis did not accept; its watermark satisfies no read
+	Servers       *servers.Pool
+	Remote        *l2.Store
+	Bus           *peers.Link // nil if there is a Redis
+	Peers         *peers.Link // tells degraded nodes of writes; nil unless there are a Redis and a bus
+	Telemetry     *telemetry.Telemetry
+	Logger        *slog.Logger
+	Secrets       secret.Keeper
+	Recency       *servers.Recency
+	Rules         reads.Rules
+	Origins       *expiry.Origins
+	Vacancies     inflight.Vacancies
+	Refiller      refill.Refiller
+	Relays        relay.Set
+	Inputs        inputs.Index          // of derived values
+	Names         *names.Budget         // nil if L1 is not refilled after a reconnect
+	Invalidations *dropin.Invalidations // nil without Options.Redis.OnInvalidations
+	DegradedTTL   time.Duration
+	Panicked      func(function string, ending *guard.Ending) error
+
+	StartWithoutRedis bool // see Options
+
+	Work       background.Work  // loads and writes, which Close waits for
+	Background background.Group // runs until Close
+
+	Flushes [servers.FlushReasons]atomic.Int64
+	Resumed atomic.Uint64 // reconnects that kept L1
+
+	registering  sync.Mutex // serializes changes of the directory, of bypasses and of tracked prefixes
+	directory    atomic.Pointer[directory]
+	mirrors      atomic.Pointer[[]*Mirror]
+	overlaps     int                     // logged so far; guarded by registering
+	bypasses     map[string]peers.Bypass // by cache name; guarded by registering
+	derived      map[string]Derived      // by name; guarded by registering
+	derivedShard *localcache.Shard       // nil until there is a derived cache; guarded by registering
+	untracking   sync.Mutex              // serializes SetUntracked
+
+	watching sync.Mutex // serializes Watch
+	activity atomic.Pointer[Activity]
+
+	closed atomic.Bool
+	done   chan struct{} // closed when Close returns
+}
+
+// The key names for refills, and the original TTLs for refreshes, each take at most this fraction of MaxBytes.
+const sideShare = 32
+
+// Open connects, and returns once the tracking connection is live.
+func Open(ctx context.Context, config Config) (*Node, error) {
+	instruments, err := telemetry.New(config.Telemetry)
+	if err != nil {
+		return nil, fmt.Errorf("nearcache: telemetry: %w", err)
+	}
+	local, err := localcache.New(localcache.Options{MaxBytes: config.MaxBytes})
+	if err != nil {
+		return nil, fmt.Errorf("nearcache: %w", err)
+	}
+	n := &Node{
+		Local: local, Unstored: local.NewShard(), Telemetry: instruments, Logger: config.Servers.Logger, Recency: servers.NewRecency(),
+		Rules: config.Rules, DegradedTTL: config.DegradedTTL, Panicked: config.Panicked, done: make(chan struct{}),
+		StartWithoutRedis: config.StartWithoutRedis,
+	}
+	n.Origins = expiry.NewOrigins(config.MaxBytes/sideShare, local.Reserve)
+	n.Unstored.RenewUnconfirmed()
+	n.directory.Store(new(directory))
+	n.Work.Init(nil, errs.ErrClosed)
+	n.Servers = n.newPool(config.Servers)
+	n.Remote = l2.New(l2.Config{Servers: n.Servers, Work: &n.Work, Above: (*listener)(n), WrongType: config.WrongType})
+	if !config.BusOnly && config.Servers.Redis.ReadNodeSelector == nil {
+		n.Names = names.NewBudget(config.MaxBytes/sideShare, local.Reserve)
+	}
+	err = n.connect(ctx, config)
+	if err != nil && config.StartWithoutRedis && servers.WorthWaiting(ctx, err) {
+		err = n.Servers.OpenLater(ctx, err)
+	}
+	if err != nil {
+		return nil, errors.Join(err, n.disconnect(ctx))
+	}
+	if !config.BusOnly {
+		n.Background.Start(func(ctx context.Context) { n.Recency.Tell(ctx, n.Servers) })
+	}
+	return n, nil
+}
+
+func (n *Node) newPool(c servers.Config) *servers.Pool {
+	n.Secrets.Watch(&c.Redis)
+	n.Invalidations = dropin.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
+	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands too.
+	c.Redis.AlwaysPipelining = true
+	c.Local, c.Secrets, c.Telemetry, c.Background = n.Local, &n.Secrets, n.Telemetry, &n.Background
+	c.News, c.CacheOf, c.Untracked = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
+	return servers.New(c)
+}
+
+// degradedMode returns the best mode for a server without tracking.
+func (n *Node) degradedMode() servers.Mode {
+	switch {
+	case n.DegradedTTL < 0:
+		return servers.ByNothing
+	case n.Peers != nil && n.Peers.Status().Live:
+		return servers.ByMessages
+	}
+	return servers.ByTTL
+}
+
+func (n *Node) connect(ctx context.Context, config Config) error {
+	if config.Bus == nil {
+		return n.Servers.Open(ctx)
+	}
+	if o := config.Telemetry; o.TracerProvider != nil || o.MeterProvider != nil || o.Propagator != nil {
+		config.Bus.UseTelemetry(n.Telemetry)
+	}
+	link := peers.Config{Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, News: (*listener)(n)}
+	link.Spawn = func(do func(context.Context)) { n.spawn(context.Background(), nil, do) }
+	if config.BusOnly {
+		link.StaleLimit = config.Rules.StaleLimit
+		link.Server = n.Servers.OpenWithoutRedis(config.Bus.Capabilities().System)
+		n.Bus = peers.New(link)
+		n.Remote.Bus = n.Bus
+		link.Server.SetLink(n.Bus)
+		return n.Bus.Subscribe(ctx)
+	}
+	n.Peers = peers.New(link)
+	if err := n.Peers.Subscribe(ctx); err != nil {
+		return err
+	}
+	return n.Servers.Open(ctx)
+}
+
+// disconnect closes the connections before L1, so that nothing is stored without protection.
+func (n *Node) disconnect(ctx context.Context) error {
+	err := errors.Join(n.Peers.Close(ctx), n.Servers.Close(ctx))
+	n.Local.Close()
+	return errors.Join(err, n.Telemetry.Close())
+}
+
+// Close implements Client.Close.
+func (n *Node) Close(ctx context.Context) error {
+	if !n.closed.CompareAndSwap(false, true) {
+		return background.Wait(ctx, n.done)
+	}
+	defer close(n.done)
+	n.Servers.Suspend()
+	grace := n.Servers.RemoteTimeout
+	err := errors.Join(n.closeMirrors(ctx), n.Background.Stop(ctx), n.Work.Close(ctx, grace), n.Remote.Undelivered.Close(ctx, grace))
+	n.wakeAll()
+	for _, c := range n.Caches() {
+		c.Shutdown()
+	}
+	return errors.Join(err, n.disconnect(ctx))
+}
+
+// Closed reports whether Close has been called.
+func (n *Node) Closed() bool { return n.closed.Load() }
+
+// Begin starts work that Close waits for. It reports false if the node is closed. Otherwise the caller must call End.
+func (n *Node) Begin() bool { return !n.Closed() && n.Work.Begin() }
+
+// End ends what Begin started.
+func (n *Node) End() { n.Work.End() }
+
+// Unavailable returns the error of a read that Redis did not answer.
+func (n *Node) Unavailable(cache string, cause error) error {
+	if n.Closed() {
+		return errs.ErrClosed
+	}
+	if servers.RefusedForLong(cause) { // it matches ErrUnavailable without its text
+		return fmt.Errorf("%.0wnearcache: cache %q: Redis refuses the read, so fix the server or the ACL: %w", errs.ErrUnavailable, cache, cause)
+	}
+	return fmt.Errorf("%w: cache %q: %w", errs.ErrUnavailable, cache, cause)
+}
+
+// Announcer returns the link to the other nodes, or nil.
+func (n *Node) Announcer() *peers.Link { return cmp.Or(n.Bus, n.Peers) }

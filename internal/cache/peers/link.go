@@ -1,0 +1,220 @@
+package peers
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/telemetry"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// The type and the version of a message say what it announces. A node that does not know them flushes L1, so later releases can add types.
+const (
+	announcementVersion = 1
+
+	announcementKeys       = "keys"       // the payload lists changed keys
+	announcementEverything = "everything" // no payload: flush L1
+)
+
+// announcementBytes limits the payload of one message. The transport may have a lower limit.
+const announcementBytes = 64 << 10
+
+// A Config describes a Link.
+type Config struct {
+	Bus     *broadcast.Bus
+	Topic   string
+	Servers *servers.Pool
+	Server  *servers.Server // the stand-in for Redis on a client without one; otherwise nil
+	News    News
+	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for, unless the node is closed
+
+	StaleLimit time.Duration // of ServeStale, or 0
+}
+
+// News passes the messages of other nodes to the caches. Message handlers call its methods, so none may wait for the bus.
+type News interface {
+	Announced(key string)              // another node has written the key
+	ForgetAll(why servers.FlushReason) // flushes L1
+	Adopt(bypasses map[string]Bypass)  // applies the settings that are newer than the known ones
+	Bypasses() map[string]Bypass       // returns the known settings, by cache name
+}
+
+// A Link connects a node to the others over a bus. There are two kinds:
+//
+//   - Without Redis it takes the place of the tracking connection, but has no fence.
+//   - With Redis it serves degraded nodes. All nodes announce what they write, degraded or not.
+type Link struct {
+	Config
+	subscription   *broadcast.Subscription
+	log            ratelimit.Limit
+	stopStaleLimit func() // of the subscription's goroutine
+
+	mu     sync.Mutex
+	status tracking.Status
+}
+
+// New makes the link, which Subscribe opens.
+func New(config Config) *Link {
+	l := &Link{Config: config, stopStaleLimit: func() {}}
+	l.status.Server.Address = l.Bus.Capabilities().System
+	// Live first: what comes before Subscribe returns may already be told by a gap.
+	l.live(false)
+	return l
+}
+
+// Subscribe begins to hear the other nodes.
+func (l *Link) Subscribe(ctx context.Context) (err error) {
+	l.subscription, err = l.Bus.Subscribe(ctx, l.Topic, broadcast.Handler{Message: l.message, Gap: l.gap, Closed: l.closed})
+	if err != nil {
+		return fmt.Errorf("nearcache: Options.Bus: %w", err)
+	}
+	siblings.add(l)
+	l.askBypasses()
+	return nil
+}
+
+func (l *Link) message(_ context.Context, m broadcast.Message) error {
+	if !l.hear(m) {
+		l.forget() // it may have been anything
+	}
+	return nil
+}
+
+// hear applies another node's message. It reports false for an unknown or malformed message.
+func (l *Link) hear(m broadcast.Message) (understood bool) {
+	if m.Version != announcementVersion {
+		return false
+	}
+	switch m.Type {
+	case announcementKeys:
+		keys, err := decodeKeys(m.Payload)
+		for _, key := range keys {
+			l.News.Announced(key)
+		}
+		return err == nil
+	case announcementEverything:
+		l.News.ForgetAll(servers.FlushManual)
+	case announcementBypass:
+		var settings map[string]Bypass
+		if json.Unmarshal(m.Payload, &settings) != nil {
+			return false
+		}
+		l.News.Adopt(settings)
+	case announcementAskBypass:
+		if known := l.News.Bypasses(); len(known) > 0 {
+			l.later(func(ctx context.Context) error { return l.TellBypasses(ctx, known) })
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// Help tells degraded nodes what was written. The write succeeds even if the bus fails, or does not accept the message within
+// RemoteTimeout. A degraded node then sees the write after DegradedTTL.
+func (l *Link) Help(ctx context.Context, keys []string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.Servers.RemoteTimeout)
+	defer cancel()
+	if err := l.Announce(ctx, keys); err != nil && l.log.Allow(time.Second) {
+		l.Servers.Warn(ctx, "nearcache: the bus failed: degraded nodes may miss an invalidation", err)
+	}
+}
+
+// Announce tells every other node that keys changed. It returns when the broker has accepted the message: see publish.
+func (l *Link) Announce(ctx context.Context, keys []string) error {
+	limit := min(announcementBytes, l.Bus.MaxPayload(l.Topic))
+	for len(keys) > 0 {
+		payload := []byte(nil)
+		n := 0
+		for n < len(keys) && len(payload)+binary.MaxVarintLen32+len(keys[n]) <= limit {
+			payload = appendKey(payload, keys[n])
+			n++
+		}
+		if n == 0 { // no message is large enough for the key, so the others cannot be told which one it is
+			return l.AnnounceEverything(ctx)
+		}
+		if err := l.publish(ctx, announcementKeys, payload); err != nil {
+			return err
+		}
+		keys = keys[n:]
+	}
+	return nil
+}
+
+// AnnounceEverything tells every other node to forget all that it holds.
+func (l *Link) AnnounceEverything(ctx context.Context) error {
+	return l.publish(ctx, announcementEverything, nil)
+}
+
+// publish waits until the broker has accepted the message. With Redis only degraded nodes need the message, so no write waits for a broker that is
+// away. The message stays in the outbox, and is seen as a gap if it cannot be sent.
+func (l *Link) publish(ctx context.Context, kind string, payload []byte) error {
+	m := broadcast.Message{Topic: l.Topic, Type: kind, Version: announcementVersion, Payload: payload}
+	for _, sibling := range siblings.of(l) {
+		sibling.hear(m)
+	}
+	if l.Server == nil && !l.Bus.Live(l.Topic) {
+		return l.Bus.Enqueue(ctx, m)
+	}
+	return l.Bus.Publish(ctx, m)
+}
+
+// A list of keys is the length of each as a varint, and its bytes: keys may be any bytes.
+func appendKey(payload []byte, key string) []byte {
+	return append(binary.AppendUvarint(payload, uint64(len(key))), key...)
+}
+
+var errAnnouncement = errors.New("nearcache: the invalidation message is malformed")
+
+func decodeKeys(payload []byte) (keys []string, err error) {
+	for len(payload) > 0 {
+		length, n := binary.Uvarint(payload)
+		if n <= 0 || length > uint64(len(payload)-n) {
+			return nil, errAnnouncement
+		}
+		keys = append(keys, string(payload[n:n+int(length)]))
+		payload = payload[n+int(length):]
+	}
+	return keys, nil
+}
+
+var errNoFence = fmt.Errorf("%w: it has no fence, because a bus cannot say that nothing is on its way", errs.ErrNoRedis)
+
+// Fence always fails.
+func (l *Link) Fence(context.Context) error { return errNoFence }
+
+// Status returns the state of the link.
+func (l *Link) Status() tracking.Status {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.status
+}
+
+// Snapshot returns the link's metrics. A bus has no watermark, so its staleness is how long it has been down.
+func (l *Link) Snapshot() telemetry.LinkSnapshot {
+	status, broker := l.Status(), l.Bus.Capabilities()
+	snapshot := telemetry.LinkSnapshot{Server: telemetry.ParseServer(cmp.Or(broker.Address, broker.System)), Bus: true, Reconnects: int64(status.Reconnects)}
+	if !status.Live {
+		snapshot.Staleness = time.Since(status.Since)
+	}
+	return snapshot
+}
+
+// Close ends the subscription, if there is one. The bus belongs to the caller.
+func (l *Link) Close(ctx context.Context) error {
+	if l == nil || l.subscription == nil {
+		return nil
+	}
+	siblings.remove(l)
+	return l.subscription.Close(ctx)
+}

@@ -1,0 +1,125 @@
+// Package reads decides what L1 may still answer after the first lookup failed. Typed caches and the drop-in clients share it.
+package reads
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A Policy says what reads do while the tracking connection is down.
+type Policy int
+
+// The policies, in the order of Options.OnDisconnect.
+const (
+	AskRedis Policy = iota
+	ServeStale
+	Fail
+)
+
+// Rules are Options.OnDisconnect and Options.StaleLimit.
+type Rules struct {
+	OnDisconnect Policy
+	StaleLimit   time.Duration
+}
+
+// Fresh is the staleness bound of a read that must see every write acknowledged before it began.
+//
+// The bound is negative because the clock can be coarse. A heartbeat, a write and the read can all fall into one tick, so a
+// watermark equal to the start of the read proves nothing. Only a later watermark does, or a fence that the read waited for.
+const Fresh = -time.Nanosecond
+
+// A Query is the freshness that a reader asks for.
+type Query struct {
+	Began     localcache.Instant
+	NotBefore localcache.Instant // the answer must include every write acknowledged before; localcache.Never: L1 must not answer
+	Bounded   bool               // the caller chose the bound, so no policy may relax it
+	Nested    bool               // a loader reads, and NotBefore is the start of its call
+	Offline   bool               // the read does not use Redis, so it does not fence, and an outage does not fail it
+}
+
+func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localcache.Never }
+
+// WantsFence reports whether a fence of s can turn the result of a lookup into a hit.
+func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
+	if result != localcache.Stale || q.NotBefore == localcache.Never || q.Offline {
+		return false
+	}
+	bound := q.Began.Sub(q.NotBefore)
+	if q.Nested {
+		bound = Fresh // one fence serves all reads of the call
+	}
+	return !s.TooFar(bound)
+}
+
+// A Reader repeats lookups in one view.
+type Reader[V any] struct {
+	*Rules
+	View     *localcache.View[V]
+	Refilled bool // the node refills L1 after a reconnect
+
+	LookedAgain atomic.Uint64
+	Bypassed    atomic.Uint64 // reads that went to Redis because the tracking connection was down
+}
+
+// Look repeats a lookup, and counts that, so that statistics show one result per read.
+func (r *Reader[V]) Look(k localcache.Key, now, notBefore localcache.Instant) (found *V, result localcache.Result) {
+	r.LookedAgain.Add(1)
+	return r.View.Get(k, now, notBefore)
+}
+
+// LookAgain continues after a lookup that was not a hit. It calls fence if only the watermark was too old, and applies the
+// policy if the tracking connection is down. The server s owns the key and is not degraded.
+//
+// If the answer is older than q asks for, asOf is its watermark. Otherwise asOf is 0.
+func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, found *V, result localcache.Result, fence func() error) (_ *V, _ localcache.Result, asOf localcache.Instant, err error) {
+	var unfenced error
+	if q.WantsFence(s, result) {
+		if unfenced = fence(); unfenced == nil {
+			found, result = r.Look(k, localcache.Now(), min(q.NotBefore, q.Began)) // see Fresh
+		} else if servers.Fenced(unfenced) {
+			found, result = r.Look(k, localcache.Now(), q.NotBefore)
+		}
+	}
+	// The fence may learn of a lost connection a moment before the shard does.
+	linked := s.Shard.Live() && !errors.Is(unfenced, tracking.ErrLinkDown)
+	switch {
+	case r.OnDisconnect == ServeStale && r.Refilled && result == localcache.Miss:
+		found, result, asOf = r.lookBack(s, k, q)
+	case linked:
+	case r.OnDisconnect == Fail && !q.Offline && !s.Relinking():
+		return nil, localcache.Miss, 0, errs.ErrDisconnected
+	case r.OnDisconnect != ServeStale && result != localcache.Hit:
+		r.Bypassed.Add(1)
+	case r.OnDisconnect == ServeStale && result == localcache.Stale && q.acceptsOlder():
+		now := localcache.Now()
+		if found, result = r.Look(k, now, now.Add(-r.StaleLimit)); result == localcache.Hit {
+			asOf = s.Shard.AsOf()
+		}
+	}
+	return found, result, asOf, nil
+}
+
+// lookBack finds an entry from before the last disconnect that has not been refilled yet.
+func (r *Reader[V]) lookBack(s *servers.Server, k localcache.Key, q Query) (found *V, result localcache.Result, asOf localcache.Instant) {
+	if !s.Shard.Keeps() {
+		return nil, localcache.Miss, 0
+	}
+	notBefore := q.NotBefore
+	if q.acceptsOlder() {
+		notBefore = min(notBefore, q.Began.Add(-r.StaleLimit))
+	}
+	found, asOf = r.View.GetKept(k, s.Shard, q.Began, notBefore)
+	switch {
+	case found == nil:
+		return nil, localcache.Miss, 0
+	case asOf >= q.NotBefore:
+		asOf = 0
+	}
+	return found, localcache.Hit, asOf
+}

@@ -1,0 +1,71 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// errDeclined ends a flight whose leader gave up its place in the queue. Its other readers start over.
+var errDeclined = fmt.Errorf("nearcache: the load did not get one of the slots of Config.MaxConcurrentLoads: %w", context.DeadlineExceeded)
+
+// admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
+func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V], *inflight.Ticket) {
+	if r.Limiter.Max == 0 {
+		return flights, nil
+	}
+	flights = lists.Filter(flights, func(f *flight[V]) bool { // waiting for a running load needs no slot
+		running := r.loads.Running(f.Key)
+		if running == nil || r.plan.lease == noLease {
+			return !r.skipLoad(ctx, f)
+		}
+		r.await(f, running)
+		return false
+	})
+	if len(flights) == 0 {
+		return nil, nil
+	}
+	// Another flight of the same key may get its slot first. Its load then answers this one too: see takeShared.
+	watches := lists.Map(flights, func(f *flight[V]) func() *claim[V] { return r.loads.Watch(f.Key) })
+	ticket, began := r.Limiter.Request(r.plan.priority), time.Now()
+	err := r.awaitSlot(ctx, ticket, flights)
+	for i, stop := range watches {
+		flights[i].Data.awaited = cmp.Or(stop(), flights[i].Data.awaited)
+	}
+	r.Node.Telemetry.LoadQueueWait(ctx, r.Keys.Cache, time.Since(began))
+	if err != nil {
+		ticket.Release()
+		r.fail(flights, err)
+		return nil, nil
+	}
+	return flights, ticket
+}
+
+// awaitSlot gives up when the leader has left and no other reader waits.
+func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights []*flight[V]) error {
+	select {
+	case <-ticket.Granted:
+		return nil
+	default:
+	}
+	if r.plan.shared && r.plan.priority == inflight.Background {
+		return errDeclined // users could join these flights, and would wait behind all others
+	}
+	for leader := r.ctx.Done(); ; leader = nil {
+		select {
+		case <-ticket.Granted:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-leader:
+			if r.plan.shared && !slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.urgent.Load() }) {
+				return errDeclined
+			}
+		}
+	}
+}

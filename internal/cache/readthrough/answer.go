@@ -1,0 +1,265 @@
+package readthrough
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// FailSafe keeps the last good value of each item.
+type FailSafe[V any] interface {
+	// Token is taken before a fetch. A later local write or deletion of a key voids it for that key.
+	Token() uint64
+
+	// Observe records how a fetch or a load ended.
+	Observe(Observation[V])
+
+	// Peek returns what is remembered of a key.
+	Peek(hash localcache.Key) LastGood[V]
+
+	// DropDeleted drops the values whose deletion this node has missed. It may ask Redis, and comes before they are served.
+	DropDeleted(ctx context.Context, hashes []localcache.Key)
+}
+
+// LastGood is a result of FailSafe.Peek.
+type LastGood[V any] struct {
+	Value   *V // nil if there is none
+	Age     time.Duration
+	Backoff error // the last failure, while the loader is to be spared
+}
+
+// An Observation is a value, an absence or a failed load.
+type Observation[V any] struct {
+	Key              string
+	Hash             localcache.Key
+	Token            uint64
+	Value            V
+	Absent           bool
+	Err              error
+	Loaded           bool // it comes from the source, not from Redis
+	Fetched, Expires localcache.Instant
+}
+
+var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
+
+// answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
+func (r *read[V]) answer(batch []slot[V]) (again bool) {
+	w := waiter[V]{read: r, batch: batch}
+	var joined []*flight[V]
+	for i := range batch {
+		if s := &batch[i]; !s.answered && !s.leads {
+			joined = append(joined, s.flight)
+		}
+	}
+	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
+		r.push(queued)
+	}
+	w.waitAll(r.ctx, true)
+	if len(joined) > 0 {
+		ctx, span := r.Node.Telemetry.StartFollow(r.ctx, r.Keys.Cache, telemetry.ScopeProcess, r.leaders(joined)...)
+		w.waitAll(ctx, false)
+		defer func() { span.End(firstFailure(batch)) }()
+	}
+	w.fallBackFailed()
+	for i := range batch {
+		if s := &batch[i]; !s.answered {
+			if r.retries(s) {
+				again = true
+			} else {
+				s.settle(r.resultOf(&s.flight.Data.outcome))
+			}
+		}
+	}
+	return again
+}
+
+// resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
+func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
+	switch {
+	case o.stale == nil:
+		return Result[V]{Value: o.value, Err: o.err}
+	case r.plan.Bounded:
+		return Result[V]{Err: r.staleInput(o.stale)}
+	}
+	r.plan.call.Taint(*o.stale)
+	return Result[V]{Value: o.value, Err: o.err, Stale: o.err == nil, Age: o.stale.Age, Reason: o.stale.Reason}
+}
+
+func (r *read[V]) maySteal(f *flight[V]) bool { return f.Data.stealable && !f.Data.loaderless }
+
+// retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, or it left the queue.
+// The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
+func (r *read[V]) retries(s *slot[V]) bool {
+	j := &s.flight.Data
+	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
+		// A leader that still waits has lost its flight to another batch, which then gave up.
+		return !s.leads || r.ctx.Err() == nil && r.plan.priority != inflight.Background
+	}
+	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
+		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent
+}
+
+// maxLinks is how many links of a span the OpenTelemetry SDK keeps by default.
+const maxLinks = 128
+
+// leaders returns the distinct spans of the reads that lead the flights.
+func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
+	for _, f := range flights {
+		if span := f.Data.span; span.IsSampled() && len(spans) < maxLinks && !slices.ContainsFunc(spans, span.Equal) {
+			spans = append(spans, span)
+		}
+	}
+	return spans
+}
+
+// A waiter is the answer stage of one batch.
+type waiter[V any] struct {
+	*read[V]
+	batch   []slot[V]
+	checked chan struct{} // closed when DropDeleted has returned; nil until it is started
+	overdue bool          // the soft deadline has passed
+}
+
+// waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.
+func (w *waiter[V]) waitAll(ctx context.Context, led bool) {
+	for i := range w.batch {
+		s := &w.batch[i]
+		if s.answered || s.leads != led {
+			continue
+		}
+		if done := w.flights.Done(s.flight); done != nil {
+			w.wait(ctx, s, done)
+		}
+	}
+}
+
+func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
+	f := s.flight
+	if !s.leads && ctx.Err() == nil {
+		if f.Data.urgent.Store(true); w.maySteal(f) {
+			w.hurry(f)
+		}
+	}
+	ctx, release := f.Watch(ctx)
+	defer release()
+	for !s.answered {
+		var timer <-chan time.Time
+		switch {
+		case w.plan.softDeadline == 0 || w.overdue:
+		case w.checked == nil:
+			timer = at(w.plan.halfway())
+		default:
+			timer = at(w.plan.softDeadline)
+		}
+		select {
+		case <-done:
+			return
+		case <-timer:
+			if w.checked == nil {
+				w.check()
+			} else {
+				w.fallBackOverdue()
+			}
+		case <-ctx.Done():
+			if w.plan.softDeadline != 0 && !w.overdue && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				w.fallBackOverdue() // this goroutine was held up past both deadlines
+			}
+			if !w.plan.shared {
+				w.end(f, outcome[V]{err: context.Cause(ctx)}) // nobody else wants the result
+			} else if !s.answered {
+				s.settle(Result[V]{Err: context.Cause(ctx)})
+			}
+			return
+		}
+	}
+}
+
+// reason returns why a last good value is the better answer for a slot, or nil.
+func (w *waiter[V]) reason(s *slot[V]) error {
+	if s.answered {
+		return nil
+	}
+	if w.flights.Done(s.flight) != nil {
+		return errSlowLoad
+	}
+	o := &s.flight.Data.outcome
+	if errors.Is(o.err, errs.ErrNotFound) || errors.Is(o.err, errs.ErrClosed) || o.wrongType || w.retries(s) {
+		return nil
+	}
+	return o.err
+}
+
+// check starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
+func (w *waiter[V]) check() {
+	if w.checked != nil {
+		return
+	}
+	var hashes []localcache.Key
+	for i := range w.batch {
+		if s := &w.batch[i]; w.plan.asksRedis && w.reason(s) != nil && w.FailSafe.Peek(s.Hash).Value != nil {
+			hashes = append(hashes, s.Hash)
+		}
+	}
+	checked, failSafe := make(chan struct{}), w.FailSafe
+	if w.checked = checked; len(hashes) == 0 || !w.Scope.Go(w.ctx, func(ctx context.Context) {
+		defer close(checked)
+		failSafe.DropDeleted(ctx, hashes)
+	}) {
+		close(checked)
+	}
+}
+
+// fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows.
+func (w *waiter[V]) fallBackFailed() {
+	if !w.plan.fallsBack || !slices.ContainsFunc(w.batch, func(s slot[V]) bool { return w.reason(&s) != nil }) {
+		return
+	}
+	var timer <-chan time.Time
+	if w.plan.softDeadline != 0 {
+		timer = at(w.plan.softDeadline)
+	}
+	w.check()
+	select {
+	case <-w.checked:
+	case <-timer:
+	case <-w.ctx.Done():
+		if !errors.Is(w.ctx.Err(), context.DeadlineExceeded) {
+			return
+		}
+	}
+	w.fallBack()
+}
+
+// fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
+func (w *waiter[V]) fallBackOverdue() {
+	w.overdue = true
+	w.check()
+	w.fallBack()
+}
+
+// fallBack answers the slots whose flights have failed or still run with their last good values.
+func (w *waiter[V]) fallBack() {
+	for i := range w.batch {
+		s := &w.batch[i]
+		reason := w.reason(s)
+		if reason == nil {
+			continue
+		}
+		// A read that must not ask Redis gets no value that needs the check.
+		last := w.FailSafe.Peek(s.Hash)
+		if last.Value != nil && (w.plan.asksRedis || !w.Node.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+			w.Counts.FailSafe.Add(1)
+			w.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
+			s.settle(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/names"
+	"github.com/go-nearcache/nearcache/internal/cache/refill"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// The reads in this file have no user waiting for an answer. Each is the same pipeline with its own plan.
+
+// runOne reads one key without a look at L1, and returns how its flight ended.
+func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcome[V] {
+	batch := []slot[V]{{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}}}
+	p.run(ctx, pl, trace.SpanContextFromContext(ctx), batch)
+	return batch[0].flight.Data.outcome
+}
+
+// Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long
+// another attempt is useless: another node is at work, or the push of its result is on its way.
+func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFunc[V]) (pauses []time.Duration) {
+	pl := plan[V]{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
+	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
+	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}} })
+	p.run(inflight.Outside(ctx), pl, trace.SpanContextFromContext(ctx), batch)
+	return lists.Map(batch, func(s slot[V]) time.Duration {
+		if ctx.Err() != nil || s.flight.Data.outcome.stored {
+			return 0
+		}
+		ttl := cmp.Or(max(s.flight.Data.reply.Life, 0), p.Expiry.TTL)
+		return min(max(min(ttl, p.Expiry.RefreshWindow(ttl))/4, time.Millisecond), p.LeaseTTL())
+	})
+}
+
+// Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
+func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
+	return lists.Map(keys, func(key string) time.Duration {
+		o := p.runOne(inflight.Outside(ctx), plan[V]{asksRedis: true}, key)
+		if o.err == nil && p.due(key, o.reply) && p.owner(key).Refuses(servers.Writes) == nil {
+			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {
+				return 0
+			}
+		}
+		return time.Hour
+	})
+}
+
+// FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does not decode.
+func (p *Pipeline[V]) FromRedis(ctx context.Context, key string) (V, l2.State, error) {
+	o := p.runOne(ctx, plan[V]{asksRedis: true}, key)
+	if o.reply == nil {
+		return o.value, l2.Unavailable, o.err
+	}
+	return o.value, o.reply.State, o.err
+}
+
+// FromSource returns what the loader says, and stores nothing.
+func (p *Pipeline[V]) FromSource(ctx context.Context, key string, caller LoadFunc[V]) (V, error) {
+	pl := plan[V]{priority: inflight.Background}
+	pl.load, pl.loadMany = p.loaders(caller, false)
+	o := p.runOne(inflight.Outside(ctx), pl, key)
+	if o.stale != nil {
+		o.err = p.staleInput(o.stale)
+	}
+	return o.value, o.err
+}
+
+// ForUpdate returns an item's current value and what its key holds, once no load or write of the key is running.
+// If the value had to be loaded, the key holds a lease from before that load. The caller must replace it or give it back.
+func (p *Pipeline[V]) ForUpdate(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
+	pl := plan[V]{asksRedis: true, lease: toUpdate, seesPrevious: true}
+	pl.load, pl.loadMany = p.loaders(nil, false)
+	pl.call, pl.priority = callerOf(ctx)
+	inflight.InputsOf(ctx).Refuse("", "Compute has called Update")
+	o := p.runOne(ctx, pl, key)
+	if o.reply == nil || o.reply.State == l2.Unavailable || o.wrongType {
+		return value, false, held, o.err
+	}
+	return o.value, o.err == nil, *o.reply, nil
+}
+
+// Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
+func (p *Pipeline[V]) Items() iter.Seq[refill.Item] {
+	return func(yield func(refill.Item) bool) {
+		if p.Flags()&Untracked != 0 {
+			return
+		}
+		for name, added := range p.names.Newest() {
+			if !yield(refill.Item{Cache: p, Name: name, Key: p.View.Key(name), Added: added}) {
+				return
+			}
+		}
+	}
+}
+
+// needsName reports whether L1 holds an entry that was stored no later than this copy of its name.
+func (p *Pipeline[V]) needsName(key string, added names.Time) bool {
+	filled, ok := p.View.FilledAt(p.View.Key(key))
+	return ok && !names.At(int64(filled)).After(added)
+}
+
+// Refill rereads entries that L1 held before the server's tracking connection was lost. It implements refill.Cache.
+func (p *Pipeline[V]) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
+	batch := make([]slot[V], 0, len(items))
+	for _, item := range items {
+		if p.needsName(item.Name, item.Added) {
+			batch = append(batch, slot[V]{Lookup: Lookup[V]{Key: item.Name, Hash: item.Key}})
+		}
+	}
+	p.run(ctx, plan[V]{asksRedis: true, fillsL1: true, batch: true, refill: from}, trace.SpanContext{}, batch)
+	for _, s := range batch {
+		if s.flight == nil {
+			continue
+		}
+		done.Asked++
+		reply := s.flight.Data.outcome.reply
+		if reply == nil || reply.State == l2.Unavailable {
+			continue
+		}
+		done.Bytes += len(reply.Data)
+		if s.flight.Token.Current() {
+			done.Refilled++
+		}
+	}
+	return done
+}

@@ -1,0 +1,228 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A flight is the fetch and, if needed, the load of one key.
+type flight[V any] = inflight.Flight[job[V]]
+
+// A job is the pipeline's state of a flight.
+type job[V any] struct {
+	// These never change.
+	key        string
+	span       trace.SpanContext // of the leader
+	loaderless bool              // the leader has no loader
+	stealable  bool              // the leader is a batch, so the load may wait in its queue
+
+	// These belong to the goroutine that currently drives the flight.
+	from     *servers.Server
+	beganAt  uint64        // when it took its token: see Pipeline.clock
+	maxTTL   time.Duration // in L1
+	lastGood uint64        // the token of fail-safe
+	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
+	reply    l2.Reply      // what Redis held at the last fetch
+	presumed bool          // Redis was not asked, and the reply is a guess: see presumeMissing
+	previous *V            // the value that a refresh replaces
+
+	awaited      *claim[V]          // the last load of this process that it waited for
+	leases       [][]byte           // the leases of loads that it has waited for
+	waitingSince localcache.Instant // for the first of them
+	outwaited    bool               // it has waited for a load without a lease, which did not answer it
+
+	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
+	urgent atomic.Bool // a reader other than the leader waits for it
+
+	inputDeadline atomic.Int64 // until when a derived value may rest on the result; 0 if L1 must not keep it
+
+	outcome outcome[V] // valid once the flight has ended
+}
+
+// An outcome is how a flight ended.
+type outcome[V any] struct {
+	value  V
+	absent bool // the source has no such item; err is an ErrNotFound
+	err    error
+	reply  *l2.Reply           // what the key holds, if that is what ended the flight
+	stale  *inflight.Staleness // the loader has read a stale value
+	stored bool                // Redis accepted the loaded value
+
+	withoutTTL bool // a batch reads the TTL after it has published the outcome
+	wrongType  bool // the key holds no string, which fail-safe must not hide
+}
+
+// start gives each open slot a flight, and fetches those that this read leads.
+// The flights of one round trip begin just before it is sent, so no other reader waits for a key that has not been requested.
+func (r *read[V]) start(batch []slot[V]) {
+	var led []*flight[V]
+	limit, sent := 0, false
+	for i := range batch {
+		s := &batch[i]
+		switch {
+		case s.answered:
+			continue
+		case sent && len(led) == 0 && servers.Expired(r.ctx):
+			s.settle(Result[V]{Err: expired(r.ctx)})
+			continue
+		}
+		if r.coalesce(s); !s.leads {
+			continue
+		}
+		if len(led) == 0 {
+			if limit = len(batch) - i; r.plan.shared && limit > 1 {
+				limit = min(limit, r.owner(s.Key).Portion(&r.weight))
+			}
+			led = make([]*flight[V], 0, limit)
+		}
+		if led = append(led, s.flight); len(led) == limit {
+			r.send(led, i < len(batch)-1)
+			led, sent = nil, true
+		}
+	}
+	if len(led) > 0 {
+		r.send(led, false)
+	}
+}
+
+// send fetches flights. If fail-safe may have to answer first, it does so on another goroutine, and waits only to pace further round trips.
+func (r *read[V]) send(flights []*flight[V], more bool) {
+	if r.plan.softDeadline == 0 {
+		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
+		return
+	}
+	done := make(chan struct{})
+	r.detach(flights, func(ctx context.Context) {
+		defer close(done)
+		r.fetch(ctx, flights)
+	})
+	if more {
+		select {
+		case <-done:
+		case <-r.ctx.Done():
+		case <-at(r.plan.halfway()):
+		}
+	}
+}
+
+func at(instant localcache.Instant) <-chan time.Time {
+	return time.After(instant.Sub(localcache.Now()))
+}
+
+// coalesce joins the running flight of a key if the plan allows it, and otherwise begins one.
+func (r *read[V]) coalesce(s *slot[V]) {
+	// A nested load must keep its priority, or it could wait for the slot of the loader that waits for it. So with a limit, a nested
+	// read joins no flight, and no other read takes over its flights. It still shares loads.
+	apart, joinBound := r.plan.Nested && r.Limiter.Max > 0, r.plan.NotBefore
+	if apart {
+		joinBound = localcache.Never
+	}
+	prepare := func(j *job[V]) {
+		j.key, j.span, j.beganAt = s.Key, r.span, r.clock.Load()
+		j.loaderless, j.stealable = !r.plan.loads(), r.plan.batch && !apart
+	}
+	name := inflight.Name{Key: s.Hash}
+	var from *servers.Server
+	if r.plan.shared {
+		from = r.Node.Servers.ReaderOf(r.Keys.Prefix, s.Key, r.plan.NotBefore)
+		if s.flight, s.leads = r.flights.Join(name, from, joinBound, prepare); !s.leads {
+			r.Counts.Coalesced.Add(1)
+			return
+		}
+		filled, held := r.View.FilledAt(s.Hash)
+		s.flight.Data.replaces = held && (s.Result == localcache.Stale || filled >= r.plan.Began)
+	} else {
+		from = cmp.Or(r.plan.refill, r.owner(s.Key))
+		f := &flight[V]{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}
+		if r.plan.refill != nil {
+			// This token loses against a push, and against any reader that asks for the key meanwhile.
+			var kept bool
+			if f.Token, kept = r.View.Reread(s.Hash, from.Shard); !kept {
+				s.answered = true
+				return
+			}
+		}
+		prepare(&f.Data)
+		s.flight, s.leads = f, true
+	}
+	j := &s.flight.Data
+	j.from, j.maxTTL = from, r.maxLocalTTL(from)
+	if r.plan.remembers {
+		j.lastGood = r.FailSafe.Token()
+	}
+}
+
+// publish gives the outcome to the flight's readers. It reports false if the flight had already ended.
+func (p *Pipeline[V]) publish(f *flight[V], o outcome[V]) bool {
+	var content string
+	if o.reply != nil && (o.err == nil || o.absent) {
+		content = o.reply.Content()
+	}
+	return p.flights.Publish(f, content, func(j *job[V]) { j.outcome = o })
+}
+
+// end publishes the outcome and removes the flight.
+func (p *Pipeline[V]) end(f *flight[V], o outcome[V]) bool {
+	defer p.flights.Remove(f)
+	return p.publish(f, o)
+}
+
+func (p *Pipeline[V]) fail(flights []*flight[V], err error) {
+	for _, f := range flights {
+		p.end(f, outcome[V]{err: err})
+	}
+}
+
+// guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a PanicError.
+func (p *Pipeline[V]) guarded(flights []*flight[V], stage func()) {
+	guard.Catch(stage, func(ending *guard.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
+}
+
+// spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on one.
+// A load that stores nothing ends with its caller.
+func (r *read[V]) spawn(do func(context.Context)) (started bool) {
+	run := func(ctx context.Context) {
+		defer func() {
+			r.spawning.Lock()
+			defer r.spawning.Unlock()
+			r.goroutines--
+		}()
+		if r.plan.lease == noLease {
+			var cancel context.CancelCauseFunc
+			ctx, cancel = context.WithCancelCause(ctx)
+			defer cancel(context.Canceled)
+			defer context.AfterFunc(r.ctx, func() { cancel(context.Cause(r.ctx)) })()
+		}
+		do(ctx)
+	}
+	r.spawning.Lock()
+	defer r.spawning.Unlock()
+	if r.goroutines > 0 {
+		r.Scope.GoOn(r.ctx, run)
+	} else if !r.Scope.Go(r.ctx, run) {
+		return false
+	}
+	r.goroutines++
+	return true
+}
+
+// detach hands flights to a stage on a new goroutine.
+func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
+	if !r.spawn(func(ctx context.Context) { r.guarded(flights, func() { stage(ctx) }) }) {
+		r.fail(flights, errs.ErrClosed)
+	}
+}
+
+// expired is the error of a context for which servers.Expired is true. The context itself may not have noticed its deadline yet.
+func expired(ctx context.Context) error { return cmp.Or(context.Cause(ctx), context.DeadlineExceeded) }

@@ -1,0 +1,258 @@
+package readthrough
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// fetch asks Redis and settles the flights. Almost every miss ends here, on the caller's goroutine.
+func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
+	if !r.plan.batch && r.mayPresume(flights[0]) && r.Node.Vacancies.Take(flights[0].Key) {
+		r.presumeMissing(flights[0])
+		return
+	}
+	r.settle(ctx, flights, r.ask(ctx, flights, !r.plan.batch))
+}
+
+// presumeMissing skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
+func (r *read[V]) presumeMissing(f *flight[V]) {
+	f.Data.reply, f.Data.presumed = l2.Reply{State: l2.Missing}, true
+	r.enqueue([]*flight[V]{f})
+}
+
+// mayPresume reports whether a wrong guess would do no harm. Nothing known must delay or refuse the lease, because a value in Redis would answer
+// the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
+func (r *read[V]) mayPresume(f *flight[V]) bool {
+	j := &f.Data
+	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Untroubled(j.from) &&
+		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
+}
+
+// refetch asks the key's primary again, after a wait.
+func (r *read[V]) refetch(ctx context.Context, f *flight[V]) {
+	f.Data.from, f.Data.presumed = r.owner(f.Data.key), false
+	r.renew(f)
+	r.ask(ctx, []*flight[V]{f}, true)
+}
+
+// renew replaces a token that ended while the flight waited. The flight then counts as begun now, so it keeps its old token while a
+// load of this process, or its result in L1, may still answer it.
+func (r *read[V]) renew(f *flight[V]) {
+	j := &f.Data
+	if !r.plan.shared || r.Node.Bus != nil || f.Token.Current() || !f.Token.Of(j.from.Shard) || r.loads.Running(f.Key) != nil {
+		return
+	}
+	if _, held := r.View.FilledAt(f.Key); !held && r.flights.Renew(f, j.from) {
+		j.beganAt, j.maxTTL = r.clock.Load(), r.maxLocalTTL(j.from)
+	}
+}
+
+// ask sets the reply of each flight, and reports whether the replies include TTLs. A single key comes with its TTL.
+// For several keys the TTLs cost more than the values, so a user's read waits for them only if it must replace entries of L1.
+func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (withTTLs bool) {
+	if slices.ContainsFunc(flights, r.withoutRedis) {
+		if flights = slices.DeleteFunc(slices.Clone(flights), r.withoutRedis); len(flights) == 0 {
+			return true
+		}
+	}
+	remote, asking := r.Node.Remote, ctx
+	if slices.ContainsFunc(flights, func(f *flight[V]) bool { return !f.Confirmed }) {
+		asking = identity.FromPrimary(ctx)
+	}
+	if single {
+		j := &flights[0].Data
+		r.flights.Fetch(flights[0], func() string {
+			j.reply = remote.FetchFor(asking, j.from, r.Keys.Full(j.key))
+			return j.reply.Content()
+		})
+		return true
+	}
+	keys, from := r.addresses(flights)
+	replies := remote.FetchWeighed(asking, keys, from, &r.weight, &r.silent)
+	if r.plan.foreground && !r.plan.loads() {
+		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
+		if remote.RefuseOtherTypes(ctx, keys, replies) != nil {
+			for i := range replies {
+				replies[i].Shard = nil // so that no absence is stored
+			}
+		}
+	}
+	for i, f := range flights {
+		f.Data.reply = replies[i]
+	}
+	if withTTLs = !r.plan.foreground || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.replaces }); withTTLs {
+		r.askTTLs(ctx, lists.Filter(flights, holdsResult))
+	}
+	return withTTLs
+}
+
+var errUnfindable = errors.New("the generations of the item's tags are unknown")
+
+// withoutRedis sets the reply of a flight for which Redis is not asked, and reports whether it did.
+func (r *read[V]) withoutRedis(f *flight[V]) bool {
+	switch {
+	case !r.plan.asksRedis:
+		f.Data.reply = l2.Reply{State: l2.Nowhere}
+	case r.Registry != nil && !r.Registry.Findable(f.Data.key):
+		f.Data.reply = l2.Reply{State: l2.Unavailable, Err: errUnfindable}
+	default:
+		return false
+	}
+	return true
+}
+
+func holdsResult[V any](f *flight[V]) bool {
+	return f.Data.reply.State == l2.Held || f.Data.reply.State == l2.Negative
+}
+
+// askTTLs adds the TTLs to the replies. A write in between does no harm, because its push ends the token.
+func (r *read[V]) askTTLs(ctx context.Context, flights []*flight[V]) {
+	if len(flights) == 0 {
+		return
+	}
+	keys, from := r.addresses(flights)
+	replies := lists.Map(flights, func(f *flight[V]) l2.Reply { return f.Data.reply })
+	r.Node.Remote.Lives(ctx, keys, from, replies)
+	for i, f := range flights {
+		f.Data.reply = replies[i]
+	}
+}
+
+func (r *read[V]) addresses(flights []*flight[V]) (keys []string, from []*servers.Server) {
+	keys, from = make([]string, len(flights)), make([]*servers.Server, len(flights))
+	for i, f := range flights {
+		keys[i], from[i] = r.Keys.Full(f.Data.key), f.Data.from
+	}
+	return keys, from
+}
+
+// settle ends the flights whose reply is an answer, and queues the others.
+func (r *read[V]) settle(ctx context.Context, flights []*flight[V], withTTLs bool) {
+	var published, cutOff, open []*flight[V]
+	for _, f := range flights {
+		switch o, final := r.interpret(ctx, &f.Data); {
+		case final && (withTTLs || !r.plan.fillsL1 || !holdsResult(f)):
+			r.keepFetched(ctx, f, o)
+			r.dropReplaced(f)
+			r.end(f, o)
+		case final:
+			o.withoutTTL = true
+			r.publish(f, o)
+			published = append(slices.Grow(published, len(flights)-len(published)), f)
+		case f.Data.reply.State == l2.Unavailable && servers.Expired(ctx):
+			f.Data.from = r.owner(f.Data.key)
+			cutOff = append(cutOff, f)
+		default:
+			r.dropReplaced(f)
+			open = append(open, f)
+		}
+	}
+	if len(published) > 0 {
+		r.keepLater(published)
+	}
+	if len(cutOff) > 0 {
+		r.fetchLater(cutOff)
+	}
+	r.enqueue(open)
+}
+
+// fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
+func (r *read[V]) fetchLater(flights []*flight[V]) {
+	r.detach(flights, func(ctx context.Context) { r.settle(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
+}
+
+// keepLater reads the TTLs of published flights and stores their values, while the reader goes on.
+func (r *read[V]) keepLater(flights []*flight[V]) {
+	r.detach(flights, func(ctx context.Context) {
+		wanted := lists.Filter(flights, func(f *flight[V]) bool { return f.Token.Live() || r.plan.remembers })
+		r.askTTLs(ctx, wanted)
+		for _, f := range wanted {
+			r.keepFetched(ctx, f, f.Data.outcome)
+		}
+		for _, f := range flights {
+			r.flights.Remove(f)
+		}
+	})
+}
+
+// interpret turns a reply into an outcome. The outcome is not final if the plan goes on to a wait or a load.
+// A value that does not decode counts as missing, so that a load replaces it.
+func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final bool) {
+	loads := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
+	o.reply = &j.reply
+	switch j.reply.State {
+	case l2.Held:
+		value, err := r.Codec.Decode(j.reply.Data)
+		if err != nil {
+			if o.err = err; r.plan.foreground || r.plan.lease == toUpdate {
+				o.err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
+			}
+			return o, !loads
+		}
+		if r.plan.lease == toRefresh && r.due(j.key, &j.reply) {
+			j.previous = new(value)
+			return o, false
+		}
+		o.value = value
+		r.count(&r.Counts.RemoteHits)
+	case l2.Negative:
+		o.absent, o.err = true, errs.ErrNotFound
+		r.count(&r.Counts.RemoteNegatives)
+	case l2.Missing:
+		o.err = errs.ErrNotFound
+		r.count(&r.Counts.RemoteMisses)
+		return o, !loads
+	case l2.Refused:
+		o.err, o.wrongType = j.reply.Err, true
+	case l2.Unavailable:
+		if servers.Expired(ctx) {
+			o.err = expired(ctx)
+			return o, !r.plan.shared || errors.Is(o.err, errs.ErrClosed)
+		}
+		if loads && r.plan.lease != toUpdate {
+			return o, false
+		}
+		o.err = r.Node.Unavailable(r.Keys.Cache, j.reply.Err)
+	case l2.Leased, l2.Nowhere:
+		if loads || j.reply.State == l2.Leased && r.plan.waits() {
+			return o, false
+		}
+		o.err = fmt.Errorf("%w: cache %q: Redis was not asked or did not know, nothing is in L1, and there is no loader", errs.ErrUnavailable, r.Keys.Cache)
+	}
+	return o, true
+}
+
+// count counts an event of a user's read.
+func (r *read[V]) count(counter *atomic.Uint64) {
+	if r.plan.foreground {
+		counter.Add(1)
+	}
+}
+
+// due reports whether the value in a reply is in its refresh window.
+func (p *Pipeline[V]) due(key string, reply *l2.Reply) bool {
+	at := p.refreshAt(key, reply)
+	return at != 0 && at <= reply.Fetched
+}
+
+// refreshAt returns when the refresh window of the value in a reply opens, or 0 for never.
+func (p *Pipeline[V]) refreshAt(key string, reply *l2.Reply) localcache.Instant {
+	if p.Refresher == nil || reply.State != l2.Held || reply.Life <= 0 { // it does not expire, or its TTL is unknown
+		return 0
+	}
+	original := p.Expiry.TTL
+	if p.Origins != nil {
+		original = p.Origins.TTL(p.View.Key(key), reply.Fetched, reply.Life)
+	}
+	return reply.Fetched.Add(reply.Life - p.Expiry.RefreshWindow(original))
+}

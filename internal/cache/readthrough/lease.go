@@ -1,0 +1,234 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A leaseKind says which right a load needs, and so what becomes of its result.
+type leaseKind uint8
+
+const (
+	noLease   leaseKind = iota // the result goes to the reader alone
+	toFill                     // a marker in the key, which the result replaces
+	toRefresh                  // an election beside the key, whose value stays until the result replaces it
+	toUpdate                   // a marker in the key, which is handed to the writer with the result
+)
+
+// errLeased is the refusal of an attempt that no longer waits for the leases of other nodes: see waitsFor.
+var errLeased = errors.New("another node holds the lease")
+
+// An attempt is one flight's pass through the stages lease, load and store.
+type attempt[V any] struct {
+	*flight[V]
+	outcome[V]
+
+	claim    *claim[V] // the right to load in this process
+	marker   string    // the lease in the key, until it is replaced or handed over
+	election *election // for a refresh
+
+	refusal  error            // why Redis gave no lease
+	unstored localcache.Token // for the result of a load without a lease
+
+	result storable // set by encode
+}
+
+// leased reports whether the attempt holds the right to load in the fleet.
+func (a *attempt[V]) leased() bool { return a.marker != "" || a.election != nil }
+
+// attempt leases, loads and stores flights together. Flights that another load got first go back to waiting.
+func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
+	flights, slot := r.admit(ctx, flights)
+	defer slot.Release()
+	attempts := r.claim(ctx, flights)
+	defer r.release(ctx, attempts) // in case the user's code ends this goroutine
+	if leased := r.lease(ctx, attempts); len(leased) > 0 {
+		began, validAt := localcache.Now(), r.clock.Add(1)
+		r.beginUnstored(leased)
+		r.load(ctx, leased)
+		slot.Release()
+		r.store(ctx, leased, began, validAt)
+	}
+}
+
+// claim takes the right to load in this process.
+func (r *read[V]) claim(ctx context.Context, flights []*flight[V]) (attempts []*attempt[V]) {
+	for _, f := range flights {
+		if r.skipLoad(ctx, f) {
+			continue
+		}
+		a := &attempt[V]{flight: f}
+		if r.plan.lease != noLease {
+			load, claimed := r.loads.Claim(f.Key, f.Data.span)
+			if !claimed {
+				r.await(f, load)
+				continue
+			}
+			a.claim = load
+			f.BlockOn(&load.Claim)
+		}
+		attempts = append(attempts, a)
+	}
+	return attempts
+}
+
+// skipLoad ends a flight that needs no load or may not have one: its last load failed a moment ago, its context has ended,
+// or another load has just produced a result that satisfies all its readers.
+func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
+	if !r.plan.shared && r.flights.Done(f) == nil {
+		return true // its only reader has left
+	}
+	err := context.Cause(ctx)
+	if r.plan.foreground && r.FailSafe != nil {
+		err = cmp.Or(r.FailSafe.Peek(f.Key).Backoff, err)
+	}
+	if err != nil {
+		r.end(f, outcome[V]{err: err})
+		return true
+	}
+	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))
+}
+
+// lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
+func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*attempt[V]) {
+	if r.plan.lease == noLease || r.Node.Bus != nil {
+		return attempts
+	}
+	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
+	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight[V]) bool { return f.Data.reply.State == l2.Held && f.Data.reply.Life == 0 }))
+	var wanted []*attempt[V]
+	for _, a := range attempts {
+		switch state := a.Data.reply.State; {
+		case state == l2.Unavailable:
+			a.refusal = a.Data.reply.Err
+		case state == l2.Leased:
+			a.refusal = errLeased
+		case r.plan.lease != toUpdate && !a.Data.presumed:
+			a.refusal = r.owner(a.Data.key).Refuses(servers.Writes)
+		}
+		if a.refusal == nil {
+			wanted = append(wanted, a)
+		}
+	}
+	r.takeLeases(ctx, wanted)
+	for _, a := range attempts {
+		switch {
+		case a.leased():
+			leased = append(leased, a)
+		case a.Data.presumed: // the guess was wrong, and the reply is what the key holds
+			a.Data.presumed = false
+			r.loads.Release(a.claim)
+			r.settle(ctx, []*flight[V]{a.flight}, true)
+		case a.refusal == nil || ctx.Err() != nil: // the key holds something else by now
+			r.loads.Release(a.claim)
+			r.await(a.flight, nil)
+		case r.plan.lease == toFill:
+			leased = append(leased, a)
+		default:
+			r.loads.Release(a.claim)
+			r.end(a.flight, outcome[V]{err: fmt.Errorf("nearcache: cache %q: update: %w", r.Keys.Cache, a.refusal)})
+		}
+	}
+	if r.plan.lease == toRefresh {
+		return r.confirmDue(ctx, leased)
+	}
+	return leased
+}
+
+// takeLeases sets the markers in one round trip, and registers the keys meanwhile.
+func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
+	if len(attempts) == 0 {
+		return
+	}
+	traceParent := r.Node.Telemetry.TraceParent(ctx)
+	leases := lists.Map(attempts, func(a *attempt[V]) l2.Lease {
+		l := l2.Lease{Key: r.Keys.Full(a.Data.key), Marker: l2.NewLease(traceParent)}
+		switch r.plan.lease {
+		case toRefresh:
+			return l2.Lease{Key: r.Keys.Full(electionPrefix + a.Data.key), Marker: l2.NewLease("")}
+		case toUpdate:
+			l.Marker = l2.NewWriteMarker(traceParent)
+		}
+		if a.Data.reply.State == l2.Held {
+			l.Over = &a.Data.reply
+		} else if a.Data.presumed {
+			l.Found = &a.Data.reply
+		}
+		return l
+	})
+	registered := r.register(ctx, attempts, func(*attempt[V]) time.Duration { return r.registeredTTL() })
+	r.Node.Remote.TakeLeases(ctx, leases, r.LeaseTTL())
+	unregistered := registered()
+	for i, a := range attempts {
+		switch l := leases[i]; {
+		case !l.Acquired:
+			a.refusal = l.Err
+		case r.plan.lease == toRefresh:
+			a.election, a.refusal = &election{right: l}, unregistered
+		default:
+			if a.Data.presumed {
+				r.count(&r.Counts.RemoteMisses)
+			}
+			if a.marker = l.Marker; unregistered != nil {
+				r.Node.Remote.KeepDoubtful(l.Key) // a writer could not find the value, so it must not stay
+			}
+		}
+	}
+}
+
+// registeredTTL is the TTL that is registered before a load, when the item's own TTL is still unknown.
+func (r *read[V]) registeredTTL() time.Duration {
+	return max(r.Expiry.MaxRemote(expiry.Entry{}, 0), r.Expiry.NegativeTTL)
+}
+
+// register starts to tell the Registry about keys. The returned function waits for the result. A writer registers its own key.
+func (r *read[V]) register(ctx context.Context, attempts []*attempt[V], ttl func(*attempt[V]) time.Duration) (wait func() error) {
+	if r.Registry == nil || r.plan.lease == toUpdate || len(attempts) == 0 {
+		return func() error { return nil }
+	}
+	keys, ttls := lists.Map(attempts, func(a *attempt[V]) string { return a.Data.key }), lists.Map(attempts, ttl)
+	result := guard.Go(
+		func() error { return r.Registry.Register(ctx, keys, ttls) },
+		func(ending *guard.Ending) error { return r.Node.Panicked("the tags function", ending) })
+	return func() error { return <-result }
+}
+
+// release gives up whatever the attempts still hold. A lease that stayed would make the fleet wait for its TTL, so the end
+// of the context does not stop this.
+func (r *read[V]) release(ctx context.Context, attempts []*attempt[V]) {
+	r.releaseLeases(ctx, attempts)
+	for _, a := range attempts {
+		r.loads.Release(a.claim)
+	}
+}
+
+func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
+	held := lists.Filter(attempts, (*attempt[V]).leased)
+	if len(held) == 0 {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	background.ForEach(len(held), func(i int) {
+		if a := held[i]; a.election != nil {
+			a.election.end(ctx, r.Node.Remote)
+		} else {
+			r.Node.Remote.GiveBack(ctx, r.Keys.Full(a.Data.key), a.marker)
+		}
+		held[i].marker, held[i].election = "", nil
+	})
+}
+
+func flightsOf[V any](attempts []*attempt[V]) []*flight[V] {
+	return lists.Map(attempts, func(a *attempt[V]) *flight[V] { return a.flight })
+}

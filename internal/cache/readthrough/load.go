@@ -1,0 +1,168 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
+func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) {
+	keys, claims := make([]string, 0, len(attempts)), make([]*inflight.Claim, 0, len(attempts))
+	first := make(map[string]*attempt[V], len(attempts)) // a tagged key can be in a batch under two generations
+	for _, a := range attempts {
+		if key := r.Keys.User(a.Data.key); first[key] == nil {
+			keys, first[key] = append(keys, key), a
+		}
+		if a.claim != nil {
+			claims = append(claims, &a.claim.Claim)
+		}
+	}
+	ctx, call, err := r.Limiter.Enter(ctx, r.Keys.Cache, keys, claims)
+	if err != nil {
+		for _, a := range attempts {
+			a.err = err
+		}
+		return
+	}
+	defer call.End()
+	ctx, cancel := context.WithTimeout(r.withPrevious(ctx, attempts[0]), r.LoadTimeout)
+	defer cancel()
+	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
+	outcomes := r.callWithin(ctx, keys)
+	var failure error
+	for i, key := range keys {
+		a := first[key]
+		a.outcome = r.judge(a.Data.key, outcomes[i])
+		failure = cmp.Or(failure, errs.Failure(a.err))
+		if errs.Failure(a.err) == nil {
+			a.stale = call.Tainted()
+		}
+	}
+	for _, a := range attempts {
+		a.outcome = first[r.Keys.User(a.Data.key)].outcome
+	}
+	span.End(failure)
+}
+
+const (
+	// maxGrace is how long after LoadTimeout a loader may take to return its own error, or a tenth of LoadTimeout if that is less.
+	maxGrace = 100 * time.Millisecond
+
+	// maxStuck bounds the abandoned calls of a cache that still run.
+	maxStuck = 1000
+)
+
+// callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
+func (r *read[V]) callWithin(ctx context.Context, keys []string) []outcome[V] {
+	failAll := func(err error) []outcome[V] { return slices.Repeat([]outcome[V]{{err: err}}, len(keys)) }
+	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
+		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
+	}
+	done := guard.Go(
+		func() []outcome[V] { return r.callLoader(ctx, keys) },
+		func(ending *guard.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
+	select {
+	case outcomes := <-done:
+		return outcomes
+	case <-time.After(r.LoadTimeout + min(r.LoadTimeout/10, maxGrace)):
+	}
+	r.Counts.Abandoned.Add(1)
+	stuck := r.Counts.Stuck.Add(1)
+	go func() {
+		<-done
+		r.Counts.Stuck.Add(-1)
+	}()
+	if r.stuckLog.Allow(time.Second) {
+		r.Node.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",
+			slog.String("cache", r.Keys.Cache), slog.Int64("stuck", stuck))
+	}
+	return failAll(fmt.Errorf("nearcache: cache %q: the loader did not return after Config.LoadTimeout (%v) and was abandoned: %w", r.Keys.Cache, r.LoadTimeout, context.DeadlineExceeded))
+}
+
+// callLoader returns the loader's result for each key.
+func (r *read[V]) callLoader(ctx context.Context, keys []string) []outcome[V] {
+	if r.plan.load != nil {
+		value, err := r.plan.load(ctx, keys[0])
+		return []outcome[V]{{value: value, err: err}}
+	}
+	values, failures, rest := r.plan.loadMany(ctx, keys)
+	respelled := keycodec.OtherSpellings(keys, values)
+	unasked := len(values)
+	outcomes := lists.Map(keys, func(key string) outcome[V] {
+		value, found := values[key]
+		err, failed := failures[key]
+		switch {
+		case found:
+			unasked--
+		case !failed:
+			err = cmp.Or(rest, respelled[key], errs.ErrNotFound)
+		}
+		return outcome[V]{value: value, err: err}
+	})
+	r.Counts.LoadsUnasked.Add(uint64(unasked))
+	return outcomes
+}
+
+// judge turns what the loader returned for a key into what its readers get, and counts it.
+func (p *Pipeline[V]) judge(key string, o outcome[V]) outcome[V] {
+	p.Counts.Loads.Add(1)
+	if o.err == nil && valuecodec.IsNil(o.value) {
+		o.err = fmt.Errorf("%w: the loader of the cache %q returned a nil %T and no error for %q: return ErrNotFound if there is none",
+			errs.ErrInvalidValue, p.Keys.Cache, o.value, p.Keys.User(key))
+	}
+	switch {
+	case o.err == nil:
+	case !errors.Is(o.err, errs.ErrNotFound):
+		p.Counts.LoadErrors.Add(1)
+		o = outcome[V]{err: o.err}
+	default:
+		p.Counts.LoadNegatives.Add(1)
+		o = outcome[V]{err: o.err, absent: !errors.Is(o.err, keycodec.ErrSpelling)}
+		if !o.absent && p.spellingLog.Allow(time.Second) {
+			p.Node.Logger.LogAttrs(context.Background(), slog.LevelWarn,
+				"nearcache: LoadMany returns items under another spelling of their keys, so they are not found: return each under the key that was asked for",
+				slog.String("cache", p.Keys.Cache))
+		}
+	}
+	p.Events.Loaded(key, o.err)
+	return o
+}
+
+type previousKey struct{}
+
+// Previous returns the item's previous value from the context of a loader.
+func Previous[V any](ctx context.Context) (previous V, ok bool) {
+	get, ok := ctx.Value(previousKey{}).(func() V)
+	if ok {
+		previous = get()
+	}
+	return previous, ok
+}
+
+// withPrevious gives a single-key loader the value that a refresh replaces, or the one that fail-safe remembers.
+// It hides the value of an outer loader.
+func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Context {
+	previous := a.Data.previous
+	if previous == nil && r.FailSafe != nil {
+		previous = r.FailSafe.Peek(a.Key).Value
+	}
+	switch {
+	case previous != nil && r.plan.seesPrevious && r.plan.load != nil:
+		return context.WithValue(ctx, previousKey{}, func() V { return r.Own(*previous) })
+	case ctx.Value(previousKey{}) != nil:
+		return context.WithValue(ctx, previousKey{}, nil)
+	}
+	return ctx
+}

@@ -1,0 +1,213 @@
+package readthrough
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A Record is what L1 holds for a key: a value, or the fact that there is none.
+type Record[V any] struct {
+	Value  V
+	Absent bool
+
+	// Missing marks an absence that only means that Redis holds nothing. It does not answer a reader with a loader.
+	Missing bool
+
+	// Unstored marks a loaded value that Redis did not accept: see keepUnstored. Then at is when its load began.
+	Unstored bool
+
+	heard uint32             // see servers.Recency; atomic once the record is in L1
+	at    localcache.Instant // when a refresh is due, or 0 for never
+}
+
+// due is one comparison, in which 0 wraps around to never.
+func (r *Record[V]) due(now localcache.Instant) bool { return uint64(r.at)-1 < uint64(now) }
+
+// A Hit is a read that L1 answered.
+type Hit[V any] struct {
+	Lookup[V]
+	Query
+	Caller LoadFunc[V] // the reader's own loader, or nil
+}
+
+// Notices reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
+func (p *Pipeline[V]) Notices(q Query, found *Record[V]) bool {
+	return found.due(q.Began) || q.flags&observed != 0 || p.recency.Wants(&found.heard)
+}
+
+// Served tells the hooks and Redis about a hit.
+func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) {
+	if q.flags&(Subscribed|Watched) != 0 {
+		p.Events.Hit(l.Key, l.Found.Absent)
+	}
+	if q.flags&Recorded != 0 {
+		p.recordHit(ctx, l, q)
+	}
+	if l.Found.Unstored {
+		return
+	}
+	for _, sampler := range p.Samplers {
+		sampler.Sample(ctx, Hit[V]{l, q, caller})
+	}
+	if l.Found.due(q.Began) && q.Stores() && p.refreshes(caller) {
+		p.Refresher.Due(ctx, l.Key, l.Hash, l.Found.at, caller)
+	}
+	if p.recency.Wants(&l.Found.heard) {
+		p.recency.Note(p.Keys.Prefix, l.Key, &l.Found.heard)
+	}
+}
+
+// refreshes reports whether a reader can start a refresh. A cache that only GetFunc loads needs the reader's loader.
+func (p *Pipeline[V]) refreshes(caller LoadFunc[V]) bool {
+	return caller != nil || p.Loads() || p.Extends
+}
+
+// serve answers a slot with its record.
+func (p *Pipeline[V]) serve(ctx context.Context, s *slot[V], q Query, caller LoadFunc[V]) {
+	p.Served(ctx, s.Lookup, q, caller)
+	if s.Found.Absent {
+		p.Counts.LocalNegatives.Add(1)
+		s.settle(Result[V]{Err: errs.ErrNotFound})
+		return
+	}
+	s.answered, s.answer.Value = true, s.Found.Value
+	s.answer.Revalidating = p.Expiry.StaleWhileRevalidate > 0 && !s.Found.Unstored && s.Found.due(q.Began)
+}
+
+// local answers what L1 can answer after all: cached absence, entries that a fence confirms, and whatever the mode of the
+// key's server allows. It returns how many slots are left for Redis.
+func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []slot[V]) (missing int) {
+	fences := p.fenceAll(ctx, pl, batch)
+	for i := range batch {
+		s := &batch[i]
+		switch err := p.lookAgain(ctx, pl, s, fences); {
+		case err != nil:
+			s.settle(Result[V]{Err: err})
+		case s.Result == localcache.Hit:
+			p.serve(ctx, s, q, pl.caller)
+		case ctx.Err() != nil:
+			s.settle(Result[V]{Err: context.Cause(ctx)})
+		default:
+			p.Events.Miss(s.Key)
+			missing++
+		}
+		if pl.inputs != nil && (s.answer.Stale || errs.Failure(s.answer.Err) != nil) {
+			pl.inputs.Refuse(p.Keys.Full(s.Key), inputs.Failed)
+		}
+	}
+	return missing
+}
+
+// fenceAll fences the servers of a batch in parallel and once each, so a hung connection costs the read one RemoteTimeout.
+func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]) (fences map[*servers.Server]error) {
+	if len(batch) == 1 {
+		return nil // lookAgain fences without the allocations
+	}
+	var stale []*servers.Server
+	for i := range batch {
+		if s := &batch[i]; s.Result == localcache.Stale && !s.Found.Unstored {
+			if owner := p.owner(s.Key); !slices.Contains(stale, owner) && !owner.Degraded() && pl.WantsFence(owner, s.Result) {
+				stale = append(stale, owner)
+			}
+		}
+	}
+	if len(stale) == 0 {
+		return nil
+	}
+	results := make([]error, len(stale))
+	_ = servers.InParallel(stale, func(s *servers.Server) error {
+		results[slices.Index(stale, s)] = pl.fence(ctx, s)
+		return nil
+	})
+	for i, s := range stale {
+		lists.Put(&fences, s, results[i])
+	}
+	return fences
+}
+
+// fence leaves half of the time until the soft deadline to Redis and fail-safe.
+func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
+	if pl.softDeadline != 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, pl.halfway().Time())
+		defer cancel()
+	}
+	return s.FenceShortly(ctx)
+}
+
+// lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.
+func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fences map[*servers.Server]error) (err error) {
+	if err := p.Check(s.Key); err != nil {
+		return err
+	}
+	if s.Found != nil && s.Found.Missing && pl.loads() {
+		s.Found, s.Result = nil, localcache.Miss
+	}
+	owner := p.owner(s.Key)
+	if s.Result == localcache.Stale && s.Found.Unstored {
+		if s.Found.at >= pl.NotBefore && (owner.Shard.Live() || p.Node.Rules.OnDisconnect != reads.Fail) {
+			p.reader.LookedAgain.Add(1)
+			p.Counts.LocalUnstored.Add(1)
+			s.Result = localcache.Hit
+			return nil
+		}
+		s.Found, s.Result = nil, localcache.Miss
+	}
+	if owner.Degraded() {
+		p.lookDegraded(pl, s, owner)
+		return nil
+	}
+	var asOf localcache.Instant
+	s.Found, s.Result, asOf, err = p.reader.LookAgain(owner, s.Hash, pl.Query, s.Found, s.Result, func() error {
+		if err, fenced := fences[owner]; fenced {
+			return err
+		}
+		return pl.fence(ctx, owner)
+	})
+	if asOf != 0 {
+		p.markStale(pl, s, localcache.Now().Sub(asOf), errs.ErrDisconnected)
+	}
+	return err
+}
+
+// lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
+func (p *Pipeline[V]) lookDegraded(pl *plan[V], s *slot[V], owner *servers.Server) {
+	switch mode := owner.Mode(); {
+	case mode == servers.ByNothing:
+		p.reader.Bypassed.Add(1)
+	case s.Result == localcache.Stale && !pl.Bounded && !pl.Nested:
+		if s.Found, s.Result = p.reader.Look(s.Hash, localcache.Now(), math.MinInt64); s.Result == localcache.Hit {
+			info, _ := p.View.Peek(s.Hash)
+			p.markStale(pl, s, info.Age, degradedError(mode))
+		}
+	}
+}
+
+// degradedError is why a degraded L1 served a value. Returning it allocates nothing.
+type degradedError servers.Mode
+
+func (e degradedError) Error() string {
+	return fmt.Sprintf("nearcache: L1 is degraded to %q: %v", servers.Mode(e), tracking.ErrNoTracking)
+}
+
+func (degradedError) Unwrap() error { return tracking.ErrNoTracking }
+
+func (p *Pipeline[V]) markStale(pl *plan[V], s *slot[V], age time.Duration, reason error) {
+	pl.call.Taint(inflight.Staleness{Age: age, Reason: reason})
+	if !s.Found.Absent {
+		p.Counts.LocalStale.Add(1)
+		s.answer.Stale, s.answer.Age, s.answer.Reason = true, age, reason
+	}
+}

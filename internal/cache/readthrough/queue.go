@@ -1,0 +1,210 @@
+package readthrough
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// MaxBatch is how many keys one call of LoadMany gets, because databases limit the length of a key list.
+const MaxBatch = 500
+
+// regroupDelay is how long a call of LoadMany waits for the other keys of its batch, which return from their waits one by one.
+const regroupDelay = 5 * time.Millisecond
+
+// A queue holds the flights of one read that wait for a loader call. Only running loaders count as workers: waits for other
+// loads happen aside. Another reader that wants a queued key takes it over, so that it does not wait for the whole batch.
+type queue[V any] struct {
+	mu      sync.Mutex
+	ready   []*flight[V]
+	workers int
+
+	starting atomic.Int32 // workers that have not looked at the queue yet; the others are busy with a call
+	waits    atomic.Int32 // how often a flight has waited aside
+}
+
+// enqueue takes over flights that Redis did not settle.
+func (r *read[V]) enqueue(flights []*flight[V]) {
+	var ready []*flight[V]
+	for _, f := range flights {
+		if r.waitsFor(&f.Data) {
+			r.await(f, nil)
+			continue
+		}
+		f.Data.queued.Store(true)
+		if f.Data.stealable && f.Data.urgent.Load() {
+			r.hurry(f)
+		} else {
+			ready = append(ready, f)
+		}
+	}
+	if len(ready) > 0 {
+		r.push(ready)
+	}
+}
+
+// hurry starts the load of a queued flight at once, beyond the limit of workers.
+func (r *read[V]) hurry(f *flight[V]) {
+	if f.Data.queued.CompareAndSwap(true, false) {
+		one := []*flight[V]{f}
+		r.detach(one, func(ctx context.Context) { r.attempt(ctx, one) })
+	}
+}
+
+// push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
+func (r *read[V]) push(flights []*flight[V]) {
+	q := &r.queue
+	q.mu.Lock()
+	q.ready = append(q.ready, flights...)
+	calls := (len(q.ready) + r.batchSize() - 1) / r.batchSize()
+	more := max(min(calls-int(q.starting.Load()), r.maxWorkers()-q.workers), 0)
+	q.workers += more
+	q.starting.Add(int32(more))
+	q.mu.Unlock()
+	for range more {
+		if !r.spawn(r.work) {
+			q.starting.Add(-1)
+			for next, ok := r.next(); ok; next, ok = r.next() {
+				r.fail(next, errs.ErrClosed)
+			}
+		}
+	}
+}
+
+// maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
+func (r *read[V]) maxWorkers() int {
+	if r.ctx.Err() != nil {
+		return 1
+	}
+	return background.MaxParallel
+}
+
+func (r *read[V]) batchSize() int {
+	if r.plan.loadMany != nil {
+		return MaxBatch
+	}
+	return 1
+}
+
+// next takes the flights for one loader call. If it reports false, the worker has been retired.
+func (r *read[V]) next() (flights []*flight[V], ok bool) {
+	q := &r.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for ; len(q.ready) > 0 && len(flights) < r.batchSize() && q.workers <= r.maxWorkers(); q.ready = q.ready[1:] {
+		if f := q.ready[0]; f.Data.queued.CompareAndSwap(true, false) {
+			flights = append(flights, f)
+		}
+	}
+	if len(flights) == 0 {
+		q.workers--
+	}
+	return flights, len(flights) > 0
+}
+
+func (r *read[V]) work(ctx context.Context) {
+	if r.plan.batch && r.plan.loadMany != nil && r.queue.waits.Load() > 1 {
+		_ = background.Pause(ctx, regroupDelay) // attempt reports the end of ctx
+	}
+	r.queue.starting.Add(-1)
+	retired := false
+	defer func() {
+		if !retired { // the user's code has ended this goroutine, so another one takes its place
+			r.queue.mu.Lock()
+			r.queue.workers--
+			r.queue.mu.Unlock()
+			r.push(nil)
+		}
+	}()
+	for flights, ok := r.next(); ok; flights, ok = r.next() {
+		r.guarded(flights, func() { r.attempt(ctx, flights) })
+	}
+	retired = true
+}
+
+// await waits aside for a running load of this process or, if that is nil, for the end of the lease in Redis. Then it ends
+// the flight with that load's result, or settles it with what Redis holds.
+func (r *read[V]) await(f *flight[V], running *claim[V]) {
+	one := []*flight[V]{f}
+	if !r.plan.waits() {
+		r.end(f, outcome[V]{}) // the other load does the work of this refresh
+		return
+	}
+	r.queue.waits.Add(1)
+	r.detach(one, func(ctx context.Context) {
+		switch {
+		case running != nil:
+			ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, telemetry.ScopeProcess, r.dependOn(f, running))
+			span.End(background.Wait(ctx, running.Done))
+		case r.skipLoad(ctx, f):
+			return
+		case !r.awaitLease(ctx, f):
+			r.settle(ctx, one, true)
+			return
+		}
+		if !r.takeShared(f) {
+			r.refetch(ctx, f)
+			r.settle(ctx, one, true)
+		}
+	})
+}
+
+// dependOn records that a flight waits for a load of this process, and returns that load's span.
+func (r *read[V]) dependOn(f *flight[V], running *claim[V]) trace.SpanContext {
+	if f.Data.awaited == nil {
+		r.count(&r.Counts.Coalesced)
+	}
+	f.Data.awaited = running
+	f.BlockOn(&running.Claim)
+	return running.Span
+}
+
+// awaitLease waits until the key's lease may have ended: by a push, by its TTL, or by the end of the load in this process.
+// It first subscribes, and then makes sure that it has missed no push: by the flight's token, or else by another fetch.
+// It reports false if that fetch found no lease to wait for.
+func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
+	pushed, release := r.waiters.Add(f.Key)
+	defer release()
+	running := r.loads.Running(f.Key)
+	if j := &f.Data; j.reply.State != l2.Leased || j.reply.Life == 0 || j.from.Primary != nil || !f.Token.Current() {
+		r.refetch(ctx, f)
+	}
+	full, reply := r.Keys.Full(f.Data.key), f.Data.reply
+	if !r.waitsFor(&f.Data) {
+		return false
+	}
+	f.Data.noteLease()
+	scope, leader, done := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data)), (<-chan struct{})(nil)
+	if running == nil {
+		r.count(&r.Counts.LeaseWaits)
+	} else {
+		scope, leader, done = telemetry.ScopeProcess, r.dependOn(f, running), running.Done
+	}
+	ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, scope, leader)
+	defer func() { span.End(context.Cause(ctx)) }()
+	limit := r.LeaseTTL()
+	if reply.Life != l2.NoExpiry {
+		limit = min(limit, reply.Life+time.Millisecond)
+	}
+	select {
+	case <-pushed:
+		if running != nil && running.Storing.Load() { // the push is probably its own, and its result is about to be shared
+			_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
+		}
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(r.Node.PollInterval(full, limit)):
+		if reply.Life == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
+			_, _ = r.Node.Remote.Replace(ctx, full, string(reply.Data), nil, 0)
+		}
+	}
+	return true
+}

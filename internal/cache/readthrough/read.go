@@ -1,0 +1,173 @@
+package readthrough
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Lookup is a key with the result of the first look at L1.
+type Lookup[V any] struct {
+	Key    string
+	Hash   localcache.Key
+	Found  *Record[V]
+	Result localcache.Result
+}
+
+// A Result is the answer for one key. The fields mean what they mean in the root package's Item.
+type Result[V any] struct {
+	Value               V
+	Err                 error
+	Stale, Revalidating bool
+	Age                 time.Duration
+	Reason              error
+}
+
+// A Failure is the error of one key of a batch.
+type Failure struct {
+	Key string
+	Err error
+}
+
+// A slot is one key of a read. Only the reader's goroutine uses it.
+type slot[V any] struct {
+	Lookup[V]
+	answer   Result[V]
+	answered bool
+	flight   *flight[V]
+	leads    bool
+}
+
+func (s *slot[V]) settle(answer Result[V]) { s.answer, s.answered = answer, true }
+
+// A read is a batch on its way through the stages after local. Its flights may outlive its caller.
+type read[V any] struct {
+	*Pipeline[V]
+	plan   plan[V]
+	ctx    context.Context   // the caller's
+	span   trace.SpanContext // the caller's
+	silent servers.Silence
+	queue  queue[V]
+
+	spawning   sync.Mutex
+	goroutines int // of this read, besides the caller's
+}
+
+// Look is the first look at L1.
+func (p *Pipeline[V]) Look(key string, q Query) Lookup[V] {
+	l := Lookup[V]{Key: key, Hash: p.View.Key(key)}
+	l.Found, l.Result = p.View.Get(l.Hash, q.Began, q.NotBefore)
+	return l
+}
+
+// Get reads one item after the first look, whatever that found. caller is the reader's own loader, or nil.
+func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) Result[V] {
+	batch := [1]slot[V]{{Lookup: l}}
+	s := &batch[0]
+	if l.Result == localcache.Hit && !l.Found.Absent {
+		p.serve(ctx, s, q, caller)
+	} else if pl := p.planRead(ctx, q, caller, false); p.local(ctx, &pl, q, batch[:]) > 0 {
+		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+		if p.TraceKeys {
+			span.SetKey(p.Keys.Full(l.Key))
+		}
+		p.run(ctx, pl, span.SpanContext(), batch[:])
+		span.End(errs.Failure(s.answer.Err))
+	}
+	if s.answer.Err == nil {
+		s.answer.Value = p.Own(s.answer.Value)
+	}
+	return s.answer
+}
+
+// Cached returns the value of a key if L1 answers at once. Otherwise the caller must read the key, which counts the miss.
+func (p *Pipeline[V]) Cached(ctx context.Context, key string, o Options) (value V, ok bool) {
+	q := p.Query(ctx, o)
+	l := p.Look(key, q)
+	if l.Result != localcache.Hit || l.Found.Absent {
+		p.Counts.LookedBefore.Add(1)
+		return value, false
+	}
+	if p.Notices(q, l.Found) {
+		p.Served(ctx, l, q, nil)
+	}
+	return l.Found.Value, true
+}
+
+// GetMany reads several items. A key without an item is in neither result.
+func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (items map[string]V, failures []Failure) {
+	q := p.Query(ctx, o)
+	items = make(map[string]V, len(keys))
+	var batch []slot[V]
+	for _, key := range keys {
+		hash := p.View.Key(key)
+		found, result := p.View.Get(hash, q.Began, q.NotBefore)
+		if result == localcache.Hit && !found.Absent {
+			if p.Notices(q, found) {
+				p.Served(ctx, Lookup[V]{key, hash, found, result}, q, nil)
+			}
+			items[key] = p.Own(found.Value)
+		} else if _, duplicate := items[key]; !duplicate {
+			items[key] = *new(V) // a placeholder, to find duplicates
+			if batch == nil {
+				batch = make([]slot[V], 0, min(len(keys), 16))
+			}
+			batch = append(batch, slot[V]{Lookup: Lookup[V]{key, hash, found, result}})
+		}
+	}
+	if len(batch) == 0 {
+		return items, nil
+	}
+	pl := p.planRead(ctx, q, nil, true)
+	if missing := p.local(ctx, &pl, q, batch); missing > 0 {
+		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+		span.SetKeyCount(missing)
+		p.run(ctx, pl, span.SpanContext(), batch)
+		span.End(firstFailure(batch))
+	}
+	for i := range batch {
+		s := &batch[i]
+		if s.answer.Err == nil {
+			items[s.Key] = p.Own(s.answer.Value)
+			continue
+		}
+		delete(items, s.Key)
+		if errs.Failure(s.answer.Err) != nil {
+			failures = append(failures, Failure{s.Key, s.answer.Err})
+		}
+	}
+	return items, failures
+}
+
+// run answers the open slots of a batch from Redis, the loader and fail-safe.
+func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
+	r := &read[V]{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	if pl.softDeadline != 0 && !slices.ContainsFunc(batch, func(s slot[V]) bool { return p.FailSafe.Peek(s.Hash).Value != nil }) {
+		r.plan.softDeadline = 0
+	}
+	if pl.inputs != nil {
+		defer p.recordMisses(pl.inputs, pl.NotBefore, batch)()
+	}
+	for again := true; again; {
+		// The read starts all its own flights before it waits for another reader's, so two reads never wait for each other.
+		r.start(batch)
+		again = r.answer(batch)
+	}
+}
+
+// firstFailure returns the first error of a key that L1 did not answer.
+func firstFailure[V any](batch []slot[V]) error {
+	for i := range batch {
+		if err := errs.Failure(batch[i].answer.Err); err != nil && batch[i].flight != nil {
+			return err
+		}
+	}
+	return nil
+}

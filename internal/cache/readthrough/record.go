@@ -1,0 +1,89 @@
+package readthrough
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// The functions in this file record the reads of a Compute. A derived value may be kept for as long as L1 may keep its inputs.
+
+// addInput makes a key an input.
+func (p *Pipeline[V]) addInput(set *inputs.Set, key string, notBefore localcache.Instant) (full string) {
+	full = p.Keys.Full(key)
+	set.Add(p.Node.Servers, full)
+	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 { // after Add: whoever sets such a flag then ends the sets
+		set.Refuse(full, inputs.Bypassed)
+	}
+	return full
+}
+
+// recordHit adds the key after the lookup. That is as good as before it if L1 still holds the same record afterwards.
+func (p *Pipeline[V]) recordHit(ctx context.Context, l Lookup[V], q Query) {
+	set := inflight.InputsOf(ctx)
+	full := p.addInput(set, l.Key, q.NotBefore)
+	switch held, info, _ := p.View.PeekValue(l.Hash); {
+	case held != l.Found:
+		set.Changed(full)
+	case held.Unstored:
+		set.Refuse(full, notStored)
+	default:
+		set.Confirm(full, info.Epoch, p.inputDeadline(held, info.Deadline))
+	}
+}
+
+// inputDeadline ends a derived value when the refresh of an input is due, because only a read of the input starts it.
+// While the refresh is overdue, the input is read once per MaxStaleness.
+func (p *Pipeline[V]) inputDeadline(record *Record[V], deadline localcache.Instant) localcache.Instant {
+	if record.at == 0 {
+		return deadline
+	}
+	return min(deadline, max(record.at, localcache.Now().Add(p.staleness)))
+}
+
+const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
+
+// recordMisses adds the keys of the open slots before they are fetched. Call done once they are answered.
+func (p *Pipeline[V]) recordMisses(set *inputs.Set, notBefore localcache.Instant, batch []slot[V]) (done func()) {
+	open := make([]string, len(batch)) // the Redis keys
+	for i := range batch {
+		if s := &batch[i]; !s.answered {
+			open[i] = p.addInput(set, s.Key, notBefore)
+		}
+	}
+	return func() {
+		for i, full := range open {
+			if full != "" {
+				p.recordMiss(set, full, &batch[i])
+			}
+		}
+	}
+}
+
+func (p *Pipeline[V]) recordMiss(set *inputs.Set, full string, s *slot[V]) {
+	if !s.answered || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
+		set.Refuse(full, inputs.Failed)
+		return
+	}
+	j := &s.flight.Data
+	switch reply, deadline := j.outcome.reply, localcache.Instant(j.inputDeadline.Load()); {
+	case j.outcome.stored:
+		if set.Changed(full); j.outcome.absent && p.Expiry.NegativeTTL == 0 {
+			set.Refuse(full, notStored)
+		}
+	case deadline != 0:
+		set.Confirm(full, j.from.Shard.Epoch(), deadline)
+	case j.outcome.err == nil || j.outcome.absent: // a batch may still be writing the TTL into this reply
+		set.Refuse(full, notStored)
+	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0:
+		// Without a loader, any write announces the item. So the absence needs no Config.NegativeTTL.
+		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
+	default:
+		set.Refuse(full, notStored)
+	}
+}

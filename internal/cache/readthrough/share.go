@@ -1,0 +1,84 @@
+package readthrough
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Redis stores nothing for an absent item, a failed load or an oversized value. Readers that waited for such a load would each
+// load again, one after another. Two rules bound a read's wait to about two loads:
+//
+//   - In a process, a load answers every flight that began before its result was valid.
+//   - In the fleet, a flight waits for one lease of another node. If it then meets another one, it loads without a lease.
+//
+// A second lease also follows when a busy key is deleted, and a load without a lease is then wasted. So a flight waits for that one too,
+// if it has waited for less than briefWait.
+const briefWait = 25 * time.Millisecond
+
+// A sharedResult is what a load leaves for the flights that waited for it.
+type sharedResult[V any] struct {
+	outcome outcome[V]
+
+	// validAt orders the result among the flights: see Pipeline.clock. A result is valid when the loader is called. If its lease
+	// still stands at the end, the key was not written meanwhile, so the result is also valid then. 0 answers no flight.
+	validAt uint64
+
+	// expires is when the TTL of a value ends, or 0. Only a client without Redis needs it: there, readers go on joining a flight that
+	// waits for a slot, however long ago the load ended.
+	expires localcache.Instant
+
+	leaseless bool
+}
+
+type claim[V any] = inflight.Load[sharedResult[V]]
+
+// takeShared ends a flight with the result of the load that it waited for, if that load has ended and answers it.
+func (r *read[V]) takeShared(f *flight[V]) bool {
+	j := &f.Data
+	if j.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {
+		return false
+	}
+	select {
+	case <-j.awaited.Done:
+	default:
+		return false
+	}
+	result := &j.awaited.Result
+	if j.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
+		j.outwaited = j.outwaited || result.leaseless
+		return false
+	}
+	r.end(f, result.outcome)
+	return true
+}
+
+// waitsFor reports whether a flight waits for the lease in its reply. It always waits for a write to the source.
+func (r *read[V]) waitsFor(j *job[V]) bool {
+	if j.reply.State != l2.Leased || !r.plan.waits() {
+		return false
+	}
+	if r.plan.lease != toFill || !r.plan.loads() || l2.IsWriteMarker(j.reply.Data) {
+		return true
+	}
+	brief := len(j.leases) == 1 && j.reply.Fetched.Sub(j.waitingSince) < briefWait
+	return !j.outwaited && (len(j.leases) == 0 || brief || j.waitedFor(j.reply.Data))
+}
+
+// noteLease records that a flight waits for the lease in its reply.
+func (j *job[V]) noteLease() {
+	if l2.IsWriteMarker(j.reply.Data) || j.waitedFor(j.reply.Data) {
+		return
+	}
+	if j.leases = append(j.leases, j.reply.Data); len(j.leases) == 1 {
+		j.waitingSince = localcache.Now()
+	}
+}
+
+func (j *job[V]) waitedFor(lease []byte) bool {
+	return slices.ContainsFunc(j.leases, func(other []byte) bool { return bytes.Equal(other, lease) })
+}

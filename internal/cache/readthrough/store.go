@@ -1,0 +1,337 @@
+package readthrough
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/names"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A storable is a loaded result in the form that is stored.
+type storable struct {
+	ok    bool // there is a value that can be encoded, or the fact that there is none
+	data  []byte
+	entry expiry.Entry
+}
+
+// store writes the results of a load that began at the given instant, gives up the leases, and ends the flights.
+func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began localcache.Instant, validAt uint64) {
+	for _, a := range attempts {
+		a.result = r.encode(a)
+	}
+	r.registerLonger(ctx, attempts)
+	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
+	var leased []*attempt[V]
+	var replacements []l2.Replacement
+	for _, a := range attempts {
+		if a.claim != nil {
+			a.claim.Storing.Store(true)
+		}
+		switch {
+		case r.plan.lease == noLease, r.plan.lease == toRefresh:
+		case r.plan.lease == toUpdate:
+			r.handOver(a)
+		case a.marker != "":
+			data, ttl := r.remoteForm(a, &a.Data.reply)
+			if r.lag.allWithin(began) { // the script checks the lag markers of single keys
+				ttl = 0
+			}
+			leased, replacements = append(leased, a), append(replacements, l2.Replacement{Key: r.Keys.Full(a.Data.key), Expected: a.marker, Data: data, TTL: ttl})
+		case !a.result.ok, errors.Is(a.refusal, errLeased):
+		case a.refusal != nil:
+			r.keepUnstored(a, a.result.entry, began)
+		case !r.lag.Within(a.Key, began): // there is no Redis
+			r.fill(a.flight, a.outcome, a.result.entry, &l2.Reply{Life: l2.NoExpiry, Fetched: began, Shard: a.Data.from.Shard})
+		}
+		r.dropOutdated(a)
+	}
+	if r.plan.lease == toRefresh {
+		background.ForEach(len(attempts), func(i int) { r.storeRefreshed(lasting, attempts[i]) })
+	}
+	stillValidAt := r.clock.Add(1)
+	r.replaceLeases(lasting, leased, replacements)
+	r.releaseLeases(ctx, attempts)
+	for _, replacement := range replacements {
+		r.Node.Invalidate(replacement.Key, localcache.Local)
+	}
+	for _, a := range attempts {
+		if a.stale == nil && (a.result.ok || a.err != nil || r.Node.Bus == nil) {
+			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{Life: l2.NoExpiry, Fetched: began}, true)
+		}
+		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
+			a.claim.Result = sharedResult[V]{outcome: a.outcome, validAt: validAt, leaseless: a.refusal != nil}
+			if a.stored {
+				a.claim.Result.validAt = stillValidAt
+			} else if r.Node.Bus != nil && a.err == nil {
+				a.claim.Result.expires = localcache.Now().Add(r.Expiry.MaxRemote(a.result.entry, 0))
+			}
+		}
+		r.loads.Release(a.claim)
+		r.end(a.flight, a.outcome)
+	}
+}
+
+// encode replaces a loaded value with its round trip through the codec. A value that cannot be stored still goes to its readers.
+func (r *read[V]) encode(a *attempt[V]) (result storable) {
+	if a.stale != nil {
+		r.Rejections.note(a.Key, "its loader read a stale value: "+a.stale.Reason.Error())
+		if r.plan.lease == toRefresh || r.plan.lease == toUpdate {
+			a.outcome = outcome[V]{err: r.staleInput(a.stale)}
+		}
+	}
+	if a.err != nil {
+		return storable{ok: a.absent && a.stale == nil}
+	}
+	var err error
+	if r.plan.lease == toFill || r.plan.lease == toRefresh {
+		if result.entry, err = r.Expiry.Of(a.Data.key, a.value); err != nil && a.leased() {
+			a.outcome = outcome[V]{err: err}
+			return result
+		}
+	}
+	if result.data, err = r.Codec.EncodeLoaded(a.Data.key, &a.value); err != nil {
+		r.Rejections.note(a.Key, "it cannot be stored: "+err.Error())
+		if !errors.Is(err, valuecodec.ErrOversized) {
+			r.Counts.Unstored.Add(1)
+		}
+	}
+	result.ok = err == nil && a.stale == nil
+	return result
+}
+
+// staleInput is the error of a read that must not get a result which was built on a stale value.
+func (p *Pipeline[V]) staleInput(stale *inflight.Staleness) error {
+	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w", p.Keys.Cache, stale.Reason)
+}
+
+// registerLonger registers leased keys again if their own TTL exceeds the one that was registered before the load.
+func (r *read[V]) registerLonger(ctx context.Context, attempts []*attempt[V]) {
+	if r.Registry == nil {
+		return
+	}
+	ttl := func(a *attempt[V]) time.Duration { return r.Expiry.MaxRemote(a.result.entry, 0) }
+	longer := lists.Filter(attempts, func(a *attempt[V]) bool { return a.leased() && ttl(a) > r.registeredTTL() })
+	if r.register(ctx, longer, ttl)() != nil {
+		for _, a := range longer {
+			r.Node.Remote.KeepDoubtful(r.Keys.Full(a.Data.key))
+		}
+	}
+}
+
+// remoteForm returns what replaces a lease, or a TTL of 0 if the key is deleted instead. Other versions in old are kept.
+func (r *read[V]) remoteForm(a *attempt[V], old *l2.Reply) (data []byte, ttl time.Duration) {
+	switch {
+	case !a.result.ok || a.result.entry.NoStore:
+		return nil, 0
+	case a.absent:
+		return []byte(l2.AbsentMarker), r.Expiry.RemoteAbsent()
+	}
+	var others []byte
+	if old.State == l2.Held && old.Life != 0 {
+		others = old.Data
+	}
+	ttl = r.Expiry.Remote(a.result.entry, 0)
+	data, shared := r.Codec.Merge(others, a.result.data)
+	if shared && old.Life > 0 {
+		ttl = min(ttl, old.Life) // the other versions must not live longer for it
+	}
+	r.Storing(a.Data.key, ttl)
+	return data, ttl
+}
+
+// replaceLeases stores results in place of the leases that still stand.
+func (r *read[V]) replaceLeases(ctx context.Context, attempts []*attempt[V], replacements []l2.Replacement) {
+	if len(replacements) == 1 { // a single script is sent by its hash
+		p := &replacements[0]
+		pushed, release := r.waiters.Add(attempts[0].Key)
+		if p.Replaced, p.Err = r.Node.Remote.Replace(ctx, p.Key, p.Expected, p.Data, p.TTL); p.Replaced && p.TTL > 0 {
+			r.awaitOwnPush(p.Key, pushed)
+		}
+		release()
+	} else if len(replacements) > 1 {
+		r.Node.Remote.ReplaceMany(ctx, replacements)
+	}
+	for i, a := range attempts {
+		err := replacements[i].Err
+		if err == nil {
+			a.marker = ""
+		}
+		if a.stored = replacements[i].Replaced; !a.stored {
+			r.noteUnstored(a.Key, err)
+		}
+	}
+}
+
+// maxPushDelay is how long a load's readers wait for the push of its result.
+const maxPushDelay = time.Millisecond
+
+// awaitOwnPush lets the push of a stored value arrive before its readers go on. Redis sends it together with the reply. If it came a moment
+// later, it would end the token of the next read, and the key would have to be fetched once more.
+func (r *read[V]) awaitOwnPush(full string, pushed <-chan struct{}) {
+	select {
+	case <-pushed:
+		return
+	default:
+	}
+	if r.Node.PushesAtOnce(full) {
+		select {
+		case <-pushed:
+		case <-time.After(maxPushDelay):
+		}
+	}
+}
+
+func (p *Pipeline[V]) noteUnstored(k localcache.Key, refusal error) {
+	p.Counts.Unstored.Add(1)
+	if refusal != nil {
+		p.Rejections.note(k, "Redis did not store what was loaded: "+refusal.Error())
+	} else {
+		p.Rejections.note(k, "the key was written while it was loaded")
+	}
+}
+
+// storeRefreshed replaces the due value. Its other versions are just as due, so they go. A failed load leaves the value alone.
+func (r *read[V]) storeRefreshed(ctx context.Context, a *attempt[V]) {
+	if a.err != nil && !a.absent {
+		a.election.keep = errs.Failure(a.err) != nil
+		return
+	}
+	data, ttl := r.remoteForm(a, &l2.Reply{State: l2.Missing})
+	if a.stored = a.election.replace(ctx, r.Node.Remote, data, ttl); a.stored {
+		r.Node.Invalidate(a.election.key, localcache.Local)
+	} else {
+		r.noteUnstored(a.Key, nil)
+	}
+}
+
+// handOver gives the lease to the writer together with the result, unless the load failed or the writer has left.
+func (r *read[V]) handOver(a *attempt[V]) {
+	if errs.Failure(a.err) != nil {
+		return
+	}
+	r.loads.Release(a.claim)
+	o := a.outcome
+	o.reply = &l2.Reply{State: l2.Leased, Data: []byte(a.marker)}
+	if r.end(a.flight, o) {
+		a.marker = ""
+	}
+}
+
+// keepFetched stores what Redis returned in L1 and fail-safe, and starts a refresh if the value is already due.
+func (r *read[V]) keepFetched(ctx context.Context, f *flight[V], o outcome[V]) {
+	if r.plan.refill != nil && f.Data.reply.State != l2.Unavailable {
+		defer r.dropUnreplaced(f)
+	}
+	if f.Data.reply.State == l2.Missing && r.plan.shared && r.Expiry.NegativeTTL > 0 {
+		// There is no loader, so Redis is the source. Any write of the key invalidates this entry.
+		r.fill(f, outcome[V]{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, Life: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
+	}
+	if o.err != nil && !o.absent || !r.plan.fillsL1 {
+		return
+	}
+	var entry expiry.Entry
+	if !o.absent {
+		entry, _ = r.Expiry.Of(f.Data.key, o.value) // a failure means NoStore
+	}
+	reply := &f.Data.reply
+	r.fill(f, o, entry, reply)
+	r.remember(f, o, entry, reply, false)
+	if r.plan.foreground && r.due(f.Data.key, reply) && r.refreshes(r.plan.caller) {
+		r.Refresher.Due(ctx, f.Data.key, f.Key, r.refreshAt(f.Data.key, reply), r.plan.caller)
+	}
+}
+
+// dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.
+func (r *read[V]) dropReplaced(f *flight[V]) {
+	if j := &f.Data; j.replaces && j.reply.State != l2.Unavailable && j.reply.State != l2.Nowhere {
+		j.replaces = false
+		r.View.Invalidate(f.Key, localcache.Local)
+	}
+}
+
+// dropOutdated is dropReplaced for a client without Redis, where the loader gives the newer answer. L1 may not have stored it: an absence, for example.
+func (r *read[V]) dropOutdated(a *attempt[V]) {
+	if j := &a.Data; j.replaces && j.reply.State == l2.Nowhere && a.stale == nil && errs.Failure(a.err) == nil {
+		if _, held := r.View.FilledAt(a.Key); held { // an invalidation would also void the fill of a later flight
+			r.View.Invalidate(a.Key, localcache.Local)
+		}
+	}
+}
+
+// dropUnreplaced evicts an entry from before the reconnect that its refill did not replace. ServeStale would go on serving it.
+func (r *read[V]) dropUnreplaced(f *flight[V]) {
+	if _, old := r.View.Reread(f.Key, f.Data.from.Shard); old && f.Token.Current() {
+		r.View.Invalidate(f.Key, localcache.Local)
+	}
+}
+
+// fill stores a result in L1, unless the key has changed since the flight's token was taken.
+func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2.Reply) {
+	record := Record[V]{Value: o.value, Absent: o.absent, Missing: reply.State == l2.Missing, heard: r.recency.Now()}
+	ttl := r.Expiry.LocalAbsent()
+	if !o.absent {
+		ttl, record.at = r.Expiry.Local(entry), r.refreshAt(f.Data.key, reply)
+	}
+	if reply.Life != l2.NoExpiry {
+		ttl = min(ttl, reply.Life)
+	}
+	var reason string
+	switch {
+	case !f.Token.Of(reply.Shard):
+		reason = "the reply came from another server than the tracking connection's"
+	case f.Data.maxTTL == 0:
+		reason = "Redis sends no invalidations for it: see Client.SetUntracked and Options.DegradedTTL"
+	case entry.NoStore:
+		reason = "Config.Entry does not want it kept"
+	case ttl <= 0:
+		reason = "its TTL has ended"
+	default:
+		deadline := reply.Fetched.Add(min(ttl, f.Data.maxTTL))
+		if f.Data.inputDeadline.Store(int64(r.inputDeadline(&record, deadline))); r.Codec.TooLarge(reply.Data) {
+			reason = "it is longer than Config.MaxValueBytes"
+			break
+		}
+		switch result := r.View.Fill(f.Key, f.Token, record, deadline, r.sizes.Of(&record.Value)); result {
+		case localcache.Filled:
+			f.Data.replaces = false
+			r.names.Add(f.Data.key, names.At(int64(localcache.Now())))
+			return
+		case localcache.FillInvalidated:
+			reason = "it was invalidated after it was asked for"
+		case localcache.FillEpoch:
+			reason = "the tracking connection was lost, or L1 flushed, during the fetch"
+		default:
+			reason = "L1 had no room, or no time, to take it: " + result.String()
+		}
+	}
+	r.Rejections.note(f.Key, reason)
+}
+
+// remember tells fail-safe about a result before its readers get it.
+func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2.Reply, loaded bool) {
+	if !r.plan.remembers || o.err == nil && entry.NoStore {
+		return
+	}
+	ttl := max(r.Expiry.Local(entry), 0)
+	if reply.Life != l2.NoExpiry {
+		ttl = min(ttl, reply.Life)
+	}
+	asOf := reply.Fetched
+	if !loaded && f.Data.from.Primary != nil {
+		asOf = min(asOf, r.plan.NotBefore) // a replica may lack the deletions since then
+	}
+	r.FailSafe.Observe(Observation[V]{
+		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood, Value: o.value, Absent: o.absent, Err: o.err,
+		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
+	})
+}

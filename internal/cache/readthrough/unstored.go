@@ -1,0 +1,61 @@
+package readthrough
+
+import (
+	"cmp"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A load that Redis gave no lease for still helps later readers. The loader saw every write acknowledged before the load
+// began, so its result satisfies each read whose bound reaches back that far. During an outage an item is then loaded once
+// per MaxStaleness instead of once per read.
+//
+// L1 holds such a result under the item's key, so every invalidation evicts it. It belongs to a shard whose watermark
+// satisfies nobody, so the hit path never serves it. lookAgain compares the start of the load with the reader's bound, and a fence
+// flushes the shard.
+
+// beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
+// So the tokens of all flights that may share the result end here, and later readers start a flight of their own.
+func (r *read[V]) beginUnstored(attempts []*attempt[V]) {
+	for _, a := range attempts {
+		if a.refusal != nil {
+			r.View.Invalidate(a.Key, localcache.Local)
+			a.unstored = r.View.Token(a.Key, r.Node.Unstored)
+		}
+	}
+}
+
+// keepUnstored keeps the result for as long as it satisfies a read without options.
+func (r *read[V]) keepUnstored(a *attempt[V], entry expiry.Entry, began localcache.Instant) {
+	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
+	if a.absent {
+		ttl = r.Expiry.NegativeTTL
+	}
+	if entry.NoStore || a.absent && ttl == 0 {
+		return // Redis would not have kept it either
+	}
+	r.noteUnstored(a.Key, a.refusal)
+	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
+	if ttl > 0 && !r.lag.Within(a.Key, began) {
+		r.View.Fill(a.Key, a.unstored, Record[V]{Value: a.value, Absent: a.absent, Unstored: true, at: began}, began.Add(ttl), r.sizes.Of(&a.value))
+	}
+}
+
+// endWithUnstored ends a flight with the result of another load, if that is recent enough for all its readers.
+func (p *Pipeline[V]) endWithUnstored(f *flight[V]) bool {
+	found, info, ok := p.View.PeekValue(f.Key)
+	if !ok || !found.Unstored || info.State != localcache.Servable {
+		return false
+	}
+	o := outcome[V]{value: found.Value, absent: found.Absent}
+	if o.absent {
+		o.err = errs.ErrNotFound
+	}
+	if !p.flights.PublishAsOf(f, found.at, func(j *job[V]) { j.outcome = o }) {
+		return false
+	}
+	p.flights.Remove(f)
+	return true
+}

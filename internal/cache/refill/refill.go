@@ -1,0 +1,191 @@
+// Package refill rereads what L1 held when a tracking connection was lost.
+//
+// If the server changed anything before the next connection, L1 starts empty, and readers would ask for all their items at once.
+// So the node rereads them in batches before anybody waits: the most read first, at a pace that all nodes of the server share.
+package refill
+
+import (
+	"context"
+	"iter"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/names"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const (
+	batchItems = 256 // keep Redis busy for a fraction of a millisecond
+	maxBatches = 3   // in flight, so that Redis works while L1 stores
+
+	// maxItems and maxBytes bound what all nodes together request from one server per second. So many items take an eighth of its time.
+	maxItems = 250_000
+	maxBytes = 100 << 20
+
+	hot     = 1 << 14               // items that come first, in the order of their popularity
+	timeout = 30 * time.Second      // by then readers have asked for what they need
+	poll    = 10 * time.Millisecond // how often a waiting pass checks whether it is still wanted
+)
+
+// A Cache knows the keys of its entries in L1.
+type Cache interface {
+	// Items yields what the cache has stored in L1, newest first. Some items repeat, and some are gone.
+	Items() iter.Seq[Item]
+	// Refill rereads the items that L1 still keeps from before the loss.
+	Refill(ctx context.Context, from *servers.Server, items []Item) Progress
+}
+
+// An Item is an entry that L1 may have kept.
+type Item struct {
+	Cache Cache
+	Name  string
+	Key   localcache.Key
+	Added names.Time // when its name was recorded
+}
+
+// Progress counts the items of one batch that were requested, those that L1 holds again, and the bytes of their values.
+type Progress struct{ Asked, Refilled, Bytes int }
+
+// A Refiller refills the L1 of a client. It counts the items that L1 held at a loss, those that it reread before a reader
+// asked, and those that it did not reach in time. The zero value is ready.
+type Refiller struct{ Lost, Refilled, Forgotten atomic.Uint64 }
+
+// A pass is the refill of one server after one loss.
+type pass struct {
+	*Refiller
+	server  *servers.Server
+	epoch   uint64 // see localcache.Shard.Beginnings
+	began   localcache.Instant
+	running sync.WaitGroup
+	slots   chan struct{}
+
+	mu           sync.Mutex
+	items, bytes int                // requested so far
+	nodes        int                // that follow the server
+	counted      localcache.Instant // when nodes was last requested
+}
+
+// Run rereads what L1 has kept of a server. It returns when that is done, when the shard starts another epoch, or when ctx ends.
+// resumed means that an interrupted pass has already counted the items as lost.
+func (r *Refiller) Run(ctx context.Context, s *servers.Server, epoch uint64, resumed bool, caches []Cache) {
+	p := &pass{Refiller: r, server: s, epoch: epoch, began: localcache.Now(), nodes: 1, slots: make(chan struct{}, maxBatches)}
+	lost, hottest := s.Shard.Kept(hot)
+	if !resumed {
+		r.Lost.Add(uint64(lost))
+	}
+	for batch := range lists.Batches(wanted(caches, hottest), batchItems) {
+		if !p.pause(ctx) {
+			break
+		}
+		p.send(ctx, batch)
+	}
+	p.running.Wait()
+	if s.Shard.Beginnings() == epoch { // otherwise the next pass starts with them
+		left, _ := s.Shard.Kept(0)
+		r.Forgotten.Add(uint64(left))
+	}
+}
+
+// send starts the reads of a batch, one for each cache in it.
+func (p *pass) send(ctx context.Context, batch []Item) {
+	byCache := make(map[Cache][]Item, 1)
+	for _, item := range batch {
+		byCache[item.Cache] = append(byCache[item.Cache], item)
+	}
+	p.slots <- struct{}{}
+	p.charge(len(batch), 0)
+	p.running.Go(func() {
+		defer func() { <-p.slots }()
+		var rereads sync.WaitGroup
+		for cache, items := range byCache {
+			rereads.Go(func() {
+				done := cache.Refill(ctx, p.server, items)
+				p.Refilled.Add(uint64(done.Refilled))
+				p.charge(done.Asked-len(items), done.Bytes)
+			})
+		}
+		rereads.Wait()
+		p.countNodes(ctx)
+	})
+}
+
+func (p *pass) charge(items, bytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.items, p.bytes = p.items+items, p.bytes+bytes
+}
+
+// pause waits until the next batch may be sent. It reports false if the pass is over.
+func (p *pass) pause(ctx context.Context) bool {
+	for {
+		now := localcache.Now()
+		if ctx.Err() != nil || p.server.Shard.Beginnings() != p.epoch || now.Sub(p.began) > timeout {
+			return false
+		}
+		p.mu.Lock()
+		seconds := max(float64(p.items)/maxItems, float64(p.bytes)/maxBytes) * float64(p.nodes)
+		p.mu.Unlock()
+		early := time.Duration(seconds*float64(time.Second)) - now.Sub(p.began)
+		if early < time.Millisecond { // a timer cannot wait for less
+			return true
+		}
+		_ = background.Pause(ctx, min(early, poll))
+	}
+}
+
+// countNodes asks how many nodes share the pace. Nodes reconnect one by one, so the answer is trusted only briefly.
+func (p *pass) countNodes(ctx context.Context) {
+	now := localcache.Now()
+	p.mu.Lock()
+	known := now.Sub(p.counted) < max(100, time.Duration(2*p.nodes))*time.Millisecond
+	if !known {
+		p.counted = now
+	}
+	p.mu.Unlock()
+	if known {
+		return
+	}
+	answer, _ := p.server.AskEviction(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.nodes = max(p.nodes, answer.Nodes)
+}
+
+// wanted yields the items whose names are known: first the hottest in their order, then the others.
+func wanted(caches []Cache, hottest []localcache.Key) iter.Seq[Item] {
+	all := func(yield func(Item) bool) {
+		for _, cache := range caches {
+			for item := range cache.Items() {
+				if !yield(item) {
+					return
+				}
+			}
+		}
+	}
+	return func(yield func(Item) bool) {
+		places := make(map[localcache.Key]int, len(hottest))
+		for place, k := range hottest {
+			places[k] = place
+		}
+		first := make([]Item, len(hottest))
+		for item := range all {
+			if place, ok := places[item.Key]; ok && first[place].Cache == nil {
+				first[place] = item
+			}
+		}
+		for _, item := range first {
+			if item.Cache != nil && !yield(item) {
+				return
+			}
+		}
+		for item := range all {
+			if _, asked := places[item.Key]; !asked && !yield(item) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package refresh
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// recordedAhead is an Ahead whose refreshes take a second and then ask for a pause of a minute.
+type recordedAhead struct {
+	Ahead[string]
+	since localcache.Instant // when the keys became due
+	mu    sync.Mutex
+	sizes []int // of the batches that have started
+}
+
+func newRecordedAhead(batches bool) *recordedAhead {
+	r := &recordedAhead{since: localcache.Now()}
+	r.Batches = batches
+	r.Spawn = func(ctx context.Context, do func(context.Context)) bool { go do(ctx); return true }
+	r.Refresh = func(_ context.Context, keys []string, _ readthrough.LoadFunc[string]) []time.Duration {
+		r.mu.Lock()
+		r.sizes = append(r.sizes, len(keys))
+		r.mu.Unlock()
+		time.Sleep(time.Second)
+		return slices.Repeat([]time.Duration{time.Minute}, len(keys))
+	}
+	return r
+}
+
+// due reports n keys as due, waits, and returns the sizes of all batches so far, sorted.
+func (r *recordedAhead) due(n int, wait time.Duration) []int {
+	for i := range n {
+		r.Due(context.Background(), strconv.Itoa(i), localcache.Key{}.Derive(uint64(i)), r.since, nil)
+	}
+	time.Sleep(wait)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Sorted(slices.Values(r.sizes))
+}
+
+func TestDueKeysFormBoundedBatchesOnce(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		r, want := newRecordedAhead(true), []int{1, readthrough.MaxBatch}
+		for _, state := range []string{"due", "refreshing", "pausing"} {
+			if got := r.due(readthrough.MaxBatch+1, 600*time.Millisecond); !slices.Equal(got, want) {
+				t.Errorf("keys are %s: batches of %v, want %v", state, got, want)
+			}
+		}
+		time.Sleep(time.Minute)
+		if got := r.due(2, 2*time.Second); len(got) != 3 {
+			t.Errorf("after the pause: batches of %v, want a third one", got)
+		}
+	})
+}
+
+func TestRefreshesWithoutLoadManyAreBounded(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		r := newRecordedAhead(false)
+		if got := r.due(2*background.MaxParallel, time.Second/2); len(got) != background.MaxParallel {
+			t.Errorf("%d refreshes run at once, want %d", len(got), background.MaxParallel)
+		}
+		if got := r.due(0, 2*time.Second); len(got) != 2*background.MaxParallel {
+			t.Errorf("%d refreshes ran, want %d", len(got), 2*background.MaxParallel)
+		}
+	})
+}

@@ -1,0 +1,140 @@
+package refresh
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const (
+	hotFor = 10 * time.Second // after a key was last sampled
+	maxHot = 1024
+	spread = 50 * time.Millisecond // the longest random delay, so that nodes do not all read at once
+)
+
+// hotSampler picks the hits that make a key hot, so that a hit pays for no counter of its own.
+var hotSampler = ratelimit.NewSampler(1.0 / 64)
+
+// Hot rereads frequently read items after an invalidation: see Config.RefreshInvalidated. It implements readthrough.Sampler.
+// Set the exported fields before use.
+type Hot[V any] struct {
+	Spawn     Spawn
+	Read      func(ctx context.Context, keys []string)
+	Batches   bool // the cache has LoadMany
+	PerSecond int
+
+	batcher batcher[*hotKey]
+	mu      sync.Mutex
+	keys    map[localcache.Key]*hotKey
+	breaker breaker
+	refused uint64
+}
+
+type hotKey struct {
+	key        string
+	until      localcache.Instant
+	pending    bool // a read is about to start
+	repeatable bool // the last invalidation has not been used for Undone yet
+	reading    int  // reads that have started
+}
+
+// Sample marks the keys of some hits as hot.
+func (h *Hot[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
+	if hit.Found.Absent || !hotSampler.Picks(hit.Hash, hit.Began) {
+		return
+	}
+	now := localcache.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if known := h.keys[hit.Hash]; known != nil {
+		known.until = now.Add(hotFor)
+		return
+	}
+	if len(h.keys) >= maxHot {
+		maps.DeleteFunc(h.keys, func(_ localcache.Key, k *hotKey) bool { return now >= k.until && !k.pending })
+	}
+	if len(h.keys) < maxHot {
+		lists.Put(&h.keys, hit.Hash, &hotKey{key: hit.Key, until: now.Add(hotFor)})
+	}
+}
+
+// Invalidated schedules a read if the key is hot. It does not block.
+func (h *Hot[V]) Invalidated(hash localcache.Key) {
+	h.schedule(hash, func(k *hotKey, now localcache.Instant) bool {
+		allowed := h.breaker.allow(now, h.PerSecond)
+		k.repeatable = allowed
+		if !allowed && !k.pending {
+			h.refused++
+		}
+		return allowed
+	})
+}
+
+// Undone repeats a read whose result a local invalidation has evicted or voided. A write of this node invalidates its key when
+// the reply arrives, which may be long after the push has started the read. The push has already counted towards the rate.
+func (h *Hot[V]) Undone(hash localcache.Key, evicted bool) {
+	h.schedule(hash, func(k *hotKey, _ localcache.Instant) bool {
+		repeat := k.repeatable && (evicted || k.reading > 0)
+		k.repeatable = k.repeatable && !repeat
+		return repeat
+	})
+}
+
+// schedule starts a read of a hot key if admit agrees and none is pending. It calls admit under the lock.
+func (h *Hot[V]) schedule(hash localcache.Key, admit func(*hotKey, localcache.Instant) bool) {
+	now := localcache.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if k := h.keys[hash]; k != nil && now < k.until && admit(k, now) && !k.pending {
+		k.pending = h.batcher.add(context.Background(), h.Spawn, k, !h.Batches, rand.N(spread), h.read)
+	}
+}
+
+func (h *Hot[V]) read(ctx context.Context, batch []*hotKey) {
+	h.mu.Lock()
+	for _, k := range batch {
+		k.pending = false // an invalidation from now on needs another read
+		k.reading++
+	}
+	h.mu.Unlock()
+	defer func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		for _, k := range batch {
+			k.reading--
+		}
+	}()
+	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }))
+}
+
+// Refused returns how many reads the rate limit has prevented.
+func (h *Hot[V]) Refused() uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.refused
+}
+
+// A breaker opens when a second brings more events than the budget, and closes after a second that stays within it.
+// Refused events count, so it stays open for the whole of a bulk update.
+type breaker struct {
+	began localcache.Instant
+	seen  int
+	open  bool
+}
+
+func (b *breaker) allow(now localcache.Instant, budget int) bool {
+	if passed := now.Sub(b.began); passed >= time.Second {
+		b.open = b.seen > budget && passed < 2*time.Second
+		b.began, b.seen = now, 0
+	}
+	b.seen++
+	b.open = b.open || b.seen > budget
+	return !b.open
+}

@@ -1,0 +1,145 @@
+package tags
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const tagPrefix = "tag:"
+
+// A fake is Redis, the node and the cache of generations, which it reads straight from its keys.
+type fake struct {
+	readthrough.Switches
+
+	mu      sync.Mutex // Write fetches and registers concurrently
+	keys    map[string]string
+	down    error
+	pending []func(context.Context) (string, error)
+
+	// With a rival, another node creates each generation first, and reads miss it until its key is invalidated.
+	rival  bool
+	unseen map[string]bool
+
+	held map[string]string // what L1 answers for a key until it is invalidated
+}
+
+// index returns the index of a release that gives every item these tags.
+func (f *fake) index(tags ...string) *Index {
+	return &Index{
+		Tags: func(string) []string { return tags }, Items: keycodec.Space{Prefix: "item:"}, TagKeys: keycodec.Space{Prefix: tagPrefix},
+		Generations: f, Node: f, Redis: f, Loads: true,
+		Renew: func(_ context.Context, names []string) error {
+			for _, name := range names {
+				data, _ := NewGeneration().Encode()
+				f.set(tagPrefix+name, string(data))
+			}
+			return nil
+		},
+	}
+}
+
+func (f *fake) set(key, value string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	lists.Put(&f.keys, key, value)
+}
+
+func (f *fake) get(key string) l2.Reply {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.down != nil {
+		return l2.Reply{State: l2.Unavailable, Err: f.down}
+	}
+	if value, ok := f.keys[key]; ok {
+		return l2.Reply{State: l2.Held, Data: []byte(value)}
+	}
+	return l2.Reply{State: l2.Missing}
+}
+
+func (f *fake) Cached(_ context.Context, name string, _ readthrough.Options) (Generation, bool) {
+	g, err := Decode([]byte(cmp.Or(f.held[tagPrefix+name], string(f.get(tagPrefix+name).Data))))
+	return g, err == nil && !f.unseen[tagPrefix+name]
+}
+
+func (f *fake) GetMany(ctx context.Context, names []string, o readthrough.Options) (found map[string]Generation, failures []readthrough.Failure) {
+	for _, name := range names {
+		if g, ok := f.Cached(ctx, name, o); ok {
+			lists.Put(&found, name, g)
+		} else if f.down != nil {
+			failures = append(failures, readthrough.Failure{Key: name, Err: f.down})
+		}
+	}
+	return found, failures
+}
+
+func (f *fake) FetchMany(_ context.Context, keys []string) []l2.Reply { return lists.Map(keys, f.get) }
+
+func (f *fake) CreateMany(_ context.Context, values []l2.Lease, _ time.Duration) {
+	for i, v := range values {
+		if f.rival {
+			data, _ := NewGeneration().Encode()
+			f.set(v.Key, string(data))
+			lists.Put(&f.unseen, v.Key, true)
+		}
+		if values[i].Acquired = f.get(v.Key).State == l2.Missing; values[i].Acquired {
+			f.set(v.Key, v.Marker)
+		}
+	}
+}
+
+func (f *fake) AddNotes(_ context.Context, notes []l2.Note) error {
+	if f.down != nil {
+		return f.down
+	}
+	for _, note := range notes {
+		f.set(note.Key, fmt.Sprintf("%s %s=%d", f.get(note.Key).Data, note.Text, note.Life))
+	}
+	return nil
+}
+
+func (f *fake) DeleteEach(_ context.Context, keys []string) []error {
+	for _, key := range keys {
+		delete(f.keys, key)
+	}
+	return make([]error, len(keys))
+}
+
+func (f *fake) KeepFound(_ string, find func(context.Context) (string, error)) {
+	f.pending = append(f.pending, find)
+}
+
+func (f *fake) SettleNamed(ctx context.Context, _ []string, _ func(string) string, deliver bool) []error {
+	for ; len(f.pending) > 0; f.pending = f.pending[1:] {
+		if !deliver {
+			return []error{errs.ErrPending}
+		}
+		key, err := f.pending[0](ctx)
+		if err != nil {
+			return []error{err}
+		}
+		delete(f.keys, key)
+	}
+	return nil
+}
+
+func (f *fake) Invalidate(key string, _ localcache.Cause) {
+	delete(f.unseen, key)
+	delete(f.held, key)
+}
+
+func (f *fake) Paused(string) bool                    { return false }
+func (f *fake) EvictIf(string, func(Generation) bool) {}
+func (f *fake) Changes() uint64                       { return 0 }
+func (f *fake) Announce(context.Context, []string)    {}
+
+func (f *fake) Unavailable(_ string, cause error) error { return errs.Join(errs.ErrUnavailable, cause) }

@@ -1,0 +1,157 @@
+// Package tags maps the keys of a tagged cache to locations.
+//
+// Each tag has a generation, which is cached like any item. An item is stored under its key preceded by the XOR of the
+// generations of its tags. Invalidating a tag replaces its generation, so its items are no longer found.
+package tags
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const (
+	maxTags = 64  // of one item; each costs a lookup in L1 on every read
+	all     = "*" // the name of the tag that every item has
+)
+
+// Generations is the cache of generations, by tag name. A readthrough.Pipeline implements it.
+type Generations interface {
+	Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool)
+	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, []readthrough.Failure)
+	Query(context.Context, readthrough.Options) readthrough.Query
+	EvictIf(name string, matches func(Generation) bool)
+	Changes() uint64
+}
+
+// Redis is the part of l2.Store that an Index uses.
+type Redis interface {
+	FetchMany(ctx context.Context, keys []string) []l2.Reply
+	CreateMany(ctx context.Context, values []l2.Lease, ttl time.Duration)
+	AddNotes(ctx context.Context, notes []l2.Note) error
+	DeleteEach(ctx context.Context, keys []string) []error
+	KeepFound(name string, find func(context.Context) (string, error))
+	SettleNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
+	Paused(key string) bool
+}
+
+// Node is the part of node.Node that an Index uses.
+type Node interface {
+	Invalidate(key string, cause localcache.Cause)
+	Announce(ctx context.Context, keys []string)
+	Unavailable(cache string, cause error) error
+}
+
+// An Index locates the items of one tagged cache. Set the exported fields before use.
+type Index struct {
+	Tags        func(key string) []string
+	Items       keycodec.Space
+	TagKeys     keycodec.Space
+	Generations Generations
+	Node        Node
+
+	// Redis is nil on a client without Redis. Each node then has generations of its own, and every item has a tag of its own.
+	Redis Redis
+
+	// Renew replaces the generations of tags on all nodes.
+	Renew func(ctx context.Context, names []string) error
+
+	Loads    bool // the cache has a loader
+	LeaseTTL time.Duration
+
+	changes atomic.Uint64 // that this node made and Generations does not count
+}
+
+// tagName escapes a tag, so that it cannot collide with all or ownName.
+func tagName(tag string) string {
+	if strings.HasPrefix(tag, all) {
+		return all + tag
+	}
+	return tag
+}
+
+func ownName(key string) string { return all + "=" + key }
+
+func (x *Index) checkTag(tag string) error {
+	if err := x.TagKeys.Check(tagName(tag)); err != nil || tag == "" {
+		return fmt.Errorf("%w: a tag of the cache %q is empty or too long", errs.ErrInvalidKey, x.Items.Cache)
+	}
+	return nil
+}
+
+// namesOf returns the distinct names of an item's tags, without all.
+func (x *Index) namesOf(key string) ([]string, error) {
+	if key == "" {
+		return nil, x.Items.Check(key)
+	}
+	tags := x.Tags(key)
+	if len(tags) > maxTags {
+		return nil, fmt.Errorf("%w: %.100q of the cache %q has %d tags, and may have %d", errs.ErrInvalidKey, key, x.Items.Cache, len(tags), maxTags)
+	}
+	plain := true // the usual case, which allocates nothing
+	for i, tag := range tags {
+		if err := x.checkTag(tag); err != nil {
+			return nil, fmt.Errorf("%w: of the key %.100q", err, key)
+		}
+		plain = plain && tagName(tag) == tag && !slices.Contains(tags[:i], tag)
+	}
+	if !plain {
+		tags = distinct(lists.Map(tags, tagName))
+	}
+	if x.Redis == nil {
+		tags = append(slices.Clip(tags), ownName(key))
+	}
+	return tags, nil
+}
+
+func distinct(names []string) []string {
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// InvalidateTags makes the items of the tags unreachable on all nodes.
+func (x *Index) InvalidateTags(ctx context.Context, tags []string) error {
+	for _, tag := range tags {
+		if err := x.checkTag(tag); err != nil {
+			return err
+		}
+	}
+	return x.renew(ctx, lists.Map(tags, tagName))
+}
+
+// InvalidateAll makes all items unreachable on all nodes.
+func (x *Index) InvalidateAll(ctx context.Context) error { return x.renew(ctx, []string{all}) }
+
+// InvalidateItems makes single items unreachable on all nodes of a fleet without Redis.
+func (x *Index) InvalidateItems(ctx context.Context, keys []string) error {
+	for _, key := range keys {
+		if err := x.Items.Check(key); err != nil {
+			return err
+		}
+	}
+	return x.renew(ctx, lists.Map(keys, ownName))
+}
+
+func (x *Index) renew(ctx context.Context, names []string) error {
+	x.changes.Add(1)
+	return x.Renew(ctx, names)
+}
+
+// LoadLocal is the loader of generations on a client without Redis. The result changes only with an invalidation. So readers
+// agree on it and share loads, also when they race, bypass L1, or find the bus down.
+func (x *Index) LoadLocal(_ context.Context, name string) (Generation, error) {
+	current := x.throwaway()
+	sum := sha256.Sum256(append(current[:], name...))
+	return Generation(sum[:len(current)]), nil
+}

@@ -1,0 +1,191 @@
+package tags
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// locate returns the location of the item "k" for a reader with a loader.
+func locate(t *testing.T, x *Index, flags readthrough.Flags) string {
+	t.Helper()
+	location, err := x.Locate(t.Context(), "k", Reader{Options: readthrough.Options{Flags: flags}, Loads: true})
+	must(t, err)
+	return location
+}
+
+// write changes the item "k", and returns its key in Redis if the write got that far.
+func write(t *testing.T, f *fake, x *Index, change Change) (full string, _ error) {
+	t.Helper()
+	var ttls []time.Duration
+	if change != Delete {
+		ttls = []time.Duration{time.Hour}
+	}
+	failures, err := x.Write(t.Context(), change, []string{"k"}, ttls, func(locations []string, _ []int) ([]error, error) {
+		full = x.Items.Full(locations[0])
+		f.set(full, "v")
+		return nil, nil
+	})
+	must(t, err)
+	return full, failures[0]
+}
+
+func TestAnItemMovesOnlyWhenOneOfItsTagsIsInvalidated(t *testing.T) {
+	for _, tags := range [][]string{{"a", "b"}, {"a", "a"}, {all}, {"a", "x&y=z"}} { // equal generations would cancel out
+		x := new(fake).index(tags...)
+		seen := []string{locate(t, x, 0)}
+		must(t, x.InvalidateTags(t.Context(), []string{"unrelated"}))
+		if got := locate(t, x, 0); got != seen[0] || KeyOf(got) != "k" {
+			t.Errorf("tags %q: the item moved from %q to %q", tags, seen[0], got)
+		}
+		for _, tag := range tags {
+			must(t, x.InvalidateTags(t.Context(), []string{tag}))
+			seen = append(seen, locate(t, x, 0))
+		}
+		must(t, x.InvalidateAll(t.Context()))
+		if seen = append(seen, locate(t, x, 0)); len(distinct(seen)) != len(tags)+2 {
+			t.Errorf("tags %q: an invalidation did not move the item", tags)
+		}
+	}
+}
+
+func TestInvalidTagsAreRejected(t *testing.T) {
+	for _, tags := range [][]string{{"a", ""}, slices.Repeat([]string{"a"}, maxTags+1)} {
+		if _, err := new(fake).index(tags...).Locate(t.Context(), "k", Reader{Loads: true}); !errors.Is(err, errs.ErrInvalidKey) {
+			t.Errorf("tags %q: got %v, want ErrInvalidKey", tags, err)
+		}
+	}
+}
+
+func TestDecodeAcceptsOnlyAWholeGeneration(t *testing.T) {
+	g := NewGeneration()
+	data, _ := g.Encode()
+	if got, err := Decode(data); got != g || err != nil {
+		t.Errorf("got %x, %v; want %x", got, err, g)
+	}
+	for _, text := range []string{"", string(data[2:]), string(data) + "00", strings.Repeat("z", len(data))} {
+		if _, err := Decode([]byte(text)); err == nil {
+			t.Errorf("%q was accepted", text)
+		}
+	}
+}
+
+func TestNoStoreCreatesNoGeneration(t *testing.T) {
+	var f fake
+	if locate(t, f.index("a"), readthrough.NoStore); len(f.keys) != 0 {
+		t.Errorf("Redis holds %q", f.keys)
+	}
+}
+
+func TestTheLoserOfACreationUsesTheWinnersGeneration(t *testing.T) {
+	f := fake{rival: true}
+	x := f.index("a")
+	first := locate(t, x, 0)
+	clear(f.unseen)
+	if second := locate(t, x, 0); second != first {
+		t.Errorf("the item moved from %q to %q", first, second)
+	}
+}
+
+func TestReadersShareAThrowawayLocationDuringAnOutage(t *testing.T) {
+	f := fake{down: errs.ErrUnavailable}
+	x := f.index("a")
+	if _, err := x.Locate(t.Context(), "k", Reader{}); !errors.Is(err, errs.ErrUnavailable) {
+		t.Errorf("without a loader: got %v, want ErrUnavailable", err)
+	}
+	if shared := locate(t, x, 0); x.Findable(shared) || locate(t, x, 0) != shared || locate(t, x, readthrough.Bounded) != shared {
+		t.Error("all readers must share one location that Redis never holds")
+	}
+	for name, end := range map[string]func(){
+		"an invalidation": func() { must(t, x.InvalidateAll(t.Context())) },
+		"a deletion":      func() { _, _ = write(t, &f, x, Delete) },
+	} {
+		before := locate(t, x, 0)
+		if end(); locate(t, x, 0) == before {
+			t.Errorf("the location outlasts %s", name)
+		}
+	}
+}
+
+func TestAWriteDeletesTheItemOfAnotherRelease(t *testing.T) {
+	for change, deletes := range map[Change]bool{Set: true, Update: true, Delete: true, Touch: false} {
+		var f fake
+		old, current := f.index("a", "x&y=z w"), f.index("b")
+		loaded := locate(t, old, 0)
+		must(t, old.Register(t.Context(), []string{loaded}, []time.Duration{time.Hour}))
+		f.set(old.Items.Full(loaded), "v")
+		own, err := write(t, &f, current, change)
+		must(t, err)
+		if deleted := f.keys[old.Items.Full(loaded)] == ""; deleted != deletes || f.keys[own] == "" {
+			t.Errorf("change %d: Redis holds %q; want the other release's item deleted: %v", change, f.keys, deletes)
+		}
+	}
+}
+
+func TestAWriteThatCannotLocateItsItemBecomesADeletion(t *testing.T) {
+	for _, c := range []struct {
+		change         Change
+		loads, pending bool
+	}{{Set, true, true}, {Set, false, false}, {Delete, false, true}, {Touch, true, false}} {
+		var f fake
+		x := f.index("a")
+		x.Loads = c.loads
+		stored, err := write(t, &f, x, Set)
+		must(t, err)
+		f.down = errs.ErrUnavailable
+		written, err := write(t, &f, x, c.change)
+		if written != "" || !errors.Is(err, f.down) || errors.Is(err, errs.ErrPending) != c.pending || len(f.pending) > 0 != c.pending {
+			t.Errorf("%+v: wrote %q, returned %v and queued %d deletions", c, written, err, len(f.pending))
+		}
+		f.down = nil
+		for _, find := range f.pending {
+			if found, err := find(t.Context()); found != stored || err != nil {
+				t.Errorf("%+v: the deletion finds %q, %v; want %q", c, found, err, stored)
+			}
+		}
+	}
+}
+
+func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
+	reads := map[string]func(x *Index, r Reader) (string, error){
+		"Locate": func(x *Index, r Reader) (string, error) { return x.Locate(t.Context(), "k", r) },
+		"LocateMany": func(x *Index, r Reader) (string, error) {
+			locations, failures := x.LocateMany(t.Context(), []string{"k"}, r)
+			return locations[0], failures[0]
+		},
+	}
+	for name, read := range reads {
+		for _, flags := range []readthrough.Flags{0, readthrough.BypassRedis} {
+			var f fake
+			x := f.index("a")
+			_, err := write(t, &f, x, Set)
+			must(t, err)
+			f.down = errs.ErrUnavailable
+			if _, err := write(t, &f, x, Delete); !errors.Is(err, errs.ErrPending) {
+				t.Fatalf("got %v, want ErrPending", err)
+			}
+			// Redis is back. L1 gets the generations, and then misses the push of a new one.
+			f.down, f.held = nil, maps.Clone(f.keys)
+			must(t, x.InvalidateAll(t.Context()))
+
+			location, err := read(x, Reader{Options: readthrough.Options{Flags: flags}, Loads: true})
+			must(t, err)
+			if f.keys[x.Items.Full(location)] != "" {
+				t.Errorf("%s with flags %b finds the deleted item", name, flags)
+			}
+		}
+	}
+}

@@ -1,0 +1,120 @@
+package tags
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// A tagging is the list of tags that one release of a program gives an item. Another release may use other tags, and so
+// another location, which nobody else could compute. So Redis keeps the taggings of each item in a registry key, from before
+// a location is used until nothing can be stored there any more. Writers read it and delete the other locations.
+//
+// A load that begins after its tagging was registered is found by every later deletion. If the deletion read the registry
+// earlier, the source had changed before the load began.
+
+// taggingOf returns this release's tagging of an item.
+func (x *Index) taggingOf(key string) (string, error) {
+	names, err := x.namesOf(key)
+	escaped := lists.Map(names, url.QueryEscape)
+	slices.Sort(escaped)
+	return strings.Join(append([]string{all}, escaped...), "&"), err
+}
+
+// namesIn is the inverse of taggingOf, with all. It returns nil for any other text.
+func namesIn(tagging string) (names []string) {
+	for i, part := range strings.Split(tagging, "&") {
+		name, err := url.QueryUnescape(part)
+		if err != nil || i == 0 && name != all {
+			return nil
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+func (x *Index) registryKey(key string) string { return x.TagKeys.Full(ownName(key)) }
+
+// Register records locations before loaded values are stored there. It implements readthrough.Registry.
+func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Duration) error {
+	var keys, taggings []string
+	var wanted []time.Duration
+	for i, location := range locations {
+		if key := KeyOf(location); !x.Redis.Paused(x.registryKey(key)) {
+			tagging, err := x.taggingOf(key)
+			if err != nil {
+				return err
+			}
+			keys, taggings, wanted = append(keys, key), append(taggings, tagging), append(wanted, ttls[i])
+		}
+	}
+	return x.register(ctx, keys, taggings, wanted)
+}
+
+// register fails only on network errors. A user without the permission for scripts, which Set does not need, can still write.
+func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []time.Duration) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	notes := make([]l2.Note, len(keys))
+	for i, key := range keys {
+		notes[i] = l2.Note{Key: x.registryKey(key), Text: taggings[i], Life: ttls[i] + x.LeaseTTL} // a load may store until its lease ends
+	}
+	return x.Redis.AddNotes(ctx, notes)
+}
+
+// deleteElsewhere deletes items under the registered taggings other than their own. It returns one result per reply.
+func (x *Index) deleteElsewhere(ctx context.Context, keys, own []string, registered []l2.Reply) []error {
+	failures := make([]error, len(registered))
+	var indexes []int
+	var others []string
+	for i, reply := range registered {
+		if reply.State != l2.Held && reply.State != l2.Missing {
+			failures[i] = cmp.Or(reply.Err, errors.New("nearcache: Redis does not say which tags the item has had"))
+			continue
+		}
+		for entry := range strings.FieldsSeq(string(reply.Data)) {
+			if tagging, _, _ := strings.Cut(entry, "="); tagging != own[i] {
+				indexes, others = append(indexes, i), append(others, tagging)
+			}
+		}
+	}
+	if len(others) == 0 {
+		return failures
+	}
+	found, unknown := x.findInRedis(ctx, lists.Pick(keys, indexes), others)
+	for n, err := range x.Redis.DeleteEach(ctx, found) {
+		failures[indexes[n]] = cmp.Or(failures[indexes[n]], unknown[n], err)
+	}
+	x.Node.Announce(ctx, found)
+	return failures
+}
+
+// findInRedis returns the Redis key of each item under its tagging. If a tag has no generation, nothing is stored under that key.
+func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found []string, failures []error) {
+	tags := lists.Map(taggings, namesIn)
+	names := distinct(slices.Concat(tags...))
+	replies := x.Redis.FetchMany(ctx, lists.Map(names, x.TagKeys.Full))
+	found, failures = make([]string, len(keys)), make([]error, len(keys))
+	for i, key := range keys {
+		var sum Generation
+		for _, name := range tags[i] {
+			n, _ := slices.BinarySearch(names, name)
+			if reply := replies[n]; reply.State == l2.Held {
+				g, _ := Decode(reply.Data)
+				sum.add(g)
+			} else if reply.State != l2.Missing {
+				failures[i] = cmp.Or(reply.Err, errors.New("nearcache: a tag is being written"))
+			}
+		}
+		found[i] = x.Items.Full(sum.Locate(key))
+	}
+	return found, failures
+}

@@ -1,0 +1,143 @@
+package tags
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Change is a kind of write.
+type Change int
+
+// The kinds of writes.
+const (
+	Set Change = iota
+	Update
+	Touch
+	Delete
+)
+
+// writerOptions read the generations as of now, whatever bypass is on.
+var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: reads.Fresh}
+
+// Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever other
+// releases store them. ttls bounds the TTL of each written value, and is nil for Delete.
+//
+// do and Write return an error if the whole write is rejected, and otherwise nil or one result per item.
+// Write must not be called without Redis.
+func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []time.Duration,
+	do func(locations []string, indexes []int) ([]error, error)) (failures []error, err error) {
+	defer x.changes.Add(1) // the next outage must not find the items at the throwaway location of the last one
+	taggings := make([]string, len(keys))
+	for i, key := range keys {
+		if taggings[i], err = x.taggingOf(key); err != nil {
+			return nil, err
+		}
+	}
+	var registered []l2.Reply
+	var unregistered error
+	var asking sync.WaitGroup
+	if change != Touch {
+		asking.Go(func() { registered = x.Redis.FetchMany(ctx, lists.Map(keys, x.registryKey)) })
+	}
+	if ttls != nil {
+		asking.Go(func() { unregistered = x.register(ctx, keys, taggings, ttls) })
+	}
+	locations, failures := x.locateMany(ctx, keys, writerOptions)
+	if change == Set || change == Update { // a pending deletion would remove the new value
+		for i, err := range x.settle(ctx, keys, true) {
+			failures[i] = cmp.Or(failures[i], err)
+		}
+	}
+	asking.Wait()
+
+	var located []int
+	for i, key := range keys {
+		if failures[i] = cmp.Or(failures[i], unregistered); failures[i] == nil {
+			located = append(located, i)
+		} else if change == Set || change == Delete {
+			failures[i] = x.deleteLater(change, key, failures[i])
+		}
+	}
+	if len(located) > 0 {
+		var results []error
+		results, err = do(lists.Pick(locations, located), located)
+		for n, result := range results {
+			failures[located[n]] = result
+		}
+	}
+	for i, cause := range x.deleteElsewhere(ctx, keys, taggings, registered) {
+		if cause != nil {
+			failures[i] = cmp.Or(failures[i], x.deleteLater(change, keys[i], cause))
+		}
+	}
+	return failures, err
+}
+
+// deleteLater queues the deletion of an item whose location Redis did not tell, and returns the write's error.
+// A value that cannot be loaded again is left alone.
+func (x *Index) deleteLater(change Change, key string, cause error) error {
+	if change != Delete && !x.Loads || errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
+		return cause
+	}
+	x.changes.Add(1) // readers may be sharing a throwaway location
+	x.Redis.KeepFound(x.pendingName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
+	x.evictGenerations(key)
+	return errs.Pending(cause)
+}
+
+// findForDeletion deletes an item's other locations and returns the Redis key of its own. It bypasses L1, because the client may be closing.
+func (x *Index) findForDeletion(ctx context.Context, key string) (string, error) {
+	tagging, err := x.taggingOf(key)
+	if err != nil {
+		return "", err
+	}
+	keys := []string{key}
+	if err := x.deleteElsewhere(ctx, keys, []string{tagging}, x.Redis.FetchMany(ctx, []string{x.registryKey(key)}))[0]; err != nil {
+		return "", err
+	}
+	found, failures := x.findInRedis(ctx, keys, []string{tagging})
+	if failures[0] == nil { // L1 may hold older generations whose invalidation has not arrived, and the item under them
+		x.evictGenerations(key)
+	}
+	return found[0], failures[0]
+}
+
+// evictGenerations invalidates an item's generations on this node, and with them all that was built on the item.
+func (x *Index) evictGenerations(key string) {
+	names, _ := x.namesOf(key) // an invalid key has no item
+	for _, name := range append(slices.Clip(names), all) {
+		x.Node.Invalidate(x.TagKeys.Full(name), localcache.Local)
+	}
+}
+
+func (x *Index) pendingName(key string) string {
+	return x.Items.Full(l2.ReservedPrefix + "item\x00" + key)
+}
+
+// settle delivers the queued deletions of items before they are read or written. It returns nil, or one result per item.
+// Without deliver, it fails for each item that has one.
+func (x *Index) settle(ctx context.Context, keys []string, deliver bool) []error {
+	if x.Redis == nil {
+		return nil
+	}
+	failures := x.Redis.SettleNamed(ctx, keys, x.pendingName, deliver)
+	for i, err := range failures {
+		if err != nil {
+			failures[i] = x.Node.Unavailable(x.Items.Cache, err)
+			inflight.InputsOf(ctx).Refuse("", "the deletion of a tagged input is pending")
+		}
+	}
+	return failures
+}

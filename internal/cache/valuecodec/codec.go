@@ -1,0 +1,235 @@
+package valuecodec
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// ErrOversized is the ErrInvalidValue of a value that is longer than Config.MaxValueBytes.
+var ErrOversized = fmt.Errorf("%w", errs.ErrInvalidValue)
+
+// A Codec applies the user's codec for one cache. It adds versions, size limits and logging. Set the exported fields before use.
+type Codec[V any] struct {
+	Keys      keycodec.Space
+	Marshal   func(V) ([]byte, error) // neither function may panic
+	Unmarshal func([]byte) (V, error)
+	Version   string
+	MaxBytes  int // 0 means the limit of Redis
+	Logger    *slog.Logger
+
+	Borrows    bool // Marshal may return bytes that belong to the value
+	Unused     bool // there is no Redis, so values are encoded only to check MaxBytes
+	CompareAll bool // compare every value with its round trip, not a sample
+
+	Undecodable, Oversized atomic.Uint64
+
+	decodeLog, failureLog ratelimit.Limit
+	fidelity              fidelity
+}
+
+// Decode returns the cache's own version of what Redis holds. A cache without a version prefers the version of its type: see besidePlain.
+func (c *Codec[V]) Decode(data []byte) (value V, err error) {
+	if typed, ok := c.typed(data); ok {
+		if value, err := c.Unmarshal(detached(typed, data)); err == nil {
+			return value, nil
+		}
+	}
+	own, err := ofVersion(data, c.Version)
+	if err != nil {
+		return value, err
+	}
+	return c.Unmarshal(detached(own, data))
+}
+
+func (c *Codec[V]) typed(data []byte) (part []byte, ok bool) {
+	if c.Version != "" || !isVersioned(data) {
+		return nil, false
+	}
+	part, err := ofVersion(data, besidePlain[V]())
+	return part, err == nil
+}
+
+// detached copies part if it would keep much more of data alive. A value may retain its bytes, and L1 is charged only for those.
+func detached(part, data []byte) []byte {
+	if rest := len(data) - len(part); rest > 256 && rest > len(part)/8 {
+		return bytes.Clone(part)
+	}
+	return part
+}
+
+// Report counts and logs an error of Decode, and adds the key to it.
+func (c *Codec[V]) Report(ctx context.Context, key string, data []byte, err error) error {
+	full := c.Keys.Full(c.Keys.User(key))
+	if errors.Is(err, errs.ErrNotFound) {
+		return fmt.Errorf("nearcache: cache %q: %q: %w", c.Keys.Cache, full, err)
+	}
+	c.Undecodable.Add(1)
+	if c.decodeLog.Allow(time.Second) {
+		c.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: a value in Redis does not decode",
+			append(c.logAttributes(err), slog.Int("bytes", len(data)))...)
+	}
+	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, err)
+}
+
+// TooLarge reports whether the cache's own version of what Redis holds exceeds MaxBytes.
+func (c *Codec[V]) TooLarge(data []byte) bool {
+	if c.MaxBytes == 0 {
+		return false
+	}
+	own, ok := c.typed(data)
+	if !ok {
+		own, _ = ofVersion(data, c.Version)
+	}
+	return len(own) > c.MaxBytes
+}
+
+// encode also returns the data if the error only says that they cannot be stored.
+func (c *Codec[V]) encode(key string, value V) ([]byte, error) {
+	key = c.Keys.User(key)
+	data, err := c.Marshal(value)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("nearcache: cache %q: encode the value of %q: %w", c.Keys.Cache, key, err)
+	case c.MaxBytes > 0 && len(data) > c.MaxBytes:
+		c.Oversized.Add(1)
+		return data, fmt.Errorf("%w: that of %q has %d bytes encoded, and Config.MaxValueBytes is %d", ErrOversized, key, len(data), c.MaxBytes)
+	case len(data) > MaxBytes:
+		return data, fmt.Errorf("%w: that of %q has %d bytes encoded, and Redis takes 512 MB", errs.ErrInvalidValue, key, len(data))
+	case l2.IsReserved(data), isVersioned(data):
+		return data, fmt.Errorf("%w: that of %q starts with the bytes %q, which mark leases", errs.ErrInvalidValue, key, data[:len(l2.ReservedPrefix)])
+	}
+	return data, nil
+}
+
+func (c *Codec[V]) checkSize(key string, value V) error {
+	if c.MaxBytes > 0 {
+		if _, err := c.encode(key, value); errors.Is(err, ErrOversized) {
+			return err
+		}
+	}
+	return nil
+}
+
+// EncodeWritten returns what Redis stores for a value that the user writes.
+func (c *Codec[V]) EncodeWritten(key string, value V) ([]byte, error) {
+	if c.Unused {
+		return nil, c.checkSize(key, value)
+	}
+	data, err := c.encode(key, value)
+	if err != nil {
+		return nil, err
+	}
+	if c.CompareAll || c.fidelity.due() {
+		if returned, err := c.Unmarshal(data); err == nil {
+			c.compare(value, returned)
+		} else if !IsNil(value) {
+			c.logFailure("nearcache: the codec cannot read what it wrote", err)
+		}
+	}
+	data = withVersion(nil, data, c.Version)
+	if c.Borrows { // the command may be sent after the write has returned and the caller has changed the value
+		data = bytes.Clone(data)
+	}
+	return data, nil
+}
+
+// EncodeLoaded encodes a loaded value and replaces it with its round trip, so that the first reader gets what later readers get.
+// The error says why the value cannot be stored. Pass the data to Merge before storing them.
+func (c *Codec[V]) EncodeLoaded(key string, value *V) ([]byte, error) {
+	if c.Unused {
+		return nil, c.checkSize(key, *value)
+	}
+	data, err := c.encode(key, *value)
+	if err != nil && !errors.Is(err, ErrOversized) {
+		c.logFailure("nearcache: a loaded value cannot be stored: every read of it loads", err)
+	}
+	if data == nil {
+		return nil, err
+	}
+	returned, undecodable := c.Unmarshal(data)
+	if undecodable != nil {
+		c.logFailure("nearcache: the codec cannot read what it wrote: every read of such a value loads", undecodable)
+		return data, err
+	}
+	if c.CompareAll || c.fidelity.due() {
+		c.compare(*value, returned)
+	}
+	*value = returned
+	return data, err
+}
+
+// Merge returns what Redis stores for data in place of old, which may be nil. Other versions in old are kept.
+// The result reports whether it can hold other versions.
+func (c *Codec[V]) Merge(old, data []byte) (stored []byte, shared bool) {
+	if old == nil {
+		return withVersion(nil, data, c.Version), false
+	}
+	stored = withVersion(old, data, c.versionBeside(old))
+	return stored, isVersioned(stored)
+}
+
+// versionBeside returns the version under which a value is stored beside old.
+//
+// Two releases may have different value types and no versions. Each would then replace the other's value on every read.
+// So plain JSON of another type stays, also behind a compressing codec, and ours is stored under the version of its type.
+func (c *Codec[V]) versionBeside(old []byte) string {
+	if c.Version != "" {
+		return c.Version
+	}
+	plain, err := ofVersion(old, "")
+	if err != nil {
+		return ""
+	}
+	if _, err = c.Decode(plain); errs.Failure(err) == nil || errors.Is(err, errNull) {
+		return ""
+	}
+	if _, mistyped := errors.AsType[*json.UnmarshalTypeError](err); !mistyped && !json.Valid(plain) {
+		return ""
+	}
+	return besidePlain[V]()
+}
+
+// Equal compares two values by their encoding. If the encodings differ, as with an encrypting codec, it compares the round trips.
+func (c *Codec[V]) Equal(a, b V) bool {
+	first, errA := c.Marshal(a)
+	second, errB := c.Marshal(b)
+	if errA != nil || errB != nil {
+		return reflect.DeepEqual(a, b)
+	}
+	if bytes.Equal(first, second) {
+		return true
+	}
+	a, errA = c.Unmarshal(first)
+	b, errB = c.Unmarshal(second)
+	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
+}
+
+func (c *Codec[V]) logFailure(message string, err error) {
+	if c.failureLog.Allow(time.Second) {
+		c.Logger.LogAttrs(context.Background(), slog.LevelError, message, c.logAttributes(err)...)
+	}
+}
+
+// logAttributes returns only those parts of err that cannot contain a value.
+func (c *Codec[V]) logAttributes(err error) []slog.Attr {
+	attributes := []slog.Attr{slog.String("cache", c.Keys.Cache)}
+	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
+		attributes = append(attributes, slog.String("type", unsupported.Type.String()))
+	}
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		attributes = append(attributes, slog.String("field", mismatch.Field), slog.String("type", fmt.Sprint(mismatch.Type)))
+	}
+	return attributes
+}

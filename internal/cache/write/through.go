@@ -1,0 +1,51 @@
+package write
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
+func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s l2.Setting) error {
+	marker := l2.NewWriteMarker(w.TraceParent(ctx))
+	if err := w.Redis.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
+		if !servers.RefusedForLong(err) {
+			return err
+		}
+		marker = "" // a full Redis must not keep anybody from writing the source
+	}
+	return w.storeUnder(ctx, marker, key, value, s)
+}
+
+// storeUnder calls Store, and replaces the marker with the value if it still stands.
+//
+// Otherwise it deletes the key. Two writers may have reached the source in one order and Redis in the other, and only the
+// source knows which was last.
+func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V, s l2.Setting) error {
+	full := w.Keys.Full(key)
+	lasting, cancel := untilDeadline(ctx)
+	defer cancel()
+	err := w.Store(ctx, key, value)
+	if err == nil && marker != "" {
+		replaced, redisErr := w.Redis.Replace(lasting, full, marker, s.Data, s.TTL)
+		if replaced {
+			return nil
+		}
+		if redisErr != nil {
+			err = fmt.Errorf("the source was written, and Redis may not hold the value: %w", redisErr)
+		}
+	}
+	return errs.Join(err, w.delete(lasting, full))
+}
+
+// untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After that, l2 finishes in the background.
+func untilDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithoutCancel(ctx), func() {}
+}

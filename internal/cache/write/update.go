@@ -1,0 +1,145 @@
+package write
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// maxTries is how often Update starts over because another writer was faster.
+const maxTries = 64
+
+// Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers get it.
+func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (none V, _ Failures, err error) {
+	if err := w.Check(key); err != nil {
+		return none, nil, err
+	}
+	if w.BusOnly {
+		return none, nil, fmt.Errorf("nearcache: cache %q: Update needs Redis, to compare with what it holds", w.Keys.Cache)
+	}
+	if !w.Node.Begin() {
+		return none, nil, errs.ErrClosed
+	}
+	defer w.Node.End()
+	defer w.updates.lock(ctx, key, w.LeaseTTL)()
+	for range maxTries {
+		value, swapped, failures, err := w.tryUpdate(ctx, key, change, override)
+		if failures != nil || err != nil {
+			return none, failures, err
+		}
+		if swapped {
+			return value, nil, nil
+		}
+		if err := background.Pause(ctx, rand.N(2*time.Millisecond)); err != nil { // competing writers must not stay in step
+			return none, nil, err
+		}
+	}
+	return none, nil, fmt.Errorf("cache %q: update: %w", w.Keys.Cache, errs.ErrConflict)
+}
+
+func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (value V, swapped bool, failures Failures, err error) {
+	current, exists, old, err := w.Read(ctx, key)
+	if err != nil {
+		return value, false, nil, err
+	}
+	leased := old.State == l2.Leased
+	defer func() {
+		if leased {
+			lasting, cancel := untilDeadline(ctx)
+			defer cancel()
+			w.Redis.GiveBack(lasting, w.Keys.Full(key), string(old.Data))
+		}
+	}()
+	if value, err = change(current, exists); err != nil {
+		return value, false, nil, err
+	}
+	s, err := w.Encode(key, value, override)
+	if err != nil {
+		return value, false, nil, err
+	}
+	failures, err = w.surround(ctx, []string{key}, func(full []string) Failures {
+		var err error
+		swapped, err = w.swap(ctx, key, old, value, s)
+		leased = leased && servers.IsReply(err) // otherwise the lease is gone, or l2 removes it
+		if servers.IsNetworkError(err) && w.Reloads {
+			w.Redis.KeepDoubtful(full[0])
+		}
+		return one(err)
+	})
+	if returned, err := w.Codec.Decode(s.Data); err == nil && s.TTL != 0 {
+		value = returned
+	}
+	return value, swapped, failures, err
+}
+
+// swap replaces old with the value, if the key still holds old.
+func (w *Writer[V]) swap(ctx context.Context, key string, old l2.Reply, value V, s l2.Setting) (bool, error) {
+	if w.Store == nil {
+		return w.replace(ctx, key, old, s)
+	}
+	marker := l2.NewWriteMarker(w.TraceParent(ctx))
+	if marked, err := w.replace(ctx, key, old, l2.Setting{Data: []byte(marker), TTL: w.LeaseTTL}); !marked {
+		return false, err
+	}
+	return true, w.storeUnder(ctx, marker, key, value, s)
+}
+
+func (w *Writer[V]) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
+	switch {
+	case old.State != l2.Missing:
+		return w.Redis.Replace(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL)
+	case s.TTL == 0:
+		return true, nil
+	}
+	return w.Redis.Acquire(ctx, w.Keys.Full(key), rueidis.BinaryString(s.Data), s.TTL)
+}
+
+// A keyedMutex queues the updates of one key in this process. It only saves retries, so correctness does not depend on it.
+type keyedMutex struct {
+	mu    sync.Mutex
+	byKey map[string]*keyLock
+}
+
+type keyLock struct {
+	held    chan struct{}
+	callers int
+}
+
+// lock waits for the key. After the timeout, or when ctx ends, the caller goes on without the lock.
+func (m *keyedMutex) lock(ctx context.Context, key string, timeout time.Duration) (unlock func()) {
+	m.mu.Lock()
+	l := m.byKey[key]
+	if l == nil {
+		l = &keyLock{held: make(chan struct{}, 1)}
+		lists.Put(&m.byKey, key, l)
+	}
+	l.callers++
+	m.mu.Unlock()
+	locked := false
+	select {
+	case l.held <- struct{}{}:
+		locked = true
+	case <-time.After(timeout):
+	case <-ctx.Done():
+	}
+	return func() {
+		if locked {
+			<-l.held
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if l.callers--; l.callers == 0 {
+			delete(m.byKey, key)
+		}
+	}
+}

@@ -1,0 +1,247 @@
+// Package write changes the items of one cache, in Redis and optionally in the source.
+//
+// Two rules hold throughout. A write is never retried, because a second attempt might undo another node's later write.
+// A failed write becomes a deletion, because a late deletion costs a load, while a late value would be stale.
+package write
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Redis is the part of l2.Store that a Writer uses.
+type Redis interface {
+	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
+	SetManyAfter(ctx context.Context, keys []string, values []l2.Setting) []error
+	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
+	DeleteMarked(ctx context.Context, keys []string, goneTTL time.Duration) []error
+	KeepDoubtful(key string)
+	Outlast(ctx context.Context, do func(context.Context) error, deleted ...string) error
+
+	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
+	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
+	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
+	GiveBack(ctx context.Context, key, lease string)
+}
+
+// Node is the part of node.Node that a Writer uses.
+type Node interface {
+	Begin() bool
+	End()
+	Overwritten(keys ...string)
+	Announce(ctx context.Context, keys []string)
+}
+
+// A Writer writes the items of one cache. Set the exported fields before use.
+//
+// Its methods return two kinds of errors. err means that the write was rejected before it changed anything. A Failures value
+// holds the result of each key for a write that was attempted.
+type Writer[V any] struct {
+	Keys   keycodec.Space
+	Codec  *valuecodec.Codec[V]
+	Expiry *expiry.Policy[V]
+	Redis  Redis
+	Node   Node
+
+	Check       func(key string) error                                                                 // whether the cache is open and can hold the key
+	Read        func(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
+	TraceParent func(context.Context) string
+	Storing     func(key string, ttl time.Duration) // is told each TTL before it is sent
+
+	// Store and Remove change the source. They may be nil and must not panic.
+	Store  func(ctx context.Context, key string, value V) error
+	Remove func(ctx context.Context, key string) error
+
+	BusOnly bool // there is no Redis, so a write is its announcement
+	Reloads bool // a deleted item comes back by itself
+
+	LeaseTTL, RemoteTimeout time.Duration
+	GoneTTL                 time.Duration // of deletion markers, for fail-safe
+
+	updates keyedMutex
+}
+
+// Failures has an error or nil for each key of a write. It may be nil if no key failed.
+type Failures = []error
+
+func one(err error) Failures {
+	if err == nil {
+		return nil
+	}
+	return Failures{err}
+}
+
+// surround makes this node read its own write. It evicts the keys before do and again afterwards, because the reply can overtake the push.
+func (w *Writer[V]) surround(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
+	if !w.Node.Begin() {
+		return nil, errs.ErrClosed
+	}
+	defer w.Node.End()
+	full := lists.Map(keys, w.Keys.Full)
+	w.Node.Overwritten(full...)
+	defer w.Node.Overwritten(full...)
+	failures := do(full)
+	w.Node.Announce(ctx, full) // a failed write may have been executed too
+	return failures, nil
+}
+
+// Encode returns what Redis is to hold for a value. A TTL of 0 deletes the key. A nonzero override replaces the item's TTL.
+func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting l2.Setting, err error) {
+	if err := w.Check(key); err != nil {
+		return setting, err
+	}
+	entry, err := w.Expiry.Of(key, value)
+	if err != nil {
+		return setting, err
+	}
+	setting.Data, err = w.Codec.EncodeWritten(key, value)
+	setting.TTL = w.ttl(key, entry, override)
+	return setting, err
+}
+
+func (w *Writer[V]) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
+	ttl := w.Expiry.Remote(entry, override)
+	w.Storing(key, ttl)
+	return ttl
+}
+
+// Set writes one item, with Store to the source first.
+func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.Duration) (Failures, error) {
+	s, err := w.Encode(key, value, override)
+	if err != nil {
+		return nil, err
+	}
+	return w.surround(ctx, []string{key}, func(full []string) Failures {
+		switch {
+		case w.Store != nil && w.BusOnly:
+			return one(errs.Join(w.Store(ctx, key, value), w.delete(ctx, full[0])))
+		case w.Store != nil:
+			return one(w.setThrough(ctx, key, value, s))
+		case w.BusOnly || s.TTL == 0:
+			return one(w.delete(ctx, full[0]))
+		}
+		return one(w.put(ctx, full[0], s))
+	})
+}
+
+// SetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
+func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, override time.Duration) (_ Failures, err error) {
+	settings := make([]l2.Setting, len(keys))
+	for i, key := range keys {
+		if settings[i], err = w.Encode(key, values[i], override); err != nil {
+			return nil, err
+		}
+	}
+	return w.surround(ctx, keys, func(full []string) Failures {
+		if w.BusOnly {
+			return w.Redis.DeleteMarked(ctx, full, 0)
+		}
+		return w.putMany(ctx, full, settings)
+	})
+}
+
+func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
+	began := localcache.Now()
+	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
+		w.Node.Overwritten(full)
+		if w.Reloads && (err != nil || localcache.Now().Sub(began) > w.RemoteTimeout) {
+			w.Redis.KeepDoubtful(full) // a late value might replace a newer one
+		}
+	})
+	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+		return err // the write goes on without its caller
+	}
+	return w.dropUnwritten(ctx, full, err)
+}
+
+func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
+	var failures Failures
+	if err := w.Redis.Outlast(ctx, func(lasting context.Context) error {
+		failures = w.Redis.SetManyAfter(lasting, full, settings)
+		for i, err := range failures {
+			failures[i] = w.dropUnwritten(lasting, full[i], err)
+		}
+		if ctx.Err() != nil { // the caller has left, and readers may have fetched the old values since
+			w.Node.Overwritten(full...)
+		}
+		return nil
+	}); err != nil {
+		return slices.Repeat(Failures{err}, len(full))
+	}
+	return failures
+}
+
+// dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. It returns the write's error.
+func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error) error {
+	switch {
+	case cause == nil || !w.Reloads:
+		return cause
+	case !servers.IsNetworkError(cause):
+		return errs.Join(cause, w.delete(ctx, full))
+	case !errors.Is(cause, errs.ErrClosed):
+		w.Redis.KeepDoubtful(full)
+	}
+	return errs.Pending(cause)
+}
+
+func (w *Writer[V]) delete(ctx context.Context, full string) error {
+	return cmp.Or(w.Redis.DeleteMarked(ctx, []string{full}, 0)...)
+}
+
+// Delete deletes items, with fromSource in the source first. It deletes them in Redis even if that fails.
+func (w *Writer[V]) Delete(ctx context.Context, keys []string, fromSource bool) (Failures, error) {
+	for _, key := range keys {
+		if err := w.Check(key); err != nil {
+			return nil, err
+		}
+	}
+	if len(keys) == 0 {
+		return nil, nil
+	}
+	var goneTTL time.Duration // Redis gets its markers from the cache that owns the key
+	if w.BusOnly {
+		goneTTL = w.GoneTTL
+	}
+	return w.surround(ctx, keys, func(full []string) Failures {
+		if !fromSource || w.Remove == nil {
+			return w.Redis.DeleteMarked(ctx, full, goneTTL)
+		}
+		failures := make(Failures, len(keys))
+		background.ForEach(len(keys), func(i int) { failures[i] = w.Remove(ctx, keys[i]) })
+		for i, err := range w.Redis.DeleteMarked(ctx, full, goneTTL) {
+			failures[i] = errs.Join(failures[i], err)
+		}
+		return failures
+	})
+}
+
+// Touch restarts the TTL of an item.
+func (w *Writer[V]) Touch(ctx context.Context, key string, override time.Duration) (Failures, error) {
+	if err := w.Check(key); err != nil {
+		return nil, err
+	}
+	if w.BusOnly {
+		return nil, fmt.Errorf("nearcache: cache %q: Touch needs Redis, because it sets the TTL there", w.Keys.Cache)
+	}
+	return w.surround(ctx, []string{key}, func(full []string) Failures {
+		touched, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override))
+		if err == nil && !touched {
+			err = errs.ErrNotFound
+		}
+		return one(err)
+	})
+}

@@ -1,0 +1,204 @@
+package write
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+)
+
+var (
+	errNetwork = io.ErrUnexpectedEOF
+	errRefused = fmt.Errorf("refused%w", new(rueidis.RedisError))
+	errUser    = errors.New("the user's code failed")
+)
+
+// A fake is Redis, the node and the source. It records the steps of a write.
+type fake struct {
+	Redis // the methods that no test reaches
+
+	steps     []string
+	fails     map[string]error // by step
+	conflicts int              // how many compare-and-sets lose
+	closed    bool
+	held      l2.State    // what Read finds
+	late      func(error) // of the last Put
+}
+
+func (f *fake) step(name string) error {
+	f.steps = append(f.steps, name)
+	return f.fails[name]
+}
+
+func (f *fake) swap(name string) (bool, error) {
+	err := f.step(name)
+	f.conflicts--
+	return err == nil && f.conflicts < 0, err
+}
+
+func (f *fake) Begin() bool                              { return !f.closed }
+func (f *fake) End()                                     {}
+func (f *fake) Overwritten(...string)                    { _ = f.step("evict") }
+func (f *fake) Announce(context.Context, []string)       { _ = f.step("announce") }
+func (f *fake) KeepDoubtful(string)                      { _ = f.step("delete-later") }
+func (f *fake) GiveBack(context.Context, string, string) { _ = f.step("release") }
+
+func (f *fake) Mark(context.Context, string, string, time.Duration) error { return f.step("mark") }
+
+func (f *fake) Put(_ context.Context, _ string, _ []byte, _ time.Duration, late func(error)) error {
+	f.late = late
+	return f.step("put")
+}
+
+func (f *fake) DeleteMarked(context.Context, []string, time.Duration) []error {
+	return one(f.step("delete"))
+}
+
+func (f *fake) Acquire(context.Context, string, string, time.Duration) (bool, error) {
+	return f.swap("create")
+}
+
+func (f *fake) Replace(context.Context, string, string, []byte, time.Duration) (bool, error) {
+	return f.swap("replace")
+}
+
+func (f *fake) writer() *Writer[string] {
+	return &Writer[string]{
+		Keys: keycodec.Space{Cache: "test", Prefix: "test:"}, Expiry: &expiry.Policy[string]{TTL: time.Hour},
+		Codec: &valuecodec.Codec[string]{
+			Marshal:   func(value string) ([]byte, error) { return []byte(value), nil },
+			Unmarshal: func(data []byte) (string, error) { return string(data), nil },
+		},
+		Redis: f, Node: f, Reloads: true, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
+		Check: keycodec.Space{}.Check, TraceParent: func(context.Context) string { return "" }, Storing: func(string, time.Duration) {},
+		Read: func(context.Context, string) (string, bool, l2.Reply, error) {
+			return "old", true, l2.Reply{State: f.held}, f.step("read")
+		},
+	}
+}
+
+func TestTheStepsOfAWrite(t *testing.T) {
+	type operation func(context.Context, *Writer[string], *fake) (Failures, error)
+	set := func(ctx context.Context, w *Writer[string], _ *fake) (Failures, error) {
+		return w.Set(ctx, "k", "v", 0)
+	}
+	setOnlyCopy := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+		w.Reloads = false
+		return set(ctx, w, f)
+	}
+	setNoStore := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+		w.Expiry.Entry = func(string, string) (expiry.Entry, error) { return expiry.Entry{NoStore: true}, nil }
+		return set(ctx, w, f)
+	}
+	setInvalid := func(ctx context.Context, w *Writer[string], _ *fake) (Failures, error) {
+		return w.SetMany(ctx, []string{"k", ""}, []string{"v", "v"}, 0)
+	}
+	through := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+		w.Store = func(context.Context, string, string) error { return f.step("source") }
+		return set(ctx, w, f)
+	}
+	remove := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+		w.Remove = func(context.Context, string) error { return f.step("source") }
+		return w.Delete(ctx, []string{"k"}, true)
+	}
+	update := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+		_, failures, err := w.Update(ctx, "k", func(string, bool) (string, error) { return "v", f.step("change") }, 0)
+		return failures, err
+	}
+	fails := func(step string, err error) fake { return fake{fails: map[string]error{step: err}} }
+	const try = "read change evict replace announce evict "
+	for name, c := range map[string]struct {
+		do               operation
+		fake             fake
+		steps            string
+		failed, rejected error
+	}{
+		"set":                           {do: set, steps: "evict put announce evict"},
+		"set, closed":                   {do: set, fake: fake{closed: true}, rejected: errs.ErrClosed},
+		"set, refused":                  {do: set, fake: fails("put", errRefused), steps: "evict put delete announce evict", failed: errRefused},
+		"set, no reply":                 {do: set, fake: fails("put", errNetwork), steps: "evict put delete-later announce evict", failed: errs.ErrPending},
+		"set, no reply, no loader":      {do: setOnlyCopy, fake: fails("put", errNetwork), steps: "evict put announce evict", failed: errNetwork},
+		"set, not to be stored":         {do: setNoStore, steps: "evict delete announce evict"},
+		"set, a batch with a bad key":   {do: setInvalid, rejected: errs.ErrInvalidKey},
+		"write-through":                 {do: through, steps: "evict mark source replace announce evict"},
+		"write-through, overtaken":      {do: through, fake: fake{conflicts: 1}, steps: "evict mark source replace delete announce evict"},
+		"write-through, source fails":   {do: through, fake: fails("source", errUser), steps: "evict mark source delete announce evict", failed: errUser},
+		"write-through, Redis is down":  {do: through, fake: fails("mark", errNetwork), steps: "evict mark announce evict", failed: errNetwork},
+		"delete, source fails":          {do: remove, fake: fails("source", errUser), steps: "evict source delete announce evict", failed: errUser},
+		"update, one conflict":          {do: update, fake: fake{conflicts: 1}, steps: try + try},
+		"update, endless conflicts":     {do: update, fake: fake{conflicts: maxTries}, steps: strings.Repeat(try, maxTries), rejected: errs.ErrConflict},
+		"update, missing":               {do: update, fake: fake{held: l2.Missing}, steps: "read change evict create announce evict"},
+		"update, no reply":              {do: update, fake: fails("replace", errNetwork), steps: "read change evict replace delete-later announce evict", failed: errNetwork},
+		"update, leased":                {do: update, fake: fake{held: l2.Leased}, steps: try},
+		"update, leased, change fails":  {do: update, fake: fake{held: l2.Leased, fails: map[string]error{"change": errUser}}, steps: "read change release", rejected: errUser},
+		"update, leased, Redis refuses": {do: update, fake: fake{held: l2.Leased, fails: map[string]error{"replace": errRefused}}, steps: try + "release", failed: errRefused},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			failures, err := c.do(t.Context(), c.fake.writer(), &c.fake)
+			if !errors.Is(errors.Join(failures...), c.failed) || !errors.Is(err, c.rejected) {
+				t.Errorf("%s: got %v, %v; want %v, %v", name, failures, err, c.failed, c.rejected)
+			}
+			if got := strings.Join(c.fake.steps, " "); got != strings.TrimSpace(c.steps) {
+				t.Errorf("%s: the steps are %q, want %q", name, got, c.steps)
+			}
+		})
+	}
+}
+
+func TestAWriteGoesOnWithoutItsCaller(t *testing.T) {
+	for name, c := range map[string]struct {
+		after time.Duration
+		err   error
+		steps string
+	}{
+		"in time":  {steps: "evict"},
+		"too late": {after: 2 * time.Second, steps: "evict delete-later"},
+		"failed":   {err: errNetwork, steps: "evict delete-later"},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			f := fake{fails: map[string]error{"put": context.Canceled}}
+			if failures, _ := f.writer().Set(ctx, "k", "v", 0); !errors.Is(errors.Join(failures...), context.Canceled) {
+				t.Fatalf("%s: got %v, want context.Canceled", name, failures)
+			}
+			time.Sleep(c.after)
+			f.late(c.err)
+			if got, want := strings.Join(f.steps, " "), "evict put announce evict "+c.steps; got != want {
+				t.Errorf("%s: the steps are %q, want %q", name, got, want)
+			}
+		})
+	}
+}
+
+func TestUpdatesOfAKeyQueueUntilTheTimeout(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var m keyedMutex
+		waits := func(key string) time.Duration {
+			began := time.Now()
+			m.lock(t.Context(), key, time.Minute)()
+			return time.Since(began)
+		}
+		time.AfterFunc(time.Minute+time.Second, m.lock(t.Context(), "k", time.Minute))
+		if other, timedOut, next := waits("other"), waits("k"), waits("k"); other != 0 || timedOut != time.Minute || next != time.Second {
+			t.Errorf("the updates waited %v, %v and %v; want 0s, 1m and 1s", other, timedOut, next)
+		}
+		synctest.Wait()
+		if len(m.byKey) != 0 {
+			t.Errorf("%d locks remain", len(m.byKey))
+		}
+	})
+}

@@ -1,0 +1,215 @@
+package l2
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// Outlast runs do to its end, but returns as soon as ctx ends. deleted lists the keys that do deletes.
+func (r *Store) Outlast(ctx context.Context, do func(context.Context) error, deleted ...string) error {
+	if ctx.Done() == nil {
+		return do(ctx)
+	}
+	ended := make(chan error, 1)
+	r.Work.More()
+	background.Go(func() {
+		defer r.Work.End()
+		ended <- do(context.WithoutCancel(ctx))
+	})
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	if len(deleted) > 0 {
+		arrived := r.Undelivered.Depart(deleted)
+		r.Work.More()
+		go func() {
+			defer r.Work.End()
+			defer arrived()
+			if err := <-ended; err != nil {
+				_ = r.retryLater(err, deleted...) // the caller has left
+			}
+		}()
+	}
+	return &leftError{context.Cause(ctx)}
+}
+
+// A leftError means that the caller's context ended while the operation goes on.
+type leftError struct{ cause error }
+
+func (e *leftError) Error() string { return e.cause.Error() }
+func (e *leftError) Unwrap() error { return e.cause }
+
+// DeleteMarked deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. Their gone marks live for at
+// least gone. It returns nil, or one result per key.
+func (r *Store) DeleteMarked(ctx context.Context, keys []string, gone time.Duration) []error {
+	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 && r.deleteInline(ctx, keys[0]) {
+		return nil
+	}
+	var each []error
+	err := r.Outlast(ctx, func(ctx context.Context) error {
+		if r.Bus != nil {
+			all := keys
+			if gone > 0 {
+				all = slices.Concat(keys, lists.Map(keys, func(key string) string { return Beside(key, NoteSuffix) }))
+			}
+			return r.Bus.Announce(ctx, all)
+		}
+		all, err := r.markDeleted(ctx, keys, gone)
+		switch {
+		case err != nil:
+			return err
+		case len(keys) == 1 || !r.Servers.Slotted():
+			return r.delete(ctx, all)
+		}
+		if results := r.DeleteEach(ctx, all)[:len(keys)]; cmp.Or(results...) != nil {
+			for i, err := range results {
+				results[i] = r.retryLater(err, keys[i])
+			}
+			each = results
+		}
+		return nil
+	}, keys...)
+	if err != nil { // each must not be read: the deletions may still be running
+		return slices.Repeat([]error{r.retryLater(err, keys...)}, len(keys))
+	}
+	return each
+}
+
+// deleteInline deletes a key on the caller's goroutine, if it needs no marks and nothing is pending. After false the key may still exist.
+func (r *Store) deleteInline(ctx context.Context, key string) bool {
+	if r.Bus != nil || r.Undelivered.Waiting.Load() > 0 {
+		return false
+	}
+	if lag, gone := r.Above.Marks(key); lag > 0 || gone > 0 {
+		return false
+	}
+	s := r.Servers.Of("", key)
+	return s.Redis != nil && s.DeleteNow(ctx, key)
+}
+
+// retryLater queues keys if their deletion has failed, and returns the error for the caller.
+func (r *Store) retryLater(cause error, keys ...string) error {
+	if cause == nil || errors.Is(cause, errs.ErrClosed) {
+		return cause
+	}
+	pending := pendingKey{remaining: 1}
+	if isDenied(cause) {
+		pending.denied = time.Now()
+	}
+	_, pending.inFlight = errors.AsType[*leftError](cause)
+	r.Undelivered.enqueue(pending, keys...)
+	return errs.Pending(cause)
+}
+
+// isDenied reports whether err is an ACL error.
+func isDenied(err error) bool {
+	reason, _ := servers.RefusalOf(err)
+	return reason == servers.Rights
+}
+
+// delete deletes keys and returns the first error. Like every write, it is not retried.
+func (r *Store) delete(ctx context.Context, keys []string) error {
+	if r.Servers.Slotted() {
+		return servers.FirstError(r.DeleteEach(ctx, keys)...)
+	}
+	s := r.Servers.Of("", keys[0])
+	for batch := range slices.Chunk(keys, servers.MostPortionKeys) { // a DEL blocks the server
+		if err := s.Delete(ctx, batch); err != nil {
+			s.Heed(ctx, servers.Writes, batch[0], err)
+			return err
+		}
+	}
+	return nil
+}
+
+// DeleteEach deletes keys in pipelined batches, and returns one result per key.
+func (r *Store) DeleteEach(ctx context.Context, keys []string) []error {
+	return lists.Map(r.each(ctx, true, "PIPELINE DEL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		return redis.B().Del().Key(keys[i]).Build()
+	}), rueidis.RedisResult.Error)
+}
+
+// Unlink deletes keys and evicts them from this node. It returns how many existed, and the first error.
+func (r *Store) Unlink(ctx context.Context, keys []string) (removed int64, err error) {
+	for i, result := range r.each(ctx, true, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		return redis.B().Unlink().Key(keys[i]).Build()
+	}) {
+		n, failure := result.AsInt64()
+		removed, err = removed+n, cmp.Or(err, failure)
+		r.Above.Forget(keys[i])
+	}
+	return removed, err
+}
+
+// EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. Without Redis it flushes all nodes.
+func (r *Store) EmptyPrefix(ctx context.Context, prefix string, spared []string) error {
+	if r.Bus != nil {
+		return r.Bus.AnnounceEverything(ctx)
+	}
+	emptied := func(p string) bool {
+		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
+	}
+	if err := r.MarkEmptied(ctx, emptied); err != nil {
+		return err
+	}
+	if err := r.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsMark(key) }); err != nil {
+		return err
+	}
+	return r.MarkEmptied(ctx, emptied)
+}
+
+// UnlinkUnder deletes the chosen keys under a prefix, on all servers.
+func (r *Store) UnlinkUnder(ctx context.Context, prefix string, chosen func(key string) bool) error {
+	all, err := r.Servers.Every()
+	if err != nil {
+		return err
+	}
+	return servers.InParallel(all, func(s *servers.Server) error {
+		return r.Scan(ctx, s, prefix, func(keys []string, _ bool) error {
+			keys = lists.Filter(keys, chosen)
+			defer r.Undelivered.Depart(keys)()
+			_, err := r.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), r.Undelivered.isDone))
+			return err
+		})
+	})
+}
+
+// batchKeys is the size of a SCAN batch and of a batch of pending deletions.
+const batchKeys = 500
+
+var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
+
+// Scan calls do for each batch of a server's keys under a prefix, until do returns an error. more is false for the last batch.
+func (r *Store) Scan(ctx context.Context, s *servers.Server, prefix string, do func(keys []string, more bool) error) error {
+	for cursor := uint64(0); ; {
+		scan, err := scanBatch(ctx, s, prefix, cursor)
+		if err == nil {
+			err = do(scan.Elements, scan.Cursor != 0)
+		}
+		if cursor = scan.Cursor; err != nil || cursor == 0 {
+			return err
+		}
+	}
+}
+
+func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64) (scan rueidis.ScanEntry, err error) {
+	pattern := globEscapes.Replace(prefix) + "*"
+	err = s.Asking(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
+		scan, err = s.Redis.Do(ctx, s.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(batchKeys).Build()).AsScanEntry()
+		return err
+	})
+	return scan, err
+}

@@ -1,0 +1,193 @@
+package l2
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
+// would cost more than the values. Lives reads them afterwards.
+func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
+	return r.FetchWeighed(ctx, keys, r.Servers.Owners(keys), new(servers.Weight), new(servers.Silence))
+}
+
+// FetchWeighed is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. The weight estimates
+// the size of a value, and silent lists the servers on which this read has timed out.
+func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers.Server, w *servers.Weight, silent *servers.Silence) []Reply {
+	replies := make([]Reply, len(keys))
+	fetch := func(from []*servers.Server) {
+		_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
+			for n, answer := range r.fetchFrom(ctx, s, part, w, silent) {
+				replies[mine[n]] = answer
+			}
+			return nil
+		})
+	}
+	fetch(from)
+	var again []*servers.Server // none for most
+	for i, s := range from {
+		if s.Primary != nil && !r.knows(replies[i]) && !servers.Expired(ctx) {
+			if again == nil {
+				again = make([]*servers.Server, len(keys))
+			}
+			again[i] = r.Servers.Of("", keys[i])
+		}
+	}
+	if again != nil {
+		fetch(again)
+	}
+	return replies
+}
+
+// fetchFrom reads the values of keys that one server owns.
+func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string, w *servers.Weight, silent *servers.Silence) []Reply {
+	if s.Redis == nil {
+		return slices.Repeat([]Reply{{State: Nowhere}}, len(keys))
+	}
+	replies := make([]Reply, len(keys))
+	fail := func(first, last int, err error) {
+		for i := first; i < last; i++ {
+			replies[i] = r.failure(ctx, s, keys[i], err)
+		}
+	}
+	if err := silent.Of(s); err != nil {
+		fail(0, len(keys), err)
+		return replies
+	}
+	s.InPortions(ctx, len(keys), w, true, func(first, last int, apart bool) (sent int, bytes int64, err error) {
+		if err := cmp.Or(s.Paused(), s.Refuses(servers.Reads)); err != nil {
+			return last - first, 0, err
+		}
+		part := keys[first:last]
+		unsettled := r.settle(ctx, s.Primary != nil, part...)
+		if err := firstNetworkError(unsettled); err != nil {
+			return len(part), 0, err
+		}
+		defer func() {
+			for n, err := range unsettled {
+				if err != nil { // Redis refuses to delete what it holds, and the other keys do not pay for that
+					replies[first+n] = Reply{State: Unavailable, Err: err}
+				}
+			}
+		}()
+		began := localcache.Now()
+		values, direct, err := s.Values(ctx, part, apart)
+		if !servers.Expired(ctx) {
+			silent.Note(s, err)
+		}
+		if err != nil {
+			if isDenied(err) && len(part) > 1 {
+				r.fetchEach(ctx, s, part, replies[first:last])
+			} else if !servers.IsNetworkError(err) {
+				fail(first, last, err)
+			}
+			return len(part), int64(len(part)) * servers.KeyBytes, err
+		}
+		for n, key := range part {
+			if s.Primary == nil {
+				r.Servers.Saw(key)
+			}
+			answer := Reply{State: Missing, Fetched: began}
+			if values[n] != nil {
+				answer = classify(*values[n], unknownKey, began)
+			}
+			answer.Shard = s.ShardFor(key, direct[n])
+			replies[first+n] = answer
+			s.Did(servers.Reads)
+			bytes += int64(len(key)+len(answer.Data)) + servers.KeyBytes
+		}
+		return len(part), bytes, nil
+	}, fail)
+	return replies
+}
+
+// fetchEach reads several values by a command for each, since the user may lack the right to one of the keys alone.
+func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string, replies []Reply) {
+	began := localcache.Now()
+	results, direct := s.Each(ctx, s.Redis, "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
+		return redis.B().Get().Key(keys[n]).Build()
+	})
+	for n, key := range keys {
+		message, err := results[n].ToMessage()
+		replies[n] = Reply{State: Missing, Fetched: began}
+		switch failure, refused := rueidis.IsRedisErr(err); {
+		case err == nil:
+			replies[n] = classify(message, unknownKey, began)
+			replies[n].Shard = s.ShardFor(key, direct[n])
+		case rueidis.IsRedisNil(err), refused && strings.HasPrefix(failure.Error(), "WRONGTYPE"): // as MGET has it
+		default:
+			replies[n] = r.failure(ctx, s, key, err)
+			continue
+		}
+		if s.Primary == nil {
+			r.Servers.Saw(key)
+		}
+	}
+}
+
+// Lives completes the answers of FetchMany for keys that hold something. A change in between does no harm: its push ends the token. Where Redis does not
+// answer, the life stays 0.
+func (r *Store) Lives(ctx context.Context, keys []string, from []*servers.Server, replies []Reply) {
+	_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
+		began := localcache.Now()
+		results, direct := s.Each(ctx, s.Redis, "PIPELINE PTTL", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
+			return redis.B().Pttl().Key(part[n]).Build()
+		})
+		for n, i := range mine {
+			pttl, err := results[n].AsInt64()
+			if err != nil {
+				replies[i].LifeErr = err
+				continue
+			}
+			replies[i].Life, replies[i].Fetched = Life(pttl), began
+			if !direct[n] {
+				replies[i].Shard = nil
+			}
+		}
+		return nil
+	})
+}
+
+// RefuseOtherTypes finds keys that exist and hold no string, among those for which Redis answered nil. Keys that have become strings since are read again.
+func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []Reply) error {
+	if !slices.ContainsFunc(replies, func(answer Reply) bool { return answer.State == Missing }) {
+		return nil
+	}
+	asked := r.Servers.Owners(keys)
+	for i, answer := range replies {
+		if answer.State != Missing {
+			asked[i] = nil
+		}
+	}
+	return servers.Split(keys, asked, func(s *servers.Server, mine []int, part []string) error {
+		results, _ := s.Each(ctx, s.Redis, "PIPELINE TYPE", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
+			return redis.B().Type().Key(part[n]).Build()
+		})
+		var texts []int
+		for n, i := range mine {
+			kind, err := results[n].ToString()
+			switch {
+			case err != nil:
+				return err
+			case kind == "string":
+				texts = append(texts, i)
+			case kind != "none":
+				replies[i] = Reply{State: Refused, Err: r.WrongType(keys[i], kind)}
+			}
+		}
+		if len(texts) > 0 {
+			for n, answer := range r.fetchFrom(ctx, s, lists.Pick(keys, texts), new(servers.Weight), new(servers.Silence)) {
+				replies[texts[n]] = answer
+			}
+		}
+		return nil
+	})
+}

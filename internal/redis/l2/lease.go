@@ -1,0 +1,268 @@
+package l2
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A lease is the right to load one key, for the whole fleet. It is a marker in the key itself, so any write to the key, by any program, ends it. What was
+// loaded is stored only in place of the marker. So a load never overwrites what was written while it ran.
+//
+// No value may start with ReservedPrefix. Set refuses such a value.
+const (
+	ReservedPrefix = "\x00nearcache\x00"
+	leasePrefix    = ReservedPrefix + "lease\x00"
+	AbsentMarker   = ReservedPrefix + "absent"
+)
+
+// NewLease returns a marker that no other load has. After a zero byte the marker holds the traceparent of the load, unless that is empty. So the trace of a
+// node that waits for the load leads to the load.
+func NewLease(traceParent string) string { return newMarker(leasePrefix, traceParent) }
+
+// NewWriteMarker is NewLease for a write to the source. The value of such a write is new, even if the source that loaders read lags.
+func NewWriteMarker(traceParent string) string { return newMarker(leasePrefix+"w", traceParent) }
+
+func newMarker(prefix, traceParent string) string {
+	lease := prefix + rand.Text()
+	if traceParent != "" {
+		lease += "\x00" + traceParent
+	}
+	return lease
+}
+
+// LeaseTrace returns the traceparent of a marker, or nothing.
+func LeaseTrace(lease []byte) string {
+	_, traceParent, _ := bytes.Cut(bytes.TrimPrefix(lease, []byte(leasePrefix)), []byte{0})
+	return string(traceParent)
+}
+
+func isLease(data []byte) bool { return bytes.HasPrefix(data, []byte(leasePrefix)) }
+
+// IsWriteMarker reports whether a lease comes from NewWriteMarker.
+func IsWriteMarker(data []byte) bool { return bytes.HasPrefix(data, []byte(leasePrefix+"w")) }
+
+// IsReserved reports whether data begins as markers do.
+func IsReserved(data []byte) bool { return bytes.HasPrefix(data, []byte(ReservedPrefix)) }
+
+// Acquire takes the lease on an empty key. It returns false if the key is no longer empty.
+func (r *Store) Acquire(ctx context.Context, key, lease string, ttl time.Duration) (acquired bool, err error) {
+	return r.acquire(ctx, "SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
+		err := redis.Do(ctx, leaseCommand(redis, key, lease, ttl)).Error()
+		return err == nil, err
+	})
+}
+
+func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) rueidis.Completed {
+	return redis.B().Set().Key(key).Value(lease).Nx().Px(ttl).Build()
+}
+
+// Untroubled reports whether a server is a tracked primary that has lately answered and refused nothing, and no deletion is pending.
+func (r *Store) Untroubled(s *servers.Server) bool {
+	return r.Undelivered.Waiting.Load() == 0 && s.Untroubled()
+}
+
+// acquireOrFetch is Acquire for a key that has not been read. If it does not get the lease, it returns what Fetch would, usually from the same round trip.
+func (r *Store) acquireOrFetch(ctx context.Context, key, lease string, ttl time.Duration) (found Reply, acquired bool) {
+	s, read, attempts := r.Servers.Of("", key), new(Reply), 0 // after an error, the command may still write to read
+	acquired, err := r.acquire(ctx, "PIPELINE SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
+		attempts++ // a second one follows a redirection
+		began := localcache.Now()
+		results := redis.DoMulti(ctx, leaseCommand(redis, key, lease, ttl), redis.B().Get().Key(key).Build(), redis.B().Pttl().Key(key).Build())
+		value, getErr := results[1].ToMessage()
+		pttl, pttlErr := results[2].AsInt64()
+		if *read = (Reply{State: Unavailable}); getErr == nil && pttlErr == nil {
+			*read = classify(value, pttl, began)
+			read.Shard = s.ShardFor(key, attempts == 1)
+		}
+		return results[0].Error() == nil, results[0].Error()
+	})
+	switch {
+	case acquired:
+		return Reply{State: Missing}, true
+	case errors.Is(err, context.DeadlineExceeded):
+		return Reply{State: Unavailable, Err: err}, false
+	case err != nil || read.State == Unavailable: // Fetch knows what each failure means, and repeats a read on a broken connection
+		return r.Fetch(ctx, key), false
+	}
+	r.Servers.Saw(key)
+	return *read, false
+}
+
+// acquire sends a command that sets a lease. If the outcome is unknown, the marker is removed, because nobody loads under it.
+func (r *Store) acquire(ctx context.Context, operation, key, lease string, set command) (acquired bool, err error) {
+	acquired, err = r.write(ctx, false, key, operation, set, func(err error) { r.dropMarker(err, key, lease) })
+	if err != nil {
+		r.dropMarker(err, key, lease)
+	} else if acquired {
+		r.Servers.Of("", key).Did(servers.Writes)
+	}
+	return acquired, err
+}
+
+// Mark puts a marker into a key, whatever the key held. If that fails, the marker is taken away, as in Acquire.
+func (r *Store) Mark(ctx context.Context, key, marker string, life time.Duration) error {
+	err := r.Put(ctx, key, []byte(marker), life, func(err error) { r.dropMarker(err, key, marker) })
+	if err != nil {
+		r.dropMarker(err, key, marker)
+	}
+	return err
+}
+
+// dropMarker queues the removal of a marker, unless err is Redis's reply that it did not set the marker. It ignores ordinary values.
+func (r *Store) dropMarker(err error, key, marker string) {
+	if !servers.IsReply(err) && isLease([]byte(marker)) {
+		r.Undelivered.enqueueMarker(key, marker)
+	}
+}
+
+var replaceScript = rueidis.NewLuaScript(lua.Replace)
+
+// Replace stores data if the key still holds expected, and reports whether it did. A ttl of 0 deletes the key. If Replace fails, it
+// removes both the old and the new marker.
+func (r *Store) Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (replaced bool, err error) {
+	value := rueidis.BinaryString(data)
+	dropMarkers := func(err error) {
+		r.dropMarker(err, key, value)
+		r.dropMarker(nil, key, expected)
+	}
+	replaced, err = r.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, expected, value, milliseconds(ttl)), dropMarkers)
+	if err != nil {
+		dropMarkers(err)
+	}
+	return replaced, err
+}
+
+// GiveBack releases a lease without storing anything. If Redis refuses the script, GiveBack deletes the key or lets it expire, so that
+// other nodes need not wait for the lease. That may delete a value written a moment ago, which costs a load.
+func (r *Store) GiveBack(ctx context.Context, key, lease string) {
+	_, err := r.Replace(ctx, key, lease, nil, 0)
+	if reason, _ := servers.RefusalOf(err); reason == "" {
+		return
+	}
+	if held := r.Fetch(ctx, key); held.State != Leased || string(held.Data) != lease {
+		return
+	}
+	if reason, _ := servers.RefusalOf(r.delete(ctx, []string{key})); reason != "" {
+		_, _ = r.Servers.Of("", key).Set(ctx, key, []byte(lease), time.Millisecond)
+	}
+}
+
+var replaceDueScript = rueidis.NewLuaScript(lua.ReplaceDue)
+
+// ReplaceDue is Replace for a value whose TTL is at most left, plus rounding. A value with a longer TTL was written again.
+func (r *Store) ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (replaced bool, err error) {
+	const rounding = 5 // milliseconds
+	value := rueidis.BinaryString(data)
+	replace := script(replaceDueScript, "+get +pttl +set +del", key, expected, value, milliseconds(ttl), strconv.FormatInt(left.Milliseconds()+rounding, 10))
+	_, err = r.Servers.Of("", key).Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
+		replaced, err = replace(ctx, redis)
+		return err
+	})
+	if err != nil {
+		r.dropMarker(err, key, value)
+	}
+	return replaced, err
+}
+
+// A Lease is a marker to be set, with the result of the attempt.
+type Lease struct {
+	Key, Marker string
+	Over        *Reply // the value that the marker replaces; nil if the key must be empty
+	Found       *Reply // unless nil, it is set to what the key holds if the marker is not set; only for a single lease
+	Acquired    bool
+	Err         error
+}
+
+// TakeLeases sets markers, in as few round trips as their size allows. The caller has begun Work.
+func (r *Store) TakeLeases(ctx context.Context, leases []Lease, ttl time.Duration) {
+	switch l := &leases[0]; {
+	case len(leases) > 1:
+		r.acquireMany(ctx, leases, ttl)
+	case l.Found != nil:
+		*l.Found, l.Acquired = r.acquireOrFetch(ctx, l.Key, l.Marker, ttl)
+	case l.Over != nil:
+		l.Acquired, l.Err = r.Replace(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl)
+	default:
+		l.Acquired, l.Err = r.Acquire(ctx, l.Key, l.Marker, ttl)
+	}
+}
+
+func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Duration) {
+	keys := lists.Map(leases, func(l Lease) string { return l.Key })
+	for i, result := range r.each(ctx, false, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		if l := leases[i]; l.Over != nil {
+			return replaceCommand(redis, Replacement{Key: l.Key, Expected: rueidis.BinaryString(l.Over.Data), Data: []byte(l.Marker), TTL: ttl})
+		}
+		return leaseCommand(redis, keys[i], leases[i].Marker, ttl)
+	}) {
+		l, err := &leases[i], result.Error()
+		if l.Acquired = err == nil; l.Acquired && l.Over != nil {
+			n, _ := result.AsInt64()
+			l.Acquired = n == 1
+		}
+		if l.Acquired {
+			r.Servers.Of("", l.Key).Did(servers.Writes)
+		} else if err != nil && !rueidis.IsRedisNil(err) {
+			l.Err = err
+			r.dropMarker(err, l.Key, l.Marker)
+		}
+	}
+}
+
+// CreateMany stores values under keys that hold nothing, after their pending deletions. It skips servers that refuse writes.
+func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duration) {
+	waiting := make([]error, len(values))
+	copy(waiting, r.MakeWay(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
+	var ready []int
+	for i := range values {
+		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Refuses(servers.Writes)); values[i].Err == nil {
+			ready = append(ready, i)
+		}
+	}
+	sent := lists.Pick(values, ready)
+	r.acquireMany(ctx, sent, ttl)
+	for n, i := range ready {
+		values[i] = sent[n]
+	}
+}
+
+// A Replacement is data to be stored in place of what the key is known to hold: see Replace.
+type Replacement struct {
+	Key, Expected string
+	Data          []byte
+	TTL           time.Duration
+	Replaced      bool
+	Err           error
+}
+
+// ReplaceMany is Replace for several keys, in as few round trips as their size allows.
+func (r *Store) ReplaceMany(ctx context.Context, replacements []Replacement) {
+	keys := lists.Map(replacements, func(p Replacement) string { return p.Key })
+	for i, result := range r.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		return replaceCommand(redis, replacements[i])
+	}) {
+		p := &replacements[i]
+		n, err := result.AsInt64()
+		p.Replaced, p.Err = n == 1, err
+		if err != nil {
+			r.dropMarker(err, p.Key, p.Expected)
+		}
+	}
+}
+
+// replaceCommand sends the whole script, because a pipeline cannot react to NOSCRIPT.
+func replaceCommand(redis rueidis.Client, p Replacement) rueidis.Completed {
+	return redis.B().Eval().Script(lua.Replace).Numkeys(1).Key(p.Key).Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).Build()
+}

@@ -1,0 +1,151 @@
+package l2
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// A command writes one key, and reports whether its condition held. It must not use memory that the caller may change.
+type command func(context.Context, rueidis.Client) (ok bool, err error)
+
+// write sends a command after the key's pending deletions; for overwrites see makeWayFor. When ctx or RemoteTimeout ends, write returns
+// an error and the command goes on. Its outcome is then passed to late. A nil reply is not an error.
+func (r *Store) write(ctx context.Context, overwrites bool, key, operation string, do command, late func(error)) (ok bool, err error) {
+	type outcome struct {
+		ok  bool
+		err error
+	}
+	s := r.Servers.Of("", key)
+	_, err = s.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
+		ended := make(chan outcome)
+		r.Work.More()
+		background.Go(func() {
+			defer r.Work.End()
+			var o outcome
+			lasting := context.WithoutCancel(ctx)
+			failures, done := r.makeWayFor(lasting, overwrites, key)
+			if o.err = servers.FirstError(failures...); o.err == nil {
+				o.ok, o.err = do(lasting, s.Gathering(redis)) // rueidis bounds it by ConnWriteTimeout
+				done(key, o.err)
+			}
+			select {
+			case ended <- o:
+			case <-ctx.Done():
+				late(o.err)
+			}
+		})
+		select {
+		case o := <-ended:
+			ok = o.ok
+			return o.err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	})
+	if err != nil {
+		s.Heed(ctx, servers.Writes, key, err)
+	}
+	return ok, err
+}
+
+// script returns a command that runs a Lua script. It adds the permissions that the script needs to an ACL error, because Redis does not name them.
+func script(s *rueidis.Lua, permissions, key string, args ...string) command {
+	return func(ctx context.Context, redis rueidis.Client) (bool, error) {
+		n, err := s.Exec(ctx, redis, []string{key}, args).AsInt64()
+		if reply, ok := rueidis.IsRedisErr(err); ok && (strings.Contains(reply.Error(), "can't run this command") || strings.Contains(reply.Error(), "ACL failure")) {
+			err = fmt.Errorf("%w: grant the user %s", err, permissions)
+		}
+		return n == 1, err
+	}
+}
+
+// milliseconds formats a TTL for a script. Only a TTL that is not positive becomes 0.
+func milliseconds(ttl time.Duration) string {
+	if ttl <= 0 {
+		return "0"
+	}
+	return strconv.FormatInt(max(ttl.Milliseconds(), 1), 10)
+}
+
+// Put stores a value; for late see write. It is not retried, because a second attempt might undo another node's later write.
+func (r *Store) Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error {
+	_, err := r.write(ctx, true, key, "SET", func(ctx context.Context, redis rueidis.Client) (bool, error) {
+		return true, redis.Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
+	}, late)
+	return err
+}
+
+// A Setting is what setMany stores under a key. A TTL of 0 deletes the key.
+type Setting struct {
+	Data []byte
+	TTL  time.Duration
+}
+
+// setMany writes several keys in as few round trips as their size allows, and returns an error for each, or nil.
+func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []error {
+	return lists.Map(r.each(ctx, true, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		if v := values[i]; v.TTL != 0 {
+			return redis.B().Set().Key(keys[i]).Value(rueidis.BinaryString(v.Data)).Px(v.TTL).Build()
+		}
+		return redis.B().Del().Key(keys[i]).Build()
+	}), rueidis.RedisResult.Error)
+}
+
+// SetManyAfter is setMany after the pending deletions of the keys.
+func (r *Store) SetManyAfter(ctx context.Context, keys []string, values []Setting) []error {
+	failures, done := r.makeWayFor(ctx, true, keys...)
+	if failures == nil {
+		return r.setMany(ctx, keys, values)
+	}
+	var ready []int
+	for i, err := range failures {
+		if err == nil {
+			ready = append(ready, i)
+		}
+	}
+	for n, err := range r.setMany(ctx, lists.Pick(keys, ready), lists.Pick(values, ready)) {
+		done(keys[ready[n]], err)
+		failures[ready[n]] = err
+	}
+	return failures
+}
+
+var touchScript = rueidis.NewLuaScript(lua.Touch)
+
+// Touch gives a value a new TTL. It returns false if the key holds nothing, or a marker.
+func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
+	return r.write(ctx, false, key, "EVALSHA", script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl)), func(error) {})
+}
+
+// each sends a command for each key, in as few round trips to each server as their size allows, and returns the results in the order of the keys. command gets
+// the place of the key. A patient write waits while a name leads to no primary. Markers are not patient: who cannot have one goes on without.
+func (r *Store) each(ctx context.Context, patient bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
+	results := make([]rueidis.RedisResult, len(keys))
+	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, places []int, _ []string) error {
+		redis := s.Redis
+		if patient {
+			redis = s.Patient(redis)
+		}
+		theirs, _ := s.Each(ctx, redis, operation, len(places), func(redis rueidis.Client, n int) rueidis.Completed {
+			return command(redis, places[n])
+		})
+		for n, i := range places {
+			if err := theirs[n].Error(); err != nil && !rueidis.IsRedisNil(err) {
+				s.Heed(ctx, servers.Writes, keys[i], err)
+			}
+			results[i] = theirs[n]
+		}
+		return nil
+	})
+	return results
+}

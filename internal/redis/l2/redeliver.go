@@ -1,0 +1,275 @@
+package l2
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+const (
+	// The pause between passes doubles from firstPause to lastPause.
+	firstPause = 20 * time.Millisecond
+	lastPause  = 500 * time.Millisecond
+
+	// deniedPause is how long a deletion is skipped after an ACL error: see ready.
+	deniedPause = 30 * time.Second
+)
+
+// start starts or wakes the redelivery loop. The caller holds the lock.
+func (u *Undelivered) start() {
+	if u.ended != nil {
+		u.wake.Give()
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	u.since, u.wake, u.ended, u.stop = time.Now(), background.NewSignal(), make(chan struct{}), stop
+	go u.run(ctx, u.wake, u.ended)
+}
+
+// Hurry ends the pause before the next pass. Call it when a server is reachable again.
+func (u *Undelivered) Hurry() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.wake.Give()
+}
+
+// run makes passes over the queue until it is empty.
+func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<- struct{}) {
+	defer close(ended)
+	send := u.deletePending
+	if u.store.Bus != nil {
+		send = u.publishPending
+	}
+	for pause := firstPause; ; {
+		last := u.IsClosing() // nothing is queued after the start of this pass
+		u.logLost()
+		progress, blocked, err := send(ctx)
+		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
+			u.warned = true // the error that queued a deletion is not logged: it may only say that the caller left
+			u.store.Servers.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
+		}
+		u.mu.Lock()
+		u.blocked = blocked
+		u.mu.Unlock()
+		if u.removeMarkers(ctx) || progress {
+			pause = firstPause
+		}
+		if u.stopIfEmpty() || last && blocked != nil && !u.hasMarkers() {
+			return
+		}
+		select {
+		case <-time.After(pause):
+		case <-wake:
+		case <-ctx.Done():
+			return
+		}
+		if blocked != nil {
+			pause = min(2*pause, servers.LastRefusalPause)
+		} else {
+			pause = min(2*pause, lastPause)
+		}
+	}
+}
+
+// ready returns what a pass sends, and the ACL error for which it skips a prefix. Of the recently denied keys it returns one per
+// cache. That is enough to notice a new permission, and complete then makes all of them ready.
+func (u *Undelivered) ready() (keys []deletion, prefixes map[string]pendingPrefix, denied error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	recent := func(t time.Time) bool { return !u.IsClosing() && time.Since(t) < deniedPause }
+	tried := make(map[string]bool)
+	for name, p := range u.keys {
+		if recent(p.denied) {
+			cache := u.store.Above.PrefixOf(name)
+			if tried[cache] {
+				continue
+			}
+			tried[cache] = true
+		}
+		keys = append(keys, deletion{name, p.version, p.find})
+	}
+	for prefix, p := range u.prefixes {
+		if recent(p.denied) {
+			denied = u.blocked
+		} else {
+			lists.Put(&prefixes, prefix, *p)
+		}
+	}
+	return keys, prefixes, denied
+}
+
+// deletePending is one pass against Redis. It reports whether Redis accepted anything, the value for Undelivered.blocked, and the last error.
+func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked, failure error) {
+	r := u.store
+	keys, prefixes, blocked := u.ready()
+	down := make(map[*servers.Server]bool)
+	var deleted []string
+	for batch := range slices.Chunk(keys, batchKeys) {
+		batch = slices.DeleteFunc(batch, func(d deletion) bool { return down[r.Servers.Of("", d.name)] })
+		for i, err := range r.deliver(ctx, batch) {
+			switch name := batch[i].name; {
+			case err == nil:
+				deleted = append(deleted, name)
+			case isDenied(err):
+				blocked, failure = err, err
+				u.deny(name)
+			case !errors.Is(err, errNoTags):
+				failure, down[r.Servers.Of("", name)] = err, true
+			}
+		}
+	}
+	if progress = len(deleted) > 0; progress {
+		r.Above.Deleted(ctx, deleted)
+	}
+	if len(down) > 0 {
+		return progress, nil, failure
+	}
+	for prefix, p := range prefixes {
+		switch err := r.EmptyPrefix(ctx, prefix, p.spared); {
+		case err == nil:
+			u.TakenPrefix(prefix, p.version)
+			progress = true
+		case isDenied(err):
+			blocked, failure = err, err
+			u.deny(prefix)
+		default:
+			return progress, nil, err
+		}
+	}
+	return progress, blocked, failure
+}
+
+// publishPending is deletePending for a fleet without Redis.
+func (u *Undelivered) publishPending(ctx context.Context) (progress bool, blocked, err error) {
+	keys, prefixes, _ := u.ready()
+	ctx, cancel := context.WithTimeout(ctx, u.store.Servers.RemoteTimeout)
+	defer cancel()
+	if len(keys) > 0 {
+		if err = u.store.Bus.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name })); err == nil {
+			for _, d := range keys {
+				u.complete(d, false)
+			}
+			progress = true
+		}
+	}
+	if len(prefixes) > 0 {
+		if err = u.store.Bus.AnnounceEverything(ctx); err == nil {
+			for prefix, p := range prefixes {
+				u.TakenPrefix(prefix, p.version)
+			}
+			progress = true
+		}
+	}
+	if errors.Is(err, broadcast.ErrClosed) {
+		blocked = err // permanent, so Close must not wait
+	}
+	return progress, blocked, err
+}
+
+// removeMarkers deletes the pending markers that are still in Redis, and reports whether it dequeued any.
+func (u *Undelivered) removeMarkers(ctx context.Context) (progress bool) {
+	var removals []Replacement
+	u.mu.Lock()
+	for marker, p := range u.markers {
+		removals = append(removals, Replacement{Key: p.key, Expected: marker})
+	}
+	u.mu.Unlock()
+	u.store.ReplaceMany(ctx, removals)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, r := range removals {
+		p := u.markers[r.Expected]
+		if r.Err == nil {
+			p.remaining--
+		}
+		if r.Replaced || p.remaining == 0 || isDenied(r.Err) || r.Err != nil && u.IsClosing() {
+			delete(u.markers, r.Expected)
+			u.Waiting.Add(-1)
+			progress = true
+		}
+	}
+	return progress
+}
+
+func (u *Undelivered) hasMarkers() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return len(u.markers) > 0
+}
+
+// logLost logs that deletions were lost since the last call. It logs without the lock, because a log handler may call Stats.
+func (u *Undelivered) logLost() {
+	var prefix *string
+	u.mu.Lock()
+	if u.lostPrefix != nil && u.lostLog.Allow(time.Second) {
+		prefix, u.lostPrefix = u.lostPrefix, nil
+	}
+	u.mu.Unlock()
+	if prefix != nil {
+		u.store.Servers.Logger.Error("nearcache: an invalidation is lost: too many are pending, and the cache has no loader to restore its items",
+			slog.String("prefix", *prefix), slog.Uint64("lost since Open", u.lost.Load()))
+	}
+}
+
+// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer knows it.
+func (u *Undelivered) stopIfEmpty() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.keys)+len(u.prefixes)+len(u.markers) == 0 && u.warned {
+		after := time.Since(u.since)
+		u.warned = false
+		u.mu.Unlock() // see logLost
+		u.store.Servers.Logger.Info("nearcache: all pending invalidations are delivered",
+			slog.Uint64("delivered since Open", u.delivered.Load()), slog.Duration("after", after))
+		u.mu.Lock()
+	}
+	if len(u.keys)+len(u.prefixes)+len(u.markers) > 0 {
+		return false
+	}
+	u.stop()
+	u.since, u.ended = time.Time{}, nil
+	return true
+}
+
+// IsClosing reports whether Close has begun.
+func (u *Undelivered) IsClosing() bool { return u.closing.Load() }
+
+// Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Denied deletions get one attempt.
+// Markers, which expire anyway, get one attempt within grace, even after ctx has ended.
+func (u *Undelivered) Close(ctx context.Context, grace time.Duration) error {
+	u.mu.Lock()
+	u.closing.Store(true)
+	u.wake.Give()
+	ended, stop := u.ended, u.stop
+	u.mu.Unlock()
+	if ended == nil {
+		return nil
+	}
+	if background.Wait(ctx, ended) != nil && u.hasMarkers() {
+		select {
+		case <-ended:
+		case <-time.After(grace):
+		}
+	}
+	stop()
+	<-ended
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	left := len(u.keys) + len(u.prefixes)
+	if left == 0 {
+		return nil
+	}
+	examples := append(slices.Sorted(maps.Keys(u.prefixes)), slices.Sorted(maps.Keys(u.keys))[:min(10, len(u.keys))]...)
+	return fmt.Errorf("nearcache: %d invalidations are still pending, and other nodes may read stale values under %.200q: %w",
+		left, examples, cmp.Or(context.Cause(ctx), u.blocked))
+}

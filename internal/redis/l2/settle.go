@@ -1,0 +1,163 @@
+package l2
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// Settle delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
+func (r *Store) Settle(ctx context.Context, keys ...string) error {
+	return servers.FirstError(r.settle(ctx, false, keys...)...)
+}
+
+// SettleNamed delivers the deletions that KeepFound holds under the names of keys. It returns nil, or one result per key.
+// Without deliver, it fails for each key that has one. While nothing is pending, it does not call name.
+func (r *Store) SettleNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error {
+	if r.Undelivered.Waiting.Load() == 0 {
+		return nil
+	}
+	names := lists.Map(keys, name)
+	if deliver {
+		return r.settle(ctx, false, names...)
+	}
+	return lists.Map(names, func(name string) error {
+		if len(r.Undelivered.due(name)) > 0 {
+			return errUndelivered
+		}
+		return nil
+	})
+}
+
+var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
+
+// Paused reports whether the server of a key failed a moment ago and is not being asked.
+func (r *Store) Paused(key string) bool { return r.Servers.Of("", key).Paused() != nil }
+
+// settle returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
+// the primary has that deletion.
+func (r *Store) settle(ctx context.Context, replica bool, keys ...string) []error {
+	if r.Undelivered.Waiting.Load() == 0 {
+		return nil
+	}
+	due := r.Undelivered.due(keys...)
+	failures := slices.Repeat([]error{servers.ErrBehind}, len(due))
+	if !replica {
+		failures = r.deliver(ctx, due)
+	}
+	if cmp.Or(failures...) == nil {
+		return nil
+	}
+	byName := make(map[string]error, len(due))
+	for i, d := range due {
+		byName[d.name] = failures[i]
+	}
+	return lists.Map(keys, func(key string) error { return byName[key] })
+}
+
+// MakeWay completes the pending and in-flight deletions of keys before they are written. A late deletion would remove the new value.
+// It returns nil, or one result per key.
+func (r *Store) MakeWay(ctx context.Context, keys ...string) []error {
+	for r.Undelivered.Waiting.Load() > 0 {
+		for range doubtfulDeletions {
+			if failures := r.settle(ctx, false, keys...); failures != nil {
+				return failures
+			}
+		}
+		done := r.Undelivered.firstInFlight(keys)
+		if done == nil {
+			break
+		}
+		if err := background.Wait(ctx, done); err != nil { // a deletion that fails is queued before done is closed
+			return slices.Repeat([]error{err}, len(keys))
+		}
+	}
+	return nil
+}
+
+// makeWayFor is MakeWay for one kind of command. If the ACL denies a deletion, a command that overwrites the key takes its place.
+// The caller passes each key's outcome to done.
+func (r *Store) makeWayFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
+	if failures = r.MakeWay(ctx, keys...); failures == nil || !overwrites {
+		return failures, func(string, error) {}
+	}
+	denied := make(map[string]deletion)
+	for i, err := range failures {
+		if isDenied(err) {
+			failures[i] = nil
+			for _, d := range r.Undelivered.due(keys[i]) {
+				denied[d.name] = d
+			}
+		}
+	}
+	return failures, func(key string, err error) {
+		if d, ok := denied[key]; ok && err == nil {
+			r.Undelivered.complete(d, true)
+		}
+	}
+}
+
+// maxFinds limits the concurrent calls of deletion.find, each of which takes several round trips.
+const maxFinds = 64
+
+// errNoTags means that an item's key is unknown, because the user's tag function did not return.
+var errNoTags = errors.New("nearcache: the tags function did not return")
+
+// deliver sends pending deletions, and returns one result for each.
+func (r *Store) deliver(ctx context.Context, due []deletion) []error {
+	if len(due) == 0 {
+		return nil
+	}
+	u := &r.Undelivered
+	failures, found := make([]error, len(due)), make([]string, len(due))
+	var finding sync.WaitGroup
+	slots := make(chan struct{}, maxFinds)
+	for i, d := range due {
+		if found[i] = d.name; d.find == nil {
+			continue
+		}
+		slots <- struct{}{}
+		finding.Go(func() {
+			defer func() { <-slots }()
+			if ending := guard.Run(func() { found[i], failures[i] = d.find(ctx) }); ending != nil {
+				failures[i] = fmt.Errorf("%w: %w", errNoTags, ending)
+			}
+		})
+	}
+	finding.Wait()
+	defer u.Depart(found)()
+	keys := make([]string, 0, len(due))
+	indexes := make(map[string][]int, len(due))
+	for i, key := range found {
+		if failures[i] != nil || len(u.due(due[i].name)) == 0 { // another caller has delivered it, and may have written the key since
+			continue
+		}
+		if indexes[key] == nil {
+			keys = append(keys, key)
+		}
+		indexes[key] = append(indexes[key], i)
+	}
+	all, err := r.markDeleted(ctx, keys, 0)
+	if err != nil {
+		return slices.Repeat([]error{err}, len(due))
+	}
+	for n, err := range r.DeleteEach(ctx, all)[:len(keys)] {
+		if err == nil {
+			r.Above.Forget(keys[n])
+		}
+		for _, i := range indexes[keys[n]] {
+			if failures[i] = err; err == nil {
+				u.complete(due[i], false)
+			}
+		}
+	}
+	return failures
+}

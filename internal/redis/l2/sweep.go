@@ -1,0 +1,96 @@
+package l2
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+// Cursors are the positions of a scan of all servers, by the run ID of each. A SCAN cursor is valid only in the process that issued it,
+// so a server that was restarted or replaced is scanned from the start.
+type Cursors map[string]Cursor
+
+// A Cursor is the position of a scan of one server.
+type Cursor struct {
+	Next uint64 `json:"next"`
+	Done bool   `json:"done,omitempty"`
+}
+
+// UnlinkStep is UnlinkUnder in steps. It scans at least one batch of each unfinished server, and stops at the deadline.
+// It returns the new cursors, also with an error.
+func (r *Store) UnlinkStep(ctx context.Context, prefix string, chosen func(key string) bool, from Cursors, deadline time.Time) (to Cursors, done bool, err error) {
+	all, err := r.Servers.Every()
+	if err != nil {
+		return from, false, err
+	}
+	var mu sync.Mutex
+	to, done = make(Cursors), true
+	err = servers.InParallel(all, func(s *servers.Server) error {
+		id, err := runID(ctx, s)
+		if err != nil {
+			return err
+		}
+		cursor, err := r.unlinkStep(ctx, s, prefix, chosen, from[id], deadline)
+		finished := false
+		if err == nil && cursor.Done { // unless another process has answered a part of the scan
+			var now string
+			now, err = runID(ctx, s)
+			finished = now == id
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		to[id], done = cursor, done && finished
+		return err
+	})
+	if err != nil {
+		for id, cursor := range from {
+			if _, reached := to[id]; !reached {
+				to[id] = cursor
+			}
+		}
+	}
+	return to, done && err == nil, err
+}
+
+func (r *Store) unlinkStep(ctx context.Context, s *servers.Server, prefix string, chosen func(key string) bool, at Cursor, deadline time.Time) (Cursor, error) {
+	for !at.Done {
+		batch, err := scanBatch(ctx, s, prefix, at.Next)
+		if err != nil {
+			return at, err
+		}
+		if keys := lists.Filter(batch.Elements, chosen); len(keys) > 0 {
+			if _, err := r.Unlink(ctx, keys); err != nil {
+				return at, err
+			}
+			r.Above.Deleted(ctx, keys)
+		}
+		if at = (Cursor{Next: batch.Cursor, Done: batch.Cursor == 0}); !time.Now().Before(deadline) {
+			break
+		}
+	}
+	return at, nil
+}
+
+var processID = rand.Text()
+
+// runID identifies a server's process. If the server does not tell, the result holds only in this process and until the next reconnect.
+func runID(ctx context.Context, s *servers.Server) (string, error) {
+	var info string
+	err := s.Asking(ctx, "INFO", 1, func(ctx context.Context) (err error) {
+		info, err = s.Redis.Do(ctx, s.Redis.B().Info().Section("server").Build()).ToString()
+		return err
+	})
+	if err != nil && !servers.IsReply(err) {
+		return "", err
+	}
+	if id := resp.InfoField(info, "run_id"); id != "" {
+		return id, nil
+	}
+	return fmt.Sprint(processID, " ", s.Node.Address, " ", s.Status().Reconnects), nil
+}

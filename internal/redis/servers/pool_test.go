@@ -1,0 +1,43 @@
+package servers
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A server that is still being opened is among all servers, so it must have a client: whoever scans them all gets an error from it.
+func TestServersHaveClientsBeforeTheyAreOpen(t *testing.T) {
+	local, err := localcache.New(localcache.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer local.Close()
+	nobody := ports.ForTest(t).Addr()
+	config := Config{Redis: rueidis.ClientOption{InitAddress: []string{nobody}, DisableCache: true}, RemoteTimeout: time.Millisecond, Local: local}
+	s := New(config).newPrimary(tracking.Node{Address: nobody}, true)
+	defer s.guard.Close()
+	if s.invalid != nil || s.Redis == nil {
+		t.Fatalf("no client: %v", s.invalid)
+	}
+}
+
+// A node that has left a lagging replica has no link until that to the primary is up. A fence must fail meanwhile, although its error names the lag.
+func TestFenceFailsAfterLeavingALaggingReplica(t *testing.T) {
+	p := New(Config{RemoteTimeout: time.Minute})
+	s := &Server{pool: p, failure: fmt.Errorf("%w: %w", tracking.ErrLinkDown, ErrBehind)} // as goHome leaves it
+	p.routing.Store(&routing{only: s, servers: []*Server{s}})
+	if err := s.FenceShortly(t.Context()); Fenced(err) {
+		t.Errorf("FenceShortly = %v, which counts as fenced", err)
+	}
+	if err := p.Fence(t.Context()); !errors.Is(err, tracking.ErrLinkDown) {
+		t.Errorf("Fence = %v, want ErrLinkDown", err)
+	}
+}

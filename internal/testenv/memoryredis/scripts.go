@@ -1,0 +1,146 @@
+package memoryredis
+
+import (
+	"crypto/sha1"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
+)
+
+// A script is a Lua script of nearcache, imitated in Go. It takes one key.
+type script struct {
+	arguments int
+	do        func(c *connection, key string, args []string) any
+}
+
+// scripts are found by their exact text.
+var scripts = map[string]script{
+	lua.Replace:    {3, replace},
+	lua.ReplaceDue: {4, replaceDue},
+	lua.Touch:      {2, touch},
+	lua.Note:       {3, note},
+	lua.Probe:      {0, probe},
+}
+
+func eval(c *connection, args []string) any {
+	s, ok := scripts[args[0]]
+	if !ok {
+		return failure("ERR this Redis is in the memory of a test and runs the scripts of nearcache alone: take a real server for others")
+	}
+	c.server.scripts[fmt.Sprintf("%x", sha1.Sum([]byte(args[0])))] = s
+	return s.run(c, args[1:])
+}
+
+func evalSHA(c *connection, args []string) any {
+	s, ok := c.server.scripts[strings.ToLower(args[0])]
+	if !ok {
+		return failure("NOSCRIPT No matching script. Please use EVAL.")
+	}
+	return s.run(c, args[1:])
+}
+
+// run takes the number of keys, the key and the arguments.
+func (s script) run(c *connection, args []string) any {
+	if len(args) != 2+s.arguments || args[0] != "1" {
+		return failure(fmt.Sprintf("ERR this script of nearcache takes one key and %d arguments", s.arguments))
+	}
+	return s.do(c, args[1], args[2:])
+}
+
+// replace stores args[1] for args[2] milliseconds in place of args[0].
+func replace(c *connection, key string, args []string) any {
+	const lease, lag = "\x00nearcache\x00lease\x00", "\x00nearcache\x00lag"
+	if value, ok := c.get(key); !ok || value != args[0] {
+		return 0
+	}
+	life := args[2]
+	if rest, ok := strings.CutPrefix(args[0], lease); ok && rest != "" && rest[0] != 'w' {
+		mark := key + lag
+		if !hasTag(key) {
+			mark += "{" + key + "}"
+		}
+		if left := c.server.left(c.place(mark)); left > 0 && left > c.server.left(c.place(key)) {
+			life = "0"
+		}
+	}
+	return store(c, key, args[1], life)
+}
+
+// hasTag reports whether a part of the key alone chooses its slot in a cluster.
+func hasTag(key string) bool {
+	_, rest, _ := strings.Cut(key, "{")
+	return strings.IndexByte(rest, '}') > 0
+}
+
+// replaceDue is replace for a value that lives args[3] milliseconds at most.
+func replaceDue(c *connection, key string, args []string) any {
+	value, ok := c.get(key)
+	left := c.server.left(c.place(key))
+	longest, err := strconv.ParseInt(args[3], 10, 64)
+	if !ok || value != args[0] || left < 0 || err != nil || left > longest {
+		return 0
+	}
+	return store(c, key, args[1], args[2])
+}
+
+func store(c *connection, key, value, milliseconds string) any {
+	if milliseconds == "0" {
+		c.server.remove(c.place(key))
+		return 1
+	}
+	if refusal, ok := set(c, []string{key, value, "PX", milliseconds}).(failure); ok {
+		return refusal
+	}
+	return 1
+}
+
+// note adds the tagging args[0] to those that a key holds, for args[1] milliseconds at least; args[2] is the time in seconds.
+func note(c *connection, key string, args []string) any {
+	life, err := strconv.ParseInt(args[1], 10, 64)
+	now, failed := strconv.ParseInt(args[2], 10, 64)
+	if err != nil || failed != nil {
+		return failure("ERR a time is no number")
+	}
+	ends, more, others := now+(life+999)/1000, (life+3999)/4000, ""
+	value, held := c.get(key)
+	for part := range strings.FieldsSeq(value) {
+		at := strings.LastIndexByte(part, '=')
+		its, err := strconv.ParseInt(part[at+1:], 10, 64)
+		switch {
+		case at < 1 || err != nil:
+		case part[:at] != args[0]:
+			if its+3600 > now {
+				others += " " + part
+			}
+		case its >= ends:
+			return 0
+		}
+	}
+	life += 1000 * more
+	if held {
+		life = max(life, c.server.left(c.place(key)))
+	}
+	return store(c, key, args[0]+"="+strconv.FormatInt(ends+more, 10)+others, strconv.FormatInt(life, 10))
+}
+
+// touch lets a value that does not begin with args[0] live args[1] milliseconds.
+func touch(c *connection, key string, args []string) any {
+	if value, _ := c.get(key); strings.HasPrefix(value, args[0]) {
+		return 0
+	}
+	return expire(c, []string{key, args[1]}, 1)
+}
+
+// probe sets and deletes a key that does not exist.
+func probe(c *connection, key string, _ []string) any {
+	switch reply := set(c, []string{key, "", "PX", "1", "NX"}).(type) {
+	case failure:
+		return reply
+	case nil:
+		return 0
+	}
+	c.server.remove(c.place(key))
+	return 1
+}

@@ -1,0 +1,93 @@
+package client_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+func TestParseURL(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{ // addresses, user, password, database, TLS, TLS of the sentinels
+		"redis://cache":                                         `[cache:6379] "" "" 0 false false`,
+		" \tredis://:pw@cache:7/2\r\n":                          `[cache:7] "" "pw" 2 false false`,
+		"\ufeff\"redis://ada:p%2Fw@[::1]\"\n":                   `[[::1]:6379] "ada" "p/w" 0 false false`,
+		"REDISS://Pw@cache":                                     `[cache:6379] "" "Pw" 0 true false`,
+		"Valkey://p@w@cache":                                    `[cache:6379] "" "p@w" 0 false false`,
+		"redis://ada:@cache":                                    `[cache:6379] "ada" "" 0 false false`,
+		"redis://ada@cache?password=pw":                         `[cache:6379] "ada" "pw" 0 false false`,
+		"redis://pw@cache?username=ada":                         `[cache:6379] "ada" "pw" 0 false false`,
+		"UNIX:///run/redis@1.sock?db=3&password=pw":             `[/run/redis@1.sock] "" "pw" 3 false false`,
+		"rediss://a:1?addr=b:2&master_set=main":                 `[a:1 b:2] "" "" 0 true true`,
+		"redis://a:1?master_set=main&ssl=false&pool_timeout=1s": `[a:1] "" "" 0 false false`,
+	} {
+		options, err := nearcache.ParseURL(url)
+		r := options.Redis
+		if got := fmt.Sprintf("%v %q %q %d %v %v", r.InitAddress, r.Username, r.Password, r.SelectDB, r.TLSConfig != nil, r.Sentinel.TLSConfig != nil); got != want || err != nil {
+			t.Errorf("%q: got %s, %v; want %s", url, got, err, want)
+		}
+	}
+}
+
+func TestInvalidURLNamesTheRemedyAndNoPassword(t *testing.T) {
+	t.Parallel()
+	for url, remedy := range map[string]string{
+		"":                                      "redis://",
+		"hunter2":                               "redis://",
+		"ada:hunter2@cache":                     "redis://",
+		"ada:hunter2://cache":                   "redis://",
+		"http://ada:hunter2@cache":              "rediss://",
+		"redis:/:hunter2@cache":                 "redis://",
+		"redis-cli -u redis://:hunter2@cache":   "must begin",
+		"cache:6380,password=hunter2,ssl=True":  "redis://",
+		"redis://cache:6380,password=hunter2":   "port",
+		"redis://cache,password=hunter2":        "credentials",
+		"redis://:hunter2":                      "PASSWORD@HOST",
+		"redis://ada:hunter2":                   "PASSWORD@HOST",
+		"redis://ada:hunter2cache:6379":         "invalid host",
+		"redis://:hunter2cache:6379":            "invalid host",
+		"redis://ada:hunter2:cache:6379":        "invalid host",
+		"redis://cache?pasword=hunter2":         "write password",
+		"redis://cache?masterSet=main":          "write master_set",
+		"redis://:hunter2@":                     "names no server",
+		"unix://:hunter2@":                      "names no server",
+		"redis://ada:hunt/er2@cache":            "%2F",
+		"redis://hunter2/x@cache":               "%2F",
+		"redis://ada:12/hunter2@cache":          "%2F",
+		"unix://ada:12/hunter2@/run/redis.sock": "%2F",
+		"redis://ada:12?hunter2@cache":          "%3F",
+		"redis://ada:12#hunter2@cache":          "%23",
+		"redis://ada:hunter2%zz@cache":          "%25",
+		"redis://:hunter2\n@cache":              "percent-encode",
+		"redis://cache/hunter2":                 "database",
+		"redis://cache/0/hunter2":               "path",
+		"redis://cache?dial_timeout=hunter2":    "dial timeout",
+		"redis://cache?addr=hunter2%40other":    "credentials",
+		"redis://:hunter2@cache:99999":          "port",
+		"redis://:hunter2@cache?ssl=true":       "rediss://",
+	} {
+		if _, err := nearcache.ParseURL(url); err == nil || !strings.Contains(err.Error(), remedy) || strings.Contains(err.Error(), "hunt") {
+			t.Errorf("%q: got %v, want %q and no password", url, err, remedy)
+		}
+	}
+}
+
+func TestInvalidAddressShowsNoPassword(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"redis://:hunter2@cache", "hunter2://x", "ada:hunter2@cache:6379", "hunter2@cache:6379", "ada:hunter2", "cache:6380,password=hunter2"} {
+		for field, redis := range map[string]rueidis.ClientOption{
+			"InitAddress":    {InitAddress: []string{address}},
+			"ReplicaAddress": {InitAddress: []string{"127.0.0.1:1"}, Standalone: rueidis.StandaloneOption{ReplicaAddress: []string{address}}},
+		} {
+			_, err := nearcache.Open(t.Context(), nearcache.Options{Redis: redis, Prefixes: []string{Prefix}})
+			if err == nil || !strings.Contains(err.Error(), field) || strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("%q in %s: %v", address, field, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package dropin_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// memberTTLs imitates SPTTL of Redis 8.12 for a set whose member "short" has five seconds left.
+const memberTTLs = `
+local ttls = {}
+for i, member in ipairs(ARGV) do
+	ttls[i] = redis.call('SISMEMBER', KEYS[1], member) == 0 and -2 or member == 'short' and 5000 or -1
+end
+return ttls`
+
+func setCommands(b rueidis.Builder) map[string]rueidis.Cacheable {
+	return map[string]rueidis.Cacheable{
+		"SISMEMBER":       b.Sismember().Key("test:s").Member("short").Cache().Pin(),
+		"SISMEMBER other": b.Sismember().Key("test:s").Member("long").Cache().Pin(),
+		"SMISMEMBER":      b.Smismember().Key("test:s").Member("long", "short").Cache().Pin(),
+		"SMEMBERS":        b.Smembers().Key("test:s").Cache().Pin(),
+		"SCARD":           b.Scard().Key("test:s").Cache().Pin(),
+		"TYPE":            b.Type().Key("test:s").Cache().Pin(),
+	}
+}
+
+// A reply that depends on members of a set is kept no longer than they live. A server without SPTTL is asked for it once.
+func TestRueidisSetMembersExpire(t *testing.T) {
+	t.Parallel()
+	for name, expire := range map[string]bool{"with SPTTL": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := redistest.Start(t, redistest.Config{})
+			server.Do(t, "SADD", "test:s", "long", "short")
+			proxy := StartProxy(t, server)
+			proxy.SetIntercept(func(args []string) ([]string, bool) {
+				switch {
+				case args[0] == "SPTTL" && !expire:
+					return []string{"UNKNOWN"}, true
+				case args[0] == "SPTTL" && args[2] == "MEMBERS":
+					return append([]string{"EVAL", memberTTLs, "1", args[1]}, args[4:]...), true
+				case args[0] == "OBJECT":
+					return []string{"ECHO", "listpackex"}, true
+				}
+				return args, true
+			})
+			_, client := Wrapped(t, OptionsAt(proxy.Addr()))
+			commands := setCommands(client.B())
+			if server.Version().AtLeast(7, 0) {
+				commands["SORT_RO"] = client.B().SortRo().Key("test:s").Alpha().Cache().Pin()
+				commands["EVAL_RO"] = client.B().EvalRo().Script(`return redis.call("SCARD", KEYS[1])`).Numkeys(1).Key("test:s").Cache().Pin()
+			}
+			for name, command := range commands {
+				result := warmCommand(t, client, func() rueidis.Cacheable { return command }, func(result rueidis.RedisResult) { Check(t, result.Error()) })
+				left := time.Duration(result.CachePTTL()) * time.Millisecond
+				if short := left <= 5*time.Second; short != (expire && name != "SISMEMBER other") {
+					t.Errorf("%s is kept for %v", name, left)
+				}
+			}
+			if n := proxy.Count("SPTTL"); !expire && n != 1 {
+				t.Errorf("SPTTL was sent %d times", n)
+			}
+		})
+	}
+}

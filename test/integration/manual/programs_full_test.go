@@ -1,0 +1,230 @@
+//go:build full
+
+package manual_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/child"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// patience bounds each wait for a program. It is long because the machine may be busy.
+const patience = 2 * time.Minute
+
+// A program is made of the Go blocks of a page that declare package main.
+//
+// A block without a file name is a program by itself. It must succeed and, if a text block comes next, print exactly that.
+// The blocks of a page that begin with a comment such as "// main.go" form one program, which the page's console blocks run.
+type program struct {
+	name    string
+	files   map[string]string
+	prints  string
+	console string
+}
+
+var (
+	fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+	mainPackage = regexp.MustCompile(`(?m)\A(?:// (\w+\.go)\n)?(?://.*\n|\n)*package main$`)
+)
+
+func programsOf(page, text string) (programs []program) {
+	page = strings.NewReplacer("/", "-", ".md", "").Replace(page)
+	joint := program{name: page, files: make(map[string]string)}
+	blocks := fencedBlock.FindAllStringSubmatch(text, -1)
+	for i, block := range blocks {
+		language, code := block[1], block[2]
+		switch head := mainPackage.FindStringSubmatch(code); {
+		case language == "console":
+			joint.console += code + "\n"
+		case language != "go" || head == nil:
+		case head[1] != "":
+			joint.files[head[1]] = code
+		default:
+			single := program{name: fmt.Sprint(page, "-", i), files: map[string]string{"main.go": code}}
+			if i+1 < len(blocks) && blocks[i+1][1] == "text" {
+				single.prints = blocks[i+1][2]
+			}
+			programs = append(programs, single)
+		}
+	}
+	if len(joint.files) > 0 {
+		programs = append(programs, joint)
+	}
+	return programs
+}
+
+// patientOpen is a file of every program. It replaces nearcache.Open, because a busy machine may exceed the default RemoteTimeout.
+const patientOpen = `package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+)
+
+func openPatiently(ctx context.Context, options nearcache.Options) (*nearcache.Client, error) {
+	options.RemoteTimeout = max(options.RemoteTimeout, 30*time.Second)
+	return nearcache.Open(ctx, options)
+}
+`
+
+func TestPrograms(t *testing.T) {
+	var programs []program
+	for _, page := range files(t, ".md") {
+		programs = append(programs, programsOf(page, read(t, page))...)
+	}
+	if len(programs) < 2 {
+		t.Fatalf("found %d programs, but the README and the tutorial have one each", len(programs))
+	}
+	module := newModule(t)
+	for _, p := range programs {
+		address := redistest.Start(t, redistest.Config{}).Addr()
+		check(t, os.Mkdir(filepath.Join(module, p.name), 0o700))
+		check(t, os.WriteFile(filepath.Join(module, p.name, "patient.go"), []byte(patientOpen), 0o600))
+		for name, code := range p.files {
+			code = strings.NewReplacer("127.0.0.1:6379", address, "localhost:6379", address, "nearcache.Open(", "openPatiently(").Replace(code)
+			check(t, os.WriteFile(filepath.Join(module, p.name, name), []byte(code), 0o600))
+		}
+	}
+	binaries := t.TempDir()
+	goCommand(t, module, "build", "-o", binaries, "./...")
+
+	for _, p := range programs {
+		t.Run(p.name, func(t *testing.T) {
+			folder, binary := filepath.Join(module, p.name), filepath.Join(binaries, p.name)
+			if p.console != "" {
+				replay(t, folder, binary, p.console)
+				return
+			}
+			if got := start(t, folder, binary).wait(t); p.prints != "" && got != p.prints {
+				t.Errorf("it prints\n%s\nand the page says\n%s", got, p.prints)
+			}
+		})
+	}
+}
+
+// newModule returns the folder of an empty module, in a workspace with all modules of the repository.
+func newModule(t *testing.T) string {
+	t.Helper()
+	absolute, err := filepath.Abs(root)
+	check(t, err)
+	module, workspace := t.TempDir(), read(t, "go.work")
+	version, _, _ := strings.Cut(workspace, "\n")
+	workspace = regexp.MustCompile(`(?m)^\t\..*$`).ReplaceAllStringFunc(workspace, func(line string) string {
+		return fmt.Sprintf("\t%q", filepath.Join(absolute, line[1:]))
+	})
+	check(t, os.WriteFile(filepath.Join(module, "go.work"), []byte(workspace+"\nuse .\n"), 0o600))
+	check(t, os.WriteFile(filepath.Join(module, "go.mod"), []byte("module example.com/manual\n\n"+version+"\n"), 0o600))
+	return module
+}
+
+// goCommand uses the race detector if this test does, so that it finds the library already compiled.
+func goCommand(t *testing.T, folder, verb string, arguments ...string) string {
+	t.Helper()
+	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		arguments = append([]string{"-race"}, arguments...)
+	}
+	command := exec.CommandContext(t.Context(), "go", append([]string{verb, "-ldflags=-s -w"}, arguments...)...)
+	command.Dir = folder
+	command.Env = append(command.Environ(), "GOWORK=")
+	output, err := command.CombinedOutput()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s", verb, err, output)
+	}
+	return string(output)
+}
+
+// replay runs the commands of console blocks. A command with output under it keeps running, and all later output belongs to it.
+// The lines must appear in order, among any others.
+func replay(t *testing.T, folder, binary, console string) {
+	t.Helper()
+	var running *process
+	lines := strings.Split(strings.TrimSpace(console), "\n")
+	for i, line := range lines {
+		command, isCommand := strings.CutPrefix(line, "$ ")
+		switch arguments, runs := strings.CutPrefix(command, "go run ."); {
+		case line == "": // between blocks
+		case !isCommand:
+			running.expect(t, line)
+		case command == "go mod tidy": // the workspace has all dependencies
+		case command == "go test":
+			goCommand(t, folder, "test", "-vet=off", "-c", "-o", binary+".test")
+			running = start(t, folder, binary+".test")
+		case !runs:
+			t.Fatalf("the test cannot run %q", command)
+		case i+1 < len(lines) && lines[i+1] != "" && !strings.HasPrefix(lines[i+1], "$ "):
+			running = start(t, folder, binary, strings.Fields(arguments)...)
+		default:
+			start(t, folder, binary, strings.Fields(arguments)...).wait(t)
+		}
+	}
+}
+
+type process struct {
+	*child.Process
+	command *exec.Cmd
+	log     string
+	seen    int // lines of the output that expect has passed
+}
+
+func start(t *testing.T, folder, binary string, arguments ...string) *process {
+	t.Helper()
+	p := &process{command: exec.Command(binary, arguments...), log: filepath.Join(t.TempDir(), "output")}
+	p.command.Dir = folder
+	var err error
+	p.Process, err = child.Start(p.command, p.log)
+	check(t, err)
+	t.Cleanup(p.Kill)
+	return p
+}
+
+func (p *process) output(t *testing.T) string {
+	t.Helper()
+	output, err := os.ReadFile(p.log)
+	check(t, err)
+	return string(output)
+}
+
+// wait returns the output of a process once it has succeeded.
+func (p *process) wait(t *testing.T) string {
+	t.Helper()
+	select {
+	case <-p.Exited():
+	case <-time.After(patience):
+		p.Kill()
+	}
+	if !p.command.ProcessState.Success() {
+		t.Fatalf("%v: %v\n%s", p.command.Args, p.command.ProcessState, p.output(t))
+	}
+	return p.output(t)
+}
+
+// expect waits for a line of output after the last one that it found.
+func (p *process) expect(t *testing.T, line string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	find := func() error {
+		i := slices.Index(strings.Split(p.output(t), "\n")[p.seen:], line)
+		if i < 0 {
+			return fmt.Errorf("no line %q", line)
+		}
+		p.seen += i + 1
+		return nil
+	}
+	if err := p.Await(ctx, find); err != nil && find() != nil { // the line may have come just before the exit
+		t.Fatalf("%v: %v\n%s", p.command.Args, err, p.output(t))
+	}
+}

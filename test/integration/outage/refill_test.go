@@ -1,0 +1,158 @@
+package outage_test
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// A lost link costs nothing if nothing was written meanwhile. L1 goes on, and is as coherent as before.
+func TestLossOnAQuietServer(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := StartNetwork(t, nil)
+		Eventually(t, "L1 resumes", func() bool { // Redis can tell that nothing has changed from a second after its last save on
+			Warm(t, n.Cache, "k", "old")
+			n.Relink(t)
+			return n.Client.Stats().Losses.Resumed > 0 && InLocal(n.Cache, "k") // unless it was just being read again after the loss before
+		})
+		before := StatsOf(n.Client)
+		Want(t, n.Cache, "k", "old")
+		Want(t, n.Cache, "k", "old", nearcache.Fresh())
+		if after := StatsOf(n.Client); after.LocalHits != before.LocalHits+2 {
+			t.Errorf("L1 did not answer: %+v after %+v", after, before)
+		}
+		n.Write(t, "new")
+		Fence(t, n.Client)
+		Want(t, n.Cache, "k", "new")
+
+		Warm(t, n.Cache, "k", "new")
+		n.Proxy.RefuseLinks(true)
+		AwaitDown(t, n.Client)
+		n.Write(t, "newer")
+		n.Proxy.RefuseLinks(false)
+		AwaitReady(t, n.Client)
+		Want(t, n.Cache, "k", "newer")
+	})
+}
+
+// What L1 had is read again in few round trips, before anybody asks for it, and whatever its type.
+func TestRefill(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		proxy := StartProxy(t, server)
+		client := Open(t, OptionsFor(proxy))
+		type point struct{ X, Y int }
+		cache := NewCache(t, client, nearcache.Config[*point]{})
+		const items = 500
+		keys := Numbered("", items)
+		SetAll(t, server, Numbered(Prefix, items), func(i int) string { return fmt.Sprintf(`{"Y": %d, "X": 1}`, i) })
+		Fence(t, client)
+		for _, key := range keys {
+			Get(t, cache, key)
+		}
+		if held := client.Stats().Local.Items; held != items {
+			t.Fatalf("L1 holds %d items", held)
+		}
+		asked := Calls(t, server, "mget")
+		proxy.RefuseLinks(true)
+		AwaitDown(t, client)
+		server.Do(t, "SET", Prefix+"0", `{"Y": -1}`)
+		server.Do(t, "DEL", Prefix+"1")
+		proxy.RefuseLinks(false)
+		Eventually(t, "all are read again", func() bool { return client.Stats().Losses.Refilled == items-1 })
+		if got := Calls(t, server, "mget") - asked; got > items/100 {
+			t.Errorf("%d round trips", got)
+		}
+		hits := StatsOf(client).LocalHits
+		for i, key := range keys {
+			switch i {
+			case 0:
+				i = -1
+			case 1:
+				continue
+			}
+			if value := Get(t, cache, key, nearcache.Fresh()); value.Y != i {
+				t.Fatalf("%s: %+v", key, value)
+			}
+		}
+		if got := StatsOf(client).LocalHits - hits; got != items-1 {
+			t.Errorf("L1 answers %d of %d", got, items-1)
+		}
+		Eventually(t, "L1 has nothing of what Redis no longer holds", func() bool { return client.Stats().Local.Items == items-1 })
+		if got, want := client.Stats().Losses, (nearcache.LossStats{Lost: items, Refilled: items - 1}); got != want {
+			t.Errorf("%+v, want %+v", got, want)
+		}
+	})
+}
+
+// What happens between the answer and what the node does with it wins.
+func TestRefillAgainst(t *testing.T) {
+	t.Parallel()
+	for name, event := range map[string]func(t *testing.T, n *Network){
+		"a push": func(t *testing.T, n *Network) {
+			n.Write(t, "new")
+			Fence(t, n.Client)
+		},
+		"a reader who knows more than the link": func(t *testing.T, n *Network) {
+			n.Proxy.Hold(LinkReplies)
+			t.Cleanup(func() { n.Proxy.Release(LinkReplies) })
+			n.Write(t, "new")
+			Want(t, n.Cache, "k", "new")
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server, stop := StartRedis(t), NewCheckpoint(t)
+			n := &Network{Server: server, Proxy: StartProxy(t, server)}
+			n.Client = Open(t, OptionsFor(n.Proxy))
+			t.Cleanup(stop.Release) // before the client is closed
+			n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(stop)})
+			n.Write(t, "old")
+			Warm(t, n.Cache, "k", "old")
+			n.Proxy.RefuseLinks(true)
+			AwaitDown(t, n.Client)
+			server.Do(t, "SET", Prefix+"other", "v")
+			stop.Arm()
+			n.Proxy.RefuseLinks(false)
+			Receive(t, "the item is read again", stop.Reached)
+			event(t, n)
+			stop.Release()
+			Eventually(t, "the pass is over", func() bool { return n.Client.Stats().Losses.Lost == 1 && n.Client.Stats().Local.Items <= 1 })
+			for range 100 {
+				Want(t, n.Cache, "k", "new")
+			}
+		})
+	}
+}
+
+// A codec that ends its goroutine costs what was not read again, and nothing else.
+func TestCodecEndsRefill(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	n := &Network{Server: server, Proxy: StartProxy(t, server)}
+	n.Client = Open(t, OptionsFor(n.Proxy))
+	ends, ended := false, make(chan struct{})
+	n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: nearcache.Codec[string]{
+		Encode: func(value string) ([]byte, error) { return []byte(value), nil },
+		Decode: func(data []byte) (string, error) {
+			if ends {
+				ends = false
+				close(ended)
+				runtime.Goexit()
+			}
+			return string(data), nil
+		},
+	}})
+	n.Write(t, "v")
+	Warm(t, n.Cache, "k", "v")
+	n.Proxy.RefuseLinks(true)
+	AwaitDown(t, n.Client)
+	server.Do(t, "SET", Prefix+"other", "v")
+	ends = true
+	n.Proxy.RefuseLinks(false)
+	Receive(t, "the codec has ended the pass", ended)
+	n.Recover(t, "v")
+}

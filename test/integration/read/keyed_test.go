@@ -1,0 +1,168 @@
+package read_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+type orderID struct {
+	Tenant string
+	Number int64
+}
+
+type (
+	small uint8
+	word  string
+	mixed struct {
+		Address netip.Addr
+		Kind    word
+		Small   small
+	}
+)
+
+// What a key is written as is part of the data promise: other releases and programs look for it.
+func TestTextsOfKeys(t *testing.T) {
+	t.Parallel()
+	wantText(t, int64(-42), "-42")
+	wantText(t, 42, "42")
+	wantText(t, small(255), "255")
+	wantText(t, "a:b%", "a:b%")
+	wantText(t, word("é\x00"), "é\x00")
+	wantText(t, netip.MustParseAddr("::1"), "::1")
+	wantText(t, orderID{"acme", 42}, "acme:42")
+	wantText(t, orderID{"", 0}, ":0")
+	wantText(t, orderID{"a:b%3A c+d/é", -1}, "a%3Ab%253A c+d/é:-1")
+	wantText(t, mixed{netip.MustParseAddr("::1"), "k", 7}, "%3A%3A1:k:7")
+}
+
+func wantText[K comparable](t *testing.T, key K, want string) {
+	t.Helper()
+	keyed, err := nearcache.NewKeyed[K](nearcache.Items[string](nil))
+	Check(t, err)
+	got, err := keyed.Key(key)
+	if got != want || err != nil {
+		t.Errorf("%#v is written %q, %v, want %q", key, got, err, want)
+	}
+	if back, err := nearcache.ParseKey[K](got); back != key || err != nil {
+		t.Errorf("%q is read as %#v, %v, want %#v", got, back, err, key)
+	}
+}
+
+func TestTextsThatAreNoKeys(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"", "x", "042", "+42", "9223372036854775808", "4 2"} {
+		if key, err := nearcache.ParseKey[int64](text); !errors.Is(err, nearcache.ErrInvalidKey) || key != 0 {
+			t.Errorf("%q is read as %d, %v", text, key, err)
+		}
+	}
+	for _, text := range []string{"", "acme", "acme:42:1", "acme:x", "%zz:1", "%61cme:1"} {
+		if key, err := nearcache.ParseKey[orderID](text); !errors.Is(err, nearcache.ErrInvalidKey) || key != (orderID{}) {
+			t.Errorf("%q is read as %v, %v", text, key, err)
+		}
+	}
+}
+
+func TestTypesThatCannotBeKeys(t *testing.T) {
+	t.Parallel()
+	wantNoKey[*int](t, "points to")
+	wantNoKey[any](t, "points to")
+	wantNoKey[float64](t, "float64", "integer")
+	wantNoKey[struct{}](t, "struct {}")
+	wantNoKey[struct{ hidden int }](t, "hidden", "capital letter")
+	wantNoKey[struct{ Inner orderID }](t, "Inner", "orderID")
+}
+
+func wantNoKey[K comparable](t *testing.T, words ...string) {
+	t.Helper()
+	_, err := nearcache.NewKeyed[K](nearcache.Items[string](nil))
+	Mentions(t, err, words...)
+	_, err = nearcache.ParseKey[K]("1")
+	Mentions(t, err, words...)
+}
+
+func TestKeyed(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	client := Open(t, OptionsFor(server))
+	ctx := Bounded(t)
+	cache := NewCache(t, client, nearcache.Config[string]{
+		Codec: nearcache.String(),
+		Load:  nearcache.LoadKeyed(func(_ context.Context, id orderID) (string, error) { return fmt.Sprint("one ", id), nil }),
+		LoadMany: nearcache.LoadManyKeyed(func(_ context.Context, ids []orderID) (map[orderID]string, error) {
+			found := make(map[orderID]string)
+			for _, id := range ids {
+				if id.Number > 0 {
+					found[id] = fmt.Sprint("many ", id)
+				}
+			}
+			return found, nil
+		}),
+	})
+	orders, err := nearcache.NewKeyed[orderID](cache)
+	Check(t, err)
+	value, err := orders.Get(ctx, orderID{"a:b", 1})
+	if value != "one {a:b 1}" || err != nil {
+		t.Errorf("Get: %q, %v", value, err)
+	}
+	if value, ok := Stored(t, server, Prefix+"a%3Ab:1"); value != "one {a:b 1}" || !ok {
+		t.Errorf("Redis holds %q, %v", value, ok)
+	}
+	Check(t, orders.Set(ctx, orderID{"a", 2}, "set"))
+	all, err := orders.GetMany(ctx, []orderID{{"a:b", 1}, {"a", 2}, {"a", 3}, {"a", 0}})
+	want := map[orderID]string{{"a:b", 1}: "one {a:b 1}", {"a", 2}: "set", {"a", 3}: "many {a 3}"}
+	if !maps.Equal(all, want) || err != nil {
+		t.Errorf("GetMany: %v, %v", all, err)
+	}
+	Check(t, orders.Delete(ctx, orderID{"a", 2}))
+	Check(t, orders.Invalidate(ctx, orderID{"a", 3}, orderID{"a:b", 1}))
+	for _, text := range []string{"a%3Ab:1", "a:2", "a:3"} {
+		if value, ok := Stored(t, server, Prefix+text); ok {
+			t.Errorf("Redis still holds %q under %q", value, text)
+		}
+	}
+	// Whoever uses the texts by hand hears of a wrong one, by its key, and gets the others.
+	some, err := cache.GetMany(ctx, []string{"wrong", "a:5"})
+	if !errors.Is(err, nearcache.ErrInvalidKey) || !strings.Contains(err.Error(), "wrong") || some["a:5"] != "many {a 5}" {
+		t.Errorf("a wrong text among others: %v, %v", some, err)
+	}
+	if _, err := cache.Get(ctx, "wrong"); !errors.Is(err, nearcache.ErrInvalidKey) {
+		t.Errorf("a wrong text: %v", err)
+	}
+}
+
+// Tags are made of a typed key, too.
+func TestKeyedTagged(t *testing.T) {
+	t.Parallel()
+	bus, err := broadcast.New(broadcast.Options{Transport: broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()})
+	Check(t, err)
+	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+	client := Open(t, nearcache.Options{Bus: bus})
+	loads := 0
+	tagged, err := nearcache.NewTagged(client, nearcache.Config[int]{
+		Name: "orders", Prefix: "order:",
+		Load: nearcache.LoadKeyed(func(context.Context, orderID) (int, error) { loads++; return loads, nil }),
+	}, func(key string) []string {
+		id, _ := nearcache.ParseKey[orderID](key)
+		return []string{"tenant:" + id.Tenant}
+	})
+	Check(t, err)
+	orders, err := nearcache.NewKeyed[orderID](tagged)
+	Check(t, err)
+	ctx := Bounded(t)
+	for i, want := range []int{1, 2} {
+		if got, err := orders.Get(ctx, orderID{"acme", 1}); got != want || err != nil {
+			t.Errorf("read %d: %d, %v, want %d", i, got, err, want)
+		}
+		Check(t, tagged.InvalidateTag(ctx, "tenant:acme"))
+	}
+}

@@ -1,0 +1,180 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+)
+
+// A node is one process of the fleet.
+type node struct {
+	id        int
+	route     *memoryredis.Route
+	bus       *broadcast.Bus // nil without one
+	client    *nearcache.Client
+	caches    [len(cacheNames)]atomic.Pointer[cache]
+	derived   [2]atomic.Pointer[derived.Cache[derivation, int]]
+	mirror    atomic.Pointer[watchedMirror]
+	reopening atomic.Bool
+}
+
+// A cache is a Cache or a Tagged, possibly behind a Keyed.
+type cache struct {
+	methods
+	tagged *nearcache.Tagged[value] // nil for a Cache
+}
+
+type methods interface {
+	nearcache.Items[value]
+	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[value], error)
+	GetFunc(context.Context, string, func(context.Context, string) (value, error), ...nearcache.ReadOption) (value, error)
+	Warm(context.Context, iter.Seq[string], nearcache.BulkOptions) error
+	SetMany(context.Context, map[string]value, ...nearcache.WriteOption) error
+	Update(context.Context, string, func(value, bool) (value, error), ...nearcache.WriteOption) (value, error)
+	Touch(context.Context, string, ...nearcache.WriteOption) error
+	DeleteMany(context.Context, []string) error
+	Clear(context.Context, nearcache.BulkOptions) (int64, error)
+	SetBypass(nearcache.Bypass)
+	Bypass() nearcache.Bypass
+	Close(context.Context) error
+}
+
+func (w *world) openNode(id int) (err error) {
+	n := &node{id: id, route: w.redisServer.NewRoute()}
+	w.fleet = append(w.fleet, n)
+	n.route.SetLatency(w.latency)
+	n.route.Observe(func(command []string) {
+		// The mirror reads its keys in the background.
+		if !strings.Contains("HELLO CLIENT CLUSTER INFO ROLE PING", command[0]) &&
+			!slices.ContainsFunc(command, func(arg string) bool { return strings.HasPrefix(arg, prefixOf(mirrored)) }) {
+			w.record(func(now moment) { w.h.commands[id] = append(w.h.commands[id], now) })
+		}
+	})
+	options := w.options
+	if w.redis {
+		options.Redis = n.route.Option()
+		options.Redis.PipelineMultiplex = 1 // two connections; the default depends on the machine
+		// Small buffers halve the cost of a run.
+		options.Redis.ReadBufferEachConn, options.Redis.WriteBufferEachConn, options.Redis.RingScaleEachConn = 4<<10, 4<<10, 6
+	}
+	if w.bus {
+		if n.bus, err = broadcast.New(broadcast.Options{Transport: w.network.Transport()}); err != nil {
+			return err
+		}
+		options.Bus = n.bus
+	}
+	if options.StartWithoutRedis && id == 0 {
+		defer w.beginEvent(cut, id)()
+		n.route.Refuse(memoryredis.All)
+		defer n.route.Refuse(memoryredis.None)
+	}
+	if n.client, err = nearcache.Open(w.ctx, options); err != nil {
+		return err
+	}
+	err = errors.Join(w.openCache(n, 0), w.openCache(n, 1))
+	if w.mirrors {
+		err = errors.Join(err, w.of(mirrored).openCache(n, mirrored))
+	}
+	if w.derives {
+		err = errors.Join(err, w.openDerived(n, 0), w.openDerived(n, 1))
+	}
+	return err
+}
+
+func (w *world) openCache(n *node, index int) (err error) {
+	config := w.config
+	config.Name, config.Prefix = cacheNames[index], prefixOf(index)
+	if w.load {
+		config.Load = w.loader(n.id, index)
+	}
+	if w.loadMany {
+		config.LoadMany = func(ctx context.Context, keys []string) (map[string]value, error) {
+			return w.loadRows(ctx, n.id, index, keys)
+		}
+	}
+	if w.writeThrough {
+		config.Store = func(ctx context.Context, key string, _ value) error { return w.storeRow(ctx, key) }
+		config.Remove = w.storeRow
+	}
+	c := new(cache)
+	if w.tagged {
+		c.tagged, err = nearcache.NewTagged(n.client, config, func(key string) []string { return []string{tagOf(number(key))} })
+		c.methods = c.tagged
+	} else {
+		c.methods, err = nearcache.New(n.client, config)
+	}
+	if err == nil && w.keyed {
+		view := keyed{methods: c.methods}
+		view.byNumber, err = nearcache.NewKeyed[int](c.methods)
+		c.methods = view
+	}
+	if err == nil {
+		n.caches[index].Store(c)
+	}
+	return err
+}
+
+func (n *node) close(ctx context.Context) (err error) {
+	if n.client != nil {
+		err = n.client.Close(ctx)
+	}
+	if n.bus != nil {
+		err = errors.Join(err, n.bus.Close(ctx))
+	}
+	return err
+}
+
+func tagOf(key int) string { return []string{"even", "odd"}[key%2] }
+
+func keysOf(items []item) []string {
+	return lists.Map(items, func(i item) string { return strconv.Itoa(i.key) })
+}
+
+func number(key string) int {
+	n, err := strconv.Atoi(key)
+	if err != nil {
+		panic("simulation: the library passed a key that no step uses: " + strconv.Quote(key))
+	}
+	return n
+}
+
+// keyed sends the calls that a Keyed has through it.
+type keyed struct {
+	methods
+	byNumber *nearcache.Keyed[int, value]
+}
+
+func (k keyed) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value, error) {
+	return k.byNumber.Get(ctx, number(key), options...)
+}
+
+func (k keyed) GetMany(ctx context.Context, keys []string, options ...nearcache.ReadOption) (map[string]value, error) {
+	found, err := k.byNumber.GetMany(ctx, lists.Map(keys, number), options...)
+	values := make(map[string]value, len(found))
+	for key, v := range found {
+		values[strconv.Itoa(key)] = v
+	}
+	return values, err
+}
+
+func (k keyed) Set(ctx context.Context, key string, v value, options ...nearcache.WriteOption) error {
+	return k.byNumber.Set(ctx, number(key), v, options...)
+}
+
+func (k keyed) Delete(ctx context.Context, key string) error {
+	return k.byNumber.Delete(ctx, number(key))
+}
+
+func (k keyed) Invalidate(ctx context.Context, keys ...string) error {
+	return k.byNumber.Invalidate(ctx, lists.Map(keys, number)...)
+}
