@@ -11,23 +11,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // The user's functions may panic, call runtime.Goexit, or return a nil pointer as an error. The adapters in this file make
 // them safe for the internal packages. The pipeline itself runs each loader on a goroutine of its own.
 
-func panicked(function string, ending *guard.Ending) error {
+func panicked(function string, ending *usercode.Ending) error {
 	return &PanicError{Value: ending.Value, Stack: ending.Stack, function: function}
 }
 
-// safeError replaces an error whose methods panic: see guard.Error. A KeyError keeps its key.
+// safeError replaces an error whose methods panic: see usercode.Error. A KeyError keeps its key.
 func safeError(err error) error {
 	if err == nil || err == ErrNotFound { //nolint:errorlint // a shortcut for the usual values
 		return err
 	}
-	return guard.Error(err, func(err error) error {
-		if e, ok := err.(*KeyError); ok && e != nil { //nolint:errorlint // guard.Error unwraps
+	return usercode.Error(err, func(err error) error {
+		if e, ok := err.(*KeyError); ok && e != nil { //nolint:errorlint // usercode.Error unwraps
 			return &KeyError{Key: e.Key, Err: safeError(e.Err)}
 		}
 		return nil
@@ -104,7 +104,7 @@ func (c Config[V]) safeRemove() func(context.Context, string) error {
 func callSource(ctx context.Context, function string, timeout time.Duration, do func(context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if ending := guard.Run(func() { err = safeError(do(ctx)) }); ending != nil {
+	if ending := usercode.Run(func() { err = safeError(do(ctx)) }); ending != nil {
 		return panicked(function, ending)
 	}
 	return err
@@ -117,7 +117,7 @@ func safeEntry[V any](keys keycodec.Space, entry func(string, V) EntryOptions) f
 	return func(key string, value V) (e expiry.Entry, err error) {
 		defer func() {
 			if r := recover(); r != nil {
-				err = panicked("Config.Entry", guard.Caught(r))
+				err = panicked("Config.Entry", usercode.Caught(r))
 			}
 		}()
 		return expiry.Entry(entry(keys.User(key), value)), nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -74,7 +74,7 @@ func (o Options) nodeConfig() node.Config {
 			TracerProvider: o.TracerProvider, MeterProvider: o.MeterProvider, Propagator: o.Propagator,
 		},
 		MaxBytes: o.MaxBytes,
-		Rules:    reads.Rules{OnDisconnect: reads.Policy(o.OnDisconnect), StaleLimit: o.StaleLimit},
+		Rules:    readpolicy.Rules{OnDisconnect: readpolicy.Policy(o.OnDisconnect), StaleLimit: o.StaleLimit},
 		Bus:      o.Bus, BusTopic: BusTopic, BusOnly: o.withoutRedis(), StartWithoutRedis: o.StartWithoutRedis, DegradedTTL: o.DegradedTTL,
 		WrongType: func(key, kind string) error { return &WrongTypeError{Key: key, Type: kind} },
 		Panicked:  panicked,

@@ -16,9 +16,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -238,7 +238,7 @@ func (o Options) withDefaults() Options {
 	o.MaxStaleness = cmp.Or(o.MaxStaleness, DefaultMaxStaleness)
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	o.RemoteTimeout = cmp.Or(o.RemoteTimeout, DefaultRemoteTimeout)
-	o.Logger = guard.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	o.Logger = usercode.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	if o.Tracking == Degrade && o.DegradedTTL == 0 {
 		o.DegradedTTL = o.MaxStaleness
 	}
@@ -256,7 +256,7 @@ func (o Options) withDefaults() Options {
 	o.Redis.WriteBufferEachConn = cmp.Or(o.Redis.WriteBufferEachConn, connectionBuffer)
 	o.Redis.DisableCache = true
 	o.Redis.DisableRetry = true
-	o.Redis = guard.Redis(o.Redis)
+	o.Redis = usercode.Redis(o.Redis)
 	return o
 }
 
@@ -284,7 +284,7 @@ func (o Options) validate() error {
 	// The addresses come first: later errors quote them, and an invalid one may contain a password.
 	for field, addresses := range map[string][]string{"InitAddress": redis.InitAddress, "Standalone.ReplicaAddress": redis.Standalone.ReplicaAddress} {
 		for _, address := range addresses {
-			if err := identity.CheckAddress(address, redis); err != nil {
+			if err := conn.CheckAddress(address, redis); err != nil {
 				return fmt.Errorf("nearcache: Options.Redis.%s: %w", field, err)
 			}
 		}

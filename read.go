@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -152,7 +152,7 @@ func (d stalenessOption) apply(o readthrough.Options) readthrough.Options {
 
 // Fresh makes a read linearizable with respect to the Redis server that owns its key. The read returns no value that had been
 // overwritten when it began. It costs two small round trips, shared by all concurrent reads. L1 still serves an unchanged value.
-func Fresh() ReadOption { return stalenessOption(reads.Fresh) }
+func Fresh() ReadOption { return stalenessOption(readpolicy.Fresh) }
 
 // MaxStaleness replaces Options.MaxStaleness for one read. Zero or less means Fresh.
 func MaxStaleness(d time.Duration) ReadOption {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -111,7 +111,7 @@ func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
 // dropInMember implements node.Member.
 type dropInMember struct {
 	*dropin.Client
-	inputs *inputs.Index
+	inputs *deps.Index
 }
 
 func (d dropInMember) SetBypass(flags uint8) {

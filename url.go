@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // ParseURL returns Options whose field Redis connects to the server of a URL. Add Prefixes, and pass the result to [Open].
@@ -62,7 +62,7 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 		return none, fmt.Errorf("%s: write it as in redis://HOST:PORT/0?dial_timeout=2s", fault)
 	}
 	for _, address := range option.InitAddress {
-		if err := identity.CheckAddress(address, option); err != nil {
+		if err := conn.CheckAddress(address, option); err != nil {
 			return none, err
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // foreign is a Transport from outside this package. Whatever its methods do, they end no goroutine of the bus.
@@ -24,7 +24,7 @@ func guarded(transport Transport) Transport {
 
 // attempt calls a method of a transport and makes an error of every way in which it may end.
 func attempt(method string, call func() error) (err error) {
-	if ending := guard.Run(func() { err = guard.Error(call(), nil) }); ending != nil {
+	if ending := usercode.Run(func() { err = usercode.Error(call(), nil) }); ending != nil {
 		return fmt.Errorf("broadcast: %s of the transport: %w\n%s", method, ending, ending.Stack)
 	}
 	return err
@@ -40,7 +40,7 @@ func (f foreign) Send(ctx context.Context, frame Frame) error {
 // FrameLimit implements [Limiter].
 func (f foreign) FrameLimit(topic string) (limit int) {
 	if l, ok := f.Transport.(Limiter); ok {
-		_ = guard.Run(func() { limit = l.FrameLimit(topic) })
+		_ = usercode.Run(func() { limit = l.FrameLimit(topic) })
 	}
 	return limit
 }

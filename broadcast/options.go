@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -88,7 +88,7 @@ func (o Options) validate() (Options, error) {
 	if limit := o.Transport.Capabilities().MaxFrame; limit > 0 {
 		o.MaxFrameBytes = min(o.MaxFrameBytes, limit)
 	}
-	o.Logger = guard.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	o.Logger = usercode.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	o.Transport = guarded(o.Transport)
 	return o, nil
 }

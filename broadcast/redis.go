@@ -14,8 +14,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // RedisOptions configure the Redis transports. The zero value of every field but Client.InitAddress means its default.
@@ -90,7 +90,7 @@ func newRedis(options RedisOptions) (*redis, error) {
 	option.PipelineMultiplex = -1 // one connection: frames of a topic must not overtake each other
 	option.DisableRetry = true    // the bus tries again by itself, and must see every loss
 	option.ConnLifetime = 0       // rueidis would resubscribe without a word
-	option = guard.Redis(option)
+	option = usercode.Redis(option)
 
 	r := &redis{prefix: cmp.Or(options.Prefix, defaultRedisPrefix), connTimeout: option.ConnWriteTimeout}
 	r.ctx, r.stop = context.WithCancel(context.Background())
@@ -101,7 +101,7 @@ func newRedis(options RedisOptions) (*redis, error) {
 	if len(option.InitAddress) == 1 && r.publisher.Mode() == rueidis.ClientModeStandalone && option.Sentinel.MasterSet == "" &&
 		!option.Standalone.EnableRedirect && len(option.Standalone.ReplicaAddress) == 0 {
 		r.publisher.Close()
-		if r.guard, err = identity.New(identity.Options{Redis: option, Patience: guardPatience}); err != nil {
+		if r.guard, err = conn.New(conn.Options{Redis: option, Timeout: guardPatience}); err != nil {
 			return nil, fmt.Errorf("broadcast: RedisOptions.Client: %w", err)
 		}
 		r.publisher, r.subscriber = r.guard.Client(), r.guard.Client()

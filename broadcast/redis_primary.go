@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // primary keeps the connections of a transport on the primary that one address leads to. After a failover the address leads to
@@ -17,7 +17,7 @@ import (
 //
 // A cluster and Sentinel tell their clients where to go. Then there is no guard.
 type primary struct {
-	guard *identity.Guard
+	guard *conn.Pinned
 
 	mu    sync.Mutex
 	moved time.Time // when the connections were given up last

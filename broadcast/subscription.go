@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Handler takes what a subscription delivers. Its functions run on the subscription's own goroutine, one call at a time:
@@ -129,7 +129,7 @@ func (s *Subscription) run() {
 			return
 		}
 		if s.handler.Closed != nil {
-			if ending := guard.Run(s.handler.Closed); ending != nil {
+			if ending := usercode.Run(s.handler.Closed); ending != nil {
 				s.failed(s.ctx, "broadcast: handler failed", &panicError{ending})
 			}
 		}
@@ -163,7 +163,7 @@ func (s *Subscription) handleMessage(m Message) {
 			s.failed(ctx, "broadcast: handler failed", err, slog.String("message", m.ID()))
 		}
 	}()
-	guard.Catch(func() { err = guard.Error(s.handler.Message(ctx, m), nil) }, func(ending *guard.Ending) { err = &panicError{ending} })
+	usercode.Catch(func() { err = usercode.Error(s.handler.Message(ctx, m), nil) }, func(ending *usercode.Ending) { err = &panicError{ending} })
 }
 
 // failed counts and logs the error or the panic of a handler.
@@ -200,12 +200,12 @@ func (s *Subscription) handleGap(gap Gap) {
 		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelWarn, "broadcast: gap", slog.String("gap", gap.String()), slog.Int("more", more))
 	}
 	if s.handler.Gap != nil {
-		guard.Catch(func() { s.handler.Gap(s.ctx, gap) }, func(ending *guard.Ending) { s.failed(s.ctx, "broadcast: gap handler failed", &panicError{ending}) })
+		usercode.Catch(func() { s.handler.Gap(s.ctx, gap) }, func(ending *usercode.Ending) { s.failed(s.ctx, "broadcast: gap handler failed", &panicError{ending}) })
 	}
 }
 
 // panicError is what a handler's panic becomes, or its runtime.Goexit.
-type panicError struct{ *guard.Ending }
+type panicError struct{ *usercode.Ending }
 
 func (e *panicError) Error() string {
 	if e.Value == nil {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -22,15 +22,15 @@ import (
 )
 
 // MaxInputs limits the distinct inputs of one value, including those of the derived values that it reads. A whole mirror is one input.
-const MaxInputs = inputs.Max
+const MaxInputs = deps.Max
 
 // Reads fail with these errors whatever Compute returns.
 var (
 	// ErrTooManyInputs means that Compute has read more than [MaxInputs] inputs.
-	ErrTooManyInputs = inputs.ErrTooMany
+	ErrTooManyInputs = deps.ErrTooMany
 
 	// ErrOtherClient means that Compute has read through another client, whose invalidations do not reach the derived cache.
-	ErrOtherClient = inputs.ErrOtherClient
+	ErrOtherClient = deps.ErrOtherClient
 )
 
 // Config describes a [Cache]. Name and Compute are required.

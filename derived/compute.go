@@ -8,18 +8,18 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A result is how a computation ended. It never changes.
 type result[K comparable, V any] struct {
 	key    K
-	inputs *inputs.Set
+	inputs *deps.Set
 	value  V
 	err    error
 
@@ -68,7 +68,7 @@ func (c *Cache[K, V]) start(ctx context.Context, run *computation[K, V], ended f
 	run.answer.result = r
 	finish := func() {
 		_ = r.inputs.Seal() // compute has reported the error
-		runtime.AddCleanup(r.pin, (*inputs.Set).Release, r.inputs)
+		runtime.AddCleanup(r.pin, (*deps.Set).Release, r.inputs)
 		ended()
 		close(run.done)
 	}
@@ -154,10 +154,10 @@ func (c *Cache[K, V]) call(ctx context.Context, run *computation[K, V]) (value V
 		value V
 		err   error
 	}
-	done := guard.Go(func() returned {
+	done := usercode.Go(func() returned {
 		value, err := c.config.Compute(ctx, run.key)
-		return returned{value, guard.Error(err, nil)}
-	}, func(ending *guard.Ending) returned { return returned{err: c.node.Panicked("Compute", ending)} })
+		return returned{value, usercode.Error(err, nil)}
+	}, func(ending *usercode.Ending) returned { return returned{err: c.node.Panicked("Compute", ending)} })
 	var r returned
 	select {
 	case r = <-done:

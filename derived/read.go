@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
@@ -87,13 +87,13 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 		return answer[K, V]{result: r}
 	}
 	bounded := q.Flags()&readthrough.Bounded != 0
-	wants := reads.Query{Began: q.Began, NotBefore: q.NotBefore, Nested: inflight.CallOf(ctx) != nil, Offline: !q.AsksRedis()}
+	wants := readpolicy.Query{Began: q.Began, NotBefore: q.NotBefore, Nested: inflight.CallOf(ctx) != nil, Offline: !q.AsksRedis()}
 	behind, _ := r.inputs.Behind(q.NotBefore)
 	var unfenced error
 	if !slices.ContainsFunc(behind, func(s *servers.Server) bool { return !wants.WantsFence(s, localcache.Stale) }) {
 		notBefore := q.NotBefore
 		if unfenced = fence(ctx, behind); unfenced == nil {
-			notBefore = min(notBefore, q.Began) // see reads.Fresh
+			notBefore = min(notBefore, q.Began) // see readpolicy.Fresh
 		}
 		if r.inputs.Covers(notBefore) && localcache.Now() < r.inputs.Deadline() {
 			return answer[K, V]{result: r}
@@ -103,7 +103,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 	// The fence may learn of a lost connection a moment before the shard does.
 	disconnected := errors.Is(unfenced, tracking.ErrLinkDown) || !slices.ContainsFunc(behind, func(s *servers.Server) bool { return s.Shard.Live() })
 	rules, now := c.node.Rules, localcache.Now()
-	servesStale := rules.OnDisconnect == reads.ServeStale && !bounded && !r.inputs.Mirrored() // a mirror has a StaleLimit of its own
+	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !r.inputs.Mirrored() // a mirror has a StaleLimit of its own
 	if servesStale && len(behind) > 0 && disconnected && now < r.inputs.Deadline() && r.inputs.Covers(now.Add(-rules.StaleLimit)) {
 		return answer[K, V]{r, &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
 	}

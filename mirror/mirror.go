@@ -21,10 +21,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -119,7 +119,7 @@ func (c Config[V]) decoder() func([]byte) (V, error) {
 			return value, errors.New("it is a marker of a later release")
 		}
 		if value, err = c.Codec.Decode(data); err != nil {
-			if err = guard.Error(err, nil); errors.Is(err, errs.ErrNotFound) {
+			if err = usercode.Error(err, nil); errors.Is(err, errs.ErrNotFound) {
 				err = errNoItem
 			}
 		}

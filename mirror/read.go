@@ -12,9 +12,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
@@ -151,7 +151,7 @@ type query struct {
 	flags            readthrough.Flags
 	key              string         // empty for all keys
 	call             *inflight.Call // the loader or Compute that reads, or nil
-	inputs           *inputs.Set    // of that Compute
+	inputs           *deps.Set      // of that Compute
 	fenced           bool           // the read's own fence has succeeded
 	unfenced         error          // or failed
 	last             bool           // the read cannot wait any longer
@@ -169,7 +169,7 @@ type query struct {
 func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key string) query {
 	q := query{began: from.Began, notBefore: from.NotBefore, flags: from.Flags(), key: key, call: inflight.CallOf(ctx), inputs: inflight.InputsOf(ctx), last: !from.AsksRedis()}
 	if q.notBefore == localcache.Never {
-		q.notBefore = q.began.Add(-reads.Fresh)
+		q.notBefore = q.began.Add(-readpolicy.Fresh)
 	}
 	if q.inputs == nil {
 		return q
@@ -258,7 +258,7 @@ func (m *Mirror[V]) judgeAll(q *query) error {
 	case !synced:
 		untracked := m.node.Servers.Untracks(m.keys.Prefix)
 		cause, q.last = cmp.Or(untracked, m.stats.Err, errRescans), q.last || untracked != nil
-	case pushed < q.notBefore && (!q.fenced || pushed < q.began), // see reads.Fresh
+	case pushed < q.notBefore && (!q.fenced || pushed < q.began), // see readpolicy.Fresh
 		contained < q.notBefore || contained <= min(m.fenced, q.began):
 		q.fence = true
 	default:

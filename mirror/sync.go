@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -158,7 +158,7 @@ func (m *Mirror[V]) scan(ctx context.Context, coverage *servers.Coverage) error 
 // drain reads the keys that are queued now. Without a tracking connection, nothing else would notice that a primary was demoted.
 func (m *Mirror[V]) drain(ctx context.Context, tracked bool) error {
 	if !tracked {
-		ctx = identity.FromPrimary(ctx)
+		ctx = conn.FromPrimary(ctx)
 	}
 	m.mu.Lock()
 	keys := m.queue
@@ -201,7 +201,7 @@ func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
 func (m *Mirror[V]) decodeAll(ctx context.Context, keys []string, replies []l2.Reply) []*entry[V] {
 	arrived, entries := localcache.Now(), make([]*entry[V], len(keys))
 	for i := 0; i < len(keys); i++ {
-		if ending := guard.Run(func() {
+		if ending := usercode.Run(func() {
 			for ; i < len(keys); i++ {
 				e, reply := &entry[V]{key: keys[i][len(m.keys.Prefix):], due: localcache.Never}, &replies[i]
 				if entries[i] = e; reply.Life != l2.NoExpiry {

@@ -11,7 +11,7 @@ import (
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // classify names the class of an error; the zero failure is success.
@@ -63,7 +63,7 @@ func notOfCode(r rune) bool { return (r < 'A' || r > 'Z') && r != '_' }
 // That function takes all errors without a type of their own for one type, named after the function that made them. Here the first error
 // that such an error wraps, and that has a type, counts. If there is none, the answer is [semconv.ErrorTypeOther].
 func errorType(err error) string {
-	if unsent, ok := errors.AsType[*identity.DialError](err); ok {
+	if unsent, ok := errors.AsType[*conn.DialError](err); ok {
 		err = unsent.Cause // why there is no connection
 	}
 	if errors.Is(err, context.Canceled) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // A connection is one dedicated RESP3 connection to one server. Only what this package asks for travels on it: there is no
@@ -39,7 +39,7 @@ var errNoPipeline = errors.New("tracking: no connection for pipelining is wanted
 // reports false if it has been closed. broken is called at least once when the socket fails or is closed, on the goroutine that
 // noticed, before rueidis learns of it.
 func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, broken func(error)) (settled func() bool) {
-	redis = guard.Redis(redis)
+	redis = usercode.Redis(redis)
 	c.secrets.Watch(&redis)
 	address := redis.InitAddress[0]
 	option := rueidis.ClientOption{
@@ -82,7 +82,7 @@ func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, br
 			pipeline = false
 			return nil, errNoPipeline
 		}
-		raw, err := identity.Dial(ctx, redis)
+		raw, err := conn.Dial(ctx, redis)
 		if err != nil {
 			c.failure = &LinkError{
 				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(ctx, err),

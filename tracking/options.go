@@ -10,8 +10,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Defaults of [Options].
@@ -124,7 +124,7 @@ func (o Options) withDefaults() Options {
 		}
 	}
 	o.MaxBackoff = cmp.Or(o.MaxBackoff, max(DefaultMaxBackoff, o.MinBackoff))
-	o.Logger = guard.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	o.Logger = usercode.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	return o
 }
 
@@ -164,8 +164,8 @@ func checkRedis(redis rueidis.ClientOption) error {
 	switch {
 	case len(redis.InitAddress) == 0 || redis.InitAddress[0] == "":
 		return errors.New("tracking: Options.Redis.InitAddress is empty: it must name the server, such as \"127.0.0.1:6379\"")
-	case identity.CheckAddress(redis.InitAddress[0], redis) != nil:
-		return fmt.Errorf("tracking: Options.Redis.InitAddress: %w", identity.CheckAddress(redis.InitAddress[0], redis))
+	case conn.CheckAddress(redis.InitAddress[0], redis) != nil:
+		return fmt.Errorf("tracking: Options.Redis.InitAddress: %w", conn.CheckAddress(redis.InitAddress[0], redis))
 	case redis.AlwaysRESP2:
 		return fmt.Errorf("%w: Options.Redis.AlwaysRESP2 is true, and only RESP3 has pushes: clear it", ErrNoTracking)
 	case redis.Sentinel.MasterSet != "":

@@ -12,7 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -152,8 +152,8 @@ func (e *examination) server(ctx context.Context, node tracking.Node) bool {
 }
 
 // identities makes several connections, as a node does, and returns the server at the other end of each.
-func (s *server) identities() (found []identity.ID, err error) {
-	found = make([]identity.ID, 8)
+func (s *server) identities() (found []conn.ID, err error) {
+	found = make([]conn.ID, 8)
 	for i := range found {
 		if found[i], err = s.who(s.ctx, s.at(s.address)); err != nil {
 			return nil, err
@@ -162,8 +162,8 @@ func (s *server) identities() (found []identity.ID, err error) {
 	return found, nil
 }
 
-func (s *server) role(found []identity.ID) {
-	distinct := make(map[identity.ID]bool)
+func (s *server) role(found []conn.ID) {
+	distinct := make(map[conn.ID]bool)
 	replica, nameless := false, false
 	for _, id := range found {
 		distinct[id] = true

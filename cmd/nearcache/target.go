@@ -16,7 +16,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -129,10 +129,10 @@ func (t *target) login(ctx context.Context, address string) {
 }
 
 // who identifies the server at the other end of a new connection.
-func (t *target) who(ctx context.Context, option rueidis.ClientOption) (identity.ID, error) {
+func (t *target) who(ctx context.Context, option rueidis.ClientOption) (conn.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, option.Dialer.Timeout)
 	defer cancel()
-	return identity.Who(ctx, option)
+	return conn.Identify(ctx, option)
 }
 
 func (f *tlsFiles) load(config *tls.Config) error {
@@ -177,11 +177,11 @@ func (t *target) at(address string) rueidis.ClientOption {
 func (t *target) connect(ctx context.Context, option rueidis.ClientOption) (rueidis.Client, error) {
 	dialed := option
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		conn, err := identity.Dial(ctx, dialed)
+		c, err := conn.Dial(ctx, dialed)
 		if err == nil {
-			context.AfterFunc(ctx, func() { _ = conn.Close() })
+			context.AfterFunc(ctx, func() { _ = c.Close() })
 		}
-		return conn, err
+		return c, err
 	}
 	option.DisableCache, option.DisableRetry = true, true
 	option.PipelineMultiplex = -1

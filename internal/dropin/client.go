@@ -10,7 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -20,7 +20,7 @@ import (
 type Config struct {
 	Servers       *servers.Pool
 	Remote        *l2.Store
-	Rules         *reads.Rules
+	Rules         *readpolicy.Rules
 	Recency       *servers.Recency
 	Invalidations *Invalidations // nil without ClientOption.OnInvalidations
 	Name          string         // in the statistics of L1
@@ -45,7 +45,7 @@ type Client struct {
 
 	order
 	fences       fences
-	reader       reads.Reader[*entry]
+	reader       readpolicy.Reader[*entry]
 	flights      inflight.Table[flightResult]
 	admission    admission
 	counts       replyCounts
@@ -71,7 +71,7 @@ func New(config Config) (*Client, error) {
 		config:    config,
 		view:      view,
 		flights:   inflight.Table[flightResult]{View: view},
-		reader:    reads.Reader[*entry]{Rules: config.Rules, View: view},
+		reader:    readpolicy.Reader[*entry]{Rules: config.Rules, View: view},
 		staleness: config.Servers.MaxStaleness,
 		recency:   config.Recency,
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -103,7 +103,7 @@ func (r *Client) send(ctx context.Context, s *servers.Server, all []wanted, some
 // ask sets the result of each read. It asks the owners of the keys in parallel, each in as few round trips as the size allows.
 func (r *Client) ask(ctx context.Context, all []wanted) {
 	if slices.ContainsFunc(all, func(w wanted) bool { return w.unsure }) {
-		ctx = identity.FromPrimary(ctx)
+		ctx = conn.FromPrimary(ctx)
 	}
 	keys := lists.Map(all, func(w wanted) string { return w.parts[w.at] })
 	unsettled := r.settle(ctx, keys)
@@ -196,7 +196,7 @@ func keepable(err error) bool {
 // unanswered returns an error that another attempt may not have: that of the network, or of a replica that refuses reads.
 func unanswered(results []rueidis.RedisResult) error {
 	for _, result := range results {
-		if err := result.Error(); err != nil && (result.NonRedisError() != nil || identity.ReadOnly(err)) {
+		if err := result.Error(); err != nil && (result.NonRedisError() != nil || conn.ReadOnly(err)) {
 			return err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Invalidations call ClientOption.OnInvalidations, on a goroutine of its own: a link must not wait for it, and the function may read through the client.
@@ -111,7 +111,7 @@ func (a *Invalidations) run() {
 		if !everything && len(keys) == 0 {
 			return
 		}
-		if ending := guard.Run(func() { a.call(keys) }); ending != nil {
+		if ending := usercode.Run(func() { a.call(keys) }); ending != nil {
 			a.logger.Error("nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Error()))
 		}
 	}

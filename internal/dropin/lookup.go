@@ -8,18 +8,18 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A Query is the freshness that the reads of one call ask for.
 type Query struct {
-	reads.Query
-	Inputs   *inputs.Set // of the Compute that makes the call, or nil
-	unfenced error       // why a fence of this call failed; its other reads do not wait again
+	readpolicy.Query
+	Inputs   *deps.Set // of the Compute that makes the call, or nil
+	unfenced error     // why a fence of this call failed; its other reads do not wait again
 }
 
 // Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds whatever Options.OnDisconnect says.
@@ -31,11 +31,11 @@ func (r *Client) Query(ctx context.Context, bound time.Duration) Query {
 		return r.recordedQuery(now, bound, call)
 	}
 	if bound == 0 || call != nil {
-		bound = reads.Fresh
+		bound = readpolicy.Fresh
 	} else if bound < 0 {
-		return Query{Query: reads.Query{Began: now, NotBefore: now.Add(-r.staleness)}}
+		return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-r.staleness)}}
 	}
-	return Query{Query: reads.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
+	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
 }
 
 // lookup returns the reply that L1 may give to a command with the key parts[at], or nil. An error fails the read.
@@ -85,7 +85,7 @@ type candidate struct {
 
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
-// lookAgain continues after the first lookup of a key, as reads.Reader says. The candidate has no entry if Redis must answer.
+// lookAgain continues after the first lookup of a key, as readpolicy.Reader says. The candidate has no entry if Redis must answer.
 func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q *Query, found **entry, result localcache.Result) (c candidate, err error) {
 	c.key, c.hash = key, k
 	if result != localcache.Hit {
@@ -98,7 +98,7 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 		}
 		var asOf localcache.Instant
 		found, result, asOf, err = r.reader.LookAgain(s, k, q.Query, found, result, func() error {
-			if !q.Bounded && r.reader.OnDisconnect == reads.AskRedis { // waiting would add a timeout if the server hangs
+			if !q.Bounded && r.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
 				r.fences.start(s)
 				return errNotAwaited
 			}
@@ -125,7 +125,7 @@ func (r *Client) covered(c candidate, cover *atomic.Int64) bool {
 		return true
 	}
 	if !s.Shard.Live() {
-		return r.reader.OnDisconnect == reads.ServeStale
+		return r.reader.OnDisconnect == readpolicy.ServeStale
 	}
 	r.fences.start(s)
 	return false
@@ -205,7 +205,7 @@ func (r *Client) lookupMany(ctx context.Context, parts, keys []string, q *Query)
 		}
 		if !together && s.Shard.Live() {
 			r.fences.start(s)
-		} else if r.reader.OnDisconnect == reads.ServeStale {
+		} else if r.reader.OnDisconnect == readpolicy.ServeStale {
 			together = true
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // A batch collects the reads of one call that L1 did not answer.
@@ -175,7 +175,7 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*Miss,
 	s := r.config.Servers.Of("", keys[0])
 	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, "PIPELINE", s.Name, len(keys))
 	if s.Shard.AsOf() < q.NotBefore {
-		ctx = identity.FromPrimary(ctx)
+		ctx = conn.FromPrimary(ctx)
 	}
 	whole := []wanted{{parts: parts, at: 1, elements: misses}}
 	direct := r.send(ctx, s, whole, []int{0})

@@ -7,9 +7,9 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -21,14 +21,14 @@ func (r *Client) recordedQuery(now localcache.Instant, bound time.Duration, call
 	if bound < 0 {
 		bound = r.staleness
 	}
-	notBefore := max(now.Add(-cmp.Or(bound, reads.Fresh)), call.NotBefore)
-	return Query{Query: reads.Query{Began: now, NotBefore: notBefore, Bounded: true}, Inputs: call.Inputs}
+	notBefore := max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore)
+	return Query{Query: readpolicy.Query{Began: now, NotBefore: notBefore, Bounded: true}, Inputs: call.Inputs}
 }
 
 // A Recording holds the commands of one call that a Compute makes.
 type Recording struct {
 	client *Client
-	set    *inputs.Set
+	set    *deps.Set
 	reads  []recordedRead
 }
 
@@ -74,9 +74,9 @@ func (c *Recording) End(failed bool) {
 		}
 		switch {
 		case failed:
-			c.set.Refuse(read.key, inputs.Failed)
+			c.set.Refuse(read.key, deps.Failed)
 		case r.bypassesL1.Load() || !r.tracks(read.key):
-			c.set.Refuse(read.key, inputs.Bypassed)
+			c.set.Refuse(read.key, deps.Bypassed)
 		case reply == nil || reply.brief:
 			c.set.Refuse(read.key, "has a reply that L1 does not keep")
 		default:

@@ -8,7 +8,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // writeThrough is a rueidis.Client that reports the Effects of its commands to L1.
@@ -46,7 +46,7 @@ func (w writeThrough) Do(ctx context.Context, command rueidis.Completed) (result
 func (w writeThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := w.effectsOf(commands...)
 	if err := w.cache.before(ctx, &e); err != nil {
-		return identity.FailAll(err, len(commands))
+		return conn.FailAll(err, len(commands))
 	}
 	defer w.cache.After(&e)
 	if !slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return !c.IsReadOnly() }) {
@@ -150,7 +150,7 @@ func (d *dedicatedWriteThrough) Do(ctx context.Context, command rueidis.Complete
 func (d *dedicatedWriteThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := d.effectsOf(commands...)
 	if err := d.through.cache.before(ctx, &e); err != nil {
-		return identity.FailAll(err, len(commands))
+		return conn.FailAll(err, len(commands))
 	}
 	defer d.through.cache.After(&e)
 	return d.DedicatedClient.DoMulti(ctx, commands...)

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -53,7 +53,7 @@ func (v *Verify[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
 func (v *Verify[V]) enqueue(hit readthrough.Hit[V]) bool {
 	select {
 	case v.Verifier.queue <- func(ctx context.Context) {
-		if guard.Run(func() { v.compare(ctx, hit) }) != nil { // the codec may end the goroutine
+		if usercode.Run(func() { v.compare(ctx, hit) }) != nil { // the codec may end the goroutine
 			v.Counts.Unresolved.Add(1)
 		}
 	}:

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -18,8 +18,8 @@ type Call struct {
 	NotBefore localcache.Instant
 
 	// Only a Compute has these. Its NotBefore is the bound of its readers, because Inputs protects the result.
-	Inputs *inputs.Set // records its reads
-	Flags  uint32      // readthrough.Flags that apply to its reads
+	Inputs *deps.Set // records its reads
+	Flags  uint32    // readthrough.Flags that apply to its reads
 
 	Depth int // the number of calls that enclose it
 
@@ -62,7 +62,7 @@ func CallOf(ctx context.Context) *Call {
 }
 
 // InputsOf returns the set that records the reads with a context, or nil.
-func InputsOf(ctx context.Context) *inputs.Set {
+func InputsOf(ctx context.Context) *deps.Set {
 	if call := CallOf(ctx); call != nil {
 		return call.Inputs
 	}
@@ -75,7 +75,7 @@ func Outside(ctx context.Context) context.Context { return context.WithValue(ctx
 // Enter returns the context for a loader call that serves the given claims. The caller must End the call.
 // Enter fails if the read comes from a loader of one of the same keys.
 func (l *Limiter) Enter(ctx context.Context, cache string, keys []string, claims []*Claim) (context.Context, *Call, error) {
-	call := &Call{NotBefore: localcache.Now().Add(-reads.Fresh), parent: CallOf(ctx), owner: l, cache: cache, keys: keys}
+	call := &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), parent: CallOf(ctx), owner: l, cache: cache, keys: keys}
 	for outer := call.parent; outer != nil; outer = outer.parent {
 		if call.Depth++; outer.owner == l && !outer.ended.Load() && slices.ContainsFunc(keys, func(key string) bool { return slices.Contains(outer.keys, key) }) {
 			return nil, nil, outer.cycle()

@@ -14,20 +14,20 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/peers"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -39,7 +39,7 @@ type Config struct {
 
 	Telemetry telemetry.Options
 	MaxBytes  int64
-	Rules     reads.Rules
+	Rules     readpolicy.Rules
 	Bus       *broadcast.Bus // may be nil
 	BusTopic  string
 
@@ -49,7 +49,7 @@ type Config struct {
 
 	// The root package defines the public error types.
 	WrongType func(key, kind string) error
-	Panicked  func(function string, ending *guard.Ending) error
+	Panicked  func(function string, ending *usercode.Ending) error
 }
 
 // A Node is one client. All methods may be called from any goroutine.
@@ -64,16 +64,16 @@ type Node struct {
 	Logger        *slog.Logger
 	Secrets       secret.Keeper
 	Recency       *servers.Recency
-	Rules         reads.Rules
+	Rules         readpolicy.Rules
 	Origins       *expiry.Origins
 	Vacancies     inflight.Vacancies
 	Refiller      refill.Refiller
 	Relays        relay.Set
-	Inputs        inputs.Index          // of derived values
+	Inputs        deps.Index            // of derived values
 	Names         *names.Budget         // nil if L1 is not refilled after a reconnect
 	Invalidations *dropin.Invalidations // nil without Options.Redis.OnInvalidations
 	DegradedTTL   time.Duration
-	Panicked      func(function string, ending *guard.Ending) error
+	Panicked      func(function string, ending *usercode.Ending) error
 
 	StartWithoutRedis bool // see Options
 

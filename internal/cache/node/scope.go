@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // A Scope is the lifetime of one cache. It ends with its own Close or with the node's.
@@ -90,7 +90,7 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 
 // Survive runs background work that may call the user's code, and logs a panic. The log never gets the panic's value.
 func (n *Node) Survive(do func()) {
-	guard.Catch(do, func(ending *guard.Ending) {
+	usercode.Catch(do, func(ending *usercode.Ending) {
 		what := "runtime.Goexit"
 		if failure, ok := ending.Value.(runtime.Error); ok {
 			what = failure.Error()

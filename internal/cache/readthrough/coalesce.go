@@ -10,9 +10,9 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -186,7 +186,7 @@ func (p *Pipeline[V]) fail(flights []*flight[V], err error) {
 
 // guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a PanicError.
 func (p *Pipeline[V]) guarded(flights []*flight[V], stage func()) {
-	guard.Catch(stage, func(ending *guard.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
+	usercode.Catch(stage, func(ending *usercode.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
 }
 
 // spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on one.

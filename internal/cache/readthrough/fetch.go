@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -67,7 +67,7 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 	}
 	remote, asking := r.Node.Remote, ctx
 	if slices.ContainsFunc(flights, func(f *flight[V]) bool { return !f.Confirmed }) {
-		asking = identity.FromPrimary(ctx)
+		asking = conn.FromPrimary(ctx)
 	}
 	if single {
 		j := &flights[0].Data

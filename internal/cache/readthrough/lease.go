@@ -9,10 +9,10 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -198,9 +198,9 @@ func (r *read[V]) register(ctx context.Context, attempts []*attempt[V], ttl func
 		return func() error { return nil }
 	}
 	keys, ttls := lists.Map(attempts, func(a *attempt[V]) string { return a.Data.key }), lists.Map(attempts, ttl)
-	result := guard.Go(
+	result := usercode.Go(
 		func() error { return r.Registry.Register(ctx, keys, ttls) },
-		func(ending *guard.Ending) error { return r.Node.Panicked("the tags function", ending) })
+		func(ending *usercode.Ending) error { return r.Node.Panicked("the tags function", ending) })
 	return func() error { return <-result }
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
@@ -70,9 +70,9 @@ func (r *read[V]) callWithin(ctx context.Context, keys []string) []outcome[V] {
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
 		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
 	}
-	done := guard.Go(
+	done := usercode.Go(
 		func() []outcome[V] { return r.callLoader(ctx, keys) },
-		func(ending *guard.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
+		func(ending *usercode.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
 	select {
 	case outcomes := <-done:
 		return outcomes

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -104,7 +104,7 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 			missing++
 		}
 		if pl.inputs != nil && (s.answer.Stale || errs.Failure(s.answer.Err) != nil) {
-			pl.inputs.Refuse(p.Keys.Full(s.Key), inputs.Failed)
+			pl.inputs.Refuse(p.Keys.Full(s.Key), deps.Failed)
 		}
 	}
 	return missing
@@ -157,7 +157,7 @@ func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fe
 	}
 	owner := p.owner(s.Key)
 	if s.Result == localcache.Stale && s.Found.Unstored {
-		if s.Found.at >= pl.NotBefore && (owner.Shard.Live() || p.Node.Rules.OnDisconnect != reads.Fail) {
+		if s.Found.at >= pl.NotBefore && (owner.Shard.Live() || p.Node.Rules.OnDisconnect != readpolicy.Fail) {
 			p.reader.LookedAgain.Add(1)
 			p.Counts.LocalUnstored.Add(1)
 			s.Result = localcache.Hit

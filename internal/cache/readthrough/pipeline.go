@@ -26,7 +26,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
@@ -110,7 +110,7 @@ type Pipeline[V any] struct {
 	Rejections Rejections
 	Limiter    inflight.Limiter
 
-	reader  reads.Reader[Record[V]]
+	reader  readpolicy.Reader[Record[V]]
 	flights inflight.Table[job[V]]
 	loads   inflight.Loads[sharedResult[V]]
 	clock   atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it

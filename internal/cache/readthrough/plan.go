@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -130,7 +130,7 @@ func (q Query) Stores() bool { return q.flags&storeless == 0 }
 // A plan says what one read may use and store. It is computed once, and the stages look at nothing else.
 // The zero plan uses nothing and stores nothing.
 type plan[V any] struct {
-	reads.Query
+	readpolicy.Query
 
 	// What the read may use.
 	asksRedis    bool
@@ -141,7 +141,7 @@ type plan[V any] struct {
 
 	priority inflight.Priority // of its loads
 	call     *inflight.Call    // the loader that makes this read, or nil
-	inputs   *inputs.Set       // of the Compute that makes this read, or nil
+	inputs   *deps.Set         // of the Compute that makes this read, or nil
 
 	// softDeadline is when fail-safe answers although the flights still run, or 0. The hard deadline is that of the caller's context.
 	softDeadline localcache.Instant
@@ -166,7 +166,7 @@ type plan[V any] struct {
 func (p *Pipeline[V]) planRead(ctx context.Context, q Query, caller LoadFunc[V], batch bool) plan[V] {
 	bounded := q.flags&(Bounded|BypassL1) != 0
 	pl := plan[V]{
-		Query:        reads.Query{Began: q.Began, NotBefore: q.NotBefore, Bounded: bounded, Nested: q.flags&nested != 0, Offline: !q.AsksRedis()},
+		Query:        readpolicy.Query{Began: q.Began, NotBefore: q.NotBefore, Bounded: bounded, Nested: q.flags&nested != 0, Offline: !q.AsksRedis()},
 		asksRedis:    q.AsksRedis(),
 		seesPrevious: true,
 		fallsBack:    p.FailSafe != nil && !bounded,

@@ -3,9 +3,9 @@ package readthrough
 import (
 	"context"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/inputs"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -14,11 +14,11 @@ import (
 // The functions in this file record the reads of a Compute. A derived value may be kept for as long as L1 may keep its inputs.
 
 // addInput makes a key an input.
-func (p *Pipeline[V]) addInput(set *inputs.Set, key string, notBefore localcache.Instant) (full string) {
+func (p *Pipeline[V]) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
 	full = p.Keys.Full(key)
 	set.Add(p.Node.Servers, full)
 	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 { // after Add: whoever sets such a flag then ends the sets
-		set.Refuse(full, inputs.Bypassed)
+		set.Refuse(full, deps.Bypassed)
 	}
 	return full
 }
@@ -49,7 +49,7 @@ func (p *Pipeline[V]) inputDeadline(record *Record[V], deadline localcache.Insta
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
 
 // recordMisses adds the keys of the open slots before they are fetched. Call done once they are answered.
-func (p *Pipeline[V]) recordMisses(set *inputs.Set, notBefore localcache.Instant, batch []slot[V]) (done func()) {
+func (p *Pipeline[V]) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []slot[V]) (done func()) {
 	open := make([]string, len(batch)) // the Redis keys
 	for i := range batch {
 		if s := &batch[i]; !s.answered {
@@ -65,9 +65,9 @@ func (p *Pipeline[V]) recordMisses(set *inputs.Set, notBefore localcache.Instant
 	}
 }
 
-func (p *Pipeline[V]) recordMiss(set *inputs.Set, full string, s *slot[V]) {
+func (p *Pipeline[V]) recordMiss(set *deps.Set, full string, s *slot[V]) {
 	if !s.answered || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
-		set.Refuse(full, inputs.Failed)
+		set.Refuse(full, deps.Failed)
 		return
 	}
 	j := &s.flight.Data

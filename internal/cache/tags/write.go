@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/reads"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -29,7 +29,7 @@ const (
 )
 
 // writerOptions read the generations as of now, whatever bypass is on.
-var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: reads.Fresh}
+var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: readpolicy.Fresh}
 
 // Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever other
 // releases store them. ttls bounds the TTL of each written value, and is nil for Delete.

@@ -9,9 +9,9 @@ import (
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/guard"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Settle delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
@@ -127,7 +127,7 @@ func (r *Store) deliver(ctx context.Context, due []deletion) []error {
 		slots <- struct{}{}
 		finding.Go(func() {
 			defer func() { <-slots }()
-			if ending := guard.Run(func() { found[i], failures[i] = d.find(ctx) }); ending != nil {
+			if ending := usercode.Run(func() { found[i], failures[i] = d.find(ctx) }); ending != nil {
 				failures[i] = fmt.Errorf("%w: %w", errNoTags, ending)
 			}
 		})

@@ -12,14 +12,14 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // Fetch reads a value and what is left of its life in one round trip. The two are not read at one instant, and need not be: a write between them is pushed,
 // and the push ends the token that the reader took before.
 func (s *Server) Fetch(ctx context.Context, key string) Answer {
-	primary := identity.IsFromPrimary(ctx)
+	primary := conn.IsFromPrimary(ctx)
 	if !primary && s.gathers() {
 		return s.fetchAlone(ctx, fetching{key: key, gathered: true})
 	}
@@ -57,7 +57,7 @@ func (s *Server) fetchAlone(ctx context.Context, f fetching) Answer {
 func (s *Server) mayGoApart(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	hurried := limited && time.Until(deadline) <= s.pool.RemoteTimeout/10
-	return !hurried && s.Primary == nil && s.hasApart() && s.guard.Trouble() == nil
+	return !hurried && s.Primary == nil && s.hasApart() && s.guard.DialFailure() == nil
 }
 
 // hasApart reports whether a command can have a connection to itself at all. If the user has bounded the number of such connections, the user's blocking commands may have taken
@@ -83,7 +83,7 @@ func (s *Server) EndApart() { s.apartNow.Add(-1) }
 func (s *Server) sendTogether(batch []*fetching) {
 	ctx := context.Background()
 	if slices.ContainsFunc(batch, func(f *fetching) bool { return f.primary }) {
-		ctx = identity.FromPrimary(ctx)
+		ctx = conn.FromPrimary(ctx)
 	}
 	deliver(batch, s.send(ctx, batch))
 }
@@ -188,13 +188,13 @@ func (f *fetching) take(results []rueidis.RedisResult, began localcache.Instant)
 }
 
 // unanswered reports whether a read has failed for no fault of its own: on the way, or because it has met a replica that refuses reads.
-func unanswered(err error) bool { return IsNetworkError(err) || identity.ReadOnly(err) }
+func unanswered(err error) bool { return IsNetworkError(err) || conn.ReadOnly(err) }
 
 // try is Asking for reads. It repeats them if the connection broke: a restart of the server breaks every idle connection.
 func (s *Server) try(ctx context.Context, operation string, batch int, do func(context.Context) error) error {
 	return s.Asking(ctx, operation, batch, func(ctx context.Context) error {
 		return Repeat(ctx, func() error { return do(ctx) }, func(err error) bool {
-			return unanswered(err) && s.Primary == nil && identity.Answer(err) == "" // a replica's primary is asked sooner
+			return unanswered(err) && s.Primary == nil && conn.Answer(err) == "" // a replica's primary is asked sooner
 		})
 	})
 }
@@ -217,7 +217,7 @@ func (s *Server) Asking(ctx context.Context, operation string, batch int, do fun
 	s.asking.Add(1)
 	defer s.asking.Add(-1)
 	if ctx.Done() != nil {
-		ctx = identity.Punctual(ctx)
+		ctx = conn.WithPromptCancel(ctx)
 	}
 	limit := limited(ctx, s.pool.RemoteTimeout)
 	defer limit.end()
@@ -227,7 +227,7 @@ func (s *Server) Asking(ctx context.Context, operation string, batch int, do fun
 	switch {
 	case !IsNetworkError(err):
 		s.reachable()
-	case !Expired(ctx) && (s.Away() || s.guard.Trouble() != nil):
+	case !Expired(ctx) && (s.Away() || s.guard.DialFailure() != nil):
 		if !broke(err) {
 			s.downUntil.Store(int64(localcache.Now().Add(s.pool.RemoteTimeout)))
 		}
@@ -245,5 +245,5 @@ func (s *Server) Asking(ctx context.Context, operation string, batch int, do fun
 // broke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next round trip, which gets another connection.
 func broke(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
-	return !identity.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
+	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
 }

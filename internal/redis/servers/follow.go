@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -48,7 +48,7 @@ func (s *Server) moveOn(asOf localcache.Instant) {
 	f := &r.following
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.up && localcache.Instant(f.since.Load()) <= asOf && r.Shard.Live() && s.pool.keepsUp(r.Shard.AsOf()) && f.beats.executor() == s.guard.Run() && s.passSlots(r) {
+	if f.up && localcache.Instant(f.since.Load()) <= asOf && r.Shard.Live() && s.pool.keepsUp(r.Shard.AsOf()) && f.beats.executor() == s.guard.RunID() && s.passSlots(r) {
 		s.follows.Store(r)
 		s.homing.Give()
 	}
@@ -263,7 +263,7 @@ func (l relay) forget(ctx context.Context, called localcache.Instant) error {
 	ctx, cancel := context.WithTimeout(ctx, l.primary.pool.RemoteTimeout)
 	defer cancel()
 	redis := l.primary.Redis
-	if err := redis.Do(identity.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
+	if err := redis.Do(conn.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
 		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, l.primary.pool.Secrets.Redact(err))
 	}
 	f := &l.replica.following

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -66,7 +66,7 @@ func (g *gatherer) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 
 func (g *gatherer) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	if err := ctx.Err(); err != nil {
-		return identity.FailAll(err, len(commands))
+		return conn.FailAll(err, len(commands))
 	}
 	if slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return bytesOf(c) > apartBytes }) { // the others would wait for it
 		return g.Client.DoMulti(ctx, commands...)
@@ -89,7 +89,7 @@ func (g *gatherer) DoMulti(ctx context.Context, commands ...rueidis.Completed) [
 	case <-p.done:
 		return p.results[first : first+len(commands)]
 	case <-ctx.Done():
-		return identity.FailAll(ctx.Err(), len(commands))
+		return conn.FailAll(ctx.Err(), len(commands))
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -34,11 +34,11 @@ func (p *Pool) OpenLater(ctx context.Context, cause error) error {
 	option := p.optionFor(p.Redis.InitAddress[0])
 	option.DialFn = nil
 	option.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
-		return nil, &identity.DialError{Cause: fmt.Errorf("nearcache: Redis has not been available yet: %w", p.unowned.Status().LastError)}
+		return nil, &conn.DialError{Cause: fmt.Errorf("nearcache: Redis has not been available yet: %w", p.unowned.Status().LastError)}
 	}
 	_ = p.unowned.failed(cause)
 	away, _ := rueidis.NewClient(option) // it fails to connect, and is a client all the same
-	p.Client = identity.Repeating(away, p.RemoteTimeout)
+	p.Client = conn.Retrying(away, p.RemoteTimeout)
 	p.unowned.Redis = p.Client
 	p.Warn(ctx, "nearcache: Redis is unavailable, and every read goes to its loader; will try again", cause)
 	p.Background.Start(all.run)
@@ -57,7 +57,7 @@ func (p *primaries) arrive(ctx context.Context) {
 		p.pool.Warn(ctx, "nearcache: Redis is available, but some connections cannot be made; will try again", err)
 		return
 	}
-	p.pool.Client.(*identity.Client).Become(redis) //nolint:forcetypeassert // see OpenLater
+	p.pool.Client.(*conn.Client).Replace(redis) //nolint:forcetypeassert // see OpenLater
 	p.late = false
 	p.route()
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -163,7 +163,7 @@ func (p *primaries) finder() (rueidis.Client, error) {
 	if p.source.kind() == kindCluster {
 		return redis, nil
 	}
-	return identity.Repeating(redis, p.pool.RemoteTimeout), nil // a node of a cluster says MOVED instead
+	return conn.Retrying(redis, p.pool.RemoteTimeout), nil // a node of a cluster says MOVED instead
 }
 
 // add makes a server that is not open yet.

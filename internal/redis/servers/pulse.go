@@ -14,7 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -128,7 +128,7 @@ func (p *pulse) write(ctx context.Context) bool {
 		p.number++ // also after a failure: the beat may have been executed
 		b := f.beats.next(p.term, p.number)
 		if b.replica == "" {
-			return identity.ErrNameless
+			return conn.ErrNoRunID
 		}
 		tag, err := p.noteSlots(within, &b)
 		if err != nil {
@@ -144,7 +144,7 @@ func (p *pulse) write(ctx context.Context) bool {
 		}
 		return err
 	}, func(err error) bool {
-		return moves(err) || IsNetworkError(err) && !errors.Is(err, identity.ErrNameless)
+		return moves(err) || IsNetworkError(err) && !errors.Is(err, conn.ErrNoRunID)
 	})
 	reason, _ := RefusalOf(err)
 	switch {
@@ -153,8 +153,8 @@ func (p *pulse) write(ctx context.Context) bool {
 		return p.held
 	case reason == Busy, reason == cluster, moves(err):
 		return p.held
-	case ctx.Err() != nil, identity.ReadOnly(err):
-	case errors.Is(err, identity.ErrNameless):
+	case ctx.Err() != nil, conn.ReadOnly(err):
+	case errors.Is(err, conn.ErrNoRunID):
 		if primary.Shard.Live() { // else the connections are about to lead elsewhere
 			p.report(ctx, err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // A Refusal is something that Redis refuses to do until somebody mends the server. Redis is asked again at most once a second for each Refusal.
@@ -65,7 +65,7 @@ var reasonsByCode = map[string]string{
 func RefusalOf(err error) (reason, answer string) {
 	if reply, ok := errors.AsType[*rueidis.RedisError](err); ok && !reply.IsNil() {
 		answer = reply.Error()
-	} else if answer = identity.Answer(err); answer == "" {
+	} else if answer = conn.Answer(err); answer == "" {
 		return "", ""
 	}
 	answer, _, _ = strings.Cut(answer, "\n")

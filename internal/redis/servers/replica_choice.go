@@ -9,9 +9,9 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/guard"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -156,7 +156,7 @@ func (s *Server) choose(ctx context.Context, replicas []tracking.Node, zones map
 		slot = max(0, slices.Index(slots[:], s))
 	}
 	i := 0
-	if ending := guard.Run(func() { i = s.pool.Redis.ReadNodeSelector(uint16(slot), infos) }); ending != nil { //nolint:gosec // slots fit
+	if ending := usercode.Run(func() { i = s.pool.Redis.ReadNodeSelector(uint16(slot), infos) }); ending != nil { //nolint:gosec // slots fit
 		s.pool.Warn(ctx, "nearcache: Redis.ReadNodeSelector failed, and the primary is read; will ask it again", ending)
 		return node, false
 	}
@@ -185,7 +185,7 @@ func (s *Server) openReplica(ctx context.Context, node tracking.Node) (*Server, 
 	r.following.delivered.Store(nowhereYet)
 	options := r.linkOptions(s.pool.optionFor(node.Address), (*replicaHandler)(r))
 	if s.mayFollow() {
-		options.Redis = identity.Asking(options.Redis, r.following.beats.begin)
+		options.Redis = conn.ReportRunID(options.Redis, r.following.beats.begin)
 	}
 	if s.pool.readsReplicas() {
 		options.Position = (*replicaHandler)(r).Position

@@ -16,7 +16,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -146,7 +146,7 @@ func (h *replicaHandler) hear(key string) {
 		if status := (*Server)(h).Status(); !status.Answered.IsZero() {
 			answered = localcache.At(status.Answered)
 		}
-		if h.following.beats.hear(b, h.Primary.guard.Run(), answered, localcache.Now()) {
+		if h.following.beats.hear(b, h.Primary.guard.RunID(), answered, localcache.Now()) {
 			h.beginAnew(FlushTopology)
 		}
 	}
@@ -292,7 +292,7 @@ func (s *Server) doMulti(ctx context.Context, redis rueidis.Client, commands ...
 		s.following.roleless.Store(true) // the primary answers this time
 	}
 	if err := stands(results[0], at); err != nil {
-		return identity.FailAll(err, len(commands))
+		return conn.FailAll(err, len(commands))
 	}
 	return results[len(before):]
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -56,7 +56,7 @@ func (s *Server) Redirects(err error) bool {
 	if err == nil || s.pool.primaries == nil {
 		return false
 	}
-	if identity.ReadOnly(err) || identity.Refused(err) {
+	if conn.ReadOnly(err) || conn.Misdirected(err) {
 		s.pool.watch.kicked.Give()
 		return true
 	}
@@ -115,11 +115,11 @@ func (s *Server) Untroubled() bool {
 }
 
 // Trouble returns why no connection can be made for reads and writes, or nil.
-func (s *Server) Trouble() error { return s.guard.Trouble() }
+func (s *Server) Trouble() error { return s.guard.DialFailure() }
 
 // AnswersReads reports whether the server answered the last reads. A live link also ends a pause that no read has ended.
 func (s *Server) AnswersReads() bool {
-	return s.guard.Trouble() == nil && (s.downUntil.Load() == 0 || !s.Away()) &&
+	return s.guard.DialFailure() == nil && (s.downUntil.Load() == 0 || !s.Away()) &&
 		!slices.ContainsFunc(s.Standing(), func(r Refusal) bool { return r.What == Reads })
 }
 
@@ -177,7 +177,7 @@ func (s *Server) del(ctx context.Context, redis rueidis.Client, apart bool, keys
 	}
 	if gatherer := s.Gathering(redis); gatherer != redis {
 		// The gatherer does not wait for a new primary. After these errors nothing was executed.
-		if err := gatherer.Do(ctx, redis.B().Del().Key(keys...).Build()).Error(); !identity.Refused(err) && !identity.ReadOnly(err) {
+		if err := gatherer.Do(ctx, redis.B().Del().Key(keys...).Build()).Error(); !conn.Misdirected(err) && !conn.ReadOnly(err) {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -26,12 +26,12 @@ type Server struct {
 	Node     tracking.Node // without an ID outside a cluster
 	Name     telemetry.Server
 	Shard    *localcache.Shard
-	Redis    rueidis.Client  // nil without Redis; it never changes
-	guard    *identity.Guard // of a primary: keeps the connections of redis at the server of the link
-	invalid  error           // why there is no guard: what is wrong with Options.Redis
-	Canary   canary          // idle unless Options.Canary asks for one
-	probes   trials          // the write by which the link proves itself
-	far      sync.Once       // logs that reads are not fenced: see TooFar
+	Redis    rueidis.Client // nil without Redis; it never changes
+	guard    *conn.Pinned   // of a primary: keeps the connections of redis at the server of the link
+	invalid  error          // why there is no guard: what is wrong with Options.Redis
+	Canary   canary         // idle unless Options.Canary asks for one
+	probes   trials         // the write by which the link proves itself
+	far      sync.Once      // logs that reads are not fenced: see TooFar
 	linked   atomic.Pointer[Link]
 	opening  sync.Mutex // held while a link is made for want of one
 	tending  background.Group
@@ -126,9 +126,9 @@ func (s *Server) open(ctx context.Context) error {
 // come to lead elsewhere.
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	s := p.newServer(node)
-	s.guard, s.invalid = identity.New(identity.Options{Redis: p.optionFor(node.Address), Patience: p.RemoteTimeout, Doubt: s.doubt, Fixed: fixed})
+	s.guard, s.invalid = conn.New(conn.Options{Redis: p.optionFor(node.Address), Timeout: p.RemoteTimeout, Doubt: s.doubt, Fixed: fixed})
 	if s.invalid == nil {
-		s.Redis = s.guard.Hasty() // before anybody else knows the server: see Pool.All
+		s.Redis = s.guard.FailFast() // before anybody else knows the server: see Pool.All
 		s.gatherer.Client = s.Redis
 	}
 	return s
@@ -183,7 +183,7 @@ func (s *Server) linkOptions(redis rueidis.ClientOption, handler tracking.Handle
 
 // openLink makes the link. If tracking is not allowed and the policy is Degrade, the server is degraded.
 func (s *Server) openLink(ctx context.Context) error {
-	options := s.linkOptions(s.guard.Link(), (*LinkHandler)(s))
+	options := s.linkOptions(s.guard.TrackingOption(), (*LinkHandler)(s))
 	options.Node = s.Node.ID
 	if s.Node.ID != "" {
 		options.Topology = (*LinkHandler)(s).Topology
@@ -227,7 +227,7 @@ func (s *Server) tend() {
 func (s *Server) keepConnected(ctx context.Context) {
 	for background.Pause(ctx, unrest) == nil {
 		s.endRefusals(ctx)
-		trouble := s.guard.Trouble()
+		trouble := s.guard.DialFailure()
 		if trouble == nil && !s.Away() {
 			s.Did(Connections)
 			s.reachable() // any dial may have ended the trouble, also that of a link which the server refuses to track
@@ -237,7 +237,7 @@ func (s *Server) keepConnected(ctx context.Context) {
 			s.Heed(ctx, Connections, "", trouble)
 		}
 		attempt, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
-		if s.guard.Check(attempt) == nil && s.guard.Trouble() == nil { // else it notes why
+		if s.guard.Check(attempt) == nil && s.guard.DialFailure() == nil { // else it notes why
 			s.reachable()
 		}
 		cancel()
@@ -282,7 +282,7 @@ func (s *Server) RunID() string {
 	if s.guard == nil {
 		return ""
 	}
-	return s.guard.Run()
+	return s.guard.RunID()
 }
 
 // Process tells the server from another one that has taken its place, such as after an upgrade.
@@ -473,7 +473,7 @@ func (h *LinkHandler) lose(err error) {
 	if lost := (*Server)(h).linkLost(err, h.pool.Freeze && !closed); lost && !closed {
 		h.pool.News.Flushed(FlushReconnect)
 	}
-	h.guard.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, identity.ErrNotPrimary))
+	h.guard.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
 	h.Canary.end()
 	h.pool.News.Wake()
 	h.pool.watch.kicked.Give()

@@ -13,7 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -152,9 +152,9 @@ func (p *Pool) tlsMismatch(ctx context.Context, failure error) error {
 }
 
 func (p *Pool) speaksTLS(ctx context.Context, address string) bool {
-	conn, err := identity.Dial(ctx, rueidis.ClientOption{InitAddress: []string{address}, Dialer: p.Redis.Dialer, TLSConfig: new(tls.Config)})
+	c, err := conn.Dial(ctx, rueidis.ClientOption{InitAddress: []string{address}, Dialer: p.Redis.Dialer, TLSConfig: new(tls.Config)})
 	if err == nil {
-		_ = conn.Close()
+		_ = c.Close()
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return err == nil || untrusted
@@ -165,6 +165,6 @@ func (p *Pool) speaksPlaintext(ctx context.Context, address string) bool {
 	defer cancel()
 	option := rueidis.ClientOption{InitAddress: []string{address}, Dialer: p.Redis.Dialer}
 	option.Dialer.Timeout = 0 // ctx bounds the attempt
-	_, err := identity.Who(ctx, option)
-	return err == nil || identity.Answer(err) != ""
+	_, err := conn.Identify(ctx, option)
+	return err == nil || conn.Answer(err) != ""
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // A successor leads connections to a former primary to the one that sentinels name now. It is for rueidis, which finds the primary by itself and may learn of a
@@ -66,7 +66,7 @@ func (s *successor) leading(option rueidis.ClientOption) rueidis.ClientOption {
 		s.mu.Unlock()
 		to := way
 		to.InitAddress, to.Dialer, to.TLSConfig = []string{address}, *dialer, secure
-		raw, err := identity.Dial(ctx, to)
+		raw, err := conn.Dial(ctx, to)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +77,7 @@ func (s *successor) leading(option rueidis.ClientOption) rueidis.ClientOption {
 		defer s.mu.Unlock()
 		if s.former[address] {
 			_ = raw.Close()
-			return nil, &identity.DialError{Cause: identity.ErrElsewhere}
+			return nil, &conn.DialError{Cause: conn.ErrWrongServer}
 		}
 		c := &led{raw, address, s}
 		lists.Put(&s.open, c, true)

@@ -13,7 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/identity"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -181,7 +181,7 @@ func TestHealthKnowsThatWritesReachNobody(t *testing.T) {
 	wrapped, err := m.client.Rueidis()
 	Check(t, err)
 	m.name.Lead(m.next)
-	if err := wrapped.Dedicated(func(d rueidis.DedicatedClient) error { return d.Do(t.Context(), d.B().Ping().Build()).Error() }); !errors.Is(err, identity.ErrNotPrimary) {
+	if err := wrapped.Dedicated(func(d rueidis.DedicatedClient) error { return d.Do(t.Context(), d.B().Ping().Build()).Error() }); !errors.Is(err, conn.ErrNotPrimary) {
 		t.Errorf("a new connection to a replica: %v", err)
 	}
 	m.name.Lead(m.old)

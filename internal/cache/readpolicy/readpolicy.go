@@ -1,5 +1,5 @@
-// Package reads decides what L1 may still answer after the first lookup failed. Typed caches and the drop-in clients share it.
-package reads
+// Package readpolicy decides what L1 may still answer after the first lookup failed. Typed caches and the drop-in clients share it.
+package readpolicy
 
 import (
 	"errors"

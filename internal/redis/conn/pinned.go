@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"cmp"
@@ -15,14 +15,14 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// Options say how to reach a server. Redis and Patience are required.
+// Options say how to reach a server. Redis and Timeout are required.
 type Options struct {
 	// Redis says how to connect to Redis.InitAddress[0].
 	Redis rueidis.ClientOption
 
-	// Patience bounds three times: how long a command that no server has carried out is tried again, how long commands may end where their server is
+	// Timeout bounds three times: how long a command that no server has carried out is tried again, how long commands may end where their server is
 	// no longer the one, and how long a server is trusted without a link.
-	Patience time.Duration
+	Timeout time.Duration
 
 	// Doubt is called with evidence against a live link: its server has refused to write, or the address leads to another primary by now. It is called
 	// on a goroutine that has a command to send, and may be called several times. Whoever is told gives the link up and makes a new one. Default: none.
@@ -33,9 +33,9 @@ type Options struct {
 	Fixed bool
 }
 
-// A Guard knows which server a name leads to, as its link has proved. All of its methods may be called from any goroutine. A nil Guard has no
-// connections: Live, Lost, Trouble and Close do nothing.
-type Guard struct {
+// A Pinned knows which server a name leads to, as its link has proved. All of its methods may be called from any goroutine. A nil Pinned has no
+// connections: Live, Lost, DialFailure and Close do nothing.
+type Pinned struct {
 	options Options
 	client  Client
 	hasty   Client
@@ -58,16 +58,16 @@ type Guard struct {
 }
 
 // New returns a guard. It does not connect. The error says what is wrong with Options.Redis.
-func New(options Options) (*Guard, error) {
+func New(options Options) (*Pinned, error) {
 	options.Redis = sharingCredentials(options.Redis)
 	options.Redis.ForceSingleClient = true
 	options.Redis.Dialer.Timeout = cmp.Or(options.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	if options.Doubt == nil {
 		options.Doubt = func(error) {}
 	}
-	g := &Guard{options: options, endless: make(chan struct{})}
-	g.client = Client{guard: g, patience: options.Patience}
-	g.hasty = Client{guard: g, patience: min(options.Patience, haste)}
+	g := &Pinned{options: options, endless: make(chan struct{})}
+	g.client = Client{guard: g, patience: options.Timeout}
+	g.hasty = Client{guard: g, patience: min(options.Timeout, haste)}
 	first, err := g.newGeneration(ID{})
 	if err != nil {
 		return nil, err
@@ -77,19 +77,19 @@ func New(options Options) (*Guard, error) {
 }
 
 // Client returns the client whose connections lead where the link does. It is the same one each time, and lives until Close.
-func (g *Guard) Client() *Client { return &g.client }
+func (g *Pinned) Client() *Client { return &g.client }
 
-// Hasty is Client for commands that have an alternative: they wait for a moment at most until the address leads to a primary.
-func (g *Guard) Hasty() *Client { return &g.hasty }
+// FailFast is Client for commands that have an alternative: they wait for a moment at most until the address leads to a primary.
+func (g *Pinned) FailFast() *Client { return &g.hasty }
 
 // haste is longer than it takes to make a new link when there is a server for it.
 const haste = 50 * time.Millisecond
 
 // Link returns the option for the link: a connection that is made with it is asked who is there.
-func (g *Guard) Link() rueidis.ClientOption { return asking(g.options.Redis, g.linkReached) }
+func (g *Pinned) TrackingOption() rueidis.ClientOption { return asking(g.options.Redis, g.linkReached) }
 
-// Asking is Guard.Link for a server without a Guard. Before each connection is used, reached is told the run ID of the server; "" if it is not known.
-func Asking(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
+// ReportRunID is Pinned.Link for a server without a Pinned. Before each connection is used, reached is told the run ID of the server; "" if it is not known.
+func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
 	return asking(sharingCredentials(redis), func(c *conn, err error) {
 		if err != nil {
 			reached("")
@@ -117,13 +117,13 @@ func asking(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.Clie
 	return option
 }
 
-func (g *Guard) linkReached(c *conn, err error) {
+func (g *Pinned) linkReached(c *conn, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now, current := time.Now(), g.current.Load()
 	if err != nil {
 		g.dialed = ID{}
-		if c == nil && !g.live.Load() && now.Sub(g.primaryAt) > g.options.Patience {
+		if c == nil && !g.live.Load() && now.Sub(g.primaryAt) > g.options.Timeout {
 			g.turn(ID{}) // nobody knows what has become of its server
 		}
 		return
@@ -143,7 +143,7 @@ func (g *Guard) linkReached(c *conn, err error) {
 
 // Live says that the link that was made last is live, and that its server is a primary. It is called before anything rests on that. From its
 // return on, no command begins anywhere else.
-func (g *Guard) Live() {
+func (g *Pinned) Live() {
 	if g == nil {
 		return
 	}
@@ -160,7 +160,7 @@ func (g *Guard) Live() {
 }
 
 // Lost says that the link is no longer live; demoted that its server has said that it is no primary.
-func (g *Guard) Lost(demoted bool) {
+func (g *Pinned) Lost(demoted bool) {
 	if g == nil {
 		return
 	}
@@ -174,7 +174,7 @@ func (g *Guard) Lost(demoted bool) {
 }
 
 // Run returns the run ID of the server that the connections lead to; "" if that is not known.
-func (g *Guard) Run() string {
+func (g *Pinned) RunID() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.current.Load().server.Run
@@ -182,7 +182,7 @@ func (g *Guard) Run() string {
 
 // Vouch is Live for a link that leads elsewhere and knows that the server with this run ID is a primary. It reports false, and does nothing, if the
 // connections do not lead to that server.
-func (g *Guard) Vouch(run string) bool {
+func (g *Pinned) Vouch(run string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if run == "" || g.current.Load().server.Run != run {
@@ -195,7 +195,7 @@ func (g *Guard) Vouch(run string) bool {
 
 // turn has new commands go to new connections: to a server, or, if that is not known, to the first primary that is reached. The caller holds
 // the lock.
-func (g *Guard) turn(server ID) {
+func (g *Pinned) turn(server ID) {
 	before := g.current.Load()
 	if g.closed.Load() || g.options.Redis.InitAddress == nil || before.fresh && server == before.server {
 		return
@@ -206,11 +206,11 @@ func (g *Guard) turn(server ID) {
 	}
 	g.current.Store(next)
 	before.isRetired.Store(true)
-	g.retired.Go(func() { before.end(g.options.Patience) })
+	g.retired.Go(func() { before.end(g.options.Timeout) })
 }
 
-// Trouble returns why no connection could be made when that was tried last, or nil.
-func (g *Guard) Trouble() error {
+// DialFailure returns why no connection could be made when that was tried last, or nil.
+func (g *Pinned) DialFailure() error {
 	if g == nil {
 		return nil
 	}
@@ -221,8 +221,8 @@ func (g *Guard) Trouble() error {
 
 // Check sends a PING, and so ends the trouble if there is none any more. Where the server has refused a connection, Check makes another one: those that
 // exist prove nothing.
-func (g *Guard) Check(ctx context.Context) error {
-	before := g.Trouble()
+func (g *Pinned) Check(ctx context.Context) error {
+	before := g.DialFailure()
 	if answered(before) {
 		c, err := g.dial(ctx, g.current.Load())
 		if c != nil {
@@ -240,14 +240,14 @@ func (g *Guard) Check(ctx context.Context) error {
 }
 
 // Reach is Check while nobody else uses the connections: the end of the context closes them, so that it does not wait for a server that is silent.
-func (g *Guard) Reach(ctx context.Context) error {
+func (g *Pinned) Reach(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { g.current.Load().cut() })
 	defer stop()
 	return g.Check(ctx)
 }
 
 // Close closes all connections of the client. Commands that are under way may be answered, as with rueidis.
-func (g *Guard) Close() {
+func (g *Pinned) Close() {
 	if g == nil {
 		return
 	}
@@ -274,7 +274,7 @@ const (
 )
 
 // dial makes a connection to the server of a generation.
-func (g *Guard) dial(caller context.Context, n *generation) (net.Conn, error) {
+func (g *Pinned) dial(caller context.Context, n *generation) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(caller, g.options.Redis.Dialer.Timeout)
 	defer cancel()
 	if g.closed.Load() {
@@ -315,7 +315,7 @@ func (g *Guard) dial(caller context.Context, n *generation) (net.Conn, error) {
 
 // forgetNames heeds that each connection has named another server. That is a proxy which makes the names up, and not so many servers. From now on the role is
 // all that is known. It reports whether this is news.
-func (g *Guard) forgetNames(n *generation) bool {
+func (g *Pinned) forgetNames(n *generation) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.nameless {
@@ -326,7 +326,7 @@ func (g *Guard) forgetNames(n *generation) bool {
 }
 
 // admit takes a connection into a generation, or says why not.
-func (g *Guard) admit(c *conn, n *generation) error {
+func (g *Pinned) admit(c *conn, n *generation) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.nameless {
@@ -334,11 +334,11 @@ func (g *Guard) admit(c *conn, n *generation) error {
 	}
 	switch {
 	case n.isRetired.Load():
-		return ErrElsewhere
+		return ErrWrongServer
 	case c.server.Replica:
 		return fmt.Errorf("%s: %w", g.options.Redis.InitAddress[0], ErrNotPrimary)
 	case n.server.Run != "" && !n.server.Same(c.server):
-		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", g.options.Redis.InitAddress[0], ErrElsewhere, c.server, n.server)
+		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", g.options.Redis.InitAddress[0], ErrWrongServer, c.server, n.server)
 	case !g.live.Load() && n.server.Run == "":
 		n.server = c.server
 	}
@@ -349,7 +349,7 @@ func (g *Guard) admit(c *conn, n *generation) error {
 }
 
 // elsewhere heeds that the address has led several times to a server that is not that of the generation.
-func (g *Guard) elsewhere(server ID, n *generation, refusal error) {
+func (g *Pinned) elsewhere(server ID, n *generation, refusal error) {
 	g.mu.Lock()
 	current, live := !n.isRetired.Load(), g.live.Load()
 	demoted := server.Replica && server.Same(n.server)
@@ -371,7 +371,7 @@ func (g *Guard) elsewhere(server ID, n *generation, refusal error) {
 }
 
 // note remembers why there is no connection. After a refusal the address is left alone for a moment: it leads where it leads for everybody.
-func (g *Guard) note(trouble error, refused bool) {
+func (g *Pinned) note(trouble error, refused bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.trouble = trouble
@@ -387,7 +387,7 @@ func (g *Guard) note(trouble error, refused bool) {
 }
 
 // resting returns the last refusal while the address is left alone.
-func (g *Guard) resting() error {
+func (g *Pinned) resting() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if time.Now().Before(g.rest) {
@@ -397,7 +397,7 @@ func (g *Guard) resting() error {
 }
 
 // readOnly heeds that the server of a generation has refused to write.
-func (g *Guard) readOnly(n *generation, refusal error) {
+func (g *Pinned) readOnly(n *generation, refusal error) {
 	g.mu.Lock()
 	current, live := g.current.Load() == n, g.live.Load()
 	if current {

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"strings"
@@ -10,12 +10,12 @@ import (
 func TestWho(t *testing.T) {
 	s := redistest.Start(t, redistest.Config{Password: "secret"})
 	option := s.ClientOption()
-	id, err := Who(t.Context(), option)
+	id, err := Identify(t.Context(), option)
 	if err != nil || id.Run != redistest.InfoField(text(t, s, "INFO", "server"), "run_id") || id.Replica {
 		t.Errorf("%+v %v", id, err)
 	}
 	option.Password = "wrong"
-	if _, err := Who(t.Context(), option); err == nil || !strings.HasPrefix(err.Error(), "WRONGPASS") {
+	if _, err := Identify(t.Context(), option); err == nil || !strings.HasPrefix(err.Error(), "WRONGPASS") {
 		t.Errorf("a wrong password: %v", err)
 	}
 }

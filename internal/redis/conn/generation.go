@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -32,7 +32,7 @@ type generation struct {
 	conns map[*conn]struct{}
 }
 
-func (g *Guard) newGeneration(server ID) (*generation, error) {
+func (g *Pinned) newGeneration(server ID) (*generation, error) {
 	n := &generation{server: server, fresh: true, idle: background.NewSignal(), conns: make(map[*conn]struct{})}
 	option := g.options.Redis
 	option.DialFn = nil

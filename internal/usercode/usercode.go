@@ -1,6 +1,6 @@
-// Package guard calls functions and methods that users of the library have written. They may panic, end their goroutine (runtime.Goexit, which
+// Package usercode calls functions and methods that users of the library have written. They may panic, end their goroutine (runtime.Goexit, which
 // every failing test calls), or return a nil pointer as an error.
-package guard
+package usercode
 
 import (
 	"fmt"

@@ -1,9 +1,9 @@
-// Package inputs records which Redis keys a computation has read, and tells whether its result is still valid.
+// Package deps records which Redis keys a computation has read, and tells whether its result is still valid.
 //
 // A read adds its key to the computation's [Set] before it looks at anything. The set notes the epoch of the key's server.
 // From then on an invalidation of the key ends the set, as it ends the token of a fetch. So a set that has not ended is as
 // fresh as the oldest watermark of its servers, for as long as their epochs last.
-package inputs
+package deps
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"errors"
@@ -30,8 +30,8 @@ func (id ID) String() string {
 }
 
 var (
-	// ErrElsewhere means that a name leads to another server than the one that the link follows. The command was not sent.
-	ErrElsewhere = errors.New("the address leads to another server than the tracking connection")
+	// ErrWrongServer means that a name leads to another server than the one that the link follows. The command was not sent.
+	ErrWrongServer = errors.New("the address leads to another server than the tracking connection")
 
 	// ErrNotPrimary means that a name leads to a replica only. The command was not sent.
 	ErrNotPrimary = errors.New("the address leads to a replica, which is READONLY")
@@ -57,9 +57,9 @@ func NotSent(err error) bool {
 	return ok
 }
 
-// Refused reports whether a command was not sent because its address leads to a server that is not the one to talk to. That may be about to change.
-func Refused(err error) bool {
-	return NotSent(err) && (errors.Is(err, ErrElsewhere) || errors.Is(err, ErrNotPrimary))
+// Misdirected reports whether a command was not sent because its address leads to a server that is not the one to talk to. That may be about to change.
+func Misdirected(err error) bool {
+	return NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
 }
 
 // ReadOnly reports whether an error is a replica's refusal, in whatever words. Nothing was carried out then. A replica refuses writes and, if it is told to, reads while it has

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -21,11 +21,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-const patience = testutil.Patience
+const patience = testutil.Timeout
 
-func newGuard(t *testing.T, address string, change func(*Options)) *Guard {
+func newGuard(t *testing.T, address string, change func(*Options)) *Pinned {
 	t.Helper()
-	o := Options{Redis: rueidis.ClientOption{InitAddress: []string{address}, DisableCache: true, DisableRetry: true, AlwaysPipelining: true}, Patience: patience}
+	o := Options{Redis: rueidis.ClientOption{InitAddress: []string{address}, DisableCache: true, DisableRetry: true, AlwaysPipelining: true}, Timeout: patience}
 	if change != nil {
 		change(&o)
 	}
@@ -38,9 +38,9 @@ func newGuard(t *testing.T, address string, change func(*Options)) *Guard {
 }
 
 // link makes a link to where the name leads, and says that it is live.
-func link(t *testing.T, g *Guard) {
+func link(t *testing.T, g *Pinned) {
 	t.Helper()
-	option := g.Link()
+	option := g.TrackingOption()
 	conn, err := option.DialCtxFn(t.Context(), "", nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -260,14 +260,14 @@ func TestCommandsGoWhereTheLinkGoes(t *testing.T) {
 func TestAnotherPrimaryIsEvidenceAgainstTheLink(t *testing.T) {
 	one, two := redistest.Start(t, redistest.Config{}), redistest.Start(t, redistest.Config{})
 	name := redistest.StartName(t, one)
-	var g *Guard
+	var g *Pinned
 	relink := make(chan error, 100)
 	g = newGuard(t, name.Addr(), func(o *Options) { o.Doubt = func(err error) { relink <- err } })
 	link(t, g)
 	name.Lead(two)
 	written := make(chan error)
 	go func() { written <- set(t.Context(), g.Client(), "k") }()
-	if err := <-relink; !errors.Is(err, ErrElsewhere) {
+	if err := <-relink; !errors.Is(err, ErrWrongServer) {
 		t.Error(err)
 	}
 	if holds(t, two, "k") {
@@ -283,11 +283,11 @@ func TestANameThatLeadsToNoPrimary(t *testing.T) {
 	primary := redistest.Start(t, redistest.Config{})
 	replica := redistest.StartReplica(t, primary, redistest.Config{})
 	name := redistest.StartName(t, replica)
-	g := newGuard(t, name.Addr(), func(o *Options) { o.Patience = 100 * time.Millisecond })
+	g := newGuard(t, name.Addr(), func(o *Options) { o.Timeout = 100 * time.Millisecond })
 	if err := set(t.Context(), g.Client(), "k"); !errors.Is(err, ErrNotPrimary) || !NotSent(err) {
 		t.Errorf("a replica only: %v", err)
 	}
-	if err := g.Trouble(); !errors.Is(err, ErrNotPrimary) {
+	if err := g.DialFailure(); !errors.Is(err, ErrNotPrimary) {
 		t.Errorf("trouble: %v", err)
 	}
 	name.Lead()
@@ -297,7 +297,7 @@ func TestANameThatLeadsToNoPrimary(t *testing.T) {
 	name.Lead(primary)
 	for g.Check(t.Context()) != nil {
 	}
-	if err := g.Trouble(); err != nil {
+	if err := g.DialFailure(); err != nil {
 		t.Errorf("trouble after all: %v", err)
 	}
 }
@@ -306,7 +306,7 @@ func TestANameThatLeadsToNoPrimary(t *testing.T) {
 func TestWhatWaitsOnADemotedServerEnds(t *testing.T) {
 	old := redistest.Start(t, redistest.Config{})
 	next := redistest.StartReplica(t, old, redistest.Config{})
-	g := newGuard(t, old.Addr(), func(o *Options) { o.Patience = 50 * time.Millisecond })
+	g := newGuard(t, old.Addr(), func(o *Options) { o.Timeout = 50 * time.Millisecond })
 	link(t, g)
 	ended := make(chan error, 2)
 	c := g.Client()
@@ -334,7 +334,7 @@ func TestWhatWaitsOnADemotedServerEnds(t *testing.T) {
 	}
 }
 
-// Who may not INFO learns the role only. So each new link has new connections made.
+// Identify may not INFO learns the role only. So each new link has new connections made.
 func TestWithoutARunIDEachLinkHasConnectionsOfItsOwn(t *testing.T) {
 	one, two := redistest.Start(t, redistest.Config{Users: []string{"default on nopass ~* +@all -info"}}), redistest.Start(t, redistest.Config{Users: []string{"default on nopass ~* +@all -info"}})
 	name := redistest.StartName(t, one)
@@ -398,7 +398,7 @@ func TestALinkIsGivenNoConnectionWithAnswersToCome(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if conn, err := g.Link().DialCtxFn(ctx, "", nil, nil); err == nil {
+	if conn, err := g.TrackingOption().DialCtxFn(ctx, "", nil, nil); err == nil {
 		_ = conn.Close()
 		t.Error("a connection to a frozen server")
 	} else if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) { // a late dial
@@ -430,7 +430,7 @@ func TestAHurriedCallerMakesNoTrouble(t *testing.T) {
 	if err := g.Client().Do(ctx, g.Client().B().Arbitrary("GET").Args("k").Blocking()).Error(); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("%v, want that there was no time", err)
 	}
-	if trouble := g.Trouble(); trouble != nil {
+	if trouble := g.DialFailure(); trouble != nil {
 		t.Errorf("all others are told of trouble: %v", trouble)
 	}
 }

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -10,9 +10,11 @@ import (
 
 type punctual struct{}
 
-// Punctual returns a context whose commands return as soon as it ends. Without it they can take longer: rueidis lets a command wait
+// WithPromptCancel returns a context whose commands return as soon as it ends. Without it they can take longer: rueidis lets a command wait
 // for a shared connection that another command is dialing, whatever its context says.
-func Punctual(ctx context.Context) context.Context { return context.WithValue(ctx, punctual{}, true) }
+func WithPromptCancel(ctx context.Context) context.Context {
+	return context.WithValue(ctx, punctual{}, true)
+}
 
 // Do sends one command.
 func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {

@@ -1,4 +1,4 @@
-package guard_test
+package usercode_test
 
 import (
 	"context"
@@ -9,33 +9,33 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 func TestRun(t *testing.T) {
-	if ending := guard.Run(func() {}); ending != nil {
+	if ending := usercode.Run(func() {}); ending != nil {
 		t.Errorf("a function that returns: %v", ending)
 	}
-	if ending := guard.Run(runtime.Goexit); ending == nil || ending.Value != nil || !strings.Contains(ending.Error(), "Goexit") {
+	if ending := usercode.Run(runtime.Goexit); ending == nil || ending.Value != nil || !strings.Contains(ending.Error(), "Goexit") {
 		t.Errorf("Goexit: %v", ending)
 	}
-	ending := guard.Run(func() { panic(fs.ErrExist) })
+	ending := usercode.Run(func() { panic(fs.ErrExist) })
 	if ending == nil || ending.Value != any(fs.ErrExist) || !strings.Contains(string(ending.Stack), "TestRun") {
 		t.Errorf("a panic: %v", ending)
 	}
 	for name, value := range map[string]any{"a panic in Unwrap": (*missing)(nil), "Goexit in String": text(runtime.Goexit), "Goexit in Error": failure(runtime.Goexit)} {
-		if ending := guard.Run(func() { panic(value) }); !strings.Contains(ending.Error(), "whose methods fail") {
+		if ending := usercode.Run(func() { panic(value) }); !strings.Contains(ending.Error(), "whose methods fail") {
 			t.Errorf("a panic with a value that has %s: %v", name, ending)
 		}
 	}
 }
 
 func TestCaughtOnTheCallersGoroutine(t *testing.T) {
-	call := func(do func()) (ending *guard.Ending) {
+	call := func(do func()) (ending *usercode.Ending) {
 		returned := false
 		defer func() {
 			if !returned {
-				ending = guard.Caught(recover())
+				ending = usercode.Caught(recover())
 			}
 		}()
 		do()
@@ -65,22 +65,22 @@ type failure func()
 func (f failure) Error() string { f(); return "" }
 
 func TestError(t *testing.T) {
-	if err := guard.Error(nil, nil); err != nil {
+	if err := usercode.Error(nil, nil); err != nil {
 		t.Errorf("no error: %v", err)
 	}
 	whole := &missing{cause: fs.ErrNotExist}
-	if err := guard.Error(whole, nil); !errors.Is(err, whole) {
+	if err := usercode.Error(whole, nil); !errors.Is(err, whole) {
 		t.Errorf("a sound error became %v", err)
 	}
-	err := guard.Error((*missing)(nil), nil)
+	err := usercode.Error((*missing)(nil), nil)
 	if err == nil || !strings.Contains(err.Error(), "*guard_test.missing") || errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a nil pointer: %v", err)
 	}
-	err = guard.Error(errors.Join((*missing)(nil), fs.ErrExist), nil)
+	err = usercode.Error(errors.Join((*missing)(nil), fs.ErrExist), nil)
 	if !errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a nil pointer beside another error: %v", err)
 	}
-	rebuilt := guard.Error((*missing)(nil), func(error) error { return fs.ErrClosed })
+	rebuilt := usercode.Error((*missing)(nil), func(error) error { return fs.ErrClosed })
 	if !errors.Is(rebuilt, fs.ErrClosed) {
 		t.Errorf("rebuilt: %v", rebuilt)
 	}
@@ -97,8 +97,8 @@ func TestLogger(t *testing.T) {
 	for name, do := range map[string]func(){"panic": func() { panic("no") }, "Goexit": runtime.Goexit} {
 		t.Run(name, func(t *testing.T) {
 			// Everything but Enabled panics besides, since there is no handler.
-			logger := guard.Logger(slog.New(logs{do: do}))
-			if guard.Logger(logger) != logger {
+			logger := usercode.Logger(slog.New(logs{do: do}))
+			if usercode.Logger(logger) != logger {
 				t.Error("a logger is guarded twice")
 			}
 			logger.With("a", 1).WithGroup("g").Error("heard by nobody")

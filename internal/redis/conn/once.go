@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -7,12 +7,12 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// ErrNameless means that a server does not tell this user its run ID.
-var ErrNameless = errors.New("the server does not tell its run ID")
+// ErrNoRunID means that a server does not tell this user its run ID.
+var ErrNoRunID = errors.New("the server does not tell its run ID")
 
 // Once sends a command to the server that the connections lead to, and never a second time or to another server. The command is made for the run ID of that server. If the server refuses
 // to write, the guard heeds that, as it does with the commands of the Client.
-func (g *Guard) Once(ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed) rueidis.RedisResult {
+func (g *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed) rueidis.RedisResult {
 	n := g.client.enter()
 	defer n.leave()
 	run := g.runOf(n)
@@ -21,7 +21,7 @@ func (g *Guard) Once(ctx context.Context, command func(b rueidis.Builder, run st
 			return rueidis.NewErrorResult(err)
 		}
 		if run = g.runOf(n); run == "" {
-			return rueidis.NewErrorResult(ErrNameless)
+			return rueidis.NewErrorResult(ErrNoRunID)
 		}
 	}
 	result := n.redis.Do(g.shared(ctx), command(n.redis.B(), run))
@@ -32,7 +32,7 @@ func (g *Guard) Once(ctx context.Context, command func(b rueidis.Builder, run st
 }
 
 // runOf returns the run ID of the server that all connections of a generation lead to; "" if there are none yet, or if it is not known.
-func (g *Guard) runOf(n *generation) string {
+func (g *Pinned) runOf(n *generation) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if n.fresh {

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"errors"
@@ -40,7 +40,7 @@ func TestOnceToAServerWithoutAName(t *testing.T) {
 		t.Error("a command was made")
 		return b.Ping().Build()
 	}).Error()
-	if !errors.Is(err, ErrNameless) {
+	if !errors.Is(err, ErrNoRunID) {
 		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-package inputs
+package deps
 
 import (
 	"hash/maphash"

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -14,7 +14,7 @@ type shared struct {
 	endless <-chan struct{}
 }
 
-func (g *Guard) shared(ctx context.Context) shared { return shared{ctx, g.endless} }
+func (g *Pinned) shared(ctx context.Context) shared { return shared{ctx, g.endless} }
 
 func (shared) Deadline() (deadline time.Time, ok bool) { return time.Time{}, false }
 

@@ -1,4 +1,4 @@
-package guard_test
+package usercode_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/guard"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 func TestRedis(t *testing.T) {
@@ -20,7 +20,7 @@ func TestRedis(t *testing.T) {
 	defer there.Close()
 	var connection net.Conn
 	var do func() error
-	option := guard.Redis(rueidis.ClientOption{
+	option := usercode.Redis(rueidis.ClientOption{
 		AuthCredentialsFn: func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 			return rueidis.AuthCredentials{Username: "somebody"}, do()
 		},
@@ -63,7 +63,7 @@ func TestRedis(t *testing.T) {
 			}
 		}
 	}
-	if option := guard.Redis(rueidis.ClientOption{}); option.AuthCredentialsFn != nil || option.DialFn != nil || option.DialCtxFn != nil {
+	if option := usercode.Redis(rueidis.ClientOption{}); option.AuthCredentialsFn != nil || option.DialFn != nil || option.DialCtxFn != nil {
 		t.Error("functions were added to an option that has none")
 	}
 }

@@ -1,4 +1,4 @@
-package identity
+package conn
 
 import (
 	"context"
@@ -13,27 +13,27 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A Client is a rueidis.Client for one server at a time: the one that its Guard knows. A command that no server has carried out is sent again, for as
+// A Client is a rueidis.Client for one server at a time: the one that its Pinned knows. A command that no server has carried out is sent again, for as
 // long as the guard's patience and the caller's context last. What takes a connection for itself (Dedicated, streams, subscriptions, blocking
 // commands) is not repeated. If its server is no longer the one, it fails after the guard's patience at the latest.
 type Client struct {
-	guard    *Guard
+	guard    *Pinned
 	patience time.Duration
 }
 
 var _ rueidis.Client = (*Client)(nil)
 
-// Repeating returns a client that sends again what was refused with READONLY, for as long as patience lasts. It is for a client that finds the primary by
+// Retrying returns a client that sends again what was refused with READONLY, for as long as patience lasts. It is for a client that finds the primary by
 // itself, and may be late.
-func Repeating(redis rueidis.Client, patience time.Duration) *Client {
-	g := &Guard{options: Options{Patience: patience}, endless: make(chan struct{})}
+func Retrying(redis rueidis.Client, patience time.Duration) *Client {
+	g := &Pinned{options: Options{Timeout: patience}, endless: make(chan struct{})}
 	g.client = Client{guard: g, patience: patience}
 	g.current.Store(&generation{redis: redis})
 	return &g.client
 }
 
-// Become has a client of Repeating send what comes from now on through another one. The one before is closed.
-func (c *Client) Become(redis rueidis.Client) {
+// Replace has a client of Retrying send what comes from now on through another one. The one before is closed.
+func (c *Client) Replace(redis rueidis.Client) {
 	next := &generation{redis: redis, slotted: redis.Mode() == rueidis.ClientModeCluster}
 	before := c.guard.current.Swap(next)
 	before.isRetired.Store(true)
@@ -220,7 +220,7 @@ func (c *Client) deliver(ctx context.Context, commands []rueidis.Completed) (res
 		if !blocks && isAbandonedDial(first) && ctx.Err() == nil {
 			continue // nothing was sent
 		}
-		unsent := first != nil && Refused(first) && c.repeats(commands) // and so all of them
+		unsent := first != nil && Misdirected(first) && c.repeats(commands) // and so all of them
 		if !unsent && (!demoted || parts == nil) || !again.soon(ctx) {
 			return results
 		}
