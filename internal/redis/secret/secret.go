@@ -71,9 +71,27 @@ func Unredacted(err error) error {
 	return err
 }
 
-// In reports whether the text of an error contains a secret.
+// AsType is errors.AsType that also looks behind redactions. The result is for classification, never for output.
+func AsType[E error](err error) (found E, ok bool) {
+	err = Unredacted(err)
+	switch e := err.(type) { //nolint:errorlint // this function walks the tree itself
+	case E:
+		return e, true
+	case interface{ Unwrap() error }:
+		return AsType[E](e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, part := range e.Unwrap() {
+			if found, ok = AsType[E](part); ok {
+				break
+			}
+		}
+	}
+	return found, ok
+}
+
+// In reports whether the text of an error contains a secret. A nil reply has a fixed text, which reveals nothing.
 func (k *Keeper) In(err error) bool {
-	if err == nil || len(k.all()) == 0 {
+	if err == nil || rueidis.IsRedisNil(err) || len(k.all()) == 0 {
 		return false
 	}
 	text := err.Error()
