@@ -1,9 +1,10 @@
 package tracking
 
 import (
-	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A replicaChecker is the Handler of the root package's links to replicas. It is shown the sections "replication" and "stats" of INFO with every round trip,
@@ -55,24 +56,24 @@ func (l *link) role() question {
 }
 
 // judgeRole reads a reply of ROLE or INFO. It notes the position that INFO holds besides the role.
-func (l *link) judgeRole(step string, reply any) (err error) {
+func (l *link) judgeRole(step string, value any) (err error) {
 	options := &l.tracker.options
 	var role string
 	if options.Position != nil {
-		role, l.position, err = parseReplication(reply)
+		role, l.position, err = parseReplication(value)
 	} else {
-		role, err = parseRole(reply)
+		role, err = parseRole(value)
 	}
 	switch {
 	case err != nil:
 		return l.noTracking(step, err, "connect to the server itself: its role must be known")
 	case options.Replica && role != replicaRole:
-		return l.trouble(step, fmt.Errorf("the server's role is %q", role), "connect to a replica")
+		return l.trouble(step, reply.RoleError{Role: reply.Role(role)}, "connect to a replica")
 	case !options.Replica && role != primaryRole:
-		return l.failed(step, ErrNotPrimary, fmt.Errorf("the server's role is %q", role), "connect to the primary")
+		return l.failed(step, ErrNotPrimary, reply.RoleError{Role: reply.Role(role)}, "connect to the primary")
 	}
 	if checker, checks := options.Handler.(replicaChecker); checks {
-		info, _ := reply.(string)
+		info, _ := value.(string)
 		if err := checker.CheckReplica(info); err != nil {
 			return l.trouble("doubt", err, "")
 		}

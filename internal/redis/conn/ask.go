@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
@@ -49,17 +50,14 @@ func ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 	if err != nil {
 		return ID{}, err
 	}
-	var role, mode string
-	if fields := answers[0].Elements; fields != nil { // RESP2 has names and values in a list
-		for i := 0; i+1 < len(fields); i += 2 {
-			switch fields[i].Text {
-			case "role":
-				role = fields[i+1].Text
-			case "mode":
-				mode = fields[i+1].Text
-			}
+	var role reply.Role
+	if elements := answers[0].Elements; elements != nil { // RESP2 has names and values in a list
+		fields := make(map[string]any)
+		for i := 0; i+1 < len(elements); i += 2 {
+			fields[elements[i].Text] = elements[i+1].Text
 		}
-	} else if refusal := refusalOf(answers[0]); refusal.ofCredentials() {
+		role = reply.ParseRole(fields)
+	} else if refusal := refusalOf(answers[0]); reply.Is(refusal, reply.BadCredentials) {
 		return ID{}, refusal
 	} else { // a server or a proxy that does not know HELLO
 		if username == "" && password != "" {
@@ -73,9 +71,9 @@ func ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 		if answers, err = q.ask([]string{"INFO", "replication"}, info); err != nil {
 			return ID{}, err
 		}
-		role = resp.InfoField(answers[0].Text, "role")
+		role = reply.ParseRole(answers[0].Text)
 	}
-	for refusalOf(answers[1]).ofNow() {
+	for reply.IsBusy(refusalOf(answers[1])) {
 		if err := background.Pause(ctx, busyPause); err != nil {
 			return ID{}, err
 		}
@@ -85,29 +83,15 @@ func ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 		}
 		answers[1] = again[0]
 	}
-	return ID{Run: resp.InfoField(answers[1].Text, "run_id"), Replica: role != "" && role != "master", Sentinel: mode == "sentinel"}, nil
+	return ID{Run: reply.Info(answers[1].Text).Field("run_id"), Replica: role.NotPrimary() && role != reply.Sentinel, Sentinel: role == reply.Sentinel}, nil
 }
 
-// refused is an error reply.
-type refused string
-
-// refusalOf returns the error that a reply is, or "".
-func refusalOf(reply resp.Value) refused {
-	if reply.Kind != '-' && reply.Kind != '!' {
-		return ""
+// refusalOf returns the error that a reply is, or nil.
+func refusalOf(v resp.Value) error {
+	if v.Kind != '-' && v.Kind != '!' {
+		return nil
 	}
-	return refused(strings.TrimPrefix(reply.Text, "ERR "))
-}
-
-func (r refused) Error() string { return string(r) }
-
-func (r refused) ofCredentials() bool {
-	return strings.HasPrefix(string(r), "WRONGPASS") || strings.HasPrefix(string(r), "NOAUTH")
-}
-
-// ofNow reports whether the server may answer later: a script runs, or the data set is being loaded.
-func (r refused) ofNow() bool {
-	return strings.HasPrefix(string(r), "BUSY") || strings.HasPrefix(string(r), "LOADING")
+	return reply.HandshakeError(strings.TrimPrefix(v.Text, "ERR "))
 }
 
 // questions are commands on a connection that nobody else uses yet.
@@ -131,7 +115,7 @@ func (q questions) ask(commands ...[]string) ([]resp.Value, error) {
 		}
 		// A server that has no room for another client says so once, whatever it is asked, and closes the connection.
 		for _, answer := range answers[:i+1] {
-			if refusal := refusalOf(answer); refusal != "" {
+			if refusal := refusalOf(answer); refusal != nil {
 				return nil, refusal
 			}
 		}

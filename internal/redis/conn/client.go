@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A Client is a rueidis.Client for one server at a time: the one that its Pinned knows. A command that no server has carried out is sent again, for as
@@ -92,26 +93,15 @@ func (c *Client) askPrimary(ctx context.Context, n *generation, commands ...ruei
 		all = append(all, n.copyOf(command))
 	}
 	answers := n.redis.DoMulti(ctx, all...)
-	if _, refused := rueidis.IsRedisErr(answers[0].Error()); refused && !roleless {
+	if reply.IsError(answers[0].Error()) && !roleless {
 		c.guard.roleless.Store(true)
 		answers[0] = n.redis.Do(ctx, b().Hello().Build())
 	}
-	if role := roleIn(answers[0]); role == "" || role == "master" { // who does not tell is taken for a primary
+	if role, _ := answers[0].ToAny(); !reply.ParseRole(role).NotPrimary() { // who does not tell is taken for a primary
 		return answers[1:]
 	}
 	c.guard.readOnly(n, ErrNotPrimary)
 	return FailAll(&DialError{ErrNotPrimary}, len(commands))
-}
-
-// roleIn returns the role in a reply of ROLE or HELLO, or "".
-func roleIn(answer rueidis.RedisResult) (role string) {
-	if fields, _ := answer.ToArray(); len(fields)%2 == 1 { // HELLO has pairs
-		role, _ = fields[0].ToString()
-	} else if hello, err := answer.AsMap(); err == nil {
-		field := hello["role"]
-		role, _ = field.ToString()
-	}
-	return role
 }
 
 // copyOf returns a command to send in place of one that has to last. rueidis gives what was answered to others, unless it is pinned, and to pin it would write to what other goroutines
@@ -189,7 +179,7 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (answer
 		return FailAll(rueidis.ErrClosing, len(commands)), false
 	}
 	for i := range answers {
-		if err := answers[i].Error(); err != nil && ReadOnly(err) {
+		if err := answers[i].Error(); err != nil && reply.IsFromReplica(err) {
 			c.guard.readOnly(n, err)
 			return answers, true
 		}
@@ -230,7 +220,7 @@ func (c *Client) deliver(ctx context.Context, commands []rueidis.Completed) (res
 		commands, positions = nil, nil
 		whole := isTransaction(parts)
 		for at := range results {
-			if whole || reads[at] || ReadOnly(results[at].Error()) {
+			if whole || reads[at] || reply.IsFromReplica(results[at].Error()) {
 				commands, positions = append(commands, c.build(slices.Clone(parts[at]), blocks)), append(positions, at)
 			}
 		}

@@ -9,6 +9,9 @@ import (
 	"sync/atomic"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // conn is a connection whose server is known.
@@ -115,7 +118,7 @@ func reach(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
 
 // answered reports whether an error of reach leaves nothing to come on the connection.
 func answered(err error) bool {
-	_, isReply := errors.AsType[refused](err)
+	_, isReply := secret.AsType[reply.HandshakeError](err)
 	return isReply || errors.Is(err, errCredentials)
 }
 

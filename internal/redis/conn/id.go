@@ -3,9 +3,9 @@ package conn
 import (
 	"errors"
 	"fmt"
-	"strings"
 
-	"github.com/redis/rueidis"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // An ID says which server is at the other end of a connection.
@@ -47,13 +47,13 @@ func (e *DialError) Unwrap() error { return e.Cause }
 
 // Answer returns the words of a server that has refused a connection; "" if an error is of another kind.
 func Answer(err error) string {
-	refusal, _ := errors.AsType[refused](err)
+	refusal, _ := secret.AsType[reply.HandshakeError](err)
 	return string(refusal)
 }
 
 // NotSent reports whether an error proves that its command has reached no server.
 func NotSent(err error) bool {
-	_, ok := errors.AsType[*DialError](err)
+	_, ok := secret.AsType[*DialError](err)
 	return ok
 }
 
@@ -64,12 +64,4 @@ func Misdirected(err error) bool {
 
 // ReadOnly reports whether an error is a replica's refusal, in whatever words. Nothing was carried out then. A replica refuses writes and, if it is told to, reads while it has
 // lost its primary.
-func ReadOnly(err error) bool {
-	reply, ok := errors.AsType[*rueidis.RedisError](err)
-	if !ok || reply.IsNil() {
-		return false
-	}
-	text := reply.Error()
-	// Redis 6.2 puts what a script was refused into an error of the script.
-	return strings.HasPrefix(text, "READONLY ") || strings.HasPrefix(text, "MASTERDOWN ") || strings.Contains(text, "-READONLY ")
-}
+func ReadOnly(err error) bool { return reply.IsFromReplica(err) }

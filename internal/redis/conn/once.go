@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // ErrNoRunID means that a server does not tell this user its run ID.
@@ -25,7 +27,7 @@ func (g *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run s
 		}
 	}
 	result := n.redis.Do(g.shared(ctx), command(n.redis.B(), run))
-	if err := result.Error(); err != nil && ReadOnly(err) {
+	if err := result.Error(); reply.IsFromReplica(err) {
 		g.readOnly(n, err)
 	}
 	return result

@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -25,7 +26,7 @@ func TestOnce(t *testing.T) {
 		t.Errorf("the command was not made for %s", run)
 	}
 	demote(t, s, next)
-	if err := mark(); !ReadOnly(err) && !errors.Is(err, ErrNotPrimary) { // by the server, or by a new connection
+	if err := mark(); !reply.IsFromReplica(err) && !errors.Is(err, ErrNotPrimary) { // by the server, or by a new connection
 		t.Errorf("a demoted server: %v", err)
 	}
 	if evidence := <-doubted; !errors.Is(evidence, ErrNotPrimary) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -96,7 +97,7 @@ func TestAskSaysWhoIsThere(t *testing.T) {
 			}
 			defer conn.Close()
 			id, err := Ask(t.Context(), conn, test.username, test.password)
-			if _, isReply := errors.AsType[refused](err); isReply != test.refused || err != nil && !isReply {
+			if _, isReply := errors.AsType[reply.HandshakeError](err); isReply != test.refused || err != nil && !isReply {
 				t.Fatal(err)
 			}
 			if id != test.want {
@@ -380,11 +381,11 @@ func TestReadOnlyInAllWords(t *testing.T) {
 	primary := redistest.Start(t, redistest.Config{})
 	replica := redistest.StartReplica(t, primary, redistest.Config{})
 	for _, command := range [][]string{{"SET", "k", "v"}, {"EVAL", "return redis.call('SET', KEYS[1], 'v')", "1", "k"}} {
-		if err := replica.Command(t.Context(), command...).Error(); !ReadOnly(err) {
+		if err := replica.Command(t.Context(), command...).Error(); !reply.IsFromReplica(err) {
 			t.Errorf("%s: %v", command[0], err)
 		}
 	}
-	if err := primary.Command(t.Context(), "NONSENSE").Error(); ReadOnly(err) {
+	if err := primary.Command(t.Context(), "NONSENSE").Error(); reply.IsFromReplica(err) {
 		t.Error(err)
 	}
 }

@@ -2,8 +2,9 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // shared is the context of commands on a connection that others use, too. It hides the deadline of the caller, and ends when that passes all the same.
@@ -33,6 +34,6 @@ type abandonedDial struct{ error }
 func (d abandonedDial) Unwrap() error { return d.error }
 
 func isAbandonedDial(err error) bool {
-	_, ok := errors.AsType[abandonedDial](err)
+	_, ok := secret.AsType[abandonedDial](err)
 	return ok
 }

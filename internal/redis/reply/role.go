@@ -39,6 +39,11 @@ const (
 // NotPrimary reports whether the server has named a role other than Primary.
 func (r Role) NotPrimary() bool { return r != "" && r != Primary }
 
+// A RoleError reports that a server does not have the expected role.
+type RoleError struct{ Role Role }
+
+func (e RoleError) Error() string { return fmt.Sprintf("the server's role is %q", e.Role) }
+
 // ParseRole returns the role in a reply of ROLE, HELLO or INFO, as rueidis or go-redis decodes it.
 func ParseRole(reply any) Role {
 	var role string
