@@ -18,7 +18,7 @@ import (
 // them safe for the internal packages. The pipeline itself runs each loader on a goroutine of its own.
 
 func panicked(function string, ending *usercode.Ending) error {
-	return &PanicError{Value: ending.Value, Stack: ending.Stack, function: function}
+	return &PanicError{Value: ending.Value, Stack: slices.Concat(ending.Stack, []byte(functionLine+function+"\n"))}
 }
 
 // safeError replaces an error whose methods panic: see usercode.Error. A KeyError keeps its key.

@@ -1,6 +1,7 @@
 package nearcache
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"strings"
@@ -66,13 +67,17 @@ func (e *WrongTypeError) Error() string {
 // Config.Store, Remove and Entry, and Compute in package derived, fail in the same way. The text names the function.
 type PanicError struct {
 	Value any    // the argument of panic; nil if the function called runtime.Goexit
-	Stack []byte // of the function's goroutine
-
-	function string
+	Stack []byte // of the function's goroutine; a last line names the function
 }
 
+// functionLine begins the last line of PanicError.Stack. A field for the name would break unkeyed literals.
+const functionLine = "nearcache called "
+
 func (e *PanicError) Error() string {
-	function := cmp.Or(e.function, "a callback")
+	function := "a callback"
+	if _, name, ok := bytes.Cut(e.Stack, []byte("\n"+functionLine)); ok {
+		function = string(bytes.TrimSpace(name))
+	}
 	if e.Value == nil {
 		return fmt.Sprintf("nearcache: %s ended its goroutine (runtime.Goexit)", function)
 	}
