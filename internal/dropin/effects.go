@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -73,7 +74,7 @@ func (r *Client) before(ctx context.Context, e *Effects) error {
 // makeWay is before for commands that may also be cached reads.
 func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 	if r.config.Remote.Undelivered.Waiting.Load() > 0 {
-		if err = servers.FirstError(r.config.Remote.MakeWay(ctx, e.written...)...); err == nil {
+		if err = reply.FirstError(r.config.Remote.MakeWay(ctx, e.written...)...); err == nil {
 			err = r.settle(ctx, e.read)
 		}
 	}
@@ -86,7 +87,7 @@ func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 
 // settle delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
 func (r *Client) settle(ctx context.Context, keys []string) error {
-	if err := r.config.Remote.Settle(ctx, keys...); servers.IsNetworkError(err) {
+	if err := r.config.Remote.Settle(ctx, keys...); reply.IsNetworkError(err) {
 		return err
 	}
 	return nil

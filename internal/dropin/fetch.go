@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -176,11 +176,11 @@ func (r *Client) deliver(ctx context.Context, w *wanted) {
 
 // landMessage is land for a message and its error. It writes the expiry into the message, for CacheTTL.
 func (r *Client) landMessage(m *Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment stamp) *cachedReply {
-	var reply *Reply
+	var received *Reply
 	if keepable(err) {
-		reply = &Reply{message: message, Shard: shard}
+		received = &Reply{message: message, Shard: shard}
 	}
-	deadline, held := r.land(m, reply, moment)
+	deadline, held := r.land(m, received, moment)
 	if deadline != 0 {
 		setExpiry(message, unixMilli(deadline))
 	}
@@ -188,15 +188,12 @@ func (r *Client) landMessage(m *Miss, message *rueidis.RedisMessage, err error, 
 }
 
 // keepable reports whether a reply says something about its key. Other errors are about the command or the server.
-func keepable(err error) bool {
-	failure, failed := rueidis.IsRedisErr(err)
-	return !failed || strings.HasPrefix(failure.Error(), "WRONGTYPE")
-}
+func keepable(err error) bool { return !reply.IsError(err) || reply.Is(err, reply.WrongType) }
 
 // unanswered returns an error that another attempt may not have: that of the network, or of a replica that refuses reads.
 func unanswered(results []rueidis.RedisResult) error {
 	for _, result := range results {
-		if err := result.Error(); err != nil && (result.NonRedisError() != nil || conn.ReadOnly(err)) {
+		if err := result.Error(); err != nil && (result.NonRedisError() != nil || reply.IsFromReplica(err)) {
 			return err
 		}
 	}

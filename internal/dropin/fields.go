@@ -3,11 +3,11 @@ package dropin
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -96,8 +96,8 @@ func (r *Client) fieldTTL(m *Miss) (left time.Duration, brief bool) {
 			brief = q.Err != nil || q.Answer == "hashtable" || q.Answer == "listpackex" // no field can expire in the other encodings
 			continue
 		}
-		lacking := q.Err != nil && strings.Contains(q.Err.Error(), "unknown command")
-		if q.Err != nil && !lacking && !strings.HasPrefix(q.Err.Error(), "WRONGTYPE") {
+		lacking := reply.Is(q.Err, reply.UnknownCommand)
+		if q.Err != nil && !lacking && !reply.Is(q.Err, reply.WrongType) {
 			brief = true
 			continue
 		}
