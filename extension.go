@@ -4,9 +4,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
 func init() {
 	extension.NodeOf = func(client any) *node.Node { return client.(*Client).node }
 	extension.Apply = func(option any, o readthrough.Options) readthrough.Options { return option.(ReadOption).apply(o) }
+	extension.RelayClientOf = func(target any) relay.Client {
+		if client, ok := target.(interface{ forRelay() relay.Client }); ok {
+			return client.forRelay()
+		}
+		return nil
+	}
 }

@@ -48,15 +48,6 @@ type relayClient Client
 
 func (c *Client) forRelay() relay.Client { return (*relayClient)(c) }
 
-func init() {
-	relay.ClientOf = func(target any) relay.Client {
-		if client, ok := target.(interface{ forRelay() relay.Client }); ok {
-			return client.forRelay()
-		}
-		return nil
-	}
-}
-
 func (c *relayClient) Join() *relay.Member { return c.node.Relays.Join() }
 
 func (c *relayClient) Claims() (claims []relay.Claim) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
@@ -97,7 +98,7 @@ func Start(outbox Outbox, target Target, options Options) (*Relay, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Relay{outbox: outbox, target: target, options: options, cancel: cancel, ended: make(chan struct{})}
-	if client := relay.ClientOf(target); client != nil {
+	if client := extension.RelayClientOf(target); client != nil {
 		r.member, r.router = client.Join(), newRouter(r, client)
 	} else {
 		r.member = new(relay.Set).Join()

@@ -5,11 +5,15 @@ package extension
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
 var (
 	// NodeOf returns the node of a *nearcache.Client.
 	NodeOf func(client any) *node.Node
+
+	// RelayClientOf returns the relay.Client of a target that is or embeds a *nearcache.Client, and otherwise nil.
+	RelayClientOf func(target any) relay.Client
 
 	// Apply adds a nearcache.ReadOption to o.
 	Apply func(option any, o readthrough.Options) readthrough.Options

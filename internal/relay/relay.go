@@ -48,9 +48,6 @@ type Client interface {
 	Step(ctx context.Context, sweep *Sweep, deadline time.Time) error
 }
 
-// ClientOf returns the Client of a target that is or embeds a *nearcache.Client, and otherwise nil. The root package sets it.
-var ClientOf func(target any) Client
-
 // A Store is an outbox that routes changes by claims. Register and Take run on the goroutine that calls the outbox's Wait.
 // The other methods may run beside them, after Register has succeeded once.
 type Store interface {

@@ -21,6 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/relay"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -631,7 +632,7 @@ func TestEventsOfARelay(t *testing.T) {
 	defer func() { check(t, r.Close(t.Context())) }()
 	eventually(t, "the failure is counted", func() bool { return n.value("nearcache.source.failures") > 0 })
 
-	other := relay.ClientOf(n.Client).Join()
+	other := extension.RelayClientOf(n.Client).Join()
 	other.SetStatus(relay.Status{Oldest: time.Now().Add(-time.Minute), Unclaimed: 2, Problems: []string{"a trigger is missing"}})
 	if age, unclaimed, problems := n.value("nearcache.source.age"), n.value("nearcache.source.unclaimed"), n.value("nearcache.source.problems"); age < 60 || unclaimed != 2 || problems != 1 {
 		t.Errorf("the oldest change is %v s old, %v are unclaimed, and there are %v problems", age, unclaimed, problems)
