@@ -5,16 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // A Near is the cache of one go-redis client.
@@ -35,7 +33,7 @@ type Near struct {
 // Call Attach before WithTimeout, Conn or any other use of the client. A client that was derived earlier lacks the hook, and so does any client from WithTimeout before
 // go-redis 9.24. The cache does not see its writes and locks in time, unless it is attached with [AttachTo] and [Near.Client].
 func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) (*Near, error) {
-	prefixes, err := dropin.LiteralPrefixes(prefixes)
+	prefixes, err := adapter.LiteralPrefixes(prefixes)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +55,7 @@ func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) 
 		}
 		client, err := nearcache.Open(ctx, options)
 		if err != nil {
-			if single, ok := target.(*redis.Client); ok && strings.Contains(err.Error(), "ForceSingleClient") { // Options sets it, and a cluster node rejects it
+			if single, ok := target.(*redis.Client); ok && adapter.IsClusterNode(err) { // Options sets ForceSingleClient
 				err = partOfCluster(single)
 			}
 			return nil, errors.Join(err, near.Close(ctx))
@@ -95,21 +93,20 @@ func NewHook(client *nearcache.Client) (redis.Hook, error) {
 	return newHook(cache, new(atomic.Bool)), nil
 }
 
-func cacheOf(client *nearcache.Client) (*dropin.Client, error) {
+func cacheOf(client *nearcache.Client) (adapter.Cache, error) {
 	if client == nil {
-		return nil, errors.New("goredis: the nearcache client is nil: pass the result of nearcache.Open")
+		return adapter.Cache{}, errors.New("goredis: the nearcache client is nil: pass the result of nearcache.Open")
 	}
-	wrapped, err := client.Rueidis()
+	cache, err := adapter.CacheOf(client)
 	if err != nil {
-		return nil, err
+		return cache, err
 	}
-	cache := wrapped.(*dropin.Client)
 	return cache, checkVersion(cache)
 }
 
 // attach adds a hook to each target, for the nearcache client at the same index.
 func (n *Near) attach(targets []redis.UniversalClient) error {
-	caches := make([]*dropin.Client, len(targets))
+	caches := make([]adapter.Cache, len(targets))
 	for i, target := range targets {
 		if err := checkClient(target); err != nil {
 			return err
@@ -139,7 +136,7 @@ func (n *Near) attach(targets []redis.UniversalClient) error {
 }
 
 func (h *hook) attachSingle(rdb *redis.Client) error {
-	if h.cache.Mode() == rueidis.ClientModeCluster {
+	if h.cache.IsCluster() {
 		return partOfCluster(rdb)
 	}
 	database := h.cache.Database()
@@ -147,7 +144,7 @@ func (h *hook) attachSingle(rdb *redis.Client) error {
 		return fmt.Errorf("goredis: the go-redis client reads database %d and the nearcache client database %d: open that with goredis.Options(rdb), or set Options.Redis.SelectDB to %d", here, database, here)
 	}
 	h.single = rdb
-	h.process.Store(new(h.cache.Server().Process()))
+	h.process.Store(new(h.cache.Process()))
 	h.checkRoleCommand()
 	h.trusted.Store(rdb.Options().OnConnect == nil)
 	if rdb.AddHook(h); h.trusted.Load() {

@@ -10,9 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // A chain is the place of a hook in one chain of go-redis.
@@ -22,11 +20,11 @@ type chain struct {
 	nextPipeline redis.ProcessPipelineHook
 
 	position    position
-	stacked     []*hook             // the hooks of this package that follow directly
-	automatic   bool                // built for one batch
-	transaction *dropin.Transaction // of a dedicated connection
-	generation  int32               // hook.moves when it was built
-	repeated    atomic.Bool         // the same hook appears again below, and does the work
+	stacked     []*hook              // the hooks of this package that follow directly
+	automatic   bool                 // built for one batch
+	transaction *adapter.Transaction // of a dedicated connection
+	generation  int32                // hook.moves when it was built
+	repeated    atomic.Bool          // the same hook appears again below, and does the work
 }
 
 // A position says what a chain may do.
@@ -80,18 +78,19 @@ func (c *chain) process(ctx context.Context, cmd redis.Cmder) (err error) {
 	if !c.answers(ctx, how) {
 		return c.relay(ctx, how, []redis.Cmder{cmd}, func(ctx context.Context) error { return c.next(ctx, cmd) })
 	}
-	if get, key, ok := keyOfGet(cmd); ok && how == &usual && c.trusted.Load() && l2.UnderOneOf(key, c.prefixes) {
-		switch value := c.cache.Hit(ctx, key).(type) {
-		case string:
-			get.SetVal(strings.Clone(value))
+	if get, key, ok := keyOfGet(cmd); ok && how == &usual && c.trusted.Load() && adapter.UnderOneOf(key, c.prefixes) {
+		value := c.cache.Hit(ctx, key)
+		if text, ok := value.(string); ok {
+			get.SetVal(strings.Clone(text))
 			return nil
-		case dropin.Absent:
+		}
+		if adapter.IsAbsent(value) {
 			get.SetErr(redis.Nil)
 			return redis.Nil
 		}
 	}
 	q := c.cache.Query(ctx, how.bound)
-	if q.Inputs != nil {
+	if q.Recorded() {
 		var end func(error)
 		ctx, end = c.record(ctx, &q, cmd)
 		defer func() { end(err) }()
@@ -114,7 +113,7 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 		return c.relay(ctx, how, cmds, func(ctx context.Context) error { return c.nextPipeline(ctx, cmds) })
 	}
 	q := c.cache.Query(ctx, how.bound)
-	if q.Inputs != nil {
+	if q.Recorded() {
 		var end func(error)
 		ctx, end = c.record(ctx, &q, cmds...)
 		defer func() { end(err) }()
@@ -135,11 +134,11 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 }
 
 // lookup answers a command from L1, if it can. The error is the command's.
-func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *dropin.Query) (answered bool, _ error) {
+func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (answered bool, _ error) {
 	var value any
 	var err error
 	if get, key, ok := keyOfGet(cmd); ok {
-		if !l2.UnderOneOf(key, c.prefixes) {
+		if !adapter.UnderOneOf(key, c.prefixes) {
 			return false, nil
 		}
 		value, err = c.cache.Lookup(ctx, []string{"get", key}, q)
@@ -165,7 +164,7 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *dropin.Query) (a
 }
 
 // lookupAll answers the reads of a pipeline that no earlier command of it can affect, and returns the commands to send.
-func (c *chain) lookupAll(ctx context.Context, cmds []redis.Cmder, q *dropin.Query) (rest []redis.Cmder) {
+func (c *chain) lookupAll(ctx context.Context, cmds []redis.Cmder, q *adapter.Query) (rest []redis.Cmder) {
 	var sent map[string]bool // keys
 	for i, cmd := range cmds {
 		if !namesAny(cmd, sent) {
@@ -174,13 +173,16 @@ func (c *chain) lookupAll(ctx context.Context, cmds []redis.Cmder, q *dropin.Que
 				continue
 			}
 		}
-		var e dropin.Effects
+		var e adapter.Effects
 		if c.addEffects(&e, cmd); e.Opaque() || i+1 == len(cmds) {
 			return append(rest, cmds[i:]...)
 		}
 		rest = append(rest, cmd)
 		for _, key := range e.Keys() {
-			lists.Put(&sent, key, true)
+			if sent == nil {
+				sent = make(map[string]bool)
+			}
+			sent[key] = true
 		}
 	}
 	return rest
@@ -247,7 +249,7 @@ func (c *chain) observe(ctx context.Context, cmds []redis.Cmder, send func(conte
 	return send(ctx)
 }
 
-func (c *chain) effectsOf(cmds []redis.Cmder) (all dropin.Effects) {
+func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 	for _, cmd := range cmds {
 		if c.selectsAnother(cmd) {
 			c.noteSelect(c.transaction == nil)
@@ -255,7 +257,7 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all dropin.Effects) {
 		if c.transaction == nil {
 			c.addEffects(&all, cmd)
 		} else {
-			var e dropin.Effects
+			var e adapter.Effects
 			c.addEffects(&e, cmd)
 			c.transaction.Pass(nameOf(cmd), e, &all)
 		}
@@ -264,7 +266,7 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all dropin.Effects) {
 }
 
 // after reports commands that have returned. A lock on one shard of a ring also orders the reads of the others.
-func (c *chain) after(e *dropin.Effects) {
+func (c *chain) after(e *adapter.Effects) {
 	c.cache.After(e)
 	if e.Synchronizes() {
 		for _, peer := range c.peers {

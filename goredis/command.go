@@ -9,8 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // shortCommand is the capacity of the slices for the parts of a command. It keeps most of them on the stack.
@@ -39,10 +38,10 @@ func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
 	return get, key, ok && name == "get"
 }
 
-// readParts appends a read as package dropin takes it. It returns nil unless L1 may answer commands of that name and type, and the first key is under the prefixes.
+// readParts appends a read as package adapter takes it. It returns nil unless L1 may answer commands of that name and type, and the first key is under the prefixes.
 func (h *hook) readParts(parts []string, cmd redis.Cmder) []string {
 	args := cmd.Args()
-	name := dropin.CacheableName(nameOf(cmd))
+	name := adapter.CacheableName(nameOf(cmd))
 	if name == "" || len(args) < 2 || codecOf(cmd) == nil {
 		return nil
 	}
@@ -52,7 +51,7 @@ func (h *hook) readParts(parts []string, cmd redis.Cmder) []string {
 	parts = append(parts, name)
 	for i, arg := range args[1:] {
 		text, ok := textOf(arg)
-		if !ok || i == 0 && !l2.UnderOneOf(text, h.prefixes) {
+		if !ok || i == 0 && !adapter.UnderOneOf(text, h.prefixes) {
 			return nil
 		}
 		parts = append(parts, text)
@@ -85,7 +84,7 @@ func textOf(arg any) (text string, ok bool) {
 }
 
 // addEffects adds the effects of a command. Arguments that can be neither a cached key nor an option stay empty, because values may be large.
-func (h *hook) addEffects(e *dropin.Effects, cmd redis.Cmder) {
+func (h *hook) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)
 	for i, arg := range cmd.Args() {

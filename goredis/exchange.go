@@ -12,8 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // longestHeld limits how long L1 keeps a reply, as the default TTL of typed caches does.
@@ -37,15 +36,15 @@ type exchange struct {
 // A read is a cacheable command of an exchange.
 type read struct {
 	cmd       redis.Cmder
-	many      bool           // MGET
-	misses    []*dropin.Miss // one for each key
-	questions []redis.Cmder  // of all misses, in order; a part of the batch
+	many      bool // MGET
+	misses    adapter.Misses
+	questions []redis.Cmder // of all misses, in order; a part of the batch
 }
 
 // send sends the commands that L1 has not answered. A command that is alone stays outside a pipeline unless questions go with it.
-func (c *chain) send(ctx context.Context, q *dropin.Query, cmds []redis.Cmder, alone bool) error {
+func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, alone bool) error {
 	effects := c.effectsOf(cmds)
-	if alone && c.failing.Load() && effects.ReadsValues() && !effects.Opaque() && !q.Bounded {
+	if alone && c.failing.Load() && effects.ReadsValues() && !effects.Opaque() && !q.Bounded() {
 		err := c.observe(ctx, cmds, func(ctx context.Context) error { return c.next(ctx, cmds[0]) })
 		if c.noteOutcome(err); c.failing.Load() || !c.trusted.Load() || !c.needsRole(q, &effects) {
 			return err
@@ -74,7 +73,7 @@ func (c *chain) send(ctx context.Context, q *dropin.Query, cmds []redis.Cmder, a
 }
 
 // roundTrip sends the batch, and returns the error of cmds.
-func (x *exchange) roundTrip(ctx context.Context, cmds []redis.Cmder, effects *dropin.Effects, alone, asksRole bool) (err error) {
+func (x *exchange) roundTrip(ctx context.Context, cmds []redis.Cmder, effects *adapter.Effects, alone, asksRole bool) (err error) {
 	defer x.after(effects)
 	extended := asksRole || len(x.batch) > len(cmds)
 	callers := ctx
@@ -129,9 +128,7 @@ func (x *exchange) noteHandshake(err error) error {
 
 // noteRedirection ends the pipeline of a single read that a node has redirected, so that the read is sent alone. A pipeline follows a redirection only after a backoff.
 func (x *exchange) noteRedirection(cmds []redis.Cmder) {
-	if x.abort != nil && slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool {
-		return redis.HasErrorPrefix(cmd.Err(), "MOVED ") || redis.HasErrorPrefix(cmd.Err(), "ASK ")
-	}) {
+	if x.abort != nil && slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return adapter.IsRedirection(cmd.Err()) }) {
 		x.redirected.Store(true)
 		x.abort()
 	}
@@ -153,17 +150,19 @@ func errorOf(err error, batch, cmds []redis.Cmder) error {
 }
 
 // begin starts the misses among cmds and builds the batch. It returns the effects of the other commands.
-func (x *exchange) begin(ctx context.Context, cmds []redis.Cmder) (others dropin.Effects) {
+func (x *exchange) begin(ctx context.Context, cmds []redis.Cmder) (others adapter.Effects) {
 	x.reads, x.batch = make([]read, 0, len(cmds)), make([]redis.Cmder, 0, 2*len(cmds)+1) // with PTTL and the proof
 	for _, cmd := range cmds {
 		if parts := x.readParts(make([]string, 0, shortCommand), cmd); parts != nil && x.cache.Caches(parts) {
 			r, from := read{cmd: cmd, many: parts[0] == "mget", misses: x.cache.Begin(ctx, parts, longestHeld)}, len(x.batch)
-			for i, m := range r.misses {
-				if m.Fills {
+			for i := range r.misses.Len() {
+				m := r.misses.At(i)
+				if m.Fills() {
 					x.ask(redis.NewIntCmd(ctx, "pttl", cmd.Args()[1+i]), 1)
 				}
-				for _, q := range m.Questions {
-					x.ask(redis.NewCmd(ctx, lists.Map(q.Parts, func(part string) any { return part })...), q.KeyAt)
+				for q := range m.Questions() {
+					args, keyAt := m.Question(q)
+					x.ask(redis.NewCmd(ctx, args...), keyAt)
 				}
 			}
 			r.questions = x.batch[from:]
@@ -184,9 +183,7 @@ func (x *exchange) ask(question redis.Cmder, keyAt int) {
 
 func (x *exchange) end() {
 	for _, r := range x.reads {
-		for _, m := range r.misses {
-			x.cache.End(m)
-		}
+		r.misses.End()
 	}
 }
 
@@ -197,8 +194,11 @@ func (x *exchange) noteNode(node *redis.Client, cmds []redis.Cmder) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	if x.sentTo == nil {
+		x.sentTo = make(map[redis.Cmder]*redis.Client)
+	}
 	for _, cmd := range cmds {
-		lists.Put(&x.sentTo, cmd, node)
+		x.sentTo[cmd] = node
 	}
 }
 
@@ -206,7 +206,7 @@ func (x *exchange) noteNode(node *redis.Client, cmds []redis.Cmder) {
 func (x *exchange) identified(r read) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	node, address := x.sentTo[r.cmd], r.misses[0].Server.Node.Address
+	node, address := x.sentTo[r.cmd], r.misses.Address()
 	return node != nil && (node.Options().Addr == address || node.NodeAddress() == address) &&
 		!slices.ContainsFunc(r.questions, func(question redis.Cmder) bool { return x.sentTo[question] != node })
 }
@@ -219,54 +219,54 @@ func (x *exchange) land(ctx context.Context, tracked bool) {
 			continue
 		}
 		r.takeAnswers()
-		unidentified := x.cluster && len(r.questions) > 0 && !x.identified(r)
-		x.cache.Land(r.misses, func(i int) *dropin.Reply {
-			m, reply := r.misses[i], r.reply(i, err)
-			if reply != nil && tracked && m.Fills {
-				reply.Shard, reply.Unidentified = m.Server.ShardFor(m.Key, true), unidentified
-			}
-			return reply
-		})
+		origin := adapter.Tracked
+		if !tracked {
+			origin = adapter.Untracked
+		} else if x.cluster && len(r.questions) > 0 && !x.identified(r) {
+			origin = adapter.Unidentified
+		}
+		r.misses.Deliver(origin, func(i int) (any, int64) { return r.reply(i, err) })
 		x.nodes.hookExisting(ctx)
 	}
 }
 
 func (r read) takeAnswers() {
 	rest := r.questions
-	for _, m := range r.misses {
-		if m.Fills {
-			m.PTTL, m.PTTLErr = rest[0].(*redis.IntCmd).Result()
+	for i := range r.misses.Len() {
+		m := r.misses.At(i)
+		if m.Fills() {
+			m.SetPTTL(rest[0].(*redis.IntCmd).Result())
 			rest = rest[1:]
 		}
-		for i := range m.Questions {
-			q := &m.Questions[i]
-			if q.Answer, q.Err = rest[0].(*redis.Cmd).Result(); errors.Is(q.Err, redis.Nil) {
-				q.Err = nil
-			} else if q.Err != nil {
-				q.Answer = nil // from an earlier attempt
+		for q := range m.Questions() {
+			answer, err := rest[0].(*redis.Cmd).Result()
+			if errors.Is(err, redis.Nil) {
+				err = nil
+			} else if err != nil {
+				answer = nil // from an earlier attempt
 			}
+			m.SetAnswer(q, answer, err)
 			rest = rest[1:]
 		}
 	}
 }
 
 // reply returns what Redis has said about the key of miss i, or nil for an error.
-func (r read) reply(i int, err error) *dropin.Reply {
+func (r read) reply(i int, err error) (value any, size int64) {
 	switch {
 	case errors.Is(err, redis.Nil):
-		return &dropin.Reply{Value: dropin.Absent{}}
+		return adapter.Absent(), 0
 	case err != nil:
-		return nil
+		return nil, 0
 	case !r.many:
-		value, size := codecOf(r.cmd).save(r.cmd, len(r.questions) > 0)
-		return &dropin.Reply{Value: value, Size: size}
+		return codecOf(r.cmd).save(r.cmd, len(r.questions) > 0)
 	}
 	values := r.cmd.(*redis.SliceCmd).Val()
-	if len(values) != len(r.misses) {
-		return nil
+	if len(values) != r.misses.Len() {
+		return nil, 0
 	}
 	if values[i] == nil {
-		return &dropin.Reply{Value: dropin.Absent{}}
+		return adapter.Absent(), 0
 	}
-	return &dropin.Reply{Value: values[i], Size: int64(boxedLength(values[i]))}
+	return values[i], int64(boxedLength(values[i]))
 }

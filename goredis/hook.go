@@ -14,18 +14,18 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // A hook connects one go-redis client to a cache. go-redis calls its methods to build a chain of hooks: after AddHook, and for each clone, transaction, connection and
 // automatic batch. Only the call stack and the next function tell these apart.
 type hook struct {
-	cache    *dropin.Client
+	cache    adapter.Cache
 	prefixes []string
-	peers    []*dropin.Client // the caches of the other shards of a ring
-	single   *redis.Client    // nil for a cluster, and for the result of NewHook
-	nodes    *nodeHooks       // of an attached cluster
-	node     *redis.Client    // set if the hook is on a node of a cluster, and only observes
+	peers    []adapter.Cache // the caches of the other shards of a ring
+	single   *redis.Client   // nil for a cluster, and for the result of NewHook
+	nodes    *nodeHooks      // of an attached cluster
+	node     *redis.Client   // set if the hook is on a node of a cluster, and only observes
 	closed   *atomic.Bool
 
 	identity
@@ -42,7 +42,7 @@ type hook struct {
 	warned   sync.Once
 }
 
-func newHook(cache *dropin.Client, closed *atomic.Bool) *hook {
+func newHook(cache adapter.Cache, closed *atomic.Bool) *hook {
 	return &hook{cache: cache, prefixes: cache.Prefixes(), closed: closed}
 }
 
@@ -55,7 +55,7 @@ func (h *hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	callers := goRedisCallers(maxCallers)
 	switch {
 	case slices.ContainsFunc(callers, makesDedicated):
-		c.transaction = new(dropin.Transaction)
+		c.transaction = new(adapter.Transaction)
 		h.dedicated.Add(1)
 	case len(callers) > 0 && callers[0] == rebuild:
 		c.place(next, func(ctx context.Context) { _ = next(ctx, nil) })
@@ -167,7 +167,7 @@ func functionName(function any) string {
 }
 
 // checkVersion fails if this version of go-redis builds its chains in an unknown way. It sends nothing.
-func checkVersion(cache *dropin.Client) error {
+func checkVersion(cache adapter.Cache) error {
 	h := newHook(cache, new(atomic.Bool))
 	h.closed.Store(true)
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"})

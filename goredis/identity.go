@@ -2,15 +2,14 @@ package goredis
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/adapter"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -29,7 +28,7 @@ type identity struct {
 
 	lacksInfo, lacksRole atomic.Bool // the server refuses the command
 
-	process    atomic.Pointer[any] // see servers.Server.Process
+	process    atomic.Pointer[any] // see adapter.Cache.Process
 	doubtUntil atomic.Int64        // a localcache.Instant: see needsRole
 }
 
@@ -57,7 +56,7 @@ type proof struct {
 }
 
 func (h *hook) askIdentity(ctx context.Context, verifies bool) (p proof) {
-	if p.run = h.cache.Server().RunID(); p.run != "" && !h.lacksInfo.Load() {
+	if p.run = h.cache.RunID(); p.run != "" && !h.lacksInfo.Load() {
 		p.info = redis.NewStringCmd(ctx, "info", "server")
 	} else {
 		p.role = h.roleCommand(ctx)
@@ -83,7 +82,7 @@ func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
 // judge reports whether a proof shows the tracked server and database. If the exchange verifies the client, that makes it trusted.
 func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 	if h.cluster {
-		if verifies && h.cache.Mode() == rueidis.ClientModeCluster {
+		if verifies && h.cache.IsCluster() {
 			h.trusted.Store(true)
 		}
 		return h.trusted.Load()
@@ -97,16 +96,16 @@ func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 		if info, err := p.database.Result(); err == nil {
 			database = strings.Contains(info, " db="+strconv.Itoa(h.cache.Database())+" ")
 		} else {
-			database = isRefusal(err) && !h.selects.Load()
+			database = adapter.IsRefusal(err) && !h.selects.Load()
 		}
 	}
-	s := h.cache.Server()
+	tracking := h.cache.Tracking()
 	switch tracked = server && database; {
 	case !verifies:
 		if certain && !server {
 			h.doubt()
 		}
-	case !certain || !s.Shard.Live() || s.Degraded():
+	case !certain || !tracking.Live || tracking.Degraded:
 		return false
 	case tracked:
 		h.trusted.Store(true)
@@ -121,19 +120,12 @@ func (h *hook) sameServer(p proof) (same, certain bool) {
 	if p.info == nil {
 		err := p.role.Err()
 		h.noteRoleError(err)
-		certain = err == nil || isRefusal(err) // a server that does not tell its role counts as a primary
-		return certain && !isReplica(p.role), certain
+		certain = err == nil || adapter.IsRefusal(err) // a server that does not tell its role counts as a primary
+		return certain && !adapter.IsReplica(p.role.Val()), certain
 	}
 	info, err := p.info.Result()
-	if isRefusal(err) {
+	if adapter.IsRefusal(err) {
 		h.lacksInfo.Store(true)
 	}
-	_, run, _ := strings.Cut(info, "run_id:")
-	return err == nil && strings.HasPrefix(run, p.run), err == nil
-}
-
-// isRefusal reports whether the server lacks a command, or the ACL denies it.
-func isRefusal(err error) bool {
-	_, replied := errors.AsType[redis.Error](err)
-	return replied && (strings.HasPrefix(err.Error(), "NOPERM") || strings.Contains(strings.ToLower(err.Error()), "unknown "))
+	return err == nil && adapter.InfoField(info, "run_id") == p.run, err == nil
 }

@@ -9,8 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // A codec moves values between L1 and the commands of one type. L1 holds what go-redis has parsed, so a hit is the same as a miss in any protocol.
@@ -43,7 +42,7 @@ func (c *valueCodec[T]) save(cmd redis.Cmder, keep bool) (any, int64) {
 }
 
 func (c *valueCodec[T]) load(cmd redis.Cmder, value any) bool {
-	if _, absent := value.(dropin.Absent); absent {
+	if adapter.IsAbsent(value) {
 		cmd.SetErr(redis.Nil)
 		return true
 	}
@@ -75,12 +74,13 @@ func sliceCodec[E any](clone func([]E) []E, behind func(E) int) codec {
 
 func pointerCodec[E any]() codec {
 	return sliceCodec(func(pointers []*E) []*E {
-		return lists.Map(pointers, func(p *E) *E {
-			if p == nil {
-				return nil
+		copies := make([]*E, len(pointers))
+		for i, p := range pointers {
+			if p != nil {
+				copies[i] = new(*p)
 			}
-			return new(*p)
-		})
+		}
+		return copies
 	}, func(p *E) int { return int(unsafe.Sizeof(*p)) })
 }
 

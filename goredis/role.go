@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"reflect"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -22,25 +21,25 @@ func (h *hook) doubt() { h.doubtUntil.Store(int64(localcache.Now().Add(doubtTime
 
 // needsRole reports whether a replica must not answer an exchange. That holds for reads with a bound of their own. For plain reads under the prefixes it holds while the
 // tracking connection is late or down, and after it has moved to another server. A replica in a cluster redirects readers by itself.
-func (h *hook) needsRole(q *dropin.Query, e *dropin.Effects) bool {
+func (h *hook) needsRole(q *adapter.Query, e *adapter.Effects) bool {
 	switch {
 	case h.cluster:
 		return false
-	case q.Bounded:
+	case q.Bounded():
 		return e.ReadsValues()
 	case !e.ReadsCachedKeys() || h.cache.Closed():
 		return false
 	}
-	s := h.cache.Server()
-	if s.Degraded() {
+	tracking := h.cache.Tracking()
+	if tracking.Degraded {
 		return false
 	}
-	if now, before := s.Process(), h.process.Load(); before == nil || *before != now {
+	if now, before := h.cache.Process(), h.process.Load(); before == nil || *before != now {
 		if h.process.Store(new(now)); before != nil {
 			h.doubt()
 		}
 	}
-	return !s.Shard.Live() || s.Shard.AsOf() < q.NotBefore || int64(q.Began) < h.doubtUntil.Load()
+	return !tracking.Live || tracking.Watermark < q.NotBefore() || int64(q.Began()) < h.doubtUntil.Load()
 }
 
 func (h *hook) roleCommand(ctx context.Context) *redis.Cmd {
@@ -50,21 +49,15 @@ func (h *hook) roleCommand(ctx context.Context) *redis.Cmd {
 	return redis.NewCmd(ctx, "role")
 }
 
-func isReplica(answered *redis.Cmd) bool {
-	role, _ := answered.Val().([]any)
-	info, _ := answered.Val().(string)
-	return len(role) > 0 && role[0] != "master" || strings.Contains(info, "role:slave")
-}
-
 // checkRoleCommand finds out whether the server offers ROLE. If Redis is unavailable, the first question for the role does.
 func (h *hook) checkRoleCommand() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	h.noteRoleError(h.cache.Do(ctx, h.cache.B().Role().Build()).Error())
+	h.noteRoleError(h.cache.SendRole(ctx))
 }
 
 func (h *hook) noteRoleError(err error) {
-	if err != nil && (strings.HasPrefix(err.Error(), "NOPERM") || strings.Contains(err.Error(), "unknown command")) {
+	if adapter.IsRefusal(err) {
 		h.lacksRole.Store(true)
 	}
 }
@@ -77,7 +70,7 @@ type roleQuestion struct {
 
 // SetErr is called by go-redis after the reply, or after a failure.
 func (q roleQuestion) SetErr(err error) {
-	if err == nil && isReplica(q.Cmd) {
+	if err == nil && adapter.IsReplica(q.Val()) {
 		err = errorLike(redis.ErrCrossSlot, "READONLY The connection leads to a replica.")
 		*q.replicas++
 	}
@@ -100,12 +93,12 @@ func (c *chain) fromPrimary(ctx context.Context, batch, cmds []redis.Cmder) erro
 			c.doubt()
 		}
 		switch {
-		case redis.HasErrorPrefix(role.Err(), "READONLY"):
+		case adapter.IsReadOnly(role.Err()):
 			if round == 0 {
 				rounds += c.roundsToDrainPool()
 			}
 			continue
-		case redis.HasErrorPrefix(err, "LOADING"): // go-redis retries only if the first command fails so
+		case adapter.IsLoading(err): // go-redis retries only if the first command fails so
 			all = batch
 			err = c.nextPipeline(ctx, all)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// The methods in this file are for package goredis, which sends its own misses. It gives a command as its parts: the name that CacheableName returns, then the key.
+// The methods in this file are for package adapter, whose client library sends its own misses. It gives a command as its parts: the name that CacheableName returns, then the key.
 
 // CacheableName returns a command name in lower case if L1 may answer commands of that name, and otherwise "".
 func CacheableName(name string) string {

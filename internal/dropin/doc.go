@@ -1,4 +1,4 @@
-// Package dropin caches the replies to Redis commands for both drop-in clients. [Client] is the drop-in rueidis.Client, and package goredis calls the methods in adapter.go.
+// Package dropin caches the replies to Redis commands for both drop-in clients. [Client] is the drop-in rueidis.Client, and package goredis reaches it through package adapter.
 // The package also has the stores for rueidis clients that do their own tracking.
 //
 // A read goes through the same steps in both clients: a lookup (lookup.go), then a [Miss] that the client sends on its own connections (miss.go). Every other command

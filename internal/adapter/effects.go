@@ -1,0 +1,45 @@
+package adapter
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/dropin"
+)
+
+// Effects are what commands that bypass L1 mean for it. The zero value has none.
+type Effects struct{ effects dropin.Effects }
+
+// Add adds a command, whose name may be in any case.
+func (e *Effects) Add(parts, prefixes []string) { e.effects.Add(parts, prefixes) }
+
+// Keys returns the keys under the prefixes that the commands name.
+func (e *Effects) Keys() []string { return e.effects.Keys() }
+
+// ReadsCachedKeys reports whether a command reads a key under the prefixes.
+func (e *Effects) ReadsCachedKeys() bool { return e.effects.ReadsCachedKeys() }
+
+// ReadsValues reports whether a command reads a key under the prefixes, or is of a kind that L1 caches.
+func (e *Effects) ReadsValues() bool { return e.effects.ReadsValues() }
+
+// Synchronizes reports whether later reads must see every write that preceded the commands.
+func (e *Effects) Synchronizes() bool { return e.effects.Synchronizes() }
+
+// Opaque reports whether the commands can change the reply to a later read in the same pipeline, whatever its key.
+func (e *Effects) Opaque() bool { return e.effects.Opaque() }
+
+// Before must be called before commands are sent. It may wait for pending deletions, for at most Options.RemoteTimeout.
+func (c Cache) Before(ctx context.Context, e *Effects) { c.client.Before(ctx, &e.effects) }
+
+// After must be called when commands have returned, with or without an error, and before their caller sees the replies.
+func (c Cache) After(e *Effects) { c.client.After(&e.effects) }
+
+// Synchronize makes later reads see every write that Redis has executed so far, unless Options.UnorderedReads is set.
+func (c Cache) Synchronize() { c.client.Synchronize() }
+
+// A Transaction follows MULTI on one connection. The zero value is outside a transaction.
+type Transaction struct{ transaction dropin.Transaction }
+
+// Pass adds the effects e of the command with this name to all. For EXEC it also adds those of the queued commands.
+func (t *Transaction) Pass(name string, e Effects, all *Effects) {
+	t.transaction.Pass(name, e.effects, &all.effects)
+}

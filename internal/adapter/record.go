@@ -1,0 +1,26 @@
+package adapter
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/dropin"
+)
+
+// A Recording makes the commands of one call the inputs of a derived value.
+type Recording struct{ recording *dropin.Recording }
+
+// Record starts the recording for a query that is Recorded.
+func (c Cache) Record(q *Query) Recording { return Recording{c.client.Record(&q.query)} }
+
+// Add records a command before it is looked up or sent. parts is nil for a command that L1 does not cache.
+func (r Recording) Add(parts []string) { r.recording.Add(parts) }
+
+// End ends the recording. failed says that the call has returned an error instead of a reply.
+func (r Recording) End(failed bool) { r.recording.End(failed) }
+
+// Unrecorded returns a context whose commands belong to no Compute or loader.
+func Unrecorded(ctx context.Context) context.Context { return inflight.Outside(ctx) }
+
+// RecordUncached keeps the result of the context's Compute out of L1, because it has sent a command that L1 does not cache. Outside a Compute it does nothing.
+func RecordUncached(ctx context.Context) { inflight.InputsOf(ctx).Refuse("", dropin.Uncached) }

@@ -1,0 +1,61 @@
+package adapter
+
+import (
+	"context"
+	"errors"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// The methods in this file describe the one server of a client that is not for a cluster.
+
+// Tracking is the state of a server's tracking connection.
+type Tracking struct {
+	Degraded  bool               // L1 does not rely on tracking
+	Live      bool               // the connection is up
+	Watermark localcache.Instant // L1 has seen every write before it
+}
+
+// Tracking returns the current state.
+func (c Cache) Tracking() Tracking {
+	s := c.client.Server()
+	return Tracking{Degraded: s.Degraded(), Live: s.Shard.Live(), Watermark: s.Shard.AsOf()}
+}
+
+// RunID returns the server's run ID, or "" if that is unknown.
+func (c Cache) RunID() string { return c.client.Server().RunID() }
+
+// Process returns a comparable value that changes when another process takes the server's place.
+func (c Cache) Process() any { return c.client.Server().Process() }
+
+// SendRole sends ROLE on the nearcache client's own connections, and returns its error.
+func (c Cache) SendRole(ctx context.Context) error {
+	return c.client.Do(ctx, c.client.B().Role().Build()).Error()
+}
+
+// IsClusterNode reports whether nearcache.Open has failed because ForceSingleClient is set and the server is a node of a cluster.
+// The options must not name sentinels.
+func IsClusterNode(err error) bool {
+	wrong, ok := errors.AsType[servers.WrongOption](err)
+	return ok && wrong.Field == "Redis.ForceSingleClient"
+}
+
+// IsRefusal reports whether the server lacks a command, or the ACL denies it.
+func IsRefusal(err error) bool { return reply.IsDenied(err) || reply.Is(err, reply.UnknownCommand) }
+
+// IsRedirection reports whether a node of a cluster has replied with MOVED or ASK.
+func IsRedirection(err error) bool { return reply.Is(err, reply.Moved, reply.Ask) }
+
+// IsReadOnly reports whether a replica has refused a write.
+func IsReadOnly(err error) bool { return reply.Is(err, reply.ReadOnly) }
+
+// IsLoading reports whether the server is still loading its data.
+func IsLoading(err error) bool { return reply.Is(err, reply.Loading) }
+
+// IsReplica reports whether a decoded reply of ROLE or INFO names a role other than primary.
+func IsReplica(decoded any) bool { return reply.ParseRole(decoded).NotPrimary() }
+
+// InfoField returns a field of the reply of INFO, or "".
+func InfoField(info, name string) string { return reply.Info(info).Field(name) }
