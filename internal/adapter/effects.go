@@ -3,7 +3,7 @@ package adapter
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 )
 
 // Effects are what commands that bypass L1 mean for it. The zero value has none.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 

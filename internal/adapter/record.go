@@ -3,8 +3,8 @@ package adapter
 import (
 	"context"
 
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/dropin"
 )
 
 // A Recording makes the commands of one call the inputs of a derived value.
