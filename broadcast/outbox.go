@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -58,7 +58,7 @@ const (
 // same bytes each time, so that a repetition is recognised. first is the number of the frame's first message, and err the outcome
 // of an attempt made before.
 func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) {
-	pause := plumbing.Backoff{Longest: maxRetryDelay}
+	pause := background.Backoff{Max: maxRetryDelay}
 	for {
 		if err == nil {
 			ctx, cancel := context.WithTimeout(l.bus.sending, sendTimeout)

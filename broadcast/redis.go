@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -96,7 +96,10 @@ func newRedis(options RedisOptions) (*redis, error) {
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	var err error
 	if r.publisher, err = rueidis.NewClient(option); err != nil {
-		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), redisError(rejection(err, refusedLogins)))
+		if reply.Is(err, reply.BadCredentials) {
+			err = fmt.Errorf("%w: %w", ErrRejected, err)
+		}
+		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), redisError(err))
 	}
 	if len(option.InitAddress) == 1 && r.publisher.Mode() == rueidis.ClientModeStandalone && option.Sentinel.MasterSet == "" &&
 		!option.Standalone.EnableRedirect && len(option.Standalone.ReplicaAddress) == 0 {
@@ -129,23 +132,11 @@ func (r *redis) Close(ctx context.Context) error {
 	})
 }
 
-// refusals are the beginnings, in lower case, of answers that will not change by trying again. Everything else may pass: LOADING,
-// READONLY, CLUSTERDOWN, OOM and so on. rueidis cuts "ERR " off the texts. The last three are of servers and proxies that lack a
-// command.
-var refusals = []string{"noperm", "wrongtype", "unknown command", "unknown subcommand", "unsupported command"}
-
-// refusedLogins are refusals when a transport is made. Later they mean that the credentials have ended, and somebody renews them.
-var refusedLogins = []string{"noauth", "wrongpass"}
-
-// redisError marks errors that trying again cannot cure.
-func redisError(err error) error { return rejection(err, refusals) }
-
-func rejection(err error, refusals []string) error {
-	if answer, ok := rueidis.IsRedisErr(err); ok {
-		text := strings.ToLower(strings.TrimPrefix(answer.Error(), "ERR "))
-		if slices.ContainsFunc(refusals, func(refusal string) bool { return strings.HasPrefix(text, refusal) }) {
-			return fmt.Errorf("%w: %w", ErrRejected, err)
-		}
+// redisError wraps ErrRejected around an error reply that a retry cannot cure. Other replies, such as LOADING or OOM, may be temporary.
+// That includes bad credentials once the transport has connected: they have expired, and may be renewed.
+func redisError(err error) error {
+	if reply.IsError(err) && (reply.IsDenied(err) || reply.Is(err, reply.WrongType, reply.UnknownCommand)) {
+		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return err
 }

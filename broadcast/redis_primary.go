@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // primary keeps the connections of a transport on the primary that one address leads to. After a failover the address leads to
@@ -39,13 +40,8 @@ func (p *primary) check(sent time.Time, answer rueidis.RedisResult) error {
 	if p.guard == nil {
 		return nil
 	}
-	fields, err := answer.AsMap()
-	if err != nil {
-		return nil // a proxy that does not know HELLO: nothing is said against the server
-	}
-	field := fields["role"]
-	if role, _ := field.ToString(); role != "replica" && role != "slave" {
-		return nil
+	if hello, _ := answer.ToAny(); reply.ParseRole(hello) != reply.Replica {
+		return nil // also for a proxy that does not know HELLO
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

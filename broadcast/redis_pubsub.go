@@ -10,7 +10,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // redisPubSub carries frames over Redis Pub/Sub, one channel a topic. All subscriptions live on one connection that this
@@ -108,7 +109,7 @@ func (t *redisPubSub) why() error {
 // subscribe asks for a channel on the link, if there is one. If the link is lost meanwhile, nothing has to be done: the next one
 // subscribes to every listener. subscribe fails only if the server refuses for good.
 func (t *redisPubSub) subscribe(ctx context.Context, l *pubSubListener) error {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for {
 		t.mu.RLock()
 		link := t.link
@@ -117,7 +118,7 @@ func (t *redisPubSub) subscribe(ctx context.Context, l *pubSubListener) error {
 			return nil
 		}
 		err := link.Do(ctx, t.subscription(link.B(), l.name)).Error()
-		if _, answered := rueidis.IsRedisErr(err); !answered {
+		if !reply.IsError(err) {
 			return nil
 		}
 		if err := redisError(err); errors.Is(err, ErrRejected) || !pause.Wait(ctx) {
@@ -152,7 +153,7 @@ func (l *pubSubListener) Close(ctx context.Context) error {
 
 // run keeps the subscribing connection up.
 func (t *redisPubSub) run() {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for t.ctx.Err() == nil {
 		err := t.serve(pause.Reset)
 		t.mu.Lock()

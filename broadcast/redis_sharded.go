@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // redisSharded carries frames over the sharded Pub/Sub of a cluster, one channel a topic. Each topic has a Receive of its own, since a
@@ -77,7 +78,7 @@ func (l *shardedListener) why() error {
 func (l *shardedListener) run() {
 	defer close(l.done)
 	client := l.transport.subscriber
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for l.ctx.Err() == nil {
 		// Both hooks run on the connection's reading goroutine, and the first one before the first message.
 		hooked := rueidis.WithOnSubscriptionHook(l.ctx, func(s rueidis.PubSubSubscription) {

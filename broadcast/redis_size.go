@@ -2,12 +2,10 @@ package broadcast
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // sizeLimit is what was learned when the server refused a frame for its size: see proto-max-bulk-len in redis.conf. Each refusal costs the
@@ -22,7 +20,7 @@ func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 
 // published returns what the server's answer to a frame means.
 func (l *sizeLimit) published(frame Frame, err error) error {
-	if answer, ok := rueidis.IsRedisErr(err); ok && strings.Contains(answer.Error(), "invalid bulk length") {
+	if reply.Is(err, reply.TooLarge) {
 		l.learned.Learn(len(frame.Data)-1, limitHolds)
 		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w", ErrTooLarge, len(frame.Data), err)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // firstAttempt is how long a start waits for a server that does not answer.
@@ -70,7 +71,7 @@ type absentRedis struct {
 }
 
 func (t *absentRedis) run(connect func() (Transport, error)) {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for first := true; ; first = false {
 		transport, err := connect()
 		if err == nil {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // firstID is the position before every entry.
@@ -48,7 +50,7 @@ func (i streamInfo) another(position string, index uint64) bool {
 func infoOf(message rueidis.RedisMessage) (streamInfo, error) {
 	info := streamInfo{lastID: firstID, firstID: firstID}
 	if err := message.Error(); err != nil {
-		if strings.Contains(err.Error(), "no such key") {
+		if reply.Is(err, reply.NoSuchKey) {
 			return noStream, nil
 		}
 		return info, redisError(err)

@@ -217,7 +217,7 @@ func (t *redisStreams) changedLocked() {
 
 // run reads until the transport is closed.
 func (t *redisStreams) run() {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for t.ctx.Err() == nil {
 		listeners, ctx, cancel := t.next()
 		err := t.read(ctx, listeners)

@@ -12,6 +12,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // classify names the class of an error; the zero failure is success.
@@ -28,11 +29,14 @@ func classifyRedis(err error) failure {
 	if err == nil {
 		return failure{}
 	}
-	if reply, ok := errors.AsType[redisError](err); ok {
+	if reply, ok := secret.AsType[redisError](err); ok {
 		if reply.IsNil() {
 			return failure{}
 		}
 		code := statusCode(reply.Error())
+		if !strings.Contains(err.Error(), code) {
+			code = "ERR" // the word was redacted
+		}
 		return failure{kind: code, status: code}
 	}
 	return classify(err)
@@ -63,7 +67,7 @@ func notOfCode(r rune) bool { return (r < 'A' || r > 'Z') && r != '_' }
 // That function takes all errors without a type of their own for one type, named after the function that made them. Here the first error
 // that such an error wraps, and that has a type, counts. If there is none, the answer is [semconv.ErrorTypeOther].
 func errorType(err error) string {
-	if unsent, ok := errors.AsType[*conn.DialError](err); ok {
+	if unsent, ok := secret.AsType[*conn.DialError](err); ok {
 		err = unsent.Cause // why there is no connection
 	}
 	if errors.Is(err, context.Canceled) {
@@ -72,7 +76,7 @@ func errorType(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "timeout"
 	}
-	if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() {
+	if netErr, ok := secret.AsType[net.Error](err); ok && netErr.Timeout() {
 		return "timeout"
 	}
 	// How a connection that the other side closed is told; both would be of no type.

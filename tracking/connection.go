@@ -117,7 +117,7 @@ func (c *connection) do(ctx context.Context, command ...string) (any, error) {
 
 // An answer is the reply to a command, or why there is none.
 type answer struct {
-	reply any
+	value any
 	err   error
 }
 
@@ -145,7 +145,7 @@ func (c *connection) doTogether(ctx context.Context, questions []question) []ans
 	for i, result := range c.dedicated.DoMulti(patient, commands...) {
 		message, err := result.ToMessage()
 		if err == nil {
-			answers[i].reply, err = message.ToAny()
+			answers[i].value, err = message.ToAny()
 		}
 		answers[i].err = err
 	}

@@ -1,5 +1,7 @@
 package tracking
 
+import "github.com/go-nearcache/nearcache/internal/redis/conn"
+
 // Doubt gives up the link that is live under this [Status.Epoch], as if its connection had failed, and a new link is made. Call
 // it if you have evidence that the link does not announce what it should: a write that was acknowledged before a fence and not
 // announced after it. The link itself cannot know that.
@@ -12,6 +14,6 @@ func (t *Tracker) Doubt(epoch uint64, evidence error) {
 	current := l != nil && t.Status().Epoch == epoch
 	t.delivery.Unlock()
 	if current {
-		l.fail(l.trouble("doubt", evidence, ""))
+		l.fail(l.trouble(conn.StepDoubt, evidence, ""))
 	}
 }

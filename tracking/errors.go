@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
-
-	"github.com/redis/rueidis"
 )
 
 var (
@@ -58,18 +55,9 @@ func (e *LinkError) Error() string {
 // Unwrap returns the kind and the cause.
 func (e *LinkError) Unwrap() []error { return []error{e.Kind, e.Cause} }
 
-// refusal returns the text of the server's error reply, without a leading "ERR". ok is false if err is no such reply.
-func refusal(err error) (string, bool) {
-	if reply, ok := rueidis.IsRedisErr(err); ok && !reply.IsNil() {
-		return strings.TrimPrefix(reply.Error(), "ERR "), true
-	}
-	return "", false
-}
-
-// noAnswer reports whether the server said that it cannot say anything now: a script runs, or the data set is being loaded.
-func noAnswer(err error) bool {
-	text, ok := refusal(err)
-	return ok && (strings.HasPrefix(text, "BUSY") || strings.HasPrefix(text, "LOADING"))
+// withTimeout returns a context whose cause names the option that sets the timeout.
+func withTimeout(ctx context.Context, timeout time.Duration, option string) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no reply within %v (Options.%s)", timeout, option))
 }
 
 // causeOf returns why a context ended if it is the reason for err, else err.

@@ -5,13 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // fences are the callers that wait for a link's round trips. Round trips are numbered from 1 in the order in which they are sent.
 // A caller that arrives when n have been sent is served once a later one than n confirms. That takes two round trips, both
 // started after the caller arrived. All who arrive between the same two round trips are one group.
 type fences struct {
-	kick chan struct{} // holds a token when somebody waits who may have to be attended to now
+	kick background.Signal // holds a token when somebody waits who may have to be attended to now
 
 	mu      sync.Mutex
 	started uint64
@@ -42,15 +44,8 @@ func (f *fences) join() <-chan struct{} {
 	done := make(chan struct{})
 	f.groups = append(f.groups, fenceGroup{after: f.started, done: done})
 	f.mu.Unlock()
-	f.wake()
+	f.kick.Give()
 	return done
-}
-
-func (f *fences) wake() {
-	select {
-	case f.kick <- struct{}{}:
-	default:
-	}
 }
 
 // release serves the callers that arrived before the confirmed round trip was started.

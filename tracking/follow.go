@@ -3,6 +3,8 @@ package tracking
 import (
 	"errors"
 	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // errPrefixes is why a link is given up that does not follow the right prefixes.
@@ -25,7 +27,7 @@ func (t *Tracker) Follow(prefixes []string) error {
 	l := t.current.Load()
 	t.delivery.Unlock()
 	if l != nil && !slices.Equal(l.prefixes, prefixes) {
-		l.fail(l.trouble("prefixes", errPrefixes, ""))
+		l.fail(l.trouble(conn.StepPrefixes, errPrefixes, ""))
 	}
 	return nil
 }

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // busyPause is how long a link waits before it asks a busy server again, if the heartbeat is not shorter.
@@ -58,11 +61,10 @@ type link struct {
 
 // open connects, turns tracking on, and makes sure of it and of the server's role. The link it returns is not live yet.
 func (t *Tracker) open(ctx context.Context) (*link, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.options.Redis.Dialer.Timeout,
-		fmt.Errorf("no reply within %v (Options.Redis.Dialer.Timeout)", t.options.Redis.Dialer.Timeout))
+	ctx, cancel := withTimeout(ctx, t.options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
 	l := &link{tracker: t, prefixes: t.followed(), connection: new(connection), down: make(chan struct{})}
-	l.fences.kick = make(chan struct{}, 1)
+	l.fences.kick = background.NewSignal()
 	settled := l.connection.connect(ctx, t.options.Redis, l.fail)
 	err := l.handshake(ctx)
 	if !settled() && err == nil {
@@ -82,14 +84,14 @@ func (l *link) handshake(ctx context.Context) error {
 	if failure := l.connection.failure; failure != nil {
 		return failure
 	}
-	reply, err := l.connection.do(ctx, "HELLO", "3")
+	value, err := l.connection.do(ctx, "HELLO", "3")
 	if failure := l.connection.failure; failure != nil {
 		return failure
 	}
 	if err != nil {
 		return l.helloTrouble(causeOf(ctx, err))
 	}
-	hello, err := parseHello(reply)
+	hello, err := parseHello(value)
 	if err != nil {
 		return l.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
 	}
@@ -121,7 +123,7 @@ func (l *link) handshake(ctx context.Context) error {
 type question struct {
 	step    string
 	command []string
-	judge   func(reply any, err error) error
+	judge   func(value any, err error) error
 
 	// fallback returns what to ask if the server does not offer the command to this user. It may be nil.
 	fallback func() question
@@ -129,16 +131,16 @@ type question struct {
 
 // put asks one question.
 func (l *link) put(ctx context.Context, q question) error {
-	reply, err := l.connection.do(ctx, q.command...)
-	return l.judge(ctx, q, answer{reply, err})
+	value, err := l.connection.do(ctx, q.command...)
+	return l.judge(ctx, q, answer{value, err})
 }
 
 // judge judges the answer to a question, or asks its fallback.
 func (l *link) judge(ctx context.Context, q question, a answer) error {
-	if _, refused := refusal(a.err); refused && !noAnswer(a.err) && q.fallback != nil {
+	if reply.IsRefusal(a.err) && q.fallback != nil {
 		return l.put(ctx, q.fallback())
 	}
-	return q.judge(a.reply, a.err)
+	return q.judge(a.value, a.err)
 }
 
 // putTogether asks questions in one round trip, and returns the first whose answer is not what it should be. If an answer is
@@ -147,8 +149,7 @@ func (l *link) judge(ctx context.Context, q question, a answer) error {
 func (l *link) putTogether(ctx context.Context, questions []question) error {
 	answers := l.connection.doTogether(ctx, questions)
 	last := answers[len(answers)-1].err
-	_, refused := refusal(last)
-	incomplete := last != nil && !refused
+	incomplete := last != nil && !reply.IsError(last)
 	for i, q := range questions {
 		switch err := l.judge(ctx, q, answers[i]); {
 		case err == nil:
@@ -168,12 +169,12 @@ func (l *link) turnOn() question {
 		command = append(command, "PREFIX", prefix)
 	}
 	const step = "CLIENT TRACKING"
-	return question{step: step, command: command, judge: func(reply any, err error) error {
-		switch _, refused := refusal(err); {
-		case refused && !noAnswer(err):
+	return question{step: step, command: command, judge: func(value any, err error) error {
+		switch {
+		case reply.IsRefusal(err):
 			return l.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
-		case err == nil && reply != "OK":
-			return l.noTracking(step, fmt.Errorf("the reply is not OK: %s", brief(reply)), "connect to the server itself, without a proxy")
+		case err == nil && value != "OK":
+			return l.noTracking(step, fmt.Errorf("the reply is not OK: %s", brief(value)), "connect to the server itself, without a proxy")
 		}
 		return err
 	}}
@@ -182,14 +183,14 @@ func (l *link) turnOn() question {
 // isOn asks for the server's own view of the link.
 func (l *link) isOn() question {
 	const step = "CLIENT TRACKINGINFO"
-	return question{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, judge: func(reply any, err error) error {
+	return question{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, judge: func(value any, err error) error {
 		if err == nil {
-			if err := checkTracking(reply, l.prefixes); err != nil {
+			if err := checkTracking(value, l.prefixes); err != nil {
 				return l.noTracking(step, err, "connect to the server itself, without a proxy")
 			}
 			return nil
 		}
-		if _, refused := refusal(err); refused && !noAnswer(err) {
+		if reply.IsRefusal(err) {
 			return nil // Redis 6.0 does not have it, and the user need not have the right to it
 		}
 		return err
@@ -204,16 +205,12 @@ func (l *link) handshakeTrouble(ctx context.Context, step string, err error) err
 }
 
 func (l *link) helloTrouble(err error) error {
-	text, refused := refusal(err)
-	if !refused || noAnswer(err) {
-		return l.trouble("HELLO 3", err, "")
-	}
-	switch code, _, _ := strings.Cut(text, " "); {
-	case code == "WRONGPASS", code == "NOAUTH":
+	switch reply.Classify(err) {
+	case reply.BadCredentials:
 		return l.failed("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
-	case code == "NOPROTO":
+	case reply.NoProtocol:
 		return l.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")
-	case strings.HasPrefix(text, "unknown command"):
+	case reply.UnknownCommand:
 		return l.noTracking("HELLO 3", err, "use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
 	}
 	return l.trouble("HELLO 3", err, "")
@@ -228,7 +225,7 @@ func (l *link) goLive() error {
 		return l.err
 	}
 	if !slices.Equal(l.prefixes, t.prefixes) {
-		return l.trouble("prefixes", errPrefixes, "")
+		return l.trouble(conn.StepPrefixes, errPrefixes, "")
 	}
 	asOf, live := time.Now(), t.options.Handler.Live
 	if t.options.Resumed != nil && l.resumes() {
@@ -258,7 +255,7 @@ func (l *link) fail(err error) {
 	l.failing.Do(func() {
 		t := l.tracker
 		if _, ok := errors.AsType[*LinkError](err); !ok && !errors.Is(err, ErrClosed) {
-			err = &LinkError{Address: l.address(), Step: "connection", Kind: ErrLinkDown, Cause: err}
+			err = &LinkError{Address: l.address(), Step: conn.StepConnection, Kind: ErrLinkDown, Cause: err}
 		}
 		l.err = err
 		close(l.down)
@@ -363,7 +360,7 @@ func (l *link) serve(ctx context.Context) {
 			return
 		}
 		if l.fences.pending() {
-			l.fences.wake()
+			l.fences.kick.Give()
 		}
 		if err := l.renewMark(ctx); err != nil {
 			l.fail(err)
@@ -409,7 +406,7 @@ func (l *link) ask(ctx context.Context) error {
 // which the question answered before it was sent.
 func (l *link) roundTrip(ctx context.Context) error {
 	options := &l.tracker.options
-	ctx, cancel := context.WithTimeoutCause(ctx, options.Deadline, fmt.Errorf("no reply within %v (Options.Deadline)", options.Deadline))
+	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
 	defer cancel()
 	for {
 		number, sent, position := l.fences.begin(), time.Now(), l.position
@@ -421,7 +418,7 @@ func (l *link) roundTrip(ctx context.Context) error {
 			l.confirm(number, sent, position)
 			return nil
 		}
-		if !noAnswer(err) {
+		if !reply.IsBusy(err) {
 			return l.roundTripTrouble(ctx, err)
 		}
 		select {
@@ -443,12 +440,12 @@ func (l *link) roundTripTrouble(ctx context.Context, err error) error {
 		if errors.Is(cause, ErrClosed) {
 			return cause
 		}
-		if text, refused := refusal(err); refused {
+		if text, ok := reply.Text(err); ok {
 			cause = fmt.Errorf("%w: %s", cause, text)
 		}
 		err = cause
 	}
-	return l.trouble("heartbeat", err, "")
+	return l.trouble(conn.StepHeartbeat, err, "")
 }
 
 // confirm takes note of an answered round trip. A primary's position comes from an answer to a question sent at the as-of time or

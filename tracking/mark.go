@@ -2,12 +2,12 @@ package tracking
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A server does not say which keys were written while a link was down. But it says, in INFO, how many changes there have been. If that is what the last link had seen,
@@ -31,11 +31,11 @@ type covered struct {
 
 // markNow asks for the mark. Redis before 7.0 refuses the question, and so may the user's rights. Then nothing is ever resumed.
 func (l *link) markNow() question {
-	return question{step: "INFO", command: []string{"INFO", "server", "persistence", "stats", "replication"}, judge: func(reply any, err error) error {
+	return question{step: "INFO", command: []string{"INFO", "server", "persistence", "stats", "replication"}, judge: func(value any, err error) error {
 		before, now := l.mark, time.Now()
-		l.mark = parseMark(reply)
-		switch _, refused := refusal(err); {
-		case refused && !noAnswer(err):
+		l.mark = parseMark(value)
+		switch {
+		case reply.IsRefusal(err):
 			l.markDue = now.Add(math.MaxInt64 / 2) // in a century: the next link asks again
 			return nil
 		case l.mark != "" && l.mark == before:
@@ -53,9 +53,9 @@ func (l *link) renewMark(ctx context.Context) error {
 	if options.Resumed == nil || time.Now().Before(l.markDue) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, options.Deadline, fmt.Errorf("no reply within %v (Options.Deadline)", options.Deadline))
+	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
 	defer cancel()
-	if err := l.put(ctx, l.markNow()); err != nil && !noAnswer(err) {
+	if err := l.put(ctx, l.markNow()); err != nil && !reply.IsBusy(err) {
 		return l.roundTripTrouble(ctx, err)
 	}
 	return nil
@@ -77,33 +77,21 @@ func (l *link) resumes() bool {
 }
 
 // parseMark returns "" if the server does not say enough.
-func parseMark(reply any) mark {
-	text, _ := reply.(string)
-	fields := infoFields(text)
+func parseMark(value any) mark {
+	text, _ := value.(string)
+	info := reply.Info(text)
 	var m strings.Builder
 	for _, name := range markFields {
-		value, ok := fields[name]
-		if !ok {
+		field := info.Field(name)
+		if field == "" {
 			return ""
 		}
-		m.WriteString(value + " ")
+		m.WriteString(field + " ")
 	}
-	m.WriteString(fields["expired_subkeys"]) // of Redis 7.4 and later
+	m.WriteString(info.Field("expired_subkeys")) // of Redis 7.4 and later
 	// A second save within the second of the last one would leave no trace.
-	saved, savedErr := strconv.ParseInt(fields["rdb_last_save_time"], 10, 64)
-	now, nowErr := strconv.ParseInt(fields["server_time_usec"], 10, 64)
-	if savedErr != nil || nowErr != nil || saved >= now/1e6 {
+	if info.Int("rdb_last_save_time") >= info.Int("server_time_usec")/1e6 {
 		return ""
 	}
 	return mark(m.String())
-}
-
-// infoFields returns the lines of a reply of INFO by their names.
-func infoFields(text string) map[string]string {
-	fields := make(map[string]string)
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(strings.TrimRight(line, "\r\n"), ":")
-		fields[name] = value
-	}
-	return fields
 }

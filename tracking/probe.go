@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // Probe proves that changes under prefix really are announced. It opens a link of its own, sets and deletes a key over another
@@ -110,10 +110,10 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 		Address: t.options.Redis.InitAddress[0], Step: "SET " + key, Kind: ErrLinkDown,
 		Cause: c.secrets.Redact(causeOf(ctx, err)),
 	}
-	if text, refused := refusal(err); refused && !noAnswer(err) {
+	if reply.IsRefusal(err) {
 		failure.Kind = ErrProbeRefused
 		failure.Advice = "let the server accept writes"
-		if strings.HasPrefix(text, "NOPERM ") {
+		if reply.IsDenied(err) {
 			failure.Advice = "grant the user +set and the keys under the prefix, or do without the probe"
 		}
 	}

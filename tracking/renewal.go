@@ -2,11 +2,12 @@ package tracking
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A renewal replaces the credentials of a live link when they come to their end. AUTH changes to whom the connection belongs, and
@@ -70,12 +71,10 @@ func (l *link) authenticate(ctx context.Context, r *renewal, answer renewed) err
 		if c.Username == "" {
 			c.Username = "default"
 		}
-		ctx, cancel := context.WithTimeoutCause(ctx, options.Deadline, fmt.Errorf("no reply within %v (Options.Deadline)", options.Deadline))
+		ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
 		defer cancel()
-		if _, refused = l.connection.do(ctx, "AUTH", c.Username, c.Password); refused != nil {
-			if _, isReply := refusal(refused); !isReply {
-				return l.roundTripTrouble(ctx, refused)
-			}
+		if _, refused = l.connection.do(ctx, "AUTH", c.Username, c.Password); refused != nil && !reply.IsError(refused) {
+			return l.roundTripTrouble(ctx, refused)
 		}
 	}
 	switch {

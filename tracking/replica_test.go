@@ -94,8 +94,11 @@ func TestReplicaIsNoPrimary(t *testing.T) {
 
 func TestReplicationReplies(t *testing.T) {
 	t.Parallel()
+	parseReplication := func(value any) (string, Position, error) {
+		return roleOf(value, Options{Position: func(time.Time, Position) {}})
+	}
 	role, position, err := parseReplication("# Replication\r\nrole:slave\r\nmaster_host:h\r\nmaster_port:1\r\nmaster_link_status:up\r\nmaster_replid:abc\r\nmaster_repl_offset:9\r\nslave_repl_offset:7\r\n")
-	if err != nil || role != replicaRole || position != (Position{History: "abc", Offset: 7, Source: "h:1"}) {
+	if err != nil || role != "slave" || position != (Position{History: "abc", Offset: 7, Source: "h:1"}) {
 		t.Errorf("%q at %+v, %v", role, position, err)
 	}
 	_, position, err = parseReplication("role:slave\r\nmaster_host:h\r\nmaster_port:1\r\nmaster_link_status:down\r\nmaster_replid:abc\r\nslave_repl_offset:7\r\n")
@@ -103,7 +106,7 @@ func TestReplicationReplies(t *testing.T) {
 		t.Errorf("cut off, at %+v, %v", position, err)
 	}
 	role, position, err = parseReplication("role:master\r\nmaster_replid:abc\r\nmaster_repl_offset:9\r\n")
-	if err != nil || role != primaryRole || position != (Position{History: "abc", Offset: 9}) {
+	if err != nil || role != "master" || position != (Position{History: "abc", Offset: 9}) {
 		t.Errorf("%q at %+v, %v", role, position, err)
 	}
 	for _, wrong := range []any{

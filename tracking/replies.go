@@ -2,9 +2,7 @@ package tracking
 
 import (
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 )
 
 // The replies of the server, as rueidis decodes them: string, int64, float64, bool, error, []any, map[string]any, nil.
@@ -21,8 +19,8 @@ type helloReply struct {
 // modeCluster is how HELLO names the mode of a node of a cluster.
 const modeCluster = "cluster"
 
-func parseHello(reply any) (helloReply, error) {
-	fields, err := asMap(reply)
+func parseHello(value any) (helloReply, error) {
+	fields, err := asMap(value)
 	if err != nil {
 		return helloReply{}, fmt.Errorf("reply of HELLO: %w", err)
 	}
@@ -33,59 +31,15 @@ func parseHello(reply any) (helloReply, error) {
 	hello.mode, _ = fields["mode"].(string)
 	var ok bool
 	if hello.protocol, ok = fields["proto"].(int64); !ok {
-		return helloReply{}, fmt.Errorf("reply of HELLO: no protocol version in %s", brief(reply))
+		return helloReply{}, fmt.Errorf("reply of HELLO: no protocol version in %s", brief(value))
 	}
 	return hello, nil
 }
 
-// How ROLE and INFO name the roles.
-const (
-	primaryRole = "master"
-	replicaRole = "slave"
-)
-
-// parseRole returns the role in a reply of ROLE or INFO: "master", "slave" or "sentinel".
-func parseRole(reply any) (string, error) {
-	if fields, ok := reply.([]any); ok && len(fields) > 0 {
-		if role, ok := fields[0].(string); ok {
-			return role, nil
-		}
-	}
-	if info, ok := reply.(string); ok {
-		if role := infoFields(info)["role"]; role != "" {
-			return role, nil
-		}
-	}
-	return "", fmt.Errorf("the reply is not a role: %s", brief(reply))
-}
-
-// parseReplication reads the reply of INFO replication.
-func parseReplication(reply any) (role string, position Position, err error) {
-	text, ok := reply.(string)
-	if !ok {
-		return "", Position{}, fmt.Errorf("reply of INFO is not a string: %s", brief(reply))
-	}
-	fields := infoFields(text)
-	role, position.History = fields["role"], fields["master_replid"]
-	offset := "master_repl_offset"
-	if role == replicaRole {
-		offset = "slave_repl_offset" // what it has applied
-		position.Source = net.JoinHostPort(fields["master_host"], fields["master_port"])
-	}
-	position.Offset, err = strconv.ParseInt(fields[offset], 10, 64)
-	if role == replicaRole && fields["master_link_status"] != "up" {
-		position.Offset = -1 // as ROLE has it
-	}
-	if role == "" || position.History == "" || err != nil {
-		return "", Position{}, fmt.Errorf("reply of INFO does not say the role, master_replid or %s: %s", offset, brief(reply))
-	}
-	return role, position, nil
-}
-
 // checkTracking returns an error if the server's own view of the link (CLIENT TRACKINGINFO) is not a broadcast of exactly these
 // prefixes.
-func checkTracking(reply any, prefixes []string) error {
-	fields, err := asMap(reply)
+func checkTracking(value any, prefixes []string) error {
+	fields, err := asMap(value)
 	if err != nil {
 		return fmt.Errorf("reply of CLIENT TRACKINGINFO: %w", err)
 	}
@@ -102,30 +56,30 @@ func checkTracking(reply any, prefixes []string) error {
 }
 
 // asMap accepts a map, and the flat array that stands for one in RESP2.
-func asMap(reply any) (map[string]any, error) {
-	switch reply := reply.(type) {
+func asMap(value any) (map[string]any, error) {
+	switch value := value.(type) {
 	case map[string]any:
-		return reply, nil
+		return value, nil
 	case []any:
-		if len(reply)%2 == 1 {
-			return nil, fmt.Errorf("an array of %d elements is not a map", len(reply))
+		if len(value)%2 == 1 {
+			return nil, fmt.Errorf("an array of %d elements is not a map", len(value))
 		}
-		fields := make(map[string]any, len(reply)/2)
-		for i := 0; i < len(reply); i += 2 {
-			name, ok := reply[i].(string)
+		fields := make(map[string]any, len(value)/2)
+		for i := 0; i < len(value); i += 2 {
+			name, ok := value[i].(string)
 			if !ok {
-				return nil, fmt.Errorf("a map has a name that is no string: %s", brief(reply[i]))
+				return nil, fmt.Errorf("a map has a name that is no string: %s", brief(value[i]))
 			}
-			fields[name] = reply[i+1]
+			fields[name] = value[i+1]
 		}
 		return fields, nil
 	}
-	return nil, fmt.Errorf("not a map: %s", brief(reply))
+	return nil, fmt.Errorf("not a map: %s", brief(value))
 }
 
 // asStrings returns the strings in an array, without whatever else is in it.
-func asStrings(reply any) []string {
-	elements, _ := reply.([]any)
+func asStrings(value any) []string {
+	elements, _ := value.([]any)
 	texts := make([]string, 0, len(elements))
 	for _, element := range elements {
 		if text, ok := element.(string); ok {
@@ -136,4 +90,4 @@ func asStrings(reply any) []string {
 }
 
 // brief returns the beginning of a reply for an error.
-func brief(reply any) string { return fmt.Sprintf("%.100q", fmt.Sprint(reply)) }
+func brief(value any) string { return fmt.Sprintf("%.100q", fmt.Sprint(value)) }

@@ -1,14 +1,31 @@
 package tracking
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
+
+// roleOf returns the role that the tracking connection to a primary finds in a reply.
+func roleOf(value any, options Options) (role string, position Position, err error) {
+	options.Redis.InitAddress = []string{"server:6379"}
+	l := &link{tracker: &Tracker{options: options}, connection: new(connection)}
+	err = l.judgeRole("ROLE", value)
+	if wrong, ok := errors.AsType[reply.RoleError](err); ok {
+		return string(wrong.Role), l.position, nil
+	} else if err != nil {
+		return "", Position{}, err
+	}
+	return "master", l.position, nil
+}
 
 func TestParseRole(t *testing.T) {
 	for _, test := range []struct {
-		reply any
+		value any
 		role  string // "" for an error
 	}{
 		{[]any{"master", int64(3129659), []any{}}, "master"},
@@ -20,35 +37,35 @@ func TestParseRole(t *testing.T) {
 		{nil, ""},
 		{map[string]any{"master": int64(1)}, ""},
 	} {
-		if role, err := parseRole(test.reply); role != test.role || (err == nil) != (test.role != "") {
-			t.Errorf("%v: got %q, %v", test.reply, role, err)
+		if role, _, err := roleOf(test.value, Options{}); role != test.role || (err == nil) != (test.role != "") {
+			t.Errorf("%v: got %q, %v", test.value, role, err)
 		}
 	}
 }
 
 func TestParseHello(t *testing.T) {
 	want := helloReply{product: "valkey", version: "8.1.1", protocol: 3, connection: 12}
-	for _, reply := range []any{
+	for _, value := range []any{
 		map[string]any{"server": "valkey", "version": "8.1.1", "proto": int64(3), "id": int64(12), "modules": []any{}},
 		[]any{"server", "valkey", "version", "8.1.1", "proto", int64(3), "id", int64(12)},
 	} {
-		if got, err := parseHello(reply); err != nil || got != want {
-			t.Errorf("%v: got %+v, %v", reply, got, err)
+		if got, err := parseHello(value); err != nil || got != want {
+			t.Errorf("%v: got %+v, %v", value, got, err)
 		}
 	}
-	for _, reply := range []any{nil, "OK", []any{"proto"}, []any{int64(1), int64(2)}, map[string]any{"proto": "3"}} {
-		if got, err := parseHello(reply); err == nil {
-			t.Errorf("%v: got %+v", reply, got)
+	for _, value := range []any{nil, "OK", []any{"proto"}, []any{int64(1), int64(2)}, map[string]any{"proto": "3"}} {
+		if got, err := parseHello(value); err == nil {
+			t.Errorf("%v: got %+v", value, got)
 		}
 	}
 }
 
 func TestCheckTracking(t *testing.T) {
 	prefixes := []string{"b:", "a:"}
-	reply := func(flags, prefixes []any) any {
+	value := func(flags, prefixes []any) any {
 		return map[string]any{"flags": flags, "redirect": int64(0), "prefixes": prefixes}
 	}
-	if err := checkTracking(reply([]any{"on", "bcast"}, []any{"a:", "b:"}), prefixes); err != nil {
+	if err := checkTracking(value([]any{"on", "bcast"}, []any{"a:", "b:"}), prefixes); err != nil {
 		t.Error(err)
 	}
 	if !slices.Equal(prefixes, []string{"b:", "a:"}) {
@@ -56,10 +73,10 @@ func TestCheckTracking(t *testing.T) {
 	}
 	for _, wrong := range []any{
 		nil,
-		reply([]any{"off"}, []any{"a:", "b:"}),
-		reply([]any{"on", "bcast"}, []any{"a:"}),
-		reply([]any{"on", "bcast"}, []any{"a:", "c:"}),
-		reply([]any{"on", "bcast"}, []any{"a:", int64(1)}),
+		value([]any{"off"}, []any{"a:", "b:"}),
+		value([]any{"on", "bcast"}, []any{"a:"}),
+		value([]any{"on", "bcast"}, []any{"a:", "c:"}),
+		value([]any{"on", "bcast"}, []any{"a:", int64(1)}),
 	} {
 		if err := checkTracking(wrong, prefixes); err == nil {
 			t.Errorf("%v passed", wrong)
@@ -92,7 +109,7 @@ func (r *tree) text() string {
 	return text
 }
 
-func (r *tree) reply(depth int) any {
+func (r *tree) value(depth int) any {
 	kind := r.next() % 7
 	if depth == 0 && kind >= 5 {
 		return nil
@@ -111,13 +128,13 @@ func (r *tree) reply(depth int) any {
 	case 5:
 		elements := make([]any, r.next()%8)
 		for i := range elements {
-			elements[i] = r.reply(depth - 1)
+			elements[i] = r.value(depth - 1)
 		}
 		return elements
 	default:
 		fields := map[string]any{}
 		for range r.next() % 8 {
-			fields[r.text()] = r.reply(depth - 1)
+			fields[r.text()] = r.value(depth - 1)
 		}
 		return fields
 	}
@@ -129,35 +146,39 @@ func FuzzReplies(f *testing.F) {
 	f.Add([]byte{6, 2, 2, 1, 3, 3, 4, 200, 5, 'r', 'e', 'd', 'i', 's'})
 	f.Add([]byte{6, 2, 6, 5, 1, 4, 8, 7, 5, 1, 4, 10})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		reply := (&tree{rest: data}).reply(4)
+		value := (&tree{rest: data}).value(4)
 		bounded := func(err error) {
 			if len(err.Error()) > 1000 {
 				t.Errorf("the error repeats the reply: %d bytes", len(err.Error()))
 			}
 		}
-		if role, err := parseRole(reply); err != nil {
+		if role, _, err := roleOf(value, Options{}); err != nil {
 			bounded(err)
-		} else if info, ok := reply.(string); ok {
+		} else if info, ok := value.(string); ok {
 			if !strings.Contains(info, "role:") || !strings.Contains(info, role) {
 				t.Errorf("the role of %q is %q", info, role)
 			}
-		} else if elements, ok := reply.([]any); !ok || elements[0] != role {
-			t.Errorf("the role of %v is %q", reply, role)
+		} else if elements, _ := value.([]any); len(elements) == 0 || elements[0] != role {
+			// Only a reply in the form of HELLO may name the role elsewhere.
+			if hello, _ := asMap(value); hello["role"] == role || hello["role"] == "replica" || hello["mode"] == role {
+				return
+			}
+			t.Errorf("the role of %v is %q", value, role)
 		}
-		if hello, err := parseHello(reply); err != nil {
+		if hello, err := parseHello(value); err != nil {
 			bounded(err)
-		} else if fields, err := asMap(reply); err != nil || fields["proto"] != hello.protocol {
-			t.Errorf("the protocol of %v is %d", reply, hello.protocol)
+		} else if fields, err := asMap(value); err != nil || fields["proto"] != hello.protocol {
+			t.Errorf("the protocol of %v is %d", value, hello.protocol)
 		}
-		if _, position, err := parseReplication(reply); err == nil && position.History == "" {
-			t.Errorf("%v is a position", reply)
+		if _, position, err := roleOf(value, Options{Position: func(time.Time, Position) {}}); err == nil && position.History == "" {
+			t.Errorf("%v is a position", value)
 		}
-		if err := checkTracking(reply, []string{"k:"}); err != nil {
+		if err := checkTracking(value, []string{"k:"}); err != nil {
 			bounded(err)
 		} else {
-			fields, err := asMap(reply)
+			fields, err := asMap(value)
 			if err != nil || !slices.Contains(asStrings(fields["flags"]), "bcast") || !slices.Equal(asStrings(fields["prefixes"]), []string{"k:"}) {
-				t.Errorf("%v passed", reply)
+				t.Errorf("%v passed", value)
 			}
 		}
 	})

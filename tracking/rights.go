@@ -3,6 +3,8 @@ package tracking
 import (
 	"strconv"
 	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // rightsStep is the command that shows whether the user may read what the link follows.
@@ -29,12 +31,11 @@ func (l *link) rights() question {
 		command = append(command, prefix+"nearcache:rights")
 	}
 	return question{step: rightsStep, command: command, judge: func(_ any, err error) error {
-		text, refused := refusal(err)
 		switch {
-		case err == nil, refused && !noAnswer(err) && !strings.HasPrefix(text, "NOPERM"):
-			return nil
-		case refused && !noAnswer(err):
+		case reply.IsDenied(err):
 			return l.noTracking(rightsStep, err, "grant the user +mget and read access to all keys under the prefixes (%R~prefix*): this server sends invalidations only for readable keys")
+		case reply.IsRefusal(err):
+			return nil
 		}
 		return err
 	}}

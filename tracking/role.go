@@ -1,9 +1,11 @@
 package tracking
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -31,20 +33,18 @@ func (l *link) role() question {
 	commands := l.roleCommands()
 	command := strings.Fields(commands[l.refusedRoles])
 	step := command[0]
-	q := question{step: step, command: command, judge: func(reply any, err error) error {
-		if words, refused := refusal(err); refused && !noAnswer(err) {
-			if !strings.HasPrefix(words, "NOPERM ") {
-				return l.noTracking(step, err, "connect to the server itself: its role must be known")
-			}
-			if slices.Contains(commands, "ROLE") {
-				return l.noTracking(step, err, "grant the user +role or +info")
-			}
+	q := question{step: step, command: command, judge: func(value any, err error) error {
+		switch {
+		case reply.IsDenied(err) && slices.Contains(commands, "ROLE"):
+			return l.noTracking(step, err, "grant the user +role or +info")
+		case reply.IsDenied(err):
 			return l.noTracking(step, err, "grant the user +info")
-		}
-		if err != nil {
+		case reply.IsRefusal(err):
+			return l.noTracking(step, err, "connect to the server itself: its role must be known")
+		case err != nil:
 			return err
 		}
-		return l.judgeRole(step, reply)
+		return l.judgeRole(step, value)
 	}}
 	if l.refusedRoles+1 < len(commands) {
 		q.fallback = func() question {
@@ -56,26 +56,28 @@ func (l *link) role() question {
 }
 
 // judgeRole reads a reply of ROLE or INFO. It notes the position that INFO holds besides the role.
-func (l *link) judgeRole(step string, value any) (err error) {
-	options := &l.tracker.options
-	var role string
+func (l *link) judgeRole(step string, value any) error {
+	const advice = "connect to the server itself: its role must be known"
+	options, role := &l.tracker.options, reply.ParseRole(value)
 	if options.Position != nil {
-		role, l.position, err = parseReplication(value)
-	} else {
-		role, err = parseRole(value)
+		r, ok := reply.ParseReplication(value)
+		if !ok || r.History == "" {
+			return l.noTracking(step, fmt.Errorf("reply of INFO does not say the role, master_replid or the offset: %s", brief(value)), advice)
+		}
+		l.position = Position{History: r.History, Offset: r.Offset, Source: r.Source}
 	}
 	switch {
-	case err != nil:
-		return l.noTracking(step, err, "connect to the server itself: its role must be known")
-	case options.Replica && role != replicaRole:
-		return l.trouble(step, reply.RoleError{Role: reply.Role(role)}, "connect to a replica")
-	case !options.Replica && role != primaryRole:
-		return l.failed(step, ErrNotPrimary, reply.RoleError{Role: reply.Role(role)}, "connect to the primary")
+	case role == "":
+		return l.noTracking(step, fmt.Errorf("the reply is not a role: %s", brief(value)), advice)
+	case options.Replica && role != reply.Replica:
+		return l.trouble(step, reply.RoleError{Role: role}, "connect to a replica")
+	case !options.Replica && role != reply.Primary:
+		return l.failed(step, ErrNotPrimary, reply.RoleError{Role: role}, "connect to the primary")
 	}
 	if checker, checks := options.Handler.(replicaChecker); checks {
 		info, _ := value.(string)
 		if err := checker.CheckReplica(info); err != nil {
-			return l.trouble("doubt", err, "")
+			return l.trouble(conn.StepDoubt, err, "")
 		}
 	}
 	return nil

@@ -8,6 +8,8 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
@@ -49,8 +51,7 @@ func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, err
 		return Topology{}, err
 	}
 	t := &Tracker{options: options}
-	ctx, cancel := context.WithTimeoutCause(ctx, options.Redis.Dialer.Timeout,
-		fmt.Errorf("no reply within %v (Options.Redis.Dialer.Timeout)", options.Redis.Dialer.Timeout))
+	ctx, cancel := withTimeout(ctx, options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
 	l := &link{tracker: t, connection: new(connection), down: make(chan struct{})}
 	settled := l.connection.connect(ctx, options.Redis, func(error) {})
@@ -67,19 +68,19 @@ func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, err
 	}
 	var topology Topology
 	if err := l.put(ctx, l.slots(&topology)); err != nil {
-		return Topology{}, l.handshakeTrouble(ctx, "CLUSTER SLOTS", err)
+		return Topology{}, l.handshakeTrouble(ctx, conn.StepSlots, err)
 	}
 	return topology, nil
 }
 
 // slots asks who owns the slots of the cluster.
 func (l *link) slots(topology *Topology) question {
-	const step = "CLUSTER SLOTS"
-	return question{step: step, command: []string{"CLUSTER", "SLOTS"}, judge: func(reply any, err error) error {
+	const step = conn.StepSlots
+	return question{step: step, command: []string{"CLUSTER", "SLOTS"}, judge: func(value any, err error) error {
 		if err != nil {
 			return l.clusterTrouble(step, "+cluster|slots", err)
 		}
-		slots, err := parseSlots(reply, l.address())
+		slots, err := parseSlots(value, l.address())
 		if err != nil {
 			return l.noTracking(step, err, "connect to a node of the cluster itself")
 		}
@@ -90,22 +91,22 @@ func (l *link) slots(topology *Topology) question {
 
 // id asks for the id of the node.
 func (l *link) id() question {
-	q := l.idBy("MYID", func(reply string) string { return reply })
+	q := l.idBy("MYID", func(value string) string { return value })
 	q.fallback = func() question { return l.idBy("NODES", ownID) }
 	return q
 }
 
 // idBy asks for the id with a subcommand of CLUSTER, in whose reply find finds it.
-func (l *link) idBy(subcommand string, find func(reply string) string) question {
+func (l *link) idBy(subcommand string, find func(value string) string) question {
 	step := "CLUSTER " + subcommand
-	return question{step: step, command: []string{"CLUSTER", subcommand}, judge: func(reply any, err error) error {
+	return question{step: step, command: []string{"CLUSTER", subcommand}, judge: func(value any, err error) error {
 		if err != nil {
 			return l.clusterTrouble(step, "+cluster|myid or +cluster|nodes", err)
 		}
-		text, _ := reply.(string)
+		text, _ := value.(string)
 		id := find(text)
 		if id == "" {
-			return l.noTracking(step, fmt.Errorf("the reply is not an id: %s", brief(reply)), "connect to a node of the cluster itself")
+			return l.noTracking(step, fmt.Errorf("the reply is not an id: %s", brief(value)), "connect to a node of the cluster itself")
 		}
 		if want := l.tracker.options.Node; want != "" && want != id {
 			return l.trouble(step, fmt.Errorf("the node at this address is %s and not %s", id, want), "")
@@ -126,19 +127,18 @@ func ownID(nodes string) string {
 }
 
 func (l *link) clusterTrouble(step, right string, err error) error {
-	text, refused := refusal(err)
-	if !refused || noAnswer(err) {
+	if !reply.IsRefusal(err) {
 		return err
 	}
-	if len(text) >= 7 && text[:7] == "NOPERM " {
+	if reply.IsDenied(err) {
 		return l.noTracking(step, err, "grant the user "+right)
 	}
 	return l.noTracking(step, err, "connect to a node of a cluster")
 }
 
 // parseSlots reads the reply of CLUSTER SLOTS from the server at the address asked.
-func parseSlots(reply any, asked string) ([]SlotRange, error) {
-	ranges, err := resp.ParseSlots(reply, asked)
+func parseSlots(value any, asked string) ([]SlotRange, error) {
+	ranges, err := resp.ParseSlots(value, asked)
 	slots := make([]SlotRange, len(ranges))
 	for i, r := range ranges {
 		slots[i] = SlotRange{First: r.First, Last: r.Last, Primary: Node(r.Primary)}

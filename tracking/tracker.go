@@ -191,15 +191,8 @@ func (t *Tracker) backoff(failures int) time.Duration {
 	if failures == 0 {
 		return 0
 	}
-	limit := t.options.MinBackoff
-	for range failures - 1 {
-		if limit > t.options.MaxBackoff/2 {
-			limit = t.options.MaxBackoff
-			break
-		}
-		limit *= 2
-	}
-	return rand.N(limit)
+	backoff := background.Backoff{Min: t.options.MinBackoff, Max: t.options.MaxBackoff}
+	return rand.N(backoff.After(failures))
 }
 
 // discard closes a link's connection, however long that takes.

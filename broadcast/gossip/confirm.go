@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // Members confirm that they have heard of a number. So a sender knows whom its packets reach, whom only connections do, and whom
@@ -131,7 +132,8 @@ func (t *Transport) remindLocked(now time.Time) (packets []packet, next time.Tim
 func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	to := []*memberlist.Node{p.node}
 	packets := []packet{{targets: to, message: t.askingLocked(false)}}
-	p.askAt = now.Add(t.patienceLocked(packetDelay << min(p.asks, packetAsks)))
+	backoff := background.Backoff{Min: packetDelay, Max: packetDelay << packetAsks}
+	p.askAt = now.Add(t.patienceLocked(backoff.After(p.asks + 1)))
 	if p.asks < packetAsks {
 		p.asks++
 		return packets

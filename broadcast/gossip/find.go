@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/miekg/dns"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -183,13 +185,14 @@ func (t *Transport) begin() bool {
 		return true
 	}
 	started := time.Now()
-	for delay := 50 * time.Millisecond; ; delay = min(2*delay, lookInterval) {
+	backoff := background.Backoff{Min: 50 * time.Millisecond, Max: lookInterval}
+	for {
 		t.look()
 		select {
 		case <-t.ctx.Done():
 			return false
 		case <-t.found:
-		case <-time.After(delay):
+		case <-time.After(backoff.Next()):
 		}
 		t.mu.Lock()
 		joined, alone, why := t.joinedLocked(), t.ownSeedsLocked(), t.joiningLocked()

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -98,7 +99,8 @@ func (t *Transport) asksLocked(now time.Time) (packets []packet, next time.Time)
 				stream := t.peers[target.Name].deaf || s.attempts >= streamAttempts
 				packets = append(packets, packet{targets: []*memberlist.Node{target}, message: t.wantLocked(s), stream: stream})
 			}
-			delay := max(min(minAskDelay<<min(s.attempts, 8), maxAskDelay), t.lag)
+			backoff := background.Backoff{Min: minAskDelay, Max: maxAskDelay}
+			delay := max(backoff.After(s.attempts+1), t.lag)
 			s.askAt = now.Add(delay - rand.N(delay/4))
 			s.attempts++
 		}

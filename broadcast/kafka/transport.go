@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -62,7 +63,7 @@ func (t *transport) connect() error {
 	defaults := []kgo.Opt{
 		kgo.RequestTimeoutOverhead(answerTimeout),
 		kgo.DialTimeout(answerTimeout),
-		kgo.RetryBackoffFn(plumbing.Delay),
+		kgo.RetryBackoffFn(background.Delay),
 		kgo.MetadataMinAge(250 * time.Millisecond), // how soon a new leader is found
 		kgo.DisableClientMetrics(),
 	}

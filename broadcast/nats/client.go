@@ -94,7 +94,7 @@ func tellError(handler nats.ConnErrHandler, conn *nats.Conn, err error) {
 
 // run keeps a connection until the transport is closed.
 func (c *client) run() {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for c.ctx.Err() == nil {
 		closed := make(chan struct{})
 		options := c.options

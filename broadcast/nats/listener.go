@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/listen"
-	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // listener is one topic. A goroutine of its own keeps it subscribed, over one link after the other.
@@ -31,7 +31,7 @@ func (c *client) listen(
 }
 
 func (l *listener) run(serve func(*listener, *link) error) {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for l.Ctx.Err() == nil {
 		link, err := l.client.await(l.Ctx, func(trouble error) bool { return errors.Is(trouble, broadcast.ErrRejected) })
 		if err == nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // Options say how to reach the servers. The zero value of every field means its default. One of URLs and Conn is required.
@@ -106,7 +107,7 @@ func (o Options) validate(name string) (Options, nats.Options, error) {
 	}
 	client.PingInterval, client.MaxPingsOut = pingInterval, 2
 	client.Timeout, client.FlusherTimeout, client.WriteBufferSize = connectTimeout, writeTimeout, writeBuffer
-	client.AllowReconnect, client.MaxReconnect, client.CustomReconnectDelayCB = true, -1, plumbing.Delay
+	client.AllowReconnect, client.MaxReconnect, client.CustomReconnectDelayCB = true, -1, background.Delay
 	client.RetryOnFailedConnect, client.IgnoreAuthErrorAbort = true, true
 	for _, option := range o.Client {
 		if option == nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -231,7 +232,7 @@ func (c *connector) connect(attempt chan struct{}) {
 		c.failures = 0
 	} else {
 		c.failures++
-		c.notBefore = time.Now().Add(plumbing.Delay(c.failures))
+		c.notBefore = time.Now().Add(background.Delay(c.failures))
 	}
 	close(attempt)
 }

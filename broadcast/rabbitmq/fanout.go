@@ -12,7 +12,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/listen"
-	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
@@ -163,7 +162,7 @@ func (t *fanout) all() []*fanoutListener {
 
 // run keeps a session up until the transport is closed.
 func (t *fanout) run() {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for t.ctx.Err() == nil {
 		err := t.serve(pause.Reset)
 		t.mu.Lock()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/listen"
-	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // streamOffset is the name of a consumer's argument, where to begin, and of a delivery's header, its place in the stream.
@@ -42,7 +42,7 @@ type streamListener struct {
 
 // run reads the stream until the listener is closed.
 func (l *streamListener) run() {
-	var pause plumbing.Backoff
+	var pause background.Backoff
 	for l.Ctx.Err() == nil {
 		l.CutOff(l.read(pause.Reset))
 		pause.Wait(l.Ctx)

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -73,9 +73,8 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 		f.Text = fmt.Sprintf("%s: %v", link.Step, e.secrets.Redact(link.Cause))
 	}
 	f.Text = strings.TrimSuffix(f.Text, ".")
-	_, distrusted := errors.AsType[x509.UnknownAuthorityError](err)
-	_, hasRemedy := errors.AsType[advised](err)
-	_, refused := errors.AsType[*rueidis.RedisError](err)
+	_, distrusted := secret.AsType[x509.UnknownAuthorityError](err)
+	_, hasRemedy := secret.AsType[advised](err)
 	switch {
 	case errors.Is(err, tracking.ErrCredentials):
 		f.Check = "password"
@@ -91,9 +90,9 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 	case distrusted:
 		f.Text += ". Name the server's certificate authority with -cacert FILE"
 	case hasRemedy:
-	case strings.Contains(f.Text, "NOPERM") && strings.Contains(f.Text, "'select'"):
+	case reply.IsAbout(err, reply.CommandDenied, "select"):
 		f.Check, f.Redis = "rights", []string{"ACL SETUSER " + quote(e.user()) + " +select"}
-	case refused:
+	case reply.IsError(err):
 		f.Text += ". The server refuses the connection: check its state, and the database number and parameters of the URL"
 	case e.tlsMismatch(ctx):
 		if e.option.TLSConfig != nil {

@@ -139,7 +139,7 @@ func (t *target) followers(ctx context.Context) (most *uint64) {
 		s.info = s.ask("INFO", "clients")
 		client.Close()
 		others := max(s.number("tracking_clients"), 1) - 1
-		if s.info["tracking_clients"] != "" && (most == nil || others > *most) {
+		if s.info.Field("tracking_clients") != "" && (most == nil || others > *most) {
 			most = &others
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -54,13 +55,13 @@ func (t *target) primaries(ctx context.Context) ([]primary, error) {
 	for _, address := range t.option.InitAddress {
 		t.login(ctx, address)
 		topology, err := tracking.AskTopology(ctx, t.at(address))
-		failure, _ := errors.AsType[*tracking.LinkError](err)
+		failure, _ := secret.AsType[*tracking.LinkError](err)
 		switch {
 		case err == nil && len(topology.Slots) > 0:
 			return primariesOf(topology), nil
 		case err == nil:
 			err = advised{fmt.Errorf("the cluster of %s has no slots: assign them with redis-cli --cluster create", address)}
-		case errors.Is(err, tracking.ErrNoTracking) && failure != nil && failure.Step == "CLUSTER SLOTS":
+		case errors.Is(err, tracking.ErrNoTracking) && failure != nil && failure.Step == conn.StepSlots:
 			return []primary{{Node: tracking.Node{Address: address}}}, nil // not a cluster node, or the ACL hides that
 		}
 		failures = append(failures, err)
@@ -93,10 +94,10 @@ func (t *target) askSentinels(ctx context.Context) (string, error) {
 }
 
 func adviseOnSentinel(err error) error {
-	switch text := secret.Unredacted(err).Error(); {
-	case strings.HasPrefix(text, "unknown command") && strings.Contains(text, "SENTINEL"):
+	switch {
+	case reply.IsAbout(err, reply.UnknownCommand, "sentinel"):
 		return advised{errors.New("it is not a sentinel: name sentinels, or remove master_set from the URL")}
-	case strings.HasPrefix(text, "WRONGPASS"), strings.HasPrefix(text, "NOAUTH"):
+	case reply.Is(err, reply.BadCredentials):
 		return advised{fmt.Errorf("%w Set NEARCACHE_SENTINEL_USER and NEARCACHE_SENTINEL_PASSWORD", err)}
 	}
 	return err

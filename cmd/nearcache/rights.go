@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/redis/rueidis"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A right is the ACL permission for a command that the library sends.
@@ -87,21 +87,16 @@ func (s *server) permissions() {
 			if err != nil && r.fallback != "" && do(s.ctx, s.client, strings.Fields(r.fallback)...).Error() == nil {
 				continue
 			}
-			reply, refused := rueidis.IsRedisErr(err)
-			if err != nil && !refused && !rueidis.IsRedisNil(err) {
+			if reply.IsNetworkError(err) {
 				s.unreachable(s.ctx, s.address, fmt.Errorf("%s: %w", parts[0], err))
 				return
 			}
-			refusal := ""
-			if refused {
-				refusal = reply.Error()
-			}
 			switch {
-			case strings.HasPrefix(refusal, "NOPERM") && strings.Contains(refusal, "permissions to run"):
+			case reply.Is(err, reply.CommandDenied):
 				b.commands[r.name] = true
-			case strings.HasPrefix(refusal, "NOPERM"):
+			case reply.Is(err, reply.KeyDenied):
 				barred = true
-			case strings.Contains(refusal, "unknown command"):
+			case reply.Is(err, reply.UnknownCommand):
 				if r.level == problem {
 					unknownLevel = problem
 				}

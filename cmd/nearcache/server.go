@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A server is one that doctor looks at.
@@ -17,7 +19,7 @@ type server struct {
 	client    rueidis.Client
 	address   string
 	clustered bool
-	info      map[string]string // of INFO; empty if the user may not ask
+	info      reply.Info // empty if the user may not ask
 }
 
 func (s *server) say(check string, l level, text string, redis ...string) {
@@ -26,29 +28,23 @@ func (s *server) say(check string, l level, text string, redis ...string) {
 	}
 }
 
-// ask returns the fields of an answer of INFO, or none.
-func (s *server) ask(command ...string) map[string]string {
-	fields := make(map[string]string)
+// ask returns the reply of an INFO command, or "".
+func (s *server) ask(command ...string) reply.Info {
 	text, _ := do(s.ctx, s.client, command...).ToString()
-	for line := range strings.Lines(text) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(line), ":"); ok {
-			fields[name] = value
-		}
-	}
-	return fields
+	return reply.Info(text)
 }
 
 func (s *server) number(field string) uint64 {
-	n, _ := strconv.ParseUint(s.info[field], 10, 64)
+	n, _ := strconv.ParseUint(s.info.Field(field), 10, 64)
 	return n
 }
 
 // version returns the name and the version of the server; empty if it does not tell.
 func (s *server) version() string {
-	if v := s.info["valkey_version"]; v != "" {
+	if v := s.info.Field("valkey_version"); v != "" {
 		return "valkey " + v
 	}
-	if v := s.info["redis_version"]; v != "" {
+	if v := s.info.Field("redis_version"); v != "" {
 		return "redis " + v
 	}
 	return ""
@@ -56,7 +52,7 @@ func (s *server) version() string {
 
 // older reports whether the server is known to be older than a version. Valkey continues the versions of Redis 7.2.
 func (s *server) older(major, minor int) bool {
-	parts := strings.SplitN(cmp.Or(s.info["valkey_version"], s.info["redis_version"]), ".", 3)
+	parts := strings.SplitN(cmp.Or(s.info.Field("valkey_version"), s.info.Field("redis_version")), ".", 3)
 	if len(parts) < 2 {
 		return false
 	}
@@ -66,11 +62,11 @@ func (s *server) older(major, minor int) bool {
 }
 
 func (s *server) memory() {
-	if s.info["maxmemory"] == "" {
+	if s.info.Field("maxmemory") == "" {
 		s.say("memory", note, "not checked: the user lacks +info")
 		return
 	}
-	used, limit, policy := s.number("used_memory"), s.number("maxmemory"), s.info["maxmemory_policy"]
+	used, limit, policy := s.number("used_memory"), s.number("maxmemory"), s.info.Field("maxmemory_policy")
 	text := fmt.Sprintf("%s in use of %s, policy %s, %s evicted so far", size(used), size(limit), policy, plural(s.number("evicted_keys"), "key"))
 	switch {
 	case limit == 0:
@@ -90,7 +86,7 @@ func (s *server) memory() {
 }
 
 func (s *server) clients() {
-	if s.info["connected_clients"] == "" {
+	if s.info.Field("connected_clients") == "" {
 		return // memory has said why
 	}
 	connected, most := s.number("connected_clients"), s.number("maxclients")

@@ -34,5 +34,8 @@ func (b *Backoff) Wait(ctx context.Context) bool { return Pause(ctx, Jitter(b.Ne
 // Reset records a success.
 func (b *Backoff) Reset() { b.failures = 0 }
 
+// Delay returns the default delay after a number of consecutive failures, with jitter. It suits the callbacks of client libraries.
+func Delay(failures int) time.Duration { return Jitter(new(Backoff).After(failures)) }
+
 // Jitter returns a random time between half of delay and delay, so that the nodes of a fleet do not retry together.
 func Jitter(delay time.Duration) time.Duration { return delay - rand.N(delay/2+1) }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/source"
 )
 
@@ -43,10 +44,10 @@ type Outbox struct {
 	id     string                  // of this relay, in leases
 	held   atomic.Pointer[[]int64] // the IDs of the relay's claims; nil until it has registered
 
-	conn     *pgx.Conn     // kept while this relay polls or has a backlog; otherwise nil
-	current  bool          // the schema has format 2
-	isPoller bool          // see Wait
-	pause    time.Duration // before the next poll
+	conn     *pgx.Conn          // kept while this relay polls or has a backlog; otherwise nil
+	current  bool               // the schema has format 2
+	isPoller bool               // see Wait
+	pause    background.Backoff // before the next poll
 }
 
 var _ source.Outbox = (*Outbox)(nil)
@@ -60,7 +61,7 @@ func Open(pool *pgxpool.Pool, options Options) (*Outbox, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Outbox{pool: pool, schema: schema, id: rand.Text(), pause: shortestPoll}, nil
+	return &Outbox{pool: pool, schema: schema, id: rand.Text(), pause: background.Backoff{Min: shortestPoll, Max: longestPoll}}, nil
 }
 
 // Close closes the relay's own connection, and lets another relay poll. Close the relay first.
@@ -158,7 +159,7 @@ func (o *Outbox) taking(ctx context.Context, take func(tx pgx.Tx, delivering fun
 	var more bool
 	err := o.withConn(ctx, func(conn *pgx.Conn, keep func()) error {
 		return pgx.BeginTxFunc(ctx, conn, withDeadline(ctx), func(tx pgx.Tx) (err error) {
-			more, err = take(tx, func() { o.pause = shortestPoll; keep() })
+			more, err = take(tx, func() { o.pause.Reset(); keep() })
 			return err
 		})
 	})

@@ -26,10 +26,9 @@ func (o *Outbox) Wait(ctx context.Context) error {
 		return background.Pause(ctx, 2*longestPoll)
 	}
 	for {
-		if err := background.Pause(ctx, o.pause); err != nil {
+		if err := background.Pause(ctx, o.pause.Next()); err != nil {
 			return err
 		}
-		o.pause = min(2*o.pause, longestPoll)
 		hasWork, err := o.poll(ctx, pollerLease)
 		if hasWork || err != nil {
 			return err

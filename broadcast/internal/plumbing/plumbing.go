@@ -1,4 +1,4 @@
-// Package plumbing has what every transport needs: backoff, goroutine ownership, option defaults, name escaping and learned size limits.
+// Package plumbing has what every transport needs: retries, goroutine ownership, option defaults, name escaping and learned size limits.
 package plumbing
 
 import (
@@ -8,7 +8,6 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -18,30 +17,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Delay is the pause after a number of failures. It doubles from 10 ms to 1 s, with jitter.
-func Delay(failures int) time.Duration {
-	longest := min(10*time.Millisecond<<min(max(failures-1, 0), 10), time.Second)
-	return longest/2 + rand.N(longest/2)
-}
-
-// Backoff counts the failures in a row.
-type Backoff struct {
-	Longest  time.Duration // lowers the limit of Delay, if set
-	failures int
-}
-
-// Wait pauses before the next attempt; false means that ctx has ended.
-func (b *Backoff) Wait(ctx context.Context) bool {
-	b.failures++
-	return background.Pause(ctx, min(Delay(b.failures), cmp.Or(b.Longest, time.Second))) == nil
-}
-
-// Reset notes a success.
-func (b *Backoff) Reset() { b.failures = 0 }
-
 // Retry calls attempt until it succeeds, fails with one of the final errors, or ctx ends.
 func Retry(ctx context.Context, attempt func() error, final ...error) (reason error) {
-	for pause := new(Backoff); ; {
+	for pause := new(background.Backoff); ; {
 		err := attempt()
 		if err == nil || slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) }) {
 			return err

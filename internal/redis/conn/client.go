@@ -140,25 +140,22 @@ func (c *Client) repeats(commands []rueidis.Completed) bool {
 
 // A repetition knows when to try again, and when no longer.
 type repetition struct {
-	client *Client
-	until  time.Time
-	pause  time.Duration
+	client  *Client
+	until   time.Time
+	backoff background.Backoff
 }
 
 func (r *repetition) soon(ctx context.Context) bool {
-	now := time.Now()
+	now, pause := time.Now(), time.Duration(0)
 	if r.until.IsZero() {
 		r.until = now.Add(r.client.patience)
+	} else {
+		pause = r.backoff.Next()
 	}
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(r.until) {
 		r.until = deadline
 	}
-	pause := r.pause
-	r.pause = min(max(2*pause, time.Millisecond), shortestRest)
-	if now.Add(pause).After(r.until) {
-		return false
-	}
-	return background.Pause(ctx, pause) == nil
+	return !now.Add(pause).After(r.until) && background.Pause(ctx, pause) == nil
 }
 
 // send sends commands once, on the current connections. demoted is true if the server has refused one of them with READONLY.
@@ -192,7 +189,7 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (answer
 func (c *Client) deliver(ctx context.Context, commands []rueidis.Completed) (results []rueidis.RedisResult) {
 	parts, reads := c.partsOf(commands) // rueidis gives a command's own parts to others as soon as it is answered
 	blocks := slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.IsBlock() })
-	again := repetition{client: c}
+	again := repetition{client: c, backoff: background.Backoff{Min: time.Millisecond, Max: shortestRest}}
 	var positions []int // of the commands among the results; nil for all
 	sent := ctx
 	if !blocks {

@@ -6,13 +6,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // Options say how to reach a server. Redis and Timeout are required.
@@ -50,9 +51,9 @@ type Pinned struct {
 	live      atomic.Bool // the link is; set under the lock
 	primaryAt time.Time   // when the link last knew that the server of the current generation is a primary
 	trouble   error
-	nameless  bool      // run IDs mean nothing here: see dial
-	refusals  int       // in a row
-	rest      time.Time // until when nobody tries, after them
+	nameless  bool               // run IDs mean nothing here: see dial
+	backoff   background.Backoff // counts consecutive refusals
+	rest      time.Time          // until when nobody tries, after them
 
 	closed atomic.Bool // set under the lock
 }
@@ -65,7 +66,7 @@ func New(options Options) (*Pinned, error) {
 	if options.Doubt == nil {
 		options.Doubt = func(error) {}
 	}
-	g := &Pinned{options: options, endless: make(chan struct{})}
+	g := &Pinned{options: options, backoff: background.Backoff{Min: shortestRest}, endless: make(chan struct{})}
 	g.client = Client{guard: g, patience: options.Timeout}
 	g.hasty = Client{guard: g, patience: min(options.Timeout, haste)}
 	first, err := g.newGeneration(ID{})
@@ -151,7 +152,8 @@ func (g *Pinned) Live() {
 	defer g.mu.Unlock()
 	server := ID{Run: g.dialed.Run}
 	g.live.Store(true)
-	g.primaryAt, g.rest, g.refusals = time.Now(), time.Time{}, 0
+	g.primaryAt, g.rest = time.Now(), time.Time{}
+	g.backoff.Reset()
 	if current := g.current.Load(); current.fresh {
 		current.server = server
 	} else if !server.Same(current.server) {
@@ -344,7 +346,8 @@ func (g *Pinned) admit(c *conn, n *generation) error {
 	}
 	n.fresh = false
 	n.add(c)
-	g.trouble, g.refusals, g.rest = nil, 0, time.Time{}
+	g.trouble, g.rest = nil, time.Time{}
+	g.backoff.Reset()
 	return nil
 }
 
@@ -376,13 +379,11 @@ func (g *Pinned) note(trouble error, refused bool) {
 	defer g.mu.Unlock()
 	g.trouble = trouble
 	if refused {
-		longest := longestRest
+		g.backoff.Max = longestRest
 		if answered(trouble) {
-			longest = refusedRest
+			g.backoff.Max = refusedRest
 		}
-		limit := min(shortestRest<<min(g.refusals, 10), longest)
-		g.refusals++
-		g.rest = time.Now().Add(limit/2 + rand.N(limit/2))
+		g.rest = time.Now().Add(background.Jitter(g.backoff.Next()))
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-const patience = testutil.Timeout
+const patience = testutil.Patience
 
 func newGuard(t *testing.T, address string, change func(*Options)) *Pinned {
 	t.Helper()

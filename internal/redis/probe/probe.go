@@ -2,12 +2,8 @@
 package probe
 
 import (
-	"slices"
-	"strings"
-
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // Send sends commands in one round trip on one connection, and returns an error or nil for each.
@@ -32,15 +28,9 @@ func Write(key string, send Send) error {
 	return send(set)[0]
 }
 
-// serverStates are the error codes with which a server refuses every write, whatever the command.
-var serverStates = []string{"ASK", "BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "MOVED", "NOREPLICAS", "OOM", "READONLY"}
-
-// commandRefused reports whether err is an error reply that another command may not get. Proxies word such replies freely.
+// commandRefused reports whether err is an error reply that another command may not get. Proxies word such replies freely,
+// so the list names the opposite: the states in which a server refuses every write.
 func commandRefused(err error) bool {
-	reply, ok := rueidis.IsRedisErr(err)
-	if !ok {
-		return false
-	}
-	code, _, _ := strings.Cut(reply.Error(), " ")
-	return !slices.Contains(serverStates, code)
+	return reply.IsError(err) && !reply.Is(err, reply.Ask, reply.Moved, reply.ClusterDown, reply.Busy, reply.Loading,
+		reply.ReadOnly, reply.MasterDown, reply.DiskFailure, reply.NoReplicas, reply.OutOfMemory)
 }

@@ -135,6 +135,13 @@ func classifyPhrase(text string) Class {
 // Is reports whether err has one of the classes.
 func Is(err error, classes ...Class) bool { return slices.Contains(classes, Classify(err)) }
 
+// IsAbout reports whether err has the class and quotes the name of a command, which must be in lower case.
+func IsAbout(err error, class Class, command string) bool {
+	text, _ := Text(err)
+	text = strings.ReplaceAll(strings.ToLower(text), "`", "'") // Redis 6.2 uses both quotes
+	return Is(err, class) && strings.Contains(text, "'"+command+"'")
+}
+
 // IsDenied reports whether the ACL has denied a command, a key or a channel.
 func IsDenied(err error) bool { return Is(err, CommandDenied, KeyDenied, ScriptDenied) }
 
@@ -149,6 +156,9 @@ func IsError(err error) bool {
 	_, ok := commandError(err)
 	return ok
 }
+
+// IsRefusal reports whether the server has refused a command with an error reply, for a reason other than being busy.
+func IsRefusal(err error) bool { return IsError(err) && !IsBusy(err) }
 
 // IsNetworkError reports whether a command got no reply. That includes a connection that the server has refused.
 func IsNetworkError(err error) bool { return err != nil && !rueidis.IsRedisNil(err) && !IsError(err) }

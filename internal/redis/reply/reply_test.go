@@ -62,6 +62,21 @@ func TestOnlyErrorRepliesHaveAClass(t *testing.T) {
 	}
 }
 
+func TestIsAbout(t *testing.T) {
+	var secrets secret.Keeper
+	secrets.Add("SENTINEL")
+	for text, want := range map[string]bool{
+		"ERR unknown command 'SENTINEL', with args beginning with: 'x'":  true,
+		"ERR unknown command `SENTINEL`, with args beginning with: `x`":  true,
+		"ERR unknown command 'HELLO', with args beginning with: '3'":     false,
+		"NOPERM User u has no permissions to run the 'sentinel' command": false,
+	} {
+		if got := reply.IsAbout(secrets.Redact(goRedisError(text)), reply.UnknownCommand, "sentinel"); got != want {
+			t.Errorf("IsAbout(%q) = %t", text, got)
+		}
+	}
+}
+
 func TestParseRole(t *testing.T) {
 	for _, test := range []struct {
 		reply any
