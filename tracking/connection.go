@@ -15,30 +15,29 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A connection is one dedicated RESP3 connection to one server. Only what this package asks for travels on it: there is no
-// pipeline beside it, no retry, no background PING and no automatic reconnect.
-type connection struct {
+// A dedicatedConn is one RESP3 connection to one server. It carries only this package's commands: there is no shared pipeline, no
+// retry, no background PING and no automatic reconnect.
+type dedicatedConn struct {
 	client    rueidis.Client
 	dedicated rueidis.DedicatedClient
-	socket    *socket    // nil if the server could not be reached
-	failure   *LinkError // why the connection is unusable from the start
+	socket    *socket    // nil if the dial failed
+	failure   *LinkError // why the connection could not be set up
 	secrets   secret.Keeper
 
-	// renew asks for new credentials, and renewAt is when; nil and zero if those that there are have no end.
+	// renew fetches new credentials at renewAt. renewAt is zero if the current credentials do not expire.
 	renew   func() (rueidis.AuthCredentials, error)
 	renewAt time.Time
 }
 
-// errNoPipeline makes rueidis leave out the connection for shared pipelining that it opens before anything else.
+// errNoPipeline makes rueidis skip the shared pipeline connection that it opens first.
 var errNoPipeline = errors.New("tracking: no connection for pipelining is wanted")
 
-// connect dials the server in redis.InitAddress[0] and lets rueidis say HELLO with the credentials. If HELLO fails, the next
-// command does.
+// connect dials redis.InitAddress[0] and lets rueidis send HELLO with the credentials. If HELLO fails, the next command fails.
 //
-// The context bounds connect, and every command until settled is called: when the context ends, the socket is closed. settled
-// reports false if it has been closed. broken is called at least once when the socket fails or is closed, on the goroutine that
-// noticed, before rueidis learns of it.
-func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, broken func(error)) (settled func() bool) {
+// The end of ctx closes the socket until detach is called, so ctx bounds connect and all commands until then. detach reports false
+// if ctx has closed the socket. onError is called at least once when the socket fails or is closed. It runs on the goroutine that
+// detects this, before rueidis does.
+func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption, onError func(error)) (detach func() bool) {
 	redis = usercode.Redis(redis)
 	c.secrets.Watch(&redis)
 	address := redis.InitAddress[0]
@@ -48,19 +47,19 @@ func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, br
 		Password:           redis.Password,
 		ClientName:         redis.ClientName,
 		ClientNoEvict:      redis.ClientNoEvict,
-		ClientSetInfo:      rueidis.DisableClientSetInfo, // needs a right of its own
+		ClientSetInfo:      rueidis.DisableClientSetInfo, // needs its own ACL permission
 		ReadBufferEachConn: redis.ReadBufferEachConn,
 
 		ForceSingleClient:   true,
 		PipelineMultiplex:   -1,
 		BlockingPoolSize:    1,
-		RingScaleEachConn:   3, // at most three commands are ever queued: a round trip and two of rueidis's own at the end
+		RingScaleEachConn:   3, // at most three commands are queued: a round trip, and two that rueidis sends when closing
 		WriteBufferEachConn: 4096,
 		DisableCache:        true,
-		DisableRetry:        true, // a repeated question would be a second one outstanding
+		DisableRetry:        true, // a retry would put a second command in flight
 	}
 	option.Dialer.Timeout = redis.Dialer.Timeout
-	option.Dialer.KeepAlive = -1 // turns off rueidis's background PING, a second question outstanding too
+	option.Dialer.KeepAlive = -1 // disables rueidis's background PING, which would also be a second command in flight
 
 	if redis.AuthCredentialsFn != nil {
 		option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
@@ -70,13 +69,13 @@ func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, br
 			}
 			c.renewAt = credentials.RefreshAfter
 			c.renew = func() (rueidis.AuthCredentials, error) { return redis.AuthCredentialsFn(about) }
-			// rueidis does not refresh a dedicated connection, and takes one that was due before it was handed out for expired.
+			// rueidis never refreshes a dedicated connection, and treats one that is already due as expired.
 			credentials.RefreshAfter = time.Time{}
 			return credentials, err
 		}
 	}
-	settled = func() bool { return true }
-	pipeline := true // the first connection that rueidis asks for
+	detach = func() bool { return true }
+	pipeline := true // rueidis dials the pipeline connection first
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
 		if pipeline {
 			pipeline = false
@@ -90,23 +89,23 @@ func (c *connection) connect(ctx context.Context, redis rueidis.ClientOption, br
 			}
 			return nil, err
 		}
-		c.socket = &socket{Conn: raw, broken: broken}
-		settled = context.AfterFunc(ctx, func() { _ = c.socket.Close() })
+		c.socket = &socket{Conn: raw, onError: onError}
+		detach = context.AfterFunc(ctx, func() { _ = c.socket.Close() })
 		return c.socket, nil
 	}
 
 	client, err := rueidis.NewClient(option)
 	if client == nil {
 		c.failure = &LinkError{Address: address, Step: "connect", Kind: ErrLinkDown, Cause: err}
-		return settled
+		return detach
 	}
 	c.client = client
 	c.dedicated, _ = client.Dedicate()
-	return settled
+	return detach
 }
 
 // do sends one command and returns its reply.
-func (c *connection) do(ctx context.Context, command ...string) (any, error) {
+func (c *dedicatedConn) do(ctx context.Context, command ...string) (any, error) {
 	result := c.dedicated.Do(ctx, c.dedicated.B().Arbitrary(command...).Build())
 	message, err := result.ToMessage()
 	if err != nil {
@@ -115,53 +114,50 @@ func (c *connection) do(ctx context.Context, command ...string) (any, error) {
 	return message.ToAny()
 }
 
-// An answer is the reply to a command, or why there is none.
-type answer struct {
+// A response is the reply to a command, or an error.
+type response struct {
 	value any
 	err   error
 }
 
-// doTogether sends the commands of several questions at once. It is for the time before settled is called: the end of ctx closes
-// the socket, and that ends the wait.
+// doMulti sends several requests in one round trip. Use it only before detach: the end of ctx closes the socket, which ends the wait.
 //
-// rueidis would return at the end of ctx without the answers that have come, and nobody could say which one is missing. So it has
-// openGrace to notice the closed socket.
-func (c *connection) doTogether(ctx context.Context, questions []question) []answer {
-	commands := make(rueidis.Commands, len(questions))
-	for i, q := range questions {
-		commands[i] = c.dedicated.B().Arbitrary(q.command...).Build()
+// With ctx itself, rueidis would discard the replies that have arrived, and hide which one is missing. It therefore gets openGrace
+// to detect the closed socket.
+func (c *dedicatedConn) doMulti(ctx context.Context, requests []request) []response {
+	commands := make(rueidis.Commands, len(requests))
+	for i, req := range requests {
+		commands[i] = c.dedicated.B().Arbitrary(req.command...).Build()
 	}
-	answers := make([]answer, len(questions))
-	patient, giveUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer giveUp()
+	responses := make([]response, len(requests))
+	grace, stopWaiting := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopWaiting()
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(openGrace):
-			giveUp()
-		case <-patient.Done():
+			stopWaiting()
+		case <-grace.Done():
 		}
 	})
 	defer stop()
-	for i, result := range c.dedicated.DoMulti(patient, commands...) {
+	for i, result := range c.dedicated.DoMulti(grace, commands...) {
 		message, err := result.ToMessage()
 		if err == nil {
-			answers[i].value, err = message.ToAny()
+			responses[i].value, err = message.ToAny()
 		}
-		answers[i].err = err
+		responses[i].err = err
 	}
-	return answers
+	return responses
 }
 
-// receive starts the goroutine that reads the connection and passes pushes to onPush. Before that goroutine runs, rueidis reads
-// only while a command waits for its reply, and drops the pushes that it meets. onPush(nil) means a null push or the end of the
-// connection.
-func (c *connection) receive(onPush func(keys []rueidis.RedisMessage)) {
+// receive starts the goroutine that reads the connection and passes pushes to onPush. Until then, rueidis reads only while a command
+// waits for its reply, and drops pushes. onPush(nil) means a null push or the end of the connection.
+func (c *dedicatedConn) receive(onPush func(keys []rueidis.RedisMessage)) {
 	c.dedicated.SetOnInvalidations(onPush)
 }
 
-// discard closes the connection and waits until rueidis has let go of it. The socket is closed first: rueidis would ask for a
-// last answer on it and wait.
-func (c *connection) discard() {
+// discard closes the connection and waits for rueidis to release it. The socket closes first, or rueidis would wait for a last reply.
+func (c *dedicatedConn) discard() {
 	if c.socket != nil {
 		_ = c.socket.Close()
 	}
@@ -173,12 +169,11 @@ func (c *connection) discard() {
 	}
 }
 
-// A socket reports the end of the connection the moment that it shows, on the goroutine that met it. rueidis tells only after it
-// has cleaned up.
+// A socket reports a broken connection immediately, on the goroutine that detects it. rueidis reports it only after its cleanup.
 type socket struct {
 	net.Conn
-	broken func(error)
-	closed atomic.Bool
+	onError func(error)
+	closed  atomic.Bool
 }
 
 var errUnreadable = errors.New("the connection was closed: the server sent something that is not RESP3")
@@ -186,32 +181,30 @@ var errUnreadable = errors.New("the connection was closed: the server sent somet
 func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
-		s.broken(err)
+		s.onError(err)
 	}
 	return n, err
 }
 
-// Write fails once anybody has called Close. rueidis's writer ends at its first failing write after Close, and would wait for
-// ever without one.
+// Write fails after Close. rueidis's writer exits only at its first failed write after Close, and would otherwise wait forever.
 func (s *socket) Write(b []byte) (int, error) {
 	if s.closed.Load() {
 		return 0, net.ErrClosed
 	}
 	n, err := s.Conn.Write(b)
 	if err != nil {
-		s.broken(err)
+		s.onError(err)
 	}
 	return n, err
 }
 
-// Close closes the socket under TLS directly: a close_notify would wait for a peer that may be gone. Only the first call waits
-// for the socket to be closed.
+// Close bypasses TLS, because close_notify would wait for a peer that may be gone. Only the first call waits for the socket to close.
 func (s *socket) Close() error {
 	if !s.closed.CompareAndSwap(false, true) {
 		return nil
 	}
-	// This package gives its own reasons before it closes; who closes without one is rueidis, on a message that it cannot read.
-	s.broken(errUnreadable)
+	// This package reports its own reason before it closes. rueidis closes without one, after a message that it cannot parse.
+	s.onError(errUnreadable)
 	if secure, ok := s.Conn.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn().Close()
 	}

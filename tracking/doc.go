@@ -1,69 +1,64 @@
-// Package tracking tells a program which keys of a Redis server change, over one connection that it can trust or knows that it
-// cannot.
+// Package tracking reports which keys of a Redis server change, and reports when it can no longer guarantee that.
 //
-// A [Tracker] holds a link to one server. The link is a dedicated RESP3 connection with CLIENT TRACKING ON BCAST, on which the
-// server announces every write to a key under the given prefixes. What a program keeps in memory of those keys is then current
-// up to a known moment, the as-of time, for as long as the link lives. When the link's continuity is in doubt, its [Handler]
-// is told so before anything else happens.
+// A [Tracker] keeps a tracking connection to one server: a dedicated RESP3 connection with CLIENT TRACKING ON BCAST. The server
+// pushes an invalidation on it for every write under the given prefixes. While the connection is live, in-memory copies of those
+// keys are current up to a known instant, the watermark (asOf). If a push may have been lost, the [Handler] is told first.
 //
 // # Guarantees
 //
-// Consistency. All of them hold between one call of [Handler.Live] and the next [Handler.Lost]:
+// Consistency. These guarantees hold from a call of [Handler.Live] to the next call of [Handler.Lost]:
 //
-//   - Every write that the server acknowledges to anybody after Live began is announced by Invalidate or Flush, unless Lost
-//     comes first. A value that was read from this server after Live returned may therefore be kept until one of the three.
-//   - [Handler.Confirm] (t) says that every write acknowledged before t has been announced. It is called with increasing times,
-//     about once a [Options.Heartbeat], and t is then between one heartbeat and two old.
-//   - When [Tracker.Fence] returns nil, every write acknowledged before it was called has been announced.
-//   - A server that is not a primary, or no longer one, confirms nothing: its role is the answer to every heartbeat.
+//   - Every write that the server acknowledges after Live began causes Invalidate or Flush, unless Lost comes first. A value
+//     read from this server after Live returned may therefore be kept until one of these three calls.
+//   - [Handler.Confirm] (t) means that every write acknowledged before t has been delivered. It is called with increasing
+//     times, about once per [Options.Heartbeat], and t is then one to two heartbeats old.
+//   - When [Tracker.Fence] returns nil, every write acknowledged before the call has been delivered.
+//   - A server that is not a primary, or no longer one, confirms nothing: every heartbeat checks its role.
 //
-// Time is this process's monotonic clock. No clock of the server is used.
+// All times come from this process's monotonic clock, never from the server's clock.
 //
-// One question is not enough. The server collects announcements and sends them once per turn of its event loop. With I/O
-// threads a reply may overtake the announcement of a write that was acknowledged before the question was asked. A full turn
-// lies between two questions asked one after the other. So all round trips on a link are serialised, and there is never more
-// than one outstanding. The answer to one confirms everything before the one before it was sent. A fence is two that were
-// started after it was called.
+// One round trip is not enough. The server collects invalidations and pushes them once per iteration of its event loop. With I/O
+// threads, a reply can overtake the push for a write that was acknowledged before the command was sent. A full iteration lies
+// between two consecutive round trips, so a tracking connection has at most one in flight. Each reply confirms the writes before
+// the start of the previous round trip. A fence waits for two round trips that start after the call.
 //
-// Ordering. The methods of a Handler are called one at a time. Announcements come in the order in which the server sent them;
-// within one turn of its event loop the server groups them by prefix and mentions each key once. After Lost nothing of the old
-// connection is passed on, whatever was still in flight.
+// Ordering. The methods of a Handler are called one at a time. Invalidations arrive in the order in which the server sent them.
+// Within one iteration of its event loop, the server groups them by prefix and names each key once. After Lost, nothing from the
+// old connection is delivered, even if it was in flight.
 //
-// Delivery. At least once while the link lives. A key may be announced that has not changed, and the program's own writes come
-// back like anybody's. A push of more than [MaxPushKeys] keys becomes a Flush; FLUSHALL and FLUSHDB of any database are one.
+// Delivery. At least once while the connection is live. An unchanged key may be invalidated, and so are the program's own writes.
+// A push of more than [MaxPushKeys] keys causes a Flush, as do FLUSHALL and FLUSHDB of any database.
 //
-// Databases. The server names the key and not the database it is in: a write to the key in any database is announced.
+// Databases. A push names the key but not its database, so a write in any database invalidates the key.
 //
-// Blocking. Invalidate and Flush run on the goroutine that reads the connection. A handler that blocks there delays the
-// heartbeat's answers; past [Options.Deadline] that looks like a dead server, and the link is given up. Fence waits for two
-// round trips; callers share them.
+// Blocking. Invalidate and Flush run on the goroutine that reads the connection, so a blocking handler delays heartbeat replies.
+// After [Options.Deadline] the server looks dead and the connection is dropped. Concurrent fences share their two round trips.
 //
-// Goroutine-safety. All methods of a Tracker may be called from any goroutine, but Close, Fence and Doubt never from a Handler.
+// Goroutine safety. All methods of a Tracker are safe for concurrent use. A Handler must not call Close, Fence or Doubt.
 //
-// # What is not announced
+// # Changes without an invalidation
 //
-// SWAPDB, the stream commands that only touch consumer groups, and FUNCTION LOAD. An expired key is announced when the server
-// gets round to deleting it, which may be long after. Never rely on that: bound the life of a copy by the key's own. Writes
-// that a failover loses are lost without a word. A primary that is cut off from its cluster goes on announcing its own writes
-// only.
+// SWAPDB, FUNCTION LOAD and stream commands that only touch consumer groups cause no push. An expired key is invalidated when the
+// server deletes it, which may be much later. Do not rely on that push: limit the TTL of a copy to the key's TTL. Writes that a
+// failover loses cause no push. A primary that is partitioned from its cluster reports only its own writes.
 //
-// # What it costs
+// # Cost
 //
-// One connection per Tracker, one small command each way per heartbeat. On the server each distinct prefix that any client
-// tracks costs every write some tens of nanoseconds, whether it matches or not. A write that matches costs a push to each
-// tracker. So use few and short prefixes, the same ones in every process. Pushes count against client-output-buffer-limit
-// normal; a client too slow for its limit is disconnected, never skipped over.
+// A Tracker uses one connection, and one small command and reply per heartbeat. Each distinct prefix that any client tracks adds
+// tens of nanoseconds to every write on the server, matching or not. A matching write costs one push per tracker. Use few, short
+// prefixes, and the same ones in every process. Pushes count against client-output-buffer-limit normal. The server disconnects a
+// client that exceeds the limit, and never skips a push.
 //
-// # Rights
+// # ACL
 //
-// The smallest set of rights under which everything works, with no key and no channel:
+// The minimal ACL needs no key and no channel:
 //
 //	ACL SETUSER name on >password +client|tracking +role
 //
-// HELLO needs none. If ROLE is refused the link asks INFO replication, so +info may stand in for +role.
-// With +client|trackinginfo the server's view of the link is checked as well; without it, each new link
-// leaves a line in ACL LOG and nothing else. [Probe] also needs +set and the right to write keys under its prefix.
+// HELLO needs no permission. If ROLE is refused, the tracker sends INFO replication, so +info can replace +role. With
+// +client|trackinginfo, the tracker also verifies the server's view of the connection. Without it, each new connection only adds
+// an entry to ACL LOG. [Probe] also needs +set and write access to the keys under its prefix.
 //
-// The server must be Redis 6.2 or later, or Valkey, reached directly or through a proxy that passes RESP3 pushes on. [Probe]
-// proves it: some proxies, and every server asked in RESP2, accept the command and announce nothing.
+// The server must be Redis 6.2 or later, or Valkey, reached directly or through a proxy that forwards RESP3 pushes. [Probe]
+// verifies this: some proxies, and every server on a RESP2 connection, accept CLIENT TRACKING and push nothing.
 package tracking

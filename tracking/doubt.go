@@ -2,18 +2,18 @@ package tracking
 
 import "github.com/go-nearcache/nearcache/internal/redis/conn"
 
-// Doubt gives up the link that is live under this [Status.Epoch], as if its connection had failed, and a new link is made. Call
-// it if you have evidence that the link does not announce what it should: a write that was acknowledged before a fence and not
-// announced after it. The link itself cannot know that.
+// Doubt drops the connection that is live in this [Status.Epoch], as if it had failed, and the tracker reconnects. Call it with
+// evidence of a missing push, such as a write that was acknowledged before a fence but not delivered by its end. The tracker
+// cannot detect that by itself.
 //
-// The handler has been told of the loss when Doubt returns. If that link is no longer the live one, Doubt does nothing. Like
-// Fence it must not be called from a Handler.
+// Handler.Lost has been called when Doubt returns. If that connection is no longer live, Doubt does nothing. A Handler must not
+// call Doubt.
 func (t *Tracker) Doubt(epoch uint64, evidence error) {
 	t.delivery.Lock()
-	l := t.current.Load()
-	current := l != nil && t.Status().Epoch == epoch
+	tc := t.current.Load()
+	current := tc != nil && t.Status().Epoch == epoch
 	t.delivery.Unlock()
 	if current {
-		l.fail(l.trouble(conn.StepDoubt, evidence, ""))
+		tc.fail(tc.transient(conn.StepDoubt, evidence, ""))
 	}
 }

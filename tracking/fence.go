@@ -9,32 +9,32 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// fences are the callers that wait for a link's round trips. Round trips are numbered from 1 in the order in which they are sent.
-// A caller that arrives when n have been sent is served once a later one than n confirms. That takes two round trips, both
-// started after the caller arrived. All who arrive between the same two round trips are one group.
-type fences struct {
-	kick background.Signal // holds a token when somebody waits who may have to be attended to now
+// A fenceQueue holds the callers of Fence. Round trips are numbered from 1 in the order in which they start. A caller that arrives
+// after n have started is released when a round trip later than n is confirmed. That takes two round trips, both started after the
+// caller arrived. Callers that arrive between the same two round trips form one group.
+type fenceQueue struct {
+	wakeup background.Signal // tells heartbeatLoop that a caller may be waiting
 
 	mu      sync.Mutex
 	started uint64
-	groups  []fenceGroup // by ascending after; never more than three
+	groups  []fenceGroup // sorted by after; at most three
 }
 
 type fenceGroup struct {
-	after uint64 // the number of round trips that had been started
+	after uint64 // how many round trips had started when the group formed
 	done  chan struct{}
 }
 
-// begin returns the number of a round trip that is about to be sent.
-func (f *fences) begin() uint64 {
+// begin returns the number of the round trip that is about to start.
+func (f *fenceQueue) begin() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.started++
 	return f.started
 }
 
-// join adds a caller and returns what is closed when it is served.
-func (f *fences) join() <-chan struct{} {
+// join adds a caller, and returns a channel that is closed on its release.
+func (f *fenceQueue) join() <-chan struct{} {
 	f.mu.Lock()
 	if last := len(f.groups) - 1; last >= 0 && f.groups[last].after == f.started {
 		done := f.groups[last].done
@@ -44,12 +44,12 @@ func (f *fences) join() <-chan struct{} {
 	done := make(chan struct{})
 	f.groups = append(f.groups, fenceGroup{after: f.started, done: done})
 	f.mu.Unlock()
-	f.kick.Give()
+	f.wakeup.Give()
 	return done
 }
 
-// release serves the callers that arrived before the confirmed round trip was started.
-func (f *fences) release(confirmed uint64) {
+// release releases the callers that arrived before the confirmed round trip started.
+func (f *fenceQueue) release(confirmed uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	served := 0
@@ -60,31 +60,31 @@ func (f *fences) release(confirmed uint64) {
 	f.groups = append(f.groups[:0], f.groups[served:]...)
 }
 
-func (f *fences) pending() bool {
+func (f *fenceQueue) pending() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.groups) > 0
 }
 
-// Fence returns nil once every write that the server had acknowledged when Fence was called has been passed to the handler. It
-// takes two round trips on the link, both started after the call. Callers who come at the same moment share them. Callers who
-// come while they are under way wait for later ones.
+// Fence returns nil once every write that the server acknowledged before the call has been passed to the handler. It takes two
+// round trips on the tracking connection, both started after the call. Simultaneous callers share them, and callers that arrive
+// while they are in flight wait for later ones.
 //
-// If the link is down, or goes down, the error wraps [ErrLinkDown] and comes at once. If the tracker is closed the error is
-// [ErrClosed], and if ctx ends first it is the cause of ctx. After an error the writes may have been announced all the same.
+// If the connection is down or goes down, Fence immediately returns an error that wraps [ErrLinkDown]. It returns [ErrClosed] if
+// the tracker is closed, and the cause of ctx if ctx ends first. After an error, the writes may still have been delivered.
 func (t *Tracker) Fence(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	l := t.current.Load()
-	if l == nil {
+	tc := t.current.Load()
+	if tc == nil {
 		return t.downError()
 	}
 	select {
-	case <-l.fences.join():
+	case <-tc.fences.join():
 		return nil
-	case <-l.down:
-		return downError(l.err)
+	case <-tc.down:
+		return downError(tc.err)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -97,7 +97,7 @@ func (t *Tracker) downError() error {
 	return downError(t.Status().LastError)
 }
 
-// downError makes any reason for a loss, a wrong role among them, an ErrLinkDown.
+// downError wraps ErrLinkDown around any reason for a lost connection, including a wrong role.
 func downError(reason error) error {
 	if errors.Is(reason, ErrClosed) {
 		return ErrClosed

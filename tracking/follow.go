@@ -7,14 +7,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// errPrefixes is why a link is given up that does not follow the right prefixes.
+// errPrefixes is the reason for dropping a connection that tracks outdated prefixes.
 var errPrefixes = errors.New("other prefixes are to be followed")
 
-// Follow changes what is followed: these prefixes from now on, in place of [Options.Prefixes]. A server takes the prefixes of a connection only once. So a live
-// link is given up as if its connection had failed, and the next one follows the new prefixes. What the old link has announced until then was right.
+// Follow replaces [Options.Prefixes]. A connection's prefixes are set only once, so a live connection is dropped as if it had
+// failed, and the next one tracks the new prefixes. What the old connection has delivered remains correct.
 //
-// The handler has been told of the loss when Follow returns, and no link that is live afterwards has the old prefixes. Like Fence, Follow must not be called from
-// a [Handler]. The error is about the prefixes: see [CheckPrefixes].
+// When Follow returns, the handler has been told of the loss, and no live connection has the old prefixes. A [Handler] must not
+// call Follow. An error means invalid prefixes: see [CheckPrefixes].
 func (t *Tracker) Follow(prefixes []string) error {
 	if t.options.All {
 		return errors.New("tracking: Follow: Options.All is set, and the tracker follows every key: open another one for some prefixes")
@@ -24,10 +24,10 @@ func (t *Tracker) Follow(prefixes []string) error {
 	}
 	t.delivery.Lock()
 	t.prefixes = slices.Clone(prefixes)
-	l := t.current.Load()
+	tc := t.current.Load()
 	t.delivery.Unlock()
-	if l != nil && !slices.Equal(l.prefixes, prefixes) {
-		l.fail(l.trouble(conn.StepPrefixes, errPrefixes, ""))
+	if tc != nil && !slices.Equal(tc.prefixes, prefixes) {
+		tc.fail(tc.transient(conn.StepPrefixes, errPrefixes, ""))
 	}
 	return nil
 }

@@ -2,43 +2,39 @@ package tracking
 
 import "time"
 
-// MaxPushKeys is the largest number of keys in one push that are passed to [Handler.Invalidate] one by one. A larger push becomes
-// one [Handler.Flush].
+// MaxPushKeys is the largest push whose keys are passed to [Handler.Invalidate] one by one. A larger push causes one [Handler.Flush].
 //
-// The server puts all that a turn of its event loop changed under a prefix into one push. So a script over a million keys makes a
-// push of a million keys. While a push is passed on, nothing else is read from the link: no announcement of another key, and no
-// answer to a heartbeat. A key costs about 0.3 µs to read and pass on, and what the handler takes for it. At this size that is
-// some 50 ms. Beyond it, to forget everything at once is faster.
+// The server sends one push per prefix and iteration of its event loop, so a script that writes a million keys causes a push of a
+// million keys. While a push is being delivered, no other push and no heartbeat reply is read. Reading and delivering a key takes
+// about 0.3 µs plus the handler's time, or about 50 ms at this limit. Above the limit, a flush is faster.
 const MaxPushKeys = 1 << 17
 
-// A Handler receives what a link learns. Its methods are called one at a time, in order, on changing goroutines. None may block,
-// do I/O, or call [Tracker.Fence], [Tracker.Doubt], [Tracker.Follow] or [Tracker.Close]. [Tracker.Status] may be called. A handler
-// that panics ends the program: otherwise what it covers would be stale for ever.
+// A Handler receives the events of a tracking connection. Its methods are called one at a time, in order, on varying goroutines.
+// They must not block, do I/O, or call [Tracker.Fence], [Tracker.Doubt], [Tracker.Follow] or [Tracker.Close]. They may call
+// [Tracker.Status]. A panic in a handler ends the program, because its cached data would otherwise stay stale forever.
 type Handler interface {
-	// Live says that the link is live: every write acknowledged from now on will be passed to Invalidate or Flush. Nothing that
-	// was read before Live returned may be kept. asOf is a moment just before the call; it serves until the first Confirm.
+	// Live reports that the connection is live: every write acknowledged from now on causes Invalidate or Flush. Nothing read
+	// before Live returned may be kept. asOf is an instant just before the call, and is the watermark until the first Confirm.
 	Live(asOf time.Time)
 
-	// Invalidate says that this key changed, in whichever database. It runs on the goroutine that reads the connection. The
-	// string may be kept.
+	// Invalidate reports that a key changed in some database. It runs on the goroutine that reads the connection, and may keep key.
 	Invalidate(key string)
 
-	// Flush says that anything may have changed: FLUSHALL or FLUSHDB of any database, a resynchronisation, a reload, a push too
-	// large for Invalidate ([MaxPushKeys]). The link stays live. It runs on the goroutine that reads the connection.
+	// Flush reports that any key may have changed: after FLUSHALL or FLUSHDB of any database, a resynchronization, a reload, or a
+	// push above [MaxPushKeys]. The connection stays live. Flush runs on the goroutine that reads the connection.
 	Flush()
 
-	// Lost says that the continuity of the link is in doubt: nothing that it covered may be served any longer. Lost is called
-	// first of all, on the goroutine that noticed, before the loss is logged and before a new connection is tried. It is also
-	// called, with [ErrClosed], when a live tracker is closed. If a key is being passed to Invalidate at that moment, that call
-	// ends first. The next call after Lost is Live, or that of Options.Resumed.
+	// Lost reports that pushes may be missing, so nothing that the connection covered may be served. It runs on the goroutine that
+	// detects the loss, before the loss is logged and before any reconnect. A running call of Invalidate finishes first. Closing a
+	// live tracker calls Lost with [ErrClosed]. The next call after Lost is Live or Options.Resumed.
 	Lost(err error)
 
-	// Confirm says that every write acknowledged before asOf has been passed to Invalidate or Flush.
+	// Confirm advances the watermark: every write acknowledged before asOf has been passed to Invalidate or Flush.
 	Confirm(asOf time.Time)
 }
 
-// An OverflowHandler is a Handler that tells a push that was too large for Invalidate from a flush of the server. For the former
-// Overflow is called in place of Flush, and has to do the same.
+// An OverflowHandler is a Handler that distinguishes a push above [MaxPushKeys] from a flush of the server. Such a push calls
+// Overflow instead of Flush. Overflow must have the same effect as Flush.
 type OverflowHandler interface {
 	Handler
 	Overflow()

@@ -16,269 +16,265 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// busyPause is how long a link waits before it asks a busy server again, if the heartbeat is not shorter.
-const busyPause = 20 * time.Millisecond
+// busyRetryDelay is the delay before a retry on a busy server, unless the heartbeat interval is shorter.
+const busyRetryDelay = 20 * time.Millisecond
 
-// A link is one connection with tracking on it, from the attempt to connect until it is given up. It goes from new to live to
-// down, or from new to down, and never back. A new attempt is a new link.
-type link struct {
-	tracker    *Tracker
-	prefixes   []string // that it follows
-	connection *connection
-	server     Server
-	fences     fences
-	node       string // its id in the cluster, if Options.Topology is set
+// A trackingConn is one tracking connection, from the dial until it is dropped. Its state goes from new to live to down, or from
+// new to down, and never back. Each reconnect creates a new trackingConn.
+type trackingConn struct {
+	tracker  *Tracker
+	prefixes []string // the tracked prefixes
+	conn     *dedicatedConn
+	server   Server
+	fences   fenceQueue
+	node     string // the server's cluster node ID, if Options.Topology is set
 
-	// The latest topology, and whether the next question is for the next one. Used by the goroutine that opens the link, then by that of serve.
-	topology Topology
-	slotsDue bool
+	// These fields belong to the goroutine that opens the connection and then runs heartbeatLoop.
+	topology     Topology      // the latest
+	slotsDue     bool          // the next heartbeat requests the slots
+	filtered     bool          // the server filters pushes by the user's ACL
+	aclDue       bool          // the next heartbeat checks the ACL
+	position     Position      // the latest, if Options.Position is set
+	refusedRoles int           // how many of roleCommands the server has refused
+	counter      changeCounter // the latest, if Options.Resumed is set
+	counterDue   time.Time     // when to read the counter again
+	opened       time.Time     // just before CLIENT TRACKING was sent
 
-	// Whether pushes depend on what the user may read, and whether the next question is for that: see rights.go. Used as the topology.
-	filtered, rightsDue bool
+	failOnce sync.Once
+	down     chan struct{} // closed first by fail
+	err      error         // the reason; readable once down is closed
 
-	position     Position // the latest, if Options.Position is set; as the topology
-	refusedRoles int      // how many of roleCommands the server has refused; as the topology
+	// These fields are guarded by tracker.delivery.
+	live       bool // between Live and Lost
+	missedPush bool // a push arrived before the connection was live, and was dropped
 
-	// The latest mark, and when to ask for the next one, if Options.Resumed is set; as the topology.
-	mark    mark
-	markDue time.Time
-	opened  time.Time // just before the link was asked to announce changes
-	early   bool      // a push has come before the link was live, and nobody was told; guarded by tracker.delivery
-
-	failing sync.Once
-	down    chan struct{} // closed by fail, first of all
-	err     error         // why; readable once down is closed
-
-	live bool // between Live and Lost; guarded by tracker.delivery
-
-	// The last round trip that was answered. Used by the goroutine of serve alone.
+	// The last completed round trip. Only heartbeatLoop uses it.
 	answered struct {
 		number uint64
 		sent   time.Time
-		took   [8]time.Duration // of the last ones
+		took   [8]time.Duration // durations of the most recent round trips
 	}
 }
 
-// open connects, turns tracking on, and makes sure of it and of the server's role. The link it returns is not live yet.
-func (t *Tracker) open(ctx context.Context) (*link, error) {
+// open connects, enables tracking, and verifies tracking and the server's role. The returned connection is not live yet.
+func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
 	ctx, cancel := withTimeout(ctx, t.options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
-	l := &link{tracker: t, prefixes: t.followed(), connection: new(connection), down: make(chan struct{})}
-	l.fences.kick = background.NewSignal()
-	settled := l.connection.connect(ctx, t.options.Redis, l.fail)
-	err := l.handshake(ctx)
-	if !settled() && err == nil {
-		err = l.trouble("connect", context.Cause(ctx), "")
+	tc := &trackingConn{tracker: t, prefixes: t.followed(), conn: new(dedicatedConn), down: make(chan struct{})}
+	tc.fences.wakeup = background.NewSignal()
+	detach := tc.conn.connect(ctx, t.options.Redis, tc.fail)
+	err := tc.handshake(ctx)
+	if !detach() && err == nil {
+		err = tc.transient("connect", context.Cause(ctx), "")
 	}
 	if err != nil {
-		l.fail(err)
-		t.discard(l)
+		tc.fail(err)
+		t.discard(tc)
 		return nil, err
 	}
-	return l, nil
+	return tc, nil
 }
 
-// handshake sends the commands that make a connection a link. Their order matters. The reader must run before the first push can
-// come. Prefixes are sent once, on a fresh connection, all in one command.
-func (l *link) handshake(ctx context.Context) error {
-	if failure := l.connection.failure; failure != nil {
+// handshake turns a new connection into a tracking connection. The order matters: the reader must run before the first push can
+// arrive. All prefixes are sent once, in one command, on a new connection.
+func (tc *trackingConn) handshake(ctx context.Context) error {
+	if failure := tc.conn.failure; failure != nil {
 		return failure
 	}
-	value, err := l.connection.do(ctx, "HELLO", "3")
-	if failure := l.connection.failure; failure != nil {
+	value, err := tc.conn.do(ctx, "HELLO", "3")
+	if failure := tc.conn.failure; failure != nil {
 		return failure
 	}
 	if err != nil {
-		return l.helloTrouble(causeOf(ctx, err))
+		return tc.helloError(causeOf(ctx, err))
 	}
 	hello, err := parseHello(value)
 	if err != nil {
-		return l.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
+		return tc.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
 	}
-	if hello.mode == modeCluster && l.tracker.options.Topology == nil && !l.tracker.options.Replica {
-		return l.failed("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "set Options.Topology, to be told when slots move")
+	if hello.mode == modeCluster && tc.tracker.options.Topology == nil && !tc.tracker.options.Replica {
+		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "set Options.Topology, to be told when slots move")
 	}
 	if hello.protocol != 3 {
-		return l.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol), "connect to the server itself: the proxy before it does not speak RESP3")
+		return tc.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol), "connect to the server itself: the proxy before it does not speak RESP3")
 	}
-	l.server = Server{Address: l.address(), Product: hello.product, Version: hello.version, Connection: hello.connection}
+	tc.server = Server{Address: tc.address(), Product: hello.product, Version: hello.version, Connection: hello.connection}
 
-	l.connection.receive(l.push)
-	questions := []question{l.turnOn(), l.isOn()}
-	if l.tracker.options.Resumed != nil {
-		questions = append(questions, l.markNow())
+	tc.conn.receive(tc.onPush)
+	requests := []request{tc.enableTracking(), tc.verifyTracking()}
+	if tc.tracker.options.Resumed != nil {
+		requests = append(requests, tc.counterRequest())
 	}
-	if l.filtered = l.server.filtersPushes(); l.filtered {
-		questions = append(questions, l.rights())
+	if tc.filtered = tc.server.filtersPushes(); tc.filtered {
+		requests = append(requests, tc.aclRequest())
 	}
-	questions = append(questions, l.role())
-	if l.tracker.options.Topology != nil {
-		questions = append(questions, l.id(), l.slots(&l.topology))
+	requests = append(requests, tc.roleRequest())
+	if tc.tracker.options.Topology != nil {
+		requests = append(requests, tc.nodeIDRequest(), tc.slotsRequest(&tc.topology))
 	}
-	l.opened = time.Now()
-	return l.putTogether(ctx, questions)
+	tc.opened = time.Now()
+	return tc.sendAll(ctx, requests)
 }
 
-// A question is a command whose answer is judged. Errors of judge that are no LinkError may mean anything.
-type question struct {
+// A request is a command with a check of its reply. An error from check that is not a LinkError is still unclassified.
+type request struct {
 	step    string
 	command []string
-	judge   func(value any, err error) error
+	check   func(value any, err error) error
 
-	// fallback returns what to ask if the server does not offer the command to this user. It may be nil.
-	fallback func() question
+	// fallback returns the request to send if the server refuses the command to this user. It may be nil.
+	fallback func() request
 }
 
-// put asks one question.
-func (l *link) put(ctx context.Context, q question) error {
-	value, err := l.connection.do(ctx, q.command...)
-	return l.judge(ctx, q, answer{value, err})
+// send sends one request and checks its reply.
+func (tc *trackingConn) send(ctx context.Context, req request) error {
+	value, err := tc.conn.do(ctx, req.command...)
+	return tc.check(ctx, req, response{value, err})
 }
 
-// judge judges the answer to a question, or asks its fallback.
-func (l *link) judge(ctx context.Context, q question, a answer) error {
-	if reply.IsRefusal(a.err) && q.fallback != nil {
-		return l.put(ctx, q.fallback())
+// check checks the response to a request, or sends the request's fallback.
+func (tc *trackingConn) check(ctx context.Context, req request, a response) error {
+	if reply.IsRefusal(a.err) && req.fallback != nil {
+		return tc.send(ctx, req.fallback())
 	}
-	return q.judge(a.value, a.err)
+	return req.check(a.value, a.err)
 }
 
-// putTogether asks questions in one round trip, and returns the first whose answer is not what it should be. If an answer is
-// missing at the end, the missing answer is the trouble, whatever the others seem to say. If something swallows an answer, the
-// next answer stands in its place.
-func (l *link) putTogether(ctx context.Context, questions []question) error {
-	answers := l.connection.doTogether(ctx, questions)
-	last := answers[len(answers)-1].err
+// sendAll sends requests in one round trip, and returns the error of the first check that fails. If the last reply is missing, that
+// is the error, whatever the other replies say: when a proxy drops a reply, the following replies shift into its place.
+func (tc *trackingConn) sendAll(ctx context.Context, requests []request) error {
+	responses := tc.conn.doMulti(ctx, requests)
+	last := responses[len(responses)-1].err
 	incomplete := last != nil && !reply.IsError(last)
-	for i, q := range questions {
-		switch err := l.judge(ctx, q, answers[i]); {
+	for i, req := range requests {
+		switch err := tc.check(ctx, req, responses[i]); {
 		case err == nil:
 		case incomplete:
-			return l.trouble(q.step, causeOf(ctx, last), "")
+			return tc.transient(req.step, causeOf(ctx, last), "")
 		default:
-			return l.handshakeTrouble(ctx, q.step, err)
+			return tc.handshakeError(ctx, req.step, err)
 		}
 	}
 	return nil
 }
 
-// turnOn has the server announce what is written under the prefixes.
-func (l *link) turnOn() question {
+// enableTracking makes the server push invalidations for the prefixes.
+func (tc *trackingConn) enableTracking() request {
 	command := []string{"CLIENT", "TRACKING", "ON", "BCAST"}
-	for _, prefix := range l.prefixes {
+	for _, prefix := range tc.prefixes {
 		command = append(command, "PREFIX", prefix)
 	}
 	const step = "CLIENT TRACKING"
-	return question{step: step, command: command, judge: func(value any, err error) error {
+	return request{step: step, command: command, check: func(value any, err error) error {
 		switch {
 		case reply.IsRefusal(err):
-			return l.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
+			return tc.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
 		case err == nil && value != "OK":
-			return l.noTracking(step, fmt.Errorf("the reply is not OK: %s", brief(value)), "connect to the server itself, without a proxy")
+			return tc.noTracking(step, fmt.Errorf("the reply is not OK: %s", excerpt(value)), "connect to the server itself, without a proxy")
 		}
 		return err
 	}}
 }
 
-// isOn asks for the server's own view of the link.
-func (l *link) isOn() question {
+// verifyTracking checks the server's own view of the connection.
+func (tc *trackingConn) verifyTracking() request {
 	const step = "CLIENT TRACKINGINFO"
-	return question{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, judge: func(value any, err error) error {
+	return request{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, check: func(value any, err error) error {
 		if err == nil {
-			if err := checkTracking(value, l.prefixes); err != nil {
-				return l.noTracking(step, err, "connect to the server itself, without a proxy")
+			if err := checkTracking(value, tc.prefixes); err != nil {
+				return tc.noTracking(step, err, "connect to the server itself, without a proxy")
 			}
 			return nil
 		}
 		if reply.IsRefusal(err) {
-			return nil // Redis 6.0 does not have it, and the user need not have the right to it
+			return nil // the command is optional: Redis 6.0 lacks it, and the ACL may deny it
 		}
 		return err
 	}}
 }
 
-func (l *link) handshakeTrouble(ctx context.Context, step string, err error) error {
+func (tc *trackingConn) handshakeError(ctx context.Context, step string, err error) error {
 	if _, isLinkError := errors.AsType[*LinkError](err); isLinkError {
 		return err
 	}
-	return l.trouble(step, causeOf(ctx, err), "")
+	return tc.transient(step, causeOf(ctx, err), "")
 }
 
-func (l *link) helloTrouble(err error) error {
+func (tc *trackingConn) helloError(err error) error {
 	switch reply.Classify(err) {
 	case reply.BadCredentials:
-		return l.failed("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
+		return tc.newError("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
 	case reply.NoProtocol:
-		return l.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")
+		return tc.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")
 	case reply.UnknownCommand:
-		return l.noTracking("HELLO 3", err, "use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
+		return tc.noTracking("HELLO 3", err, "use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
 	}
-	return l.trouble("HELLO 3", err, "")
+	return tc.transient("HELLO 3", err, "")
 }
 
-// goLive tells the handler that the link is live, unless it is down already.
-func (l *link) goLive() error {
-	t := l.tracker
+// goLive tells the handler that the connection is live, unless it is already down.
+func (tc *trackingConn) goLive() error {
+	t := tc.tracker
 	t.delivery.Lock()
 	defer t.delivery.Unlock()
-	if l.isDown() {
-		return l.err
+	if tc.isDown() {
+		return tc.err
 	}
-	if !slices.Equal(l.prefixes, t.prefixes) {
-		return l.trouble(conn.StepPrefixes, errPrefixes, "")
+	if !slices.Equal(tc.prefixes, t.prefixes) {
+		return tc.transient(conn.StepPrefixes, errPrefixes, "")
 	}
 	asOf, live := time.Now(), t.options.Handler.Live
-	if t.options.Resumed != nil && l.resumes() {
-		asOf, live = l.opened, t.options.Resumed
+	if t.options.Resumed != nil && tc.resumes() {
+		asOf, live = tc.opened, t.options.Resumed
 	}
-	t.becameLive(l, asOf)
-	t.current.Store(l)
-	l.live = true
+	t.recordLive(tc, asOf)
+	t.current.Store(tc)
+	tc.live = true
 	if t.options.Topology != nil {
-		t.options.Topology(l.topology)
+		t.options.Topology(tc.topology)
 	}
 	live(asOf)
 	return nil
 }
 
-func (l *link) isDown() bool {
+func (tc *trackingConn) isDown() bool {
 	select {
-	case <-l.down:
+	case <-tc.down:
 		return true
 	default:
 		return false
 	}
 }
 
-// fail gives the link up. The first caller says why, and no call returns before the handler knows.
-func (l *link) fail(err error) {
-	l.failing.Do(func() {
-		t := l.tracker
+// fail drops the connection. The first caller sets the reason, and no call returns before the handler has been told.
+func (tc *trackingConn) fail(err error) {
+	tc.failOnce.Do(func() {
+		t := tc.tracker
 		if _, ok := errors.AsType[*LinkError](err); !ok && !errors.Is(err, ErrClosed) {
-			err = &LinkError{Address: l.address(), Step: conn.StepConnection, Kind: ErrLinkDown, Cause: err}
+			err = &LinkError{Address: tc.address(), Step: conn.StepConnection, Kind: ErrLinkDown, Cause: err}
 		}
-		l.err = err
-		close(l.down)
+		tc.err = err
+		close(tc.down)
 		t.delivery.Lock()
 		defer t.delivery.Unlock()
-		if l.live {
-			l.live = false
+		if tc.live {
+			tc.live = false
 			t.options.Handler.Lost(err)
-			t.lost(err) // before there is no current link: who finds none looks here for the reason
+			t.recordLost(err) // first: a caller that finds no current connection reads the reason from the status
 			t.current.Store(nil)
 		}
 	})
 }
 
-// push passes the keys of one push to the handler. The goroutine that reads the connection calls it, with nil for a null push,
-// and also at the end of the connection, when the link is down already.
-func (l *link) push(keys []rueidis.RedisMessage) {
+// onPush passes the keys of one push to the handler. It runs on the goroutine that reads the connection. keys is nil for a null
+// push, and at the end of the connection, which is then already down.
+func (tc *trackingConn) onPush(keys []rueidis.RedisMessage) {
 	if len(keys) == 0 {
-		l.deliver(Handler.Flush)
+		tc.deliver(Handler.Flush)
 		return
 	}
 	if len(keys) > MaxPushKeys {
-		l.deliver(func(h Handler) {
+		tc.deliver(func(h Handler) {
 			if o, ok := h.(OverflowHandler); ok {
 				o.Overflow()
 			} else {
@@ -289,149 +285,148 @@ func (l *link) push(keys []rueidis.RedisMessage) {
 	}
 	for i := range keys {
 		key, err := keys[i].ToString()
-		if err != nil { // a name that is no string is a key we cannot name
-			l.deliver(Handler.Flush)
+		if err != nil { // the key is unknown if its name is not a string
+			tc.deliver(Handler.Flush)
 			return
 		}
-		if !l.deliverKey(key) {
+		if !tc.deliverKey(key) {
 			return
 		}
 	}
 }
 
-// deliverKey passes one key to the handler, and reports whether it was allowed to. It takes the lock anew for each key. That
-// costs some 40 ns, and a loss noticed elsewhere is then told after one key and not after a hundred thousand.
-func (l *link) deliverKey(key string) bool {
-	l.tracker.delivery.Lock()
-	defer l.tracker.delivery.Unlock()
-	if !l.mayDeliver() {
+// deliverKey passes one key to the handler, and reports whether that was allowed. Locking per key costs about 40 ns. In return, a
+// loss detected elsewhere is reported after one key instead of after a hundred thousand.
+func (tc *trackingConn) deliverKey(key string) bool {
+	tc.tracker.delivery.Lock()
+	defer tc.tracker.delivery.Unlock()
+	if !tc.mayDeliver() {
 		return false
 	}
-	l.tracker.options.Handler.Invalidate(key)
+	tc.tracker.options.Handler.Invalidate(key)
 	return true
 }
 
-// deliver makes one call to the handler, unless the link is not live.
-func (l *link) deliver(call func(Handler)) {
-	l.tracker.delivery.Lock()
-	defer l.tracker.delivery.Unlock()
-	if l.mayDeliver() {
-		call(l.tracker.options.Handler)
+// deliver makes one call to the handler if the connection is live.
+func (tc *trackingConn) deliver(call func(Handler)) {
+	tc.tracker.delivery.Lock()
+	defer tc.tracker.delivery.Unlock()
+	if tc.mayDeliver() {
+		call(tc.tracker.options.Handler)
 	}
 }
 
-// mayDeliver reports, under the delivery lock, whether the handler may be told something. Once the link is down it may not, even
-// if the goroutine that noticed the loss is still waiting for the lock to say so. What comes before the link is live is lost to the
-// handler.
-func (l *link) mayDeliver() bool {
-	l.early = l.early || !l.live
-	return l.live && !l.isDown()
+// mayDeliver reports whether the handler may be called. The caller holds the delivery lock. Delivery stops once the connection is
+// down, even if fail is still waiting for the lock. Pushes that arrive before the connection is live are dropped.
+func (tc *trackingConn) mayDeliver() bool {
+	tc.missedPush = tc.missedPush || !tc.live
+	return tc.live && !tc.isDown()
 }
 
-// serve asks the server for its role at every heartbeat, and for as long as somebody waits for a fence. One round trip follows
-// the other. In between, it renews the credentials when that is due. It returns when the link is down.
-func (l *link) serve(ctx context.Context) {
-	heartbeat := l.tracker.options.Heartbeat
-	beat := time.NewTimer(heartbeat)
-	defer beat.Stop()
-	renewal := l.newRenewal()
+// heartbeatLoop makes one round trip per heartbeat, and back-to-back round trips while a fence waits. Between round trips it renews
+// the credentials when they are due. It returns when the connection is down.
+func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
+	heartbeat := tc.tracker.options.Heartbeat
+	timer := time.NewTimer(heartbeat)
+	defer timer.Stop()
+	renewal := tc.newRenewal()
 	defer renewal.stop()
 	for {
 		select {
-		case <-l.down:
+		case <-tc.down:
 			return
 		case <-ctx.Done():
-			l.fail(context.Cause(ctx))
+			tc.fail(context.Cause(ctx))
 			return
 		case <-renewal.due():
-			renewal.ask()
+			renewal.fetch()
 			continue
-		case answer := <-renewal.answers:
-			if err := l.authenticate(ctx, renewal, answer); err != nil {
-				l.fail(err)
+		case result := <-renewal.results:
+			if err := tc.authenticate(ctx, renewal, result); err != nil {
+				tc.fail(err)
 				return
 			}
 			continue
-		case <-beat.C:
-		case <-l.fences.kick:
+		case <-timer.C:
+		case <-tc.fences.wakeup:
 		}
-		if err := l.roundTrip(ctx); err != nil {
-			l.fail(err)
+		if err := tc.roundTrip(ctx); err != nil {
+			tc.fail(err)
 			return
 		}
-		if l.fences.pending() {
-			l.fences.kick.Give()
+		if tc.fences.pending() {
+			tc.fences.wakeup.Give()
 		}
-		if err := l.renewMark(ctx); err != nil {
-			l.fail(err)
+		if err := tc.refreshCounter(ctx); err != nil {
+			tc.fail(err)
 			return
 		}
-		beat.Reset(heartbeat - time.Since(l.answered.sent))
+		timer.Reset(heartbeat - time.Since(tc.answered.sent))
 	}
 }
 
-// ask sends one question: for the role or, every second time in a cluster, CLUSTER SLOTS. So the role and the slots that an as-of time
-// rests on were both the server's own answers at that time or later, and a fence asks for both. If the user's rights matter, they
-// are asked for every second time as well or, if another question has that turn, right after the role.
-func (l *link) ask(ctx context.Context) error {
-	if l.rightsDue {
-		l.rightsDue = false
-		return l.put(ctx, l.rights())
+// sendHeartbeat requests the role or, every second time in a cluster, CLUSTER SLOTS. The server has thus reported both at or after
+// each watermark, and a fence checks both. If the ACL filters pushes, the ACL check also runs every second time. When the slots or
+// the position need that round trip, the ACL check directly follows the role instead.
+func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
+	if tc.aclDue {
+		tc.aclDue = false
+		return tc.send(ctx, tc.aclRequest())
 	}
-	if !l.slotsDue {
-		if err := l.put(ctx, l.role()); err != nil {
+	if !tc.slotsDue {
+		if err := tc.send(ctx, tc.roleRequest()); err != nil {
 			return err
 		}
-		options := &l.tracker.options
-		l.slotsDue = options.Topology != nil
-		if l.filtered && (l.slotsDue || options.Position != nil) {
-			return l.put(ctx, l.rights())
+		options := &tc.tracker.options
+		tc.slotsDue = options.Topology != nil
+		if tc.filtered && (tc.slotsDue || options.Position != nil) {
+			return tc.send(ctx, tc.aclRequest())
 		}
-		l.rightsDue = l.filtered
+		tc.aclDue = tc.filtered
 		return nil
 	}
 	var topology Topology
-	if err := l.put(ctx, l.slots(&topology)); err != nil {
+	if err := tc.send(ctx, tc.slotsRequest(&topology)); err != nil {
 		return err
 	}
-	l.slotsDue = false
-	if !topology.Equal(l.topology) {
-		l.topology = topology
-		l.deliver(func(Handler) { l.tracker.options.Topology(topology) })
+	tc.slotsDue = false
+	if !topology.Equal(tc.topology) {
+		tc.topology = topology
+		tc.deliver(func(Handler) { tc.tracker.options.Topology(topology) })
 	}
 	return nil
 }
 
-// roundTrip asks until it gets an answer, but not for longer than the deadline. An answer confirms everything up to the moment at
-// which the question answered before it was sent.
-func (l *link) roundTrip(ctx context.Context) error {
-	options := &l.tracker.options
+// roundTrip sends a heartbeat, and retries on a busy server until Options.Deadline. The reply confirms all writes before the start
+// of the previous round trip.
+func (tc *trackingConn) roundTrip(ctx context.Context) error {
+	options := &tc.tracker.options
 	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
 	defer cancel()
 	for {
-		number, sent, position := l.fences.begin(), time.Now(), l.position
-		err := l.ask(ctx)
+		number, sent, position := tc.fences.begin(), time.Now(), tc.position
+		err := tc.sendHeartbeat(ctx)
 		if err == nil {
 			if !options.Replica {
-				position = l.position
+				position = tc.position
 			}
-			l.confirm(number, sent, position)
+			tc.confirm(number, sent, position)
 			return nil
 		}
 		if !reply.IsBusy(err) {
-			return l.roundTripTrouble(ctx, err)
+			return tc.heartbeatError(ctx, err)
 		}
 		select {
-		case <-time.After(min(busyPause, options.Heartbeat)):
-		case <-l.down:
-			return l.err
+		case <-time.After(min(busyRetryDelay, options.Heartbeat)):
+		case <-tc.down:
+			return tc.err
 		case <-ctx.Done():
-			return l.roundTripTrouble(ctx, err)
+			return tc.heartbeatError(ctx, err)
 		}
 	}
 }
 
-func (l *link) roundTripTrouble(ctx context.Context, err error) error {
+func (tc *trackingConn) heartbeatError(ctx context.Context, err error) error {
 	if _, ok := errors.AsType[*LinkError](err); ok {
 		return err
 	}
@@ -445,33 +440,33 @@ func (l *link) roundTripTrouble(ctx context.Context, err error) error {
 		}
 		err = cause
 	}
-	return l.trouble(conn.StepHeartbeat, err, "")
+	return tc.transient(conn.StepHeartbeat, err, "")
 }
 
-// confirm takes note of an answered round trip. A primary's position comes from an answer to a question sent at the as-of time or
-// later. A replica's position comes from the answer before this one, so that the pushes of all writes up to it have come.
-func (l *link) confirm(number uint64, sent time.Time, position Position) {
-	before := l.answered
-	l.answered.number, l.answered.sent = number, sent
-	l.answered.took[number%uint64(len(l.answered.took))] = max(time.Since(sent), 1)
+// confirm records a completed round trip and advances the watermark. A primary's position comes from a command sent at or after the
+// watermark. A replica's position comes from the previous reply, so the pushes for all writes up to that position have arrived.
+func (tc *trackingConn) confirm(number uint64, sent time.Time, position Position) {
+	before := tc.answered
+	tc.answered.number, tc.answered.sent = number, sent
+	tc.answered.took[number%uint64(len(tc.answered.took))] = max(time.Since(sent), 1)
 	if before.number == 0 {
 		return
 	}
-	l.deliver(func(h Handler) {
-		l.tracker.confirmed(before.sent, sent, l.shortest())
-		if l.tracker.options.Position != nil {
-			l.tracker.options.Position(before.sent, position)
+	tc.deliver(func(h Handler) {
+		tc.tracker.recordWatermark(before.sent, sent, tc.minRoundTrip())
+		if tc.tracker.options.Position != nil {
+			tc.tracker.options.Position(before.sent, position)
 		}
-		l.confirmMark()
+		tc.confirmCounter()
 		h.Confirm(before.sent)
-		l.fences.release(before.number) // under the lock: a fence must not succeed by a link that was lost meanwhile
+		tc.fences.release(before.number) // under the lock, so that a fence cannot succeed on a lost connection
 	})
 }
 
-// shortest returns the shortest of the last round trips: the time of the way to the server alone.
-func (l *link) shortest() time.Duration {
+// minRoundTrip returns the shortest recent round trip, which estimates the network latency.
+func (tc *trackingConn) minRoundTrip() time.Duration {
 	shortest := time.Duration(math.MaxInt64)
-	for _, took := range l.answered.took {
+	for _, took := range tc.answered.took {
 		if took > 0 {
 			shortest = min(shortest, took)
 		}
@@ -479,17 +474,17 @@ func (l *link) shortest() time.Duration {
 	return shortest
 }
 
-func (l *link) address() string { return l.tracker.options.Redis.InitAddress[0] }
+func (tc *trackingConn) address() string { return tc.tracker.options.Redis.InitAddress[0] }
 
-func (l *link) failed(step string, kind, cause error, advice string) *LinkError {
-	return &LinkError{Address: l.address(), Step: step, Kind: kind, Cause: l.connection.secrets.Redact(cause), Advice: advice}
+func (tc *trackingConn) newError(step string, kind, cause error, advice string) *LinkError {
+	return &LinkError{Address: tc.address(), Step: step, Kind: kind, Cause: tc.conn.secrets.Redact(cause), Advice: advice}
 }
 
-func (l *link) noTracking(step string, cause error, advice string) *LinkError {
-	return l.failed(step, ErrNoTracking, cause, advice)
+func (tc *trackingConn) noTracking(step string, cause error, advice string) *LinkError {
+	return tc.newError(step, ErrNoTracking, cause, advice)
 }
 
-// trouble is a failure that may pass.
-func (l *link) trouble(step string, cause error, advice string) *LinkError {
-	return l.failed(step, ErrLinkDown, cause, advice)
+// transient returns the error for a failure that may be temporary.
+func (tc *trackingConn) transient(step string, cause error, advice string) *LinkError {
+	return tc.newError(step, ErrLinkDown, cause, advice)
 }

@@ -10,88 +10,88 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A server does not say which keys were written while a link was down. But it says, in INFO, how many changes there have been. If that is what the last link had seen,
-// no write was missed, and the handler may go on with what that link covered (Options.Resumed).
+// A server cannot list the keys that were written while the tracking connection was down, but INFO reports the number of changes.
+// If that number is what the previous connection confirmed, no write was missed, and the handler may resume (Options.Resumed).
 
-// A mark is what a server says of its data and changes with them. "" stands for a mark that is not known.
-type mark string
+// A changeCounter is a value from INFO that changes whenever the server's data change. It is "" if unknown.
+type changeCounter string
 
-// markFields are the lines of INFO that make a mark: which process this is, what history it has, and how many changes. A save begins the number of changes anew, and
-// FLUSHALL does, too; the time of the last save tells that. Keys that end by themselves or are evicted are no changes for the server.
-var markFields = []string{"run_id", "master_replid", "rdb_changes_since_last_save", "rdb_saves", "rdb_last_save_time", "expired_keys", "evicted_keys"}
+// counterFields are the INFO fields of a changeCounter: the process, its replication history, and the number of changes. A save or
+// FLUSHALL resets that number, which the time of the last save reveals. The server does not count expiry and eviction as changes.
+var counterFields = []string{"run_id", "master_replid", "rdb_changes_since_last_save", "rdb_saves", "rdb_last_save_time", "expired_keys", "evicted_keys"}
 
-// markPause is the time from one mark to the next on a server that is written to. Marks are seldom of use there, and 1,000 nodes must not cost it much.
-const markPause = time.Second
+// counterInterval applies while a server is being written to. The counter rarely helps there, and 1,000 nodes must not add much load.
+const counterInterval = time.Second
 
-// covered is a mark up to which every write has been passed to the handler, and the prefixes of the link that did so.
-type covered struct {
-	mark     mark
+// A checkpoint is a counter up to which every write has been passed to the handler, with the prefixes that were tracked.
+type checkpoint struct {
+	counter  changeCounter
 	prefixes []string
 }
 
-// markNow asks for the mark. Redis before 7.0 refuses the question, and so may the user's rights. Then nothing is ever resumed.
-func (l *link) markNow() question {
-	return question{step: "INFO", command: []string{"INFO", "server", "persistence", "stats", "replication"}, judge: func(value any, err error) error {
-		before, now := l.mark, time.Now()
-		l.mark = parseMark(value)
+// counterRequest reads the change counter. Redis before 7.0 refuses the command, and an ACL may deny it. Nothing is resumed then.
+func (tc *trackingConn) counterRequest() request {
+	return request{step: "INFO", command: []string{"INFO", "server", "persistence", "stats", "replication"}, check: func(value any, err error) error {
+		before, now := tc.counter, time.Now()
+		tc.counter = parseCounter(value)
 		switch {
 		case reply.IsRefusal(err):
-			l.markDue = now.Add(math.MaxInt64 / 2) // in a century: the next link asks again
+			tc.counterDue = now.Add(math.MaxInt64 / 2) // never on this connection; the next one tries again
 			return nil
-		case l.mark != "" && l.mark == before:
-			l.markDue = now.Add(l.tracker.options.Heartbeat)
+		case tc.counter != "" && tc.counter == before:
+			tc.counterDue = now.Add(tc.tracker.options.Heartbeat)
 		default:
-			l.markDue = now.Add(markPause)
+			tc.counterDue = now.Add(counterInterval)
 		}
 		return err
 	}}
 }
 
-// renewMark asks for the mark between two round trips, if that is due. The next answer confirms the mark: a broadcast lies between the two.
-func (l *link) renewMark(ctx context.Context) error {
-	options := &l.tracker.options
-	if options.Resumed == nil || time.Now().Before(l.markDue) {
+// refreshCounter reads the counter between two round trips, if it is due. The next reply confirms it, since the server pushes in between.
+func (tc *trackingConn) refreshCounter(ctx context.Context) error {
+	options := &tc.tracker.options
+	if options.Resumed == nil || time.Now().Before(tc.counterDue) {
 		return nil
 	}
 	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
 	defer cancel()
-	if err := l.put(ctx, l.markNow()); err != nil && !reply.IsBusy(err) {
-		return l.roundTripTrouble(ctx, err)
+	if err := tc.send(ctx, tc.counterRequest()); err != nil && !reply.IsBusy(err) {
+		return tc.heartbeatError(ctx, err)
 	}
 	return nil
 }
 
-// confirmMark notes that every write up to the link's mark has been passed to the handler. It needs tracker.delivery.
-func (l *link) confirmMark() {
-	if l.mark != "" {
-		l.tracker.covered = covered{l.mark, l.prefixes}
+// confirmCounter records that every write up to the counter has been passed to the handler. The caller holds tracker.delivery.
+func (tc *trackingConn) confirmCounter() {
+	if tc.counter != "" {
+		tc.tracker.checkpoint = checkpoint{tc.counter, tc.prefixes}
 	}
 }
 
-// resumes reports whether the server has changed nothing since the last mark that was confirmed. It needs tracker.delivery. From now on the link's own mark counts: the
-// handler rests on nothing older, or on the same.
-func (l *link) resumes() bool {
-	before := l.tracker.covered
-	l.tracker.covered = covered{l.mark, l.prefixes}
-	return l.mark != "" && l.mark == before.mark && slices.Equal(l.prefixes, before.prefixes) && !l.early
+// resumes reports whether the server has changed nothing since the checkpoint. The caller holds tracker.delivery. This connection's
+// counter becomes the checkpoint, because the handler either keeps nothing older or resumes at the same counter.
+func (tc *trackingConn) resumes() bool {
+	before := tc.tracker.checkpoint
+	tc.tracker.checkpoint = checkpoint{tc.counter, tc.prefixes}
+	return tc.counter != "" && tc.counter == before.counter && slices.Equal(tc.prefixes, before.prefixes) && !tc.missedPush
 }
 
-// parseMark returns "" if the server does not say enough.
-func parseMark(value any) mark {
+// parseCounter returns "" if the reply does not determine a counter.
+func parseCounter(value any) changeCounter {
 	text, _ := value.(string)
 	info := reply.Info(text)
 	var m strings.Builder
-	for _, name := range markFields {
+	for _, name := range counterFields {
 		field := info.Field(name)
 		if field == "" {
 			return ""
 		}
 		m.WriteString(field + " ")
 	}
-	m.WriteString(info.Field("expired_subkeys")) // of Redis 7.4 and later
-	// A second save within the second of the last one would leave no trace.
+	m.WriteString(info.Field("expired_subkeys")) // Redis 7.4 and later
+	// Another save within the same second as the last one would be undetectable.
 	if info.Int("rdb_last_save_time") >= info.Int("server_time_usec")/1e6 {
 		return ""
 	}
-	return mark(m.String())
+	return changeCounter(m.String())
 }

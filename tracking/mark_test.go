@@ -128,13 +128,13 @@ func TestMarksCostLittle(t *testing.T) {
 // Fact: every change of the data changes the mark, and no read does.
 func TestFact07InfoCountsChanges(t *testing.T) {
 	s := redistest.Start(t, redistest.Config{})
-	ask := func() mark {
+	ask := func() changeCounter {
 		reply := s.Do(t, "INFO", "server", "persistence", "stats", "replication")
 		text, err := reply.ToString()
 		check(t, err)
-		return parseMark(text)
+		return parseCounter(text)
 	}
-	known := func() (m mark) {
+	known := func() (m changeCounter) {
 		t.Helper()
 		for deadline := time.Now().Add(patience); m == ""; m = ask() {
 			if time.Now().After(deadline) {
@@ -155,7 +155,7 @@ func TestFact07InfoCountsChanges(t *testing.T) {
 		}
 	}
 
-	before := mark("")
+	before := changeCounter("")
 	for left := int64(0); left <= 0; { // else the key has ended before the mark was taken
 		s.Do(t, "SET", "k", "v", "PX", "100")
 		before = known()

@@ -24,89 +24,83 @@ const (
 
 const minHeartbeat = time.Millisecond
 
-// clientName is what CLIENT LIST calls a link unless the program chose a name.
+// clientName is the default name of a tracking connection in CLIENT LIST.
 const clientName = "nearcache-tracking"
 
-// A Position is how far a server has come in the writes of its primary, or in its own writes if it is a primary.
+// A Position is a server's place in the replication stream: its primary's stream, or its own if it is a primary.
 type Position struct {
-	History string // the primary's, which changes with a failover: positions of two histories cannot be compared
-	Offset  int64  // grows with every write; -1 for a replica without a connection to what it follows
-	Source  string // of a replica: host:port of what it follows, as it was told
+	History string // the primary's replication ID, which a failover changes; positions of two histories are not comparable
+	Offset  int64  // grows with every write; -1 for a replica that is disconnected from its source
+	Source  string // for a replica, the host:port that it is configured to replicate
 }
 
-// Options say what to follow and how. Redis, Handler, and Prefixes or All are required.
+// Options configure a Tracker. Redis, Handler, and either Prefixes or All are required.
 type Options struct {
-	// Redis says how to connect. InitAddress[0] is the server. These fields count besides: Username, Password, AuthCredentialsFn
-	// (asked again for each new connection), TLSConfig, Dialer, DialFn, DialCtxFn, ReadBufferEachConn, ClientNoEvict, and
-	// ClientName, whose default here is "nearcache-tracking". Dialer.Timeout (default 5 s) bounds each attempt as a whole.
+	// Redis configures the connection. InitAddress[0] is the server. The other fields in use are Username, Password,
+	// AuthCredentialsFn (called for each new connection), TLSConfig, Dialer, DialFn, DialCtxFn, ReadBufferEachConn, ClientNoEvict
+	// and ClientName (default "nearcache-tracking"). Dialer.Timeout (default 5 s) bounds each connection attempt as a whole.
 	//
-	// If the answer of AuthCredentialsFn has a RefreshAfter, the function is asked again at that time, on a goroutine of its own.
-	// The link is authenticated anew as it is: it stays live, and nothing is lost. If that fails, it is tried again every
-	// MaxBackoff for as long as the server keeps the link.
+	// If AuthCredentialsFn returns a RefreshAfter, it is called again at that time, on its own goroutine. The connection then
+	// reauthenticates in place: it stays live and loses no push. A failed renewal is retried every MaxBackoff for as long as the
+	// server keeps the connection open.
 	//
-	// Sentinel.MasterSet and ReplicaOnly are refused, because a tracker follows one given primary. AlwaysRESP2 is refused with
+	// Sentinel.MasterSet and ReplicaOnly are rejected, because a tracker follows one given primary. AlwaysRESP2 is rejected with
 	// ErrNoTracking, because only RESP3 has pushes.
 	Redis rueidis.ClientOption
 
-	// Prefixes are the beginnings of the keys to follow, until [Tracker.Follow] changes them. See [CheckPrefixes].
+	// Prefixes are the key prefixes to track, until [Tracker.Follow] changes them. See [CheckPrefixes].
 	Prefixes []string
 
-	// All follows every key of the server. Prefixes must be empty then. Every write on the server then becomes a push.
-	// Default false.
+	// All tracks every key, so every write on the server causes a push. Prefixes must then be empty. Default false.
 	All bool
 
-	// Handler receives what the link learns.
+	// Handler receives the invalidations and the state changes of the connection.
 	Handler Handler
 
-	// Topology makes the link one to a primary of a cluster. Such a link asks for the slots as well as for the role: every second
-	// round trip is CLUSTER SLOTS. The function is called with the first answer just before Handler.Live, and with each answer
-	// that differs from the one before. It is called as the methods of Handler are, and must not block either. No as-of time is
-	// confirmed that is later than the slots it was called with. Default: none, and a node of a cluster is refused with
-	// [ErrClusterNode].
+	// Topology enables tracking on a primary of a cluster. Every second round trip is then CLUSTER SLOTS instead of the role. The
+	// function receives the first reply just before Handler.Live, and later each reply that differs from the previous one. It is
+	// called like the methods of Handler, and must not block. No confirmed watermark is later than the slots that it has received.
+	// Default: none, and a cluster node is rejected with [ErrClusterNode].
 	Topology func(Topology)
 
-	// Node is the id that the node must have in its cluster, so that another node that has come to its address is not taken for
-	// it. Only with Topology. Default: any.
+	// Node is the expected cluster node ID, which detects another node at the same address. It requires Topology. Default: any.
 	Node string
 
-	// Replica makes the link one to a replica, and a server of another role is refused. Such a link confirms what the replica has
-	// applied, which says nothing about its primary. To know that, compare its Position with that of a link to the primary. Not
-	// with Topology. Default: the server must be a primary.
+	// Replica requires the server to be a replica. The watermark then covers what the replica has applied, and says nothing about
+	// its primary. To relate the two, compare its Position with that of a tracker on the primary. Replica excludes Topology.
+	// Default: the server must be a primary.
 	Replica bool
 
-	// Position is called just before each Handler.Confirm, in the same way. The link then asks INFO replication instead of ROLE.
-	// Default: none.
+	// Position is called just before each Handler.Confirm, under the same rules. Heartbeats then send INFO replication instead of
+	// ROLE. Default: none.
 	//
-	// A primary's position is at or past every write that was acknowledged before asOf. A replica's position is one up to
-	// which every write has been passed to its handler. So the two can be compared. Once the replica's is as far as the
-	// primary's, in the same history, the handler of the replica has every write that the primary acknowledged before the
-	// primary's asOf.
+	// A primary's position is at or past every write acknowledged before asOf. A replica's position is one up to which every write
+	// has been passed to its handler. Once a replica's position reaches the primary's in the same history, the replica's handler
+	// has therefore received every write that the primary acknowledged before its asOf.
 	Position func(asOf time.Time, at Position)
 
-	// Resumed is called in place of Handler.Live if the server has changed no data since the last Confirm, and the link before
-	// had the same prefixes. Then no write was missed, and the handler may serve again what that link covered. Every write
-	// acknowledged before asOf has been passed to the handler. Resumed is called as the methods of Handler are. The link then
-	// also asks INFO now and then, which Redis answers well enough from 7.0 on; without the right to INFO, nothing is resumed.
-	// Not with Replica. Default: none, and every link begins with Handler.Live.
+	// Resumed is called instead of Handler.Live if the server has changed no data since the last Confirm, and the previous
+	// connection had the same prefixes. No write was missed then, so the handler may again serve what that connection covered.
+	// Every write acknowledged before asOf has been passed to the handler. Resumed is called like the methods of Handler. With it,
+	// the tracker also sends INFO periodically. Resuming needs Redis 7.0 or later, and the ACL permission for INFO. Resumed
+	// excludes Replica. Default: none, and every connection begins with Handler.Live.
 	Resumed func(asOf time.Time)
 
-	// Heartbeat is the time from one round trip to the next on an idle link. The as-of time is at most two heartbeats and one
-	// round trip old. It must be well under the server's timeout setting, if that is not 0. Default 250 ms, minimum 1 ms.
+	// Heartbeat is the interval between round trips on an idle connection. The watermark is at most two heartbeats and one round
+	// trip old. Heartbeat must be well below the server's timeout setting, unless that is 0. Default 250 ms, minimum 1 ms.
 	Heartbeat time.Duration
 
-	// Deadline is how long a round trip may take before the link is in doubt and its connection is thrown away. Repeated
-	// questions to a busy server (-BUSY, -LOADING) are included. With a longer one, a pause of the server (a fork, a slow
-	// command) costs less. With a shorter one, a dead server is found sooner. It must not be shorter than Heartbeat. Default 1 s,
-	// or Heartbeat if that is longer.
+	// Deadline is the timeout of a round trip, including retries on a busy server (-BUSY, -LOADING). When it expires, the connection
+	// is dropped. A longer timeout tolerates pauses of the server, such as a fork or a slow command. A shorter one detects a dead
+	// server sooner. It must not be shorter than Heartbeat. Default 1 s, or Heartbeat if that is longer.
 	Deadline time.Duration
 
-	// MinBackoff and MaxBackoff bound the delay before a new attempt. After a link that lived longer than MaxBackoff the first
-	// attempt is made at once. Then the delay is a random time of up to MinBackoff, 2·MinBackoff, 4·MinBackoff … MaxBackoff.
-	// Defaults 50 ms and 2 s, each adjusted to the other if only one is given.
+	// MinBackoff and MaxBackoff bound the delay before a reconnect. The first attempt is immediate if the lost connection lived
+	// longer than MaxBackoff. Later delays are random, up to MinBackoff, 2·MinBackoff, 4·MinBackoff … MaxBackoff.
+	// Defaults 50 ms and 2 s. If only one is set, the other is adjusted to it.
 	MinBackoff, MaxBackoff time.Duration
 
-	// Logger receives the changes of the link's state, at most one record for each; never a key, a prefix or a secret. Default:
-	// none.
+	// Logger receives at most one record per state change of the connection, and never a key, a prefix or a secret. Default: none.
 	Logger *slog.Logger
 }
 

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// CheckPrefixes returns an error that names the offender unless there is at least one prefix, none is empty, none occurs twice
-// and none begins with another. The server refuses overlapping prefixes, too. But up to Redis 7.4 and Valkey 9.0 it answers twice
-// then, which no client survives. So such prefixes must never be sent.
+// CheckPrefixes requires at least one prefix, and rejects a prefix that is empty, repeated, or begins with another. The error names
+// the prefix. The server also refuses overlapping prefixes, but up to Redis 7.4 and Valkey 9.0 it then replies twice, which breaks
+// every client. Such prefixes must therefore never be sent.
 func CheckPrefixes(prefixes []string) error {
 	if len(prefixes) == 0 {
 		return errors.New("tracking: no prefixes: name the prefixes of the keys to track, such as \"user:\"")
@@ -22,7 +22,7 @@ func CheckPrefixes(prefixes []string) error {
 		if i == 0 {
 			continue
 		}
-		// Everything that begins with a prefix sorts right behind it, so that an overlap always shows between neighbours.
+		// Strings with a given prefix sort directly after it, so every overlap shows between neighbors.
 		switch before := sorted[i-1]; {
 		case prefix == before:
 			return fmt.Errorf("tracking: prefix %q is given twice: drop one", prefix)

@@ -18,28 +18,27 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// Probe proves that changes under prefix really are announced. It opens a link of its own, sets and deletes a key over another
-// connection, and fences. The key "<prefix>nearcache:probe:<random>" is announced to everybody who follows the prefix. In a
-// cluster the server must own the slot of some such key.
+// Probe verifies that writes under prefix cause invalidations. It opens its own tracking connection, sets and deletes a key on
+// another connection, and fences. Every client that tracks the prefix receives a push for "<prefix>nearcache:probe:<random>". In a
+// cluster, the server must own the slot of some such key.
 //
 // No other client sees the key if the user may run DEL, and EVAL or MULTI. Otherwise the key has a TTL of one millisecond.
 //
-// Probe returns nil if the announcement came. Otherwise the error wraps
+// Probe returns nil if the invalidation arrived. Otherwise the error wraps
 //
-//   - what [Open] returns;
-//   - [ErrProbeRefused] if the key could not be written: the user has no right to, the server is read-only, or its memory is
-//     full;
-//   - [ErrNoTracking] if everything was accepted and nothing came. Then a proxy answers that swallows pushes, or that leads two
-//     connections to two servers.
+//   - an error of [Open];
+//   - [ErrProbeRefused] if the key could not be written: the ACL denies it, or the server is read-only or out of memory;
+//   - [ErrNoTracking] if all commands succeeded but no push arrived. A proxy then drops pushes, or routes the two connections to
+//     different servers.
 func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error {
 	handler := &probeHandler{key: prefix + "nearcache:probe:" + rand.Text()}
 	options := Options{
 		Redis: redis, Prefixes: []string{prefix}, Handler: handler,
-		Deadline: rueidis.DefaultDialTimeout, // nobody serves anything by this link: better a late proof than none
+		Deadline: rueidis.DefaultDialTimeout, // no cache depends on this connection, so a late result is better than none
 	}
 	t, err := Open(ctx, options)
 	if errors.Is(err, ErrClusterNode) {
-		var first sync.Once // before anything is announced
+		var first sync.Once // runs before any push is delivered
 		options.Topology = func(topology Topology) { first.Do(func() { handler.key = topology.ownKey(handler.key) }) }
 		t, err = Open(ctx, options)
 	}
@@ -56,14 +55,14 @@ func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error
 	if err := t.writeProbe(ctx, handler.key); err != nil {
 		return err
 	}
-	// After a fence nothing can still be on its way.
+	// After a fence, no push for the write can still be in flight.
 	if err := t.Fence(ctx); err != nil {
 		return err
 	}
 	if handler.lost.Load() {
-		return downError(t.Status().LastError) // by a new link nothing is proved
+		return downError(t.Status().LastError) // a new connection proves nothing
 	}
-	if !handler.announced.Load() {
+	if !handler.invalidated.Load() {
 		return &LinkError{
 			Address: t.options.Redis.InitAddress[0], Step: "probe", Kind: ErrNoTracking,
 			Cause:  fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
@@ -73,10 +72,10 @@ func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error
 	return nil
 }
 
-// ownKeyTries is enough to find a key of a node that owns one in a thousand slots.
+// ownKeyTries is enough to find a key on a node that owns one slot in a thousand.
 const ownKeyTries = 20_000
 
-// ownKey returns a key that begins with the given one and whose slot the node that was asked owns; "" if there seems to be none.
+// ownKey returns a key with the given prefix in a slot of the node t.Self, or "" if it finds none.
 func (t Topology) ownKey(key string) string {
 	for n := range ownKeyTries {
 		candidate := key + ":" + strconv.Itoa(n)
@@ -88,20 +87,20 @@ func (t Topology) ownKey(key string) string {
 	return ""
 }
 
-// writeProbe writes the key over a connection of its own.
+// writeProbe writes the key on a separate connection.
 func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, t.options.Redis.Dialer.Timeout)
 	defer cancel()
-	c := new(connection)
-	settled := c.connect(ctx, t.options.Redis, func(error) {})
+	c := new(dedicatedConn)
+	detach := c.connect(ctx, t.options.Redis, func(error) {})
 	defer c.discard()
-	defer settled()
+	defer detach()
 	if c.failure != nil {
 		return c.failure
 	}
 	err := probe.Write(key, func(commands ...[]string) []error {
-		questions := lists.Map(commands, func(command []string) question { return question{command: command} })
-		return lists.Map(c.doTogether(ctx, questions), func(a answer) error { return a.err })
+		requests := lists.Map(commands, func(command []string) request { return request{command: command} })
+		return lists.Map(c.doMulti(ctx, requests), func(a response) error { return a.err })
 	})
 	if err == nil {
 		return nil
@@ -122,28 +121,28 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 
 // A probeHandler waits for one key.
 type probeHandler struct {
-	key       string
-	announced atomic.Bool
-	lost      atomic.Bool
+	key         string
+	invalidated atomic.Bool
+	lost        atomic.Bool
 }
 
 // Invalidate looks for the key.
 func (p *probeHandler) Invalidate(key string) {
 	if key == p.key {
-		p.announced.Store(true)
+		p.invalidated.Store(true)
 	}
 }
 
-// Flush tells nothing of the key, but that pushes arrive.
-func (p *probeHandler) Flush() { p.announced.Store(true) }
+// Flush names no key, but proves that pushes arrive.
+func (p *probeHandler) Flush() { p.invalidated.Store(true) }
 
-// Lost remembers that the link was not the same throughout.
+// Lost records that the connection was interrupted.
 func (p *probeHandler) Lost(error) { p.lost.Store(true) }
 
-// Live means nothing to a probe.
+// Live does nothing.
 func (p *probeHandler) Live(time.Time) {}
 
-// Confirm means nothing to a probe: it waits for a fence.
+// Confirm does nothing, because the probe waits for a fence.
 func (p *probeHandler) Confirm(time.Time) {}
 
 var _ Handler = (*probeHandler)(nil)

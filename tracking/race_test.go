@@ -217,7 +217,7 @@ func TestSocketThatIsBeingClosed(t *testing.T) {
 		defer far.Close()
 		unblock := make(chan struct{})
 		var reasons []error
-		s := &socket{Conn: &stuck{Conn: near, unblock: unblock}, broken: func(err error) { reasons = append(reasons, err) }}
+		s := &socket{Conn: &stuck{Conn: near, unblock: unblock}, onError: func(err error) { reasons = append(reasons, err) }}
 		go s.Close()
 		synctest.Wait()
 		check(t, s.Close())

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// The replies of the server, as rueidis decodes them: string, int64, float64, bool, error, []any, map[string]any, nil.
+// rueidis decodes a reply as string, int64, float64, bool, error, []any, map[string]any or nil.
 
-// helloReply is what HELLO says of the server and the connection.
+// helloReply describes the server and the connection.
 type helloReply struct {
 	product    string // "redis", "valkey"
 	version    string
 	protocol   int64
-	connection int64 // the id in CLIENT LIST
+	connection int64 // the ID in CLIENT LIST
 	mode       string
 }
 
-// modeCluster is how HELLO names the mode of a node of a cluster.
+// modeCluster is the mode that HELLO reports for a cluster node.
 const modeCluster = "cluster"
 
 func parseHello(value any) (helloReply, error) {
@@ -31,20 +31,19 @@ func parseHello(value any) (helloReply, error) {
 	hello.mode, _ = fields["mode"].(string)
 	var ok bool
 	if hello.protocol, ok = fields["proto"].(int64); !ok {
-		return helloReply{}, fmt.Errorf("reply of HELLO: no protocol version in %s", brief(value))
+		return helloReply{}, fmt.Errorf("reply of HELLO: no protocol version in %s", excerpt(value))
 	}
 	return hello, nil
 }
 
-// checkTracking returns an error if the server's own view of the link (CLIENT TRACKINGINFO) is not a broadcast of exactly these
-// prefixes.
+// checkTracking returns an error unless a reply of CLIENT TRACKINGINFO shows BCAST mode with exactly these prefixes.
 func checkTracking(value any, prefixes []string) error {
 	fields, err := asMap(value)
 	if err != nil {
 		return fmt.Errorf("reply of CLIENT TRACKINGINFO: %w", err)
 	}
 	if flags := asStrings(fields["flags"]); !slices.Contains(flags, "bcast") {
-		return fmt.Errorf("the server does not broadcast to this connection: its flags are %s", brief(flags))
+		return fmt.Errorf("the server does not broadcast to this connection: its flags are %s", excerpt(flags))
 	}
 	got, want := asStrings(fields["prefixes"]), slices.Clone(prefixes)
 	slices.Sort(got)
@@ -55,7 +54,7 @@ func checkTracking(value any, prefixes []string) error {
 	return nil
 }
 
-// asMap accepts a map, and the flat array that stands for one in RESP2.
+// asMap accepts a map, or the flat array that represents one in RESP2.
 func asMap(value any) (map[string]any, error) {
 	switch value := value.(type) {
 	case map[string]any:
@@ -68,16 +67,16 @@ func asMap(value any) (map[string]any, error) {
 		for i := 0; i < len(value); i += 2 {
 			name, ok := value[i].(string)
 			if !ok {
-				return nil, fmt.Errorf("a map has a name that is no string: %s", brief(value[i]))
+				return nil, fmt.Errorf("a map has a name that is no string: %s", excerpt(value[i]))
 			}
 			fields[name] = value[i+1]
 		}
 		return fields, nil
 	}
-	return nil, fmt.Errorf("not a map: %s", brief(value))
+	return nil, fmt.Errorf("not a map: %s", excerpt(value))
 }
 
-// asStrings returns the strings in an array, without whatever else is in it.
+// asStrings returns the strings in an array, and skips other elements.
 func asStrings(value any) []string {
 	elements, _ := value.([]any)
 	texts := make([]string, 0, len(elements))
@@ -89,5 +88,5 @@ func asStrings(value any) []string {
 	return texts
 }
 
-// brief returns the beginning of a reply for an error.
-func brief(value any) string { return fmt.Sprintf("%.100q", fmt.Sprint(value)) }
+// excerpt returns the beginning of a reply, for an error message.
+func excerpt(value any) string { return fmt.Sprintf("%.100q", fmt.Sprint(value)) }

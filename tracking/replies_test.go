@@ -13,8 +13,8 @@ import (
 // roleOf returns the role that the tracking connection to a primary finds in a reply.
 func roleOf(value any, options Options) (role string, position Position, err error) {
 	options.Redis.InitAddress = []string{"server:6379"}
-	l := &link{tracker: &Tracker{options: options}, connection: new(connection)}
-	err = l.judgeRole("ROLE", value)
+	l := &trackingConn{tracker: &Tracker{options: options}, conn: new(dedicatedConn)}
+	err = l.checkRole("ROLE", value)
 	if wrong, ok := errors.AsType[reply.RoleError](err); ok {
 		return string(wrong.Role), l.position, nil
 	} else if err != nil {

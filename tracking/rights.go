@@ -7,11 +7,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// rightsStep is the command that shows whether the user may read what the link follows.
-const rightsStep = "MGET"
+// aclStep is the command that shows whether the user may read the tracked keys.
+const aclStep = "MGET"
 
-// filtersPushes reports whether the server leaves out of a push what the link's user may not read, as Redis does from 8.10 on. On
-// such a server, a right that is revoked ends the announcements of keys that the program still holds.
+// filtersPushes reports whether the server omits keys that the user may not read from its pushes, as Redis 8.10 and later do. On such
+// a server, revoking a permission stops the invalidations of keys that the program still caches.
 func (s Server) filtersPushes() bool {
 	if s.Product != "redis" {
 		return false
@@ -23,17 +23,16 @@ func (s Server) filtersPushes() bool {
 	return err1 == nil && err2 == nil && (first > 8 || first == 8 && second >= 10)
 }
 
-// rights reads a key under each prefix. The key need not exist. A node of a cluster looks at the rights first, and only then says
-// that the keys are not its own.
-func (l *link) rights() question {
-	command := []string{rightsStep}
-	for _, prefix := range l.prefixes {
+// aclRequest reads one key, which need not exist, under each prefix. A cluster node checks the ACL before it checks the slots.
+func (tc *trackingConn) aclRequest() request {
+	command := []string{aclStep}
+	for _, prefix := range tc.prefixes {
 		command = append(command, prefix+"nearcache:rights")
 	}
-	return question{step: rightsStep, command: command, judge: func(_ any, err error) error {
+	return request{step: aclStep, command: command, check: func(_ any, err error) error {
 		switch {
 		case reply.IsDenied(err):
-			return l.noTracking(rightsStep, err, "grant the user +mget and read access to all keys under the prefixes (%R~prefix*): this server sends invalidations only for readable keys")
+			return tc.noTracking(aclStep, err, "grant the user +mget and read access to all keys under the prefixes (%R~prefix*): this server sends invalidations only for readable keys")
 		case reply.IsRefusal(err):
 			return nil
 		}

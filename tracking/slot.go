@@ -2,12 +2,12 @@ package tracking
 
 import "strings"
 
-// Slot returns the slot of a key, which may be given in parts. It is the CRC16 of its hash tag, or of the whole key if it has none, as the
-// cluster specification has it (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/).
+// Slot returns the cluster slot of a key, which may be given in parts. It uses the CRC16 of the hash tag, or of the whole key if there
+// is no tag (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/).
 func Slot(parts ...string) int {
 	for _, part := range parts {
 		if strings.IndexByte(part, '{') >= 0 {
-			parts = []string{hashed(strings.Join(parts, ""))}
+			parts = []string{hashedPart(strings.Join(parts, ""))}
 			break
 		}
 	}
@@ -20,8 +20,8 @@ func Slot(parts ...string) int {
 	return int(crc % Slots)
 }
 
-// hashed returns the part of a key that decides its slot: what is between the first brace and the first that closes it, unless that is nothing.
-func hashed(key string) string {
+// hashedPart returns the text between the first "{" and the next "}", or the whole key if that text is missing or empty.
+func hashedPart(key string) string {
 	if _, after, ok := strings.Cut(key, "{"); ok {
 		if tag, _, ok := strings.Cut(after, "}"); ok && tag != "" {
 			return tag
@@ -30,7 +30,7 @@ func hashed(key string) string {
 	return key
 }
 
-// crc16 is the table of CRC16-XMODEM: polynomial 0x1021, initially 0, not reflected.
+// crc16 is the table of CRC16-XMODEM: polynomial 0x1021, initial value 0, not reflected.
 var crc16 = func() (table [256]uint16) {
 	for i := range table {
 		crc := uint16(i) << 8

@@ -13,13 +13,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-// A Topology is who owns which slots of a cluster, as one of its nodes sees it.
+// A Topology is the assignment of a cluster's slots, as one node sees it.
 type Topology struct {
-	Self  string      // the id of the node that was asked; empty in the answer of [AskTopology] to a user who may not know
-	Slots []SlotRange // as the node lists them
+	Self  string      // the ID of the queried node; [AskTopology] may leave it empty
+	Slots []SlotRange // in the node's order
 }
 
-// A SlotRange is consecutive slots with one owner.
+// A SlotRange is a range of consecutive slots with one owner.
 type SlotRange struct {
 	First, Last int // inclusive, from 0 to 16383
 	Primary     Node
@@ -29,22 +29,22 @@ type SlotRange struct {
 // A Node is a server of a cluster.
 type Node struct {
 	ID      string
-	Address string // host:port, for a connection of the kind on which it was asked for: TLS or not
+	Address string // host:port, for the same kind of connection as the query used: TLS or plaintext
 }
 
-// Slots is how many slots a cluster has.
+// Slots is the number of slots in a cluster.
 const Slots = 16384
 
-// Equal reports whether two topologies say the same.
+// Equal reports whether two topologies are the same.
 func (t Topology) Equal(other Topology) bool {
 	return t.Self == other.Self && slices.EqualFunc(t.Slots, other.Slots, func(a, b SlotRange) bool {
 		return a.First == b.First && a.Last == b.Last && a.Primary == b.Primary && slices.Equal(a.Replicas, b.Replicas)
 	})
 }
 
-// AskTopology asks one server for the topology of its cluster, on a connection of its own. It uses the same fields of redis as
-// [Open], and its errors are those of Open, but for the role: a replica knows the topology, too. If the server is no node of a
-// cluster the error wraps [ErrNoTracking].
+// AskTopology queries one server for the topology of its cluster, on a separate connection. It uses the same fields of redis as
+// [Open] and returns the same errors, except that it accepts a replica. If the server is not a cluster node, the error wraps
+// [ErrNoTracking].
 func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, error) {
 	options := Options{Redis: redis}.withDefaults()
 	if err := checkRedis(options.Redis); err != nil {
@@ -53,70 +53,70 @@ func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, err
 	t := &Tracker{options: options}
 	ctx, cancel := withTimeout(ctx, options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
-	l := &link{tracker: t, connection: new(connection), down: make(chan struct{})}
-	settled := l.connection.connect(ctx, options.Redis, func(error) {})
-	defer l.connection.discard()
-	defer settled()
-	if failure := l.connection.failure; failure != nil {
+	tc := &trackingConn{tracker: t, conn: new(dedicatedConn), down: make(chan struct{})}
+	detach := tc.conn.connect(ctx, options.Redis, func(error) {})
+	defer tc.conn.discard()
+	defer detach()
+	if failure := tc.conn.failure; failure != nil {
 		return Topology{}, failure
 	}
-	if _, err := l.connection.do(ctx, "HELLO", "3"); err != nil {
-		if failure := l.connection.failure; failure != nil {
+	if _, err := tc.conn.do(ctx, "HELLO", "3"); err != nil {
+		if failure := tc.conn.failure; failure != nil {
 			return Topology{}, failure
 		}
-		return Topology{}, l.helloTrouble(causeOf(ctx, err))
+		return Topology{}, tc.helloError(causeOf(ctx, err))
 	}
 	var topology Topology
-	if err := l.put(ctx, l.slots(&topology)); err != nil {
-		return Topology{}, l.handshakeTrouble(ctx, conn.StepSlots, err)
+	if err := tc.send(ctx, tc.slotsRequest(&topology)); err != nil {
+		return Topology{}, tc.handshakeError(ctx, conn.StepSlots, err)
 	}
 	return topology, nil
 }
 
-// slots asks who owns the slots of the cluster.
-func (l *link) slots(topology *Topology) question {
+// slotsRequest reads the cluster's slot assignment into topology.
+func (tc *trackingConn) slotsRequest(topology *Topology) request {
 	const step = conn.StepSlots
-	return question{step: step, command: []string{"CLUSTER", "SLOTS"}, judge: func(value any, err error) error {
+	return request{step: step, command: []string{"CLUSTER", "SLOTS"}, check: func(value any, err error) error {
 		if err != nil {
-			return l.clusterTrouble(step, "+cluster|slots", err)
+			return tc.clusterError(step, "+cluster|slots", err)
 		}
-		slots, err := parseSlots(value, l.address())
+		slots, err := parseSlots(value, tc.address())
 		if err != nil {
-			return l.noTracking(step, err, "connect to a node of the cluster itself")
+			return tc.noTracking(step, err, "connect to a node of the cluster itself")
 		}
-		*topology = Topology{Self: l.node, Slots: slots}
+		*topology = Topology{Self: tc.node, Slots: slots}
 		return nil
 	}}
 }
 
-// id asks for the id of the node.
-func (l *link) id() question {
-	q := l.idBy("MYID", func(value string) string { return value })
-	q.fallback = func() question { return l.idBy("NODES", ownID) }
-	return q
+// nodeIDRequest reads the server's node ID.
+func (tc *trackingConn) nodeIDRequest() request {
+	req := tc.nodeIDFrom("MYID", func(value string) string { return value })
+	req.fallback = func() request { return tc.nodeIDFrom("NODES", ownID) }
+	return req
 }
 
-// idBy asks for the id with a subcommand of CLUSTER, in whose reply find finds it.
-func (l *link) idBy(subcommand string, find func(value string) string) question {
+// nodeIDFrom reads the node ID with a subcommand of CLUSTER. find extracts the ID from the reply.
+func (tc *trackingConn) nodeIDFrom(subcommand string, find func(value string) string) request {
 	step := "CLUSTER " + subcommand
-	return question{step: step, command: []string{"CLUSTER", subcommand}, judge: func(value any, err error) error {
+	return request{step: step, command: []string{"CLUSTER", subcommand}, check: func(value any, err error) error {
 		if err != nil {
-			return l.clusterTrouble(step, "+cluster|myid or +cluster|nodes", err)
+			return tc.clusterError(step, "+cluster|myid or +cluster|nodes", err)
 		}
 		text, _ := value.(string)
 		id := find(text)
 		if id == "" {
-			return l.noTracking(step, fmt.Errorf("the reply is not an id: %s", brief(value)), "connect to a node of the cluster itself")
+			return tc.noTracking(step, fmt.Errorf("the reply is not an id: %s", excerpt(value)), "connect to a node of the cluster itself")
 		}
-		if want := l.tracker.options.Node; want != "" && want != id {
-			return l.trouble(step, fmt.Errorf("the node at this address is %s and not %s", id, want), "")
+		if want := tc.tracker.options.Node; want != "" && want != id {
+			return tc.transient(step, fmt.Errorf("the node at this address is %s and not %s", id, want), "")
 		}
-		l.node = id
+		tc.node = id
 		return nil
 	}}
 }
 
-// ownID returns the id of the node with the flag "myself" in a reply of CLUSTER NODES, or "".
+// ownID returns the ID of the node with the flag "myself" in a reply of CLUSTER NODES, or "".
 func ownID(nodes string) string {
 	for line := range strings.Lines(strings.TrimPrefix(nodes, "txt:")) { // RESP3 names the format of a verbatim string
 		if fields := strings.Fields(line); len(fields) > 2 && slices.Contains(strings.Split(fields[2], ","), "myself") {
@@ -126,17 +126,17 @@ func ownID(nodes string) string {
 	return ""
 }
 
-func (l *link) clusterTrouble(step, right string, err error) error {
+func (tc *trackingConn) clusterError(step, right string, err error) error {
 	if !reply.IsRefusal(err) {
 		return err
 	}
 	if reply.IsDenied(err) {
-		return l.noTracking(step, err, "grant the user "+right)
+		return tc.noTracking(step, err, "grant the user "+right)
 	}
-	return l.noTracking(step, err, "connect to a node of a cluster")
+	return tc.noTracking(step, err, "connect to a node of a cluster")
 }
 
-// parseSlots reads the reply of CLUSTER SLOTS from the server at the address asked.
+// parseSlots parses a reply of CLUSTER SLOTS from the server at the address asked.
 func parseSlots(value any, asked string) ([]SlotRange, error) {
 	ranges, err := resp.ParseSlots(value, asked)
 	slots := make([]SlotRange, len(ranges))

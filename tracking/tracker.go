@@ -12,53 +12,52 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A Tracker keeps a link to one server. Whenever the link is lost it makes a new one, until it is closed. All of its methods may
-// be called from any goroutine.
+// A Tracker keeps a tracking connection to one server, and reconnects until it is closed. It is safe for concurrent use.
 type Tracker struct {
 	options Options
 	ctx     context.Context // ends when the tracker is closed
 	cancel  context.CancelCauseFunc
-	work    sync.WaitGroup // run, and the connections on their way out
+	work    sync.WaitGroup // run, and connections that are closing
 	stopped chan struct{}  // closed when work is done
 
-	// delivery is held during every call of the handler: one at a time, and none from a link that is no longer live. Nothing
-	// that can block is done under it besides.
-	delivery sync.Mutex
-	current  atomic.Pointer[link] // the live link, or nil
-	prefixes []string             // to follow; guarded by delivery, and never changed in place
-	covered  covered              // by the last link; guarded by delivery
+	// delivery is held during every call of the handler, so calls are serialized and none comes from a lost connection. Nothing
+	// else that can block runs under it.
+	delivery   sync.Mutex
+	current    atomic.Pointer[trackingConn] // the live connection, or nil
+	prefixes   []string                     // to track; guarded by delivery, and never changed in place
+	checkpoint checkpoint                   // of the last connection; guarded by delivery
 
 	mu     sync.Mutex
 	status Status
 }
 
-// A Server is what a link has learnt of its server.
+// A Server describes the server of a tracking connection.
 type Server struct {
 	Address    string // as configured
-	Product    string // as the server calls itself: "redis", "valkey"
+	Product    string // as the server reports it: "redis", "valkey"
 	Version    string
-	Connection int64 // the link's id there, as in CLIENT LIST and CLIENT KILL ID
+	Connection int64 // the connection's ID, as in CLIENT LIST and CLIENT KILL ID
 }
 
 // Status is the state of a tracker at one moment.
 type Status struct {
-	Live       bool          // there is a live link
-	Epoch      uint64        // how many links have been live; a new one never continues an old one
-	AsOf       time.Time     // every write acknowledged before it has been passed to the handler; zero if not Live
-	Answered   time.Time     // when the last question was sent that the server has answered; zero if not Live, or if AsOf rests on none yet
-	Server     Server        // the server of the live link, or of the last one
-	Reconnects uint64        // how many links have been live after the first
+	Live       bool          // the tracking connection is live
+	Epoch      uint64        // how many connections have been live; a new one never continues an old one
+	AsOf       time.Time     // the watermark: every write acknowledged before it has been passed to the handler; zero if not Live
+	Answered   time.Time     // when the last answered heartbeat was sent; zero if not Live, or until a heartbeat has advanced AsOf
+	Server     Server        // the server of the live connection, or of the last one
+	Reconnects uint64        // how many connections have been live after the first
 	Since      time.Time     // when Live last changed
-	RoundTrip  time.Duration // the shortest of the last few questions to the server; 0 before there is an answer
-	LastError  error         // why the last link was lost or the last attempt failed; nil if there was none. It stays when a new link is live.
+	RoundTrip  time.Duration // the shortest of the last few round trips; 0 before the first
+	LastError  error         // why the last connection was lost or the last attempt failed, or nil; a reconnect does not clear it
 }
 
-// Open makes the first link and returns when it is live, which is after Handler.Live has returned. It makes one attempt, bounded
-// by ctx and by Options.Redis.Dialer.Timeout. If that fails, Open returns a [*LinkError] that says why, and leaves nothing
-// running. ctx bounds Open alone: a tracker lives until [Tracker.Close].
+// Open opens the first tracking connection, and returns after Handler.Live has returned. It makes one attempt, bounded by ctx and by
+// Options.Redis.Dialer.Timeout. If the attempt fails, Open returns a [*LinkError] and leaves nothing running. ctx bounds only Open:
+// the tracker runs until [Tracker.Close].
 //
-// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrCredentials] or [ErrLinkDown], and the cause of ctx if that is the reason.
-// Others say which option is wrong.
+// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrCredentials] or [ErrLinkDown], and the cause of ctx if ctx ended the attempt.
+// Other errors name an invalid option.
 func Open(ctx context.Context, options Options) (*Tracker, error) {
 	options = options.withDefaults()
 	if err := options.validate(); err != nil {
@@ -72,7 +71,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	t.status.Since = time.Now()
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 
-	giveUp := context.AfterFunc(ctx, func() { t.cancel(context.Cause(ctx)) })
+	stopWaiting := context.AfterFunc(ctx, func() { t.cancel(context.Cause(ctx)) })
 	opened := make(chan error, 1)
 	t.work.Go(func() { t.run(opened) })
 	go func() {
@@ -80,7 +79,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 		close(t.stopped)
 	}()
 	err := t.await(ctx, opened)
-	if !giveUp() && err == nil {
+	if !stopWaiting() && err == nil {
 		err = context.Cause(ctx)
 	}
 	if err != nil {
@@ -94,11 +93,10 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	return t, nil
 }
 
-// openGrace is how long Open waits, once its context has ended, for what does not obey a context: a DialFn, an
-// AuthCredentialsFn.
+// openGrace is how long Open waits after its context has ended for code that ignores contexts: DialFn and AuthCredentialsFn.
 const openGrace = 500 * time.Millisecond
 
-// await returns the outcome of the first attempt.
+// await returns the result of the first attempt.
 func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 	select {
 	case err := <-opened:
@@ -106,18 +104,18 @@ func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-opened: // says at which step
+	case err := <-opened: // this error names the step
 		return err
 	case <-time.After(openGrace):
 		return context.Cause(ctx)
 	}
 }
 
-// Close ends the tracker. A live link is lost first, with [ErrClosed]. After Close has returned nil, the handler is no longer
-// called and nothing is left running. Closing again waits likewise.
+// Close stops the tracker. A live connection first reports Lost with [ErrClosed]. After Close has returned nil, the handler is no
+// longer called and nothing is left running. A second call waits in the same way.
 //
-// Close returns the cause of ctx if ctx ends before that: because a connection cannot be closed, or a handler or
-// AuthCredentialsFn blocks. The rest then ends when it can.
+// Close returns the cause of ctx if ctx ends first, because a connection cannot be closed or because a handler or AuthCredentialsFn
+// blocks. The shutdown then continues in the background.
 func (t *Tracker) Close(ctx context.Context) error {
 	t.cancel(ErrClosed)
 	select {
@@ -133,22 +131,22 @@ func (t *Tracker) Status() Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	status := t.status
-	if l := t.current.Load(); l == nil || l.isDown() {
-		// The loss is noted after the handler knows of it, and the handler may be busy.
+	if tc := t.current.Load(); tc == nil || tc.isDown() {
+		// The status records a loss only after the handler has been told, and the handler may be busy.
 		status.Live, status.AsOf, status.Answered = false, time.Time{}, time.Time{}
 	}
 	return status
 }
 
-// run makes one link after the other. The outcome of the first attempt goes to opened; if that fails, run ends.
+// run connects and reconnects. It sends the result of the first attempt to opened, and returns if that attempt fails.
 func (t *Tracker) run(opened chan<- error) {
 	logger := t.options.Logger.With(slog.String("server", t.options.Redis.InitAddress[0]))
-	reported := "" // the reason for being down that was logged last
+	reported := "" // the last failure that was logged
 	for failures, first := 0, true; background.Pause(t.ctx, t.backoff(failures)) == nil; first = false {
-		l, err := t.open(t.ctx)
+		tc, err := t.open(t.ctx)
 		if err == nil {
-			if err = l.goLive(); err != nil {
-				t.discard(l)
+			if err = tc.goLive(); err != nil {
+				t.discard(tc)
 			}
 		}
 		if first {
@@ -159,7 +157,7 @@ func (t *Tracker) run(opened chan<- error) {
 		}
 		if err != nil {
 			failures++
-			t.failed(err)
+			t.recordFailure(err)
 			if t.ctx.Err() == nil && err.Error() != reported {
 				reported = err.Error()
 				logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: no connection; will try again", slog.Any("error", err))
@@ -168,16 +166,16 @@ func (t *Tracker) run(opened chan<- error) {
 		}
 		began := time.Now()
 		logger.LogAttrs(t.ctx, slog.LevelInfo, "tracking: connection is live",
-			slog.String("product", l.server.Product), slog.String("version", l.server.Version), slog.Int64("connection", l.server.Connection))
-		l.serve(t.ctx)
-		l.fail(l.err) // whoever gave the link up may still be about to tell the handler, who must know before the next link is live
-		t.discard(l)
-		if errors.Is(l.err, ErrClosed) {
+			slog.String("product", tc.server.Product), slog.String("version", tc.server.Version), slog.Int64("connection", tc.server.Connection))
+		tc.heartbeatLoop(t.ctx)
+		tc.fail(tc.err) // waits for a concurrent fail: the handler must get Lost before the next connection is live
+		t.discard(tc)
+		if errors.Is(tc.err, ErrClosed) {
 			logger.LogAttrs(t.ctx, slog.LevelInfo, "tracking: connection is closed")
 			return
 		}
-		reported = l.err.Error()
-		logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again", slog.Any("error", l.err))
+		reported = tc.err.Error()
+		logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again", slog.Any("error", tc.err))
 		failures++
 		if time.Since(began) > t.options.MaxBackoff {
 			failures = 0
@@ -185,8 +183,8 @@ func (t *Tracker) run(opened chan<- error) {
 	}
 }
 
-// backoff returns a random delay before the next attempt: none without failures, and up to twice as much after each. Spreading
-// it over the whole range keeps a fleet that lost its server from coming back as one.
+// backoff returns the delay before the next attempt: zero without failures, and otherwise random up to a limit that doubles with
+// each failure. The full jitter keeps a fleet that has lost its server from reconnecting all at once.
 func (t *Tracker) backoff(failures int) time.Duration {
 	if failures == 0 {
 		return 0
@@ -195,36 +193,36 @@ func (t *Tracker) backoff(failures int) time.Duration {
 	return rand.N(backoff.After(failures))
 }
 
-// discard closes a link's connection, however long that takes.
-func (t *Tracker) discard(l *link) { t.work.Go(l.connection.discard) }
+// discard closes a connection in the background, without a timeout.
+func (t *Tracker) discard(tc *trackingConn) { t.work.Go(tc.conn.discard) }
 
-// becameLive notes that l is live from now on.
-func (t *Tracker) becameLive(l *link, asOf time.Time) {
+// recordLive records that tc has become live.
+func (t *Tracker) recordLive(tc *trackingConn, asOf time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.status.Live, t.status.AsOf, t.status.Since = true, asOf, time.Now()
-	t.status.Server = l.server
+	t.status.Server = tc.server
 	t.status.Reconnects = t.status.Epoch
 	t.status.Epoch++
 }
 
-// lost notes that there is no live link any more.
-func (t *Tracker) lost(err error) {
+// recordLost records that the live connection was lost.
+func (t *Tracker) recordLost(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.status.Live, t.status.AsOf, t.status.Answered, t.status.Since = false, time.Time{}, time.Time{}, time.Now()
 	t.status.LastError = err
 }
 
-// confirmed notes a later as-of time, when the question was sent that has just been answered, and how long the last round trips took.
-func (t *Tracker) confirmed(asOf, answered time.Time, took time.Duration) {
+// recordWatermark records a new watermark, the start of the round trip that confirmed it, and the shortest recent round trip.
+func (t *Tracker) recordWatermark(asOf, answered time.Time, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.status.AsOf, t.status.Answered, t.status.RoundTrip = asOf, answered, took
 }
 
-// failed notes why an attempt to make a link failed.
-func (t *Tracker) failed(err error) {
+// recordFailure records why a connection attempt failed.
+func (t *Tracker) recordFailure(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.status.LastError = err

@@ -11,10 +11,10 @@ import (
 )
 
 // CheckAddress returns an error with the remedy if an address is not host:port. The error quotes nothing that may be a password.
-// Other errors and logs may quote an address that has passed.
+// Other errors and logs may quote an address that has passed this check.
 func CheckAddress(address string, option rueidis.ClientOption) error {
 	const example = `host:port, such as "127.0.0.1:6379"`
-	custom := option.DialCtxFn != nil || option.DialFn != nil // a dialer may take a path or any other name
+	custom := option.DialCtxFn != nil || option.DialFn != nil // a custom dialer may accept a path or any other name
 	userinfo := address[:max(strings.LastIndex(address, "@"), 0)]
 	switch {
 	case strings.Contains(address, "://"):
@@ -33,7 +33,7 @@ func CheckAddress(address string, option rueidis.ClientOption) error {
 	if err == nil {
 		_, err = net.LookupPort("tcp", port)
 	}
-	if err == nil && strings.Contains(host, ":") { // else it may be user:password without the @
+	if err == nil && strings.Contains(host, ":") { // otherwise it may be user:password without the @
 		_, err = netip.ParseAddr(host)
 	}
 	if err != nil || port == "" || strings.ContainsAny(host, " \t\r\n,;=/") {

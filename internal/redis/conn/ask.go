@@ -16,17 +16,17 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-// busyPause is how long a server that cannot answer now is left alone.
-const busyPause = 20 * time.Millisecond
+// busyRetryDelay is the delay before a retry on a busy server.
+const busyRetryDelay = 20 * time.Millisecond
 
-// errUnread means that a server sent more than it was asked for.
+// errUnread means that a server sent more replies than it received commands.
 var errUnread = errors.New("the server sent more than the reply")
 
-// Ask asks the server at the other end of a new connection who it is. Nothing else may use the connection meanwhile. The user is the one that the connection is
-// for; without a password none is named. An error means that the connection is of no use.
+// Ask identifies the server of a new connection, which it needs exclusively. It authenticates as the connection's user, if there are
+// credentials. After an error, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	id, err := ask(ctx, conn, username, password)
+	id, err := identify(ctx, conn, username, password)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
@@ -36,8 +36,8 @@ func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 	return id, err
 }
 
-func ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
-	q := questions{conn: conn, r: bufio.NewReader(conn)}
+func identify(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
+	h := handshake{conn: conn, r: bufio.NewReader(conn)}
 	hello, info := []string{"HELLO", "3"}, []string{"INFO", "server"}
 	var auth []string
 	switch {
@@ -46,47 +46,47 @@ func ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 	case password != "":
 		auth = []string{"AUTH", "default", password}
 	}
-	answers, err := q.ask(append(hello, auth...), info)
+	replies, err := h.do(append(hello, auth...), info)
 	if err != nil {
 		return ID{}, err
 	}
 	var role reply.Role
-	if elements := answers[0].Elements; elements != nil { // RESP2 has names and values in a list
+	if elements := replies[0].Elements; elements != nil { // names and values alternate, in RESP2 and RESP3
 		fields := make(map[string]any)
 		for i := 0; i+1 < len(elements); i += 2 {
 			fields[elements[i].Text] = elements[i+1].Text
 		}
 		role = reply.ParseRole(fields)
-	} else if refusal := refusalOf(answers[0]); reply.Is(refusal, reply.BadCredentials) {
+	} else if refusal := refusalOf(replies[0]); reply.Is(refusal, reply.BadCredentials) {
 		return ID{}, refusal
-	} else { // a server or a proxy that does not know HELLO
+	} else { // a server or a proxy without HELLO
 		if username == "" && password != "" {
 			auth = []string{"AUTH", password}
 		}
 		if auth != nil {
-			if _, err := q.ask(auth); err != nil {
+			if _, err := h.do(auth); err != nil {
 				return ID{}, err
 			}
 		}
-		if answers, err = q.ask([]string{"INFO", "replication"}, info); err != nil {
+		if replies, err = h.do([]string{"INFO", "replication"}, info); err != nil {
 			return ID{}, err
 		}
-		role = reply.ParseRole(answers[0].Text)
+		role = reply.ParseRole(replies[0].Text)
 	}
-	for reply.IsBusy(refusalOf(answers[1])) {
-		if err := background.Pause(ctx, busyPause); err != nil {
+	for reply.IsBusy(refusalOf(replies[1])) {
+		if err := background.Pause(ctx, busyRetryDelay); err != nil {
 			return ID{}, err
 		}
-		again, err := q.ask(info)
+		again, err := h.do(info)
 		if err != nil {
 			return ID{}, err
 		}
-		answers[1] = again[0]
+		replies[1] = again[0]
 	}
-	return ID{Run: reply.Info(answers[1].Text).Field("run_id"), Replica: role.NotPrimary() && role != reply.Sentinel, Sentinel: role == reply.Sentinel}, nil
+	return ID{Run: reply.Info(replies[1].Text).Field("run_id"), Replica: role.NotPrimary() && role != reply.Sentinel, Sentinel: role == reply.Sentinel}, nil
 }
 
-// refusalOf returns the error that a reply is, or nil.
+// refusalOf returns an error reply as an error, and nil for any other reply.
 func refusalOf(v resp.Value) error {
 	if v.Kind != '-' && v.Kind != '!' {
 		return nil
@@ -94,43 +94,43 @@ func refusalOf(v resp.Value) error {
 	return reply.HandshakeError(strings.TrimPrefix(v.Text, "ERR "))
 }
 
-// questions are commands on a connection that nobody else uses yet.
-type questions struct {
+// A handshake sends commands on a connection that has no other user yet.
+type handshake struct {
 	conn net.Conn
 	r    *bufio.Reader
 }
 
-// ask sends commands together, and returns the answer to each.
-func (q questions) ask(commands ...[]string) ([]resp.Value, error) {
+// do sends commands in one round trip, and returns their replies.
+func (h handshake) do(commands ...[]string) ([]resp.Value, error) {
 	var b []byte
 	for _, command := range commands {
 		b = resp.AppendCommand(b, command...)
 	}
-	_, failure := q.conn.Write(b)
-	answers := make([]resp.Value, len(commands))
-	for i := range answers {
+	_, failure := h.conn.Write(b)
+	replies := make([]resp.Value, len(commands))
+	for i := range replies {
 		var err error
-		if answers[i], err = resp.Read(q.r, longestReply); err == nil && failure == nil {
+		if replies[i], err = resp.Read(h.r, maxReplyBytes); err == nil && failure == nil {
 			continue
 		}
-		// A server that has no room for another client says so once, whatever it is asked, and closes the connection.
-		for _, answer := range answers[:i+1] {
+		// A server at its client limit sends one error, whatever the command, and closes the connection.
+		for _, answer := range replies[:i+1] {
 			if refusal := refusalOf(answer); refusal != nil {
 				return nil, refusal
 			}
 		}
-		return nil, cmp.Or(failure, explain(err))
+		return nil, cmp.Or(failure, explainRead(err))
 	}
-	if q.r.Buffered() > 0 {
+	if h.r.Buffered() > 0 {
 		return nil, errUnread
 	}
-	return answers, nil
+	return replies, nil
 }
 
-const longestReply = 1 << 20 // INFO server has about 700 bytes
+const maxReplyBytes = 1 << 20 // INFO server has about 700 bytes
 
-// explain says what a failed read means for a new connection.
-func explain(err error) error {
+// explainRead adds to a read error what it means for a new connection.
+func explainRead(err error) error {
 	switch {
 	case errors.Is(err, io.EOF):
 		return fmt.Errorf("the connection was closed during its first commands: %w", err)

@@ -8,12 +8,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-type punctual struct{}
+type promptCancelKey struct{}
 
-// WithPromptCancel returns a context whose commands return as soon as it ends. Without it they can take longer: rueidis lets a command wait
-// for a shared connection that another command is dialing, whatever its context says.
+// WithPromptCancel returns a context whose commands return as soon as it ends. Otherwise rueidis makes a command wait, regardless of
+// its context, for a shared connection that another command is dialing.
 func WithPromptCancel(ctx context.Context) context.Context {
-	return context.WithValue(ctx, punctual{}, true)
+	return context.WithValue(ctx, promptCancelKey{}, true)
 }
 
 // Do sends one command.
@@ -21,16 +21,16 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 	return c.DoMulti(ctx, command)[0]
 }
 
-// DoMulti sends several commands together.
+// DoMulti sends several commands in one round trip.
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	if len(commands) == 0 {
 		return nil
 	}
-	if commands[0].IsBlock() || ctx.Value(punctual{}) == nil || ctx.Done() == nil {
-		return c.deliver(ctx, commands)
+	if commands[0].IsBlock() || ctx.Value(promptCancelKey{}) == nil || ctx.Done() == nil {
+		return c.sendWithRetry(ctx, commands)
 	}
 	done := make(chan []rueidis.RedisResult, 1)
-	background.Go(func() { done <- c.deliver(ctx, commands) })
+	background.Go(func() { done <- c.sendWithRetry(ctx, commands) })
 	select {
 	case results := <-done:
 		return results

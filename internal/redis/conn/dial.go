@@ -14,28 +14,28 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
-// conn is a connection whose server is known.
+// A conn is a connection to an identified server.
 type conn struct {
 	net.Conn
-	server ID
-	addr   *remoteAddr
-	cut    atomic.Bool
-	closed func()
+	server  ID
+	addr    *remoteAddr
+	aborted atomic.Bool
+	closed  func()
 }
 
-var errCut = errors.New("the connection was closed because the server is no longer the one to talk to")
+var errAborted = errors.New("the connection was closed because the server is no longer the one to talk to")
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err != nil && c.cut.Load() {
-		err = errCut
+	if err != nil && c.aborted.Load() {
+		err = errAborted
 	}
 	return n, err
 }
 
 func (c *conn) RemoteAddr() net.Addr { return c.addr }
 
-// NetConn returns what is under a TLS connection, or under this one.
+// NetConn returns the underlying connection, below TLS if there is TLS.
 func (c *conn) NetConn() net.Conn {
 	if secure, ok := c.Conn.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn()
@@ -50,17 +50,17 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// end closes the connection under whoever uses it. Under TLS, Close would wait for a peer that may be gone.
-func (c *conn) end() {
-	c.cut.Store(true)
+// abort closes the connection while it may be in use. It bypasses TLS, whose Close would wait for a peer that may be gone.
+func (c *conn) abort() {
+	c.aborted.Store(true)
 	_ = c.NetConn().Close()
 }
 
-// remoteAddr is the address of a server together with the credentials that it was shown. When rueidis asks for credentials with the address, it is
-// given the same ones. So who issues them is asked once for each connection.
+// A remoteAddr is a server's address with the credentials that the handshake used. rueidis receives the same credentials when it asks
+// with this address, so AuthCredentialsFn is called once per connection.
 type remoteAddr struct {
 	net.Addr
-	shown atomic.Pointer[credentials]
+	used atomic.Pointer[credentials]
 }
 
 type credentials struct {
@@ -68,7 +68,7 @@ type credentials struct {
 	err error
 }
 
-// sharingCredentials returns an option whose AuthCredentialsFn knows the addresses of this package.
+// sharingCredentials returns an option whose AuthCredentialsFn reuses the credentials in a remoteAddr.
 func sharingCredentials(option rueidis.ClientOption) rueidis.ClientOption {
 	ask := option.AuthCredentialsFn
 	if ask == nil {
@@ -76,8 +76,8 @@ func sharingCredentials(option rueidis.ClientOption) rueidis.ClientOption {
 	}
 	option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 		if addr, ok := about.Address.(*remoteAddr); ok {
-			if shown := addr.shown.Swap(nil); shown != nil {
-				return shown.AuthCredentials, shown.err
+			if used := addr.used.Swap(nil); used != nil {
+				return used.AuthCredentials, used.err
 			}
 			about.Address = addr.Addr
 		}
@@ -86,12 +86,12 @@ func sharingCredentials(option rueidis.ClientOption) rueidis.ClientOption {
 	return option
 }
 
-// errCredentials means that the server was not asked who it is, since there are no credentials for it.
+// errCredentials means that the server was not identified, because AuthCredentialsFn failed.
 var errCredentials = errors.New("no credentials")
 
-// reach connects to the address of an option, as rueidis would, and asks who is there. It may return a connection together with an error, which is
-// then what the server said, or did not.
-func reach(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
+// dialAndIdentify dials as rueidis would, and identifies the server. If only the identification fails, it returns both the connection
+// and the error.
+func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
 	raw, err := Dial(ctx, *option)
 	if err != nil {
 		return nil, err
@@ -99,30 +99,30 @@ func reach(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
 	c := &conn{Conn: raw, addr: &remoteAddr{Addr: raw.RemoteAddr()}}
 	username, password := option.Username, option.Password
 	if option.AuthCredentialsFn != nil {
-		shown := new(credentials)
-		shown.AuthCredentials, shown.err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: raw.RemoteAddr()})
-		c.addr.shown.Store(shown)
-		if shown.err != nil {
-			return c, errors.Join(errCredentials, shown.err)
+		used := new(credentials)
+		used.AuthCredentials, used.err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: raw.RemoteAddr()})
+		c.addr.used.Store(used)
+		if used.err != nil {
+			return c, errors.Join(errCredentials, used.err)
 		}
-		username, password = shown.Username, shown.Password
+		username, password = used.Username, used.Password
 	}
-	if !option.AlwaysRESP2 { // else there may be a proxy that ends a connection for an unknown question
+	if !option.AlwaysRESP2 { // a RESP2 proxy may close the connection on an unknown command
 		c.server, err = Ask(ctx, raw, username, password)
 	}
 	if plain, ok := c.NetConn().(*net.TCPConn); ok && option.DisableTCPNoDelay {
-		_ = plain.SetNoDelay(false) // rueidis does it only with a connection whose type it knows
+		_ = plain.SetNoDelay(false) // rueidis does this only for connection types that it knows
 	}
 	return c, err
 }
 
-// answered reports whether an error of reach leaves nothing to come on the connection.
-func answered(err error) bool {
+// isRefusal reports whether dialAndIdentify failed with an error reply or without credentials. No reply is outstanding then.
+func isRefusal(err error) bool {
 	_, isReply := secret.AsType[reply.HandshakeError](err)
 	return isReply || errors.Is(err, errCredentials)
 }
 
-// Dial makes a connection to the first address of an option, as rueidis would. Nobody is asked anything.
+// Dial connects to the first address of an option, as rueidis would. It sends no command.
 func Dial(ctx context.Context, option rueidis.ClientOption) (net.Conn, error) {
 	address, dialer := option.InitAddress[0], option.Dialer
 	dialer.KeepAlive = cmp.Or(dialer.KeepAlive, rueidis.DefaultTCPKeepAlive)

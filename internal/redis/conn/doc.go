@@ -1,24 +1,24 @@
-// Package conn keeps all connections of a client on one server, when the name they are made to may lead to another one.
+// Package conn pins all connections of a client to one server, even if their address comes to resolve to another.
 //
-// After a failover one name (a DNS record, a Kubernetes Service, the endpoint of a managed service, a proxy) leads to another server. The old server
-// lives on as a replica. Connections that exist stay where they are. So a client may follow what one server announces, read from a second and write
-// to a third, and nothing tells it.
+// After a failover, an address (a DNS record, a Kubernetes Service, a managed endpoint, a proxy) leads to another server. The old
+// server lives on as a replica, and existing connections stay on it. A client could then receive pushes from one server, read from a
+// second and write to a third, without any error.
 //
 // # Guarantees
 //
-//   - A connection of a [Client] is used only after the server at its other end has said who it is: its run ID and its role.
-//   - While a link is live ([Pinned.Live]), a command of the Client that begins is carried out by the server of that link, or fails.
-//   - Without a live link, it is carried out by a server that was a primary when the connection was made.
-//   - A command is repeated only if no server has carried it out: it was never sent, or it was refused with READONLY.
-//   - When the link proves another server, or the server says that it is no primary, new commands go to new connections at once. Commands
-//     that are under way may end where they are, for [Options.Timeout]; then their connections are closed.
+//   - A [Client] uses a connection only after the server has reported its run ID and its role.
+//   - While the tracking connection is live ([Pinned.Live]), a new command runs on that connection's server, or fails.
+//   - Otherwise a command runs on a server that was a primary when the connection was opened.
+//   - A command is retried only if no server has executed it: it was never sent, or it was refused with READONLY.
+//   - When the tracking connection reaches another server, or the server reports that it is not a primary, new commands use new
+//     connections immediately. Commands in flight have [Options.Timeout] to finish before their connections are closed.
 //
-// A server is known by its run ID, never by its address. A user without the right to INFO is not told the run ID. Then the role
-// is all that is known, and every connection is replaced whenever a link becomes live.
+// A server is identified by its run ID, never by its address. A user whose ACL denies INFO cannot read the run ID. Only the role is
+// known then, and all connections are replaced whenever a tracking connection becomes live.
 //
-// # What it costs
+// # Cost
 //
-// Each new connection takes one more round trip, and each command two atomic additions.
+// Each new connection takes one more round trip, and each command takes two atomic additions.
 //
-// The package knows nothing of caches or of what a link is for.
+// The package knows nothing about caches or invalidations.
 package conn

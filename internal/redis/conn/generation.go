@@ -15,87 +15,87 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A generation is the connections to one server.
+// A generation is the set of connections to one server.
 type generation struct {
 	redis rueidis.Client
 
-	server ID   // with a run ID: no other is let in; guarded by the guard's lock
-	fresh  bool // no connection has been made; guarded likewise
+	server ID   // if it has a run ID, no other server is admitted; guarded by Pinned.mu
+	fresh  bool // no connection has been admitted; guarded by Pinned.mu
 
-	slotted bool // redis is for a cluster
+	cluster bool // redis is a cluster client
 
-	calls     atomic.Int64 // under way
+	calls     atomic.Int64 // in flight
 	isRetired atomic.Bool
-	idle      background.Signal // holds a token when a call of a retired generation was the last
+	idle      background.Signal // signaled when the last call of a retired generation ends
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 }
 
-func (g *Pinned) newGeneration(server ID) (*generation, error) {
-	n := &generation{server: server, fresh: true, idle: background.NewSignal(), conns: make(map[*conn]struct{})}
-	option := g.options.Redis
+func (p *Pinned) newGeneration(server ID) (*generation, error) {
+	gen := &generation{server: server, fresh: true, idle: background.NewSignal(), conns: make(map[*conn]struct{})}
+	option := p.options.Redis
 	option.DialFn = nil
-	option.AlwaysPipelining = false // connections of one caller each are faster without; for the others see shared
+	option.AlwaysPipelining = false // connections with one caller are faster without it; for the others, see sharedContext
 	opening := true
 	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
 		if opening {
-			return nil, errOpening // rueidis would wait for it, whatever the caller's context says
+			return nil, errOpening // rueidis would wait for this dial regardless of the caller's context
 		}
-		return g.dial(ctx, n)
+		return p.dial(ctx, gen)
 	}
 	var err error
-	n.redis, err = rueidis.NewClient(option)
+	gen.redis, err = rueidis.NewClient(option)
 	opening = false
-	if n.redis == nil {
+	if gen.redis == nil {
 		return nil, err
 	}
-	return n, nil
+	return gen, nil
 }
 
-// enter counts a call; false if the generation takes none any more.
-func (n *generation) enter() bool {
-	n.calls.Add(1)
-	if n.isRetired.Load() {
-		n.leave()
+// acquire counts a call. It reports false if the generation is retired.
+func (gen *generation) acquire() bool {
+	gen.calls.Add(1)
+	if gen.isRetired.Load() {
+		gen.release()
 		return false
 	}
 	return true
 }
 
-func (n *generation) leave() {
-	if n.calls.Add(-1) == 0 && n.isRetired.Load() {
-		n.idle.Give()
+func (gen *generation) release() {
+	if gen.calls.Add(-1) == 0 && gen.isRetired.Load() {
+		gen.idle.Give()
 	}
 }
 
-func (n *generation) add(c *conn) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.conns[c] = struct{}{}
+func (gen *generation) add(c *conn) {
+	gen.mu.Lock()
+	defer gen.mu.Unlock()
+	gen.conns[c] = struct{}{}
 	c.closed = func() {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		delete(n.conns, c)
+		gen.mu.Lock()
+		defer gen.mu.Unlock()
+		delete(gen.conns, c)
 	}
 }
 
-// end lets the calls that are under way end, for as long as patience lasts, and closes the connections. The generation is retired.
-func (n *generation) end(patience time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// drain waits up to timeout for the calls in flight, and then closes the connections. The generation must be retired.
+func (gen *generation) drain(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	for n.calls.Load() > 0 && background.Wait(ctx, n.idle) == nil {
+	for gen.calls.Load() > 0 && background.Wait(ctx, gen.idle) == nil {
 	}
-	n.cut()
-	n.redis.Close()
+	gen.abort()
+	gen.redis.Close()
 }
 
-// cut closes the connections under whoever uses them.
-func (n *generation) cut() {
-	n.mu.Lock()
-	conns := slices.Collect(maps.Keys(n.conns))
-	n.mu.Unlock()
+// abort closes the connections, even if they are in use.
+func (gen *generation) abort() {
+	gen.mu.Lock()
+	conns := slices.Collect(maps.Keys(gen.conns))
+	gen.mu.Unlock()
 	for _, c := range conns {
-		c.end()
+		c.abort()
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// Identify makes a connection as an option says, asks who is there, and closes it.
+// Identify opens a connection, identifies the server, and closes the connection.
 func Identify(ctx context.Context, option rueidis.ClientOption) (ID, error) {
-	c, err := reach(ctx, &option)
+	c, err := dialAndIdentify(ctx, &option)
 	if c == nil {
 		return ID{}, err
 	}

@@ -16,49 +16,49 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Options say how to reach a server. Redis and Timeout are required.
+// Options configure a Pinned. Redis and Timeout are required.
 type Options struct {
-	// Redis says how to connect to Redis.InitAddress[0].
+	// Redis configures the connections to Redis.InitAddress[0].
 	Redis rueidis.ClientOption
 
-	// Timeout bounds three times: how long a command that no server has carried out is tried again, how long commands may end where their server is
-	// no longer the one, and how long a server is trusted without a link.
+	// Timeout bounds three things: the retries of a command that no server has executed, the commands in flight on a replaced server,
+	// and the time for which a server is trusted without a tracking connection.
 	Timeout time.Duration
 
-	// Doubt is called with evidence against a live link: its server has refused to write, or the address leads to another primary by now. It is called
-	// on a goroutine that has a command to send, and may be called several times. Whoever is told gives the link up and makes a new one. Default: none.
+	// Doubt receives evidence against a live tracking connection: its server has refused a write, or the address now leads to another
+	// primary. It runs on the goroutine of a command, possibly several times, and should replace the tracking connection. Default: none.
 	Doubt func(evidence error)
 
-	// Fixed means that the address belongs to one server, as those do that a cluster or a sentinel names. Then a command that its server refuses is not
-	// tried again here: the caller knows whom to ask. Default: the address is a name that may come to lead elsewhere.
+	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel. Refused commands are then not
+	// retried here, because the caller knows where to send them. Default: the address may come to lead to another server.
 	Fixed bool
 }
 
-// A Pinned knows which server a name leads to, as its link has proved. All of its methods may be called from any goroutine. A nil Pinned has no
-// connections: Live, Lost, DialFailure and Close do nothing.
+// A Pinned keeps a client's connections on the server that its tracking connection has reached. It is safe for concurrent use.
+// A nil Pinned has no connections: Live, Lost, DialFailure and Close do nothing.
 type Pinned struct {
-	options Options
-	client  Client
-	hasty   Client
-	current atomic.Pointer[generation]
-	retired sync.WaitGroup
-	endless chan struct{} // never closed: see shared
+	options  Options
+	client   Client
+	failFast Client
+	current  atomic.Pointer[generation]
+	retired  sync.WaitGroup
+	never    chan struct{} // never closed: see sharedContext
 
-	roleless atomic.Bool // the server has refused ROLE, so HELLO tells the role
+	roleRefused atomic.Bool // the server has refused ROLE, so the role comes from HELLO
 
-	mu        sync.Mutex
-	dialed    ID          // whom the link has reached last
-	live      atomic.Bool // the link is; set under the lock
-	primaryAt time.Time   // when the link last knew that the server of the current generation is a primary
-	trouble   error
-	nameless  bool               // run IDs mean nothing here: see dial
-	backoff   background.Backoff // counts consecutive refusals
-	rest      time.Time          // until when nobody tries, after them
+	mu           sync.Mutex
+	dialed       ID          // the server that the tracking connection reached last
+	live         atomic.Bool // the tracking connection is live; set under mu
+	primaryAt    time.Time   // when the current generation's server was last known to be a primary
+	dialErr      error
+	ignoreRunIDs bool               // see disableRunIDs
+	backoff      background.Backoff // counts consecutive refusals
+	retryAt      time.Time          // no dial before this time, after a refusal
 
-	closed atomic.Bool // set under the lock
+	closed atomic.Bool // set under mu
 }
 
-// New returns a guard. It does not connect. The error says what is wrong with Options.Redis.
+// New returns a Pinned without connecting. An error means that Options.Redis is invalid.
 func New(options Options) (*Pinned, error) {
 	options.Redis = sharingCredentials(options.Redis)
 	options.Redis.ForceSingleClient = true
@@ -66,32 +66,34 @@ func New(options Options) (*Pinned, error) {
 	if options.Doubt == nil {
 		options.Doubt = func(error) {}
 	}
-	g := &Pinned{options: options, backoff: background.Backoff{Min: shortestRest}, endless: make(chan struct{})}
-	g.client = Client{guard: g, patience: options.Timeout}
-	g.hasty = Client{guard: g, patience: min(options.Timeout, haste)}
-	first, err := g.newGeneration(ID{})
+	p := &Pinned{options: options, backoff: background.Backoff{Min: minDialBackoff}, never: make(chan struct{})}
+	p.client = Client{pinned: p, retryTimeout: options.Timeout}
+	p.failFast = Client{pinned: p, retryTimeout: min(options.Timeout, failFastTimeout)}
+	first, err := p.newGeneration(ID{})
 	if err != nil {
 		return nil, err
 	}
-	g.current.Store(first)
-	return g, nil
+	p.current.Store(first)
+	return p, nil
 }
 
-// Client returns the client whose connections lead where the link does. It is the same one each time, and lives until Close.
-func (g *Pinned) Client() *Client { return &g.client }
+// Client returns the client whose connections are pinned. It always returns the same client, which is valid until Close.
+func (p *Pinned) Client() *Client { return &p.client }
 
-// FailFast is Client for commands that have an alternative: they wait for a moment at most until the address leads to a primary.
-func (g *Pinned) FailFast() *Client { return &g.hasty }
+// FailFast is Client for commands that have a fallback. They wait only briefly for the address to lead to a primary.
+func (p *Pinned) FailFast() *Client { return &p.failFast }
 
-// haste is longer than it takes to make a new link when there is a server for it.
-const haste = 50 * time.Millisecond
+// failFastTimeout is longer than it takes to open a new tracking connection to an available server.
+const failFastTimeout = 50 * time.Millisecond
 
-// Link returns the option for the link: a connection that is made with it is asked who is there.
-func (g *Pinned) TrackingOption() rueidis.ClientOption { return asking(g.options.Redis, g.linkReached) }
+// TrackingOption returns the option for the tracking connection. Each connection dialed with it identifies its server.
+func (p *Pinned) TrackingOption() rueidis.ClientOption {
+	return identifying(p.options.Redis, p.onTrackingDial)
+}
 
-// ReportRunID is Pinned.Link for a server without a Pinned. Before each connection is used, reached is told the run ID of the server; "" if it is not known.
+// ReportRunID is TrackingOption without a Pinned. Before each connection is used, reached receives the run ID, or "" if it is unknown.
 func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
-	return asking(sharingCredentials(redis), func(c *conn, err error) {
+	return identifying(sharingCredentials(redis), func(c *conn, err error) {
 		if err != nil {
 			reached("")
 		} else {
@@ -100,194 +102,193 @@ func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.C
 	})
 }
 
-func asking(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
+func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
 	option := redis
 	option.DialFn = nil
 	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := reach(ctx, &redis)
-		if c != nil && err != nil && !answered(err) {
+		c, err := dialAndIdentify(ctx, &redis)
+		if c != nil && err != nil && !isRefusal(err) {
 			_ = c.Close()
-			c = nil // answers may still come, which nobody would expect
+			c = nil // late replies would be taken for those of later commands
 		}
 		reached(c, err)
 		if c == nil {
 			return nil, err
 		}
-		return c, nil // the link is told by itself what it may not do
+		return c, nil // after a refusal, the tracking connection's own handshake gets the error
 	}
 	return option
 }
 
-func (g *Pinned) linkReached(c *conn, err error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now, current := time.Now(), g.current.Load()
+func (p *Pinned) onTrackingDial(c *conn, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now, current := time.Now(), p.current.Load()
 	if err != nil {
-		g.dialed = ID{}
-		if c == nil && !g.live.Load() && now.Sub(g.primaryAt) > g.options.Timeout {
-			g.turn(ID{}) // nobody knows what has become of its server
+		p.dialed = ID{}
+		if c == nil && !p.live.Load() && now.Sub(p.primaryAt) > p.options.Timeout {
+			p.rotate(ID{}) // the state of the pinned server is unknown
 		}
 		return
 	}
-	if g.nameless {
+	if p.ignoreRunIDs {
 		c.server.Run = ""
 	}
-	g.dialed = c.server
+	p.dialed = c.server
 	switch {
-	case !g.dialed.Same(current.server):
-	case g.dialed.Replica:
-		g.turn(ID{})
+	case !p.dialed.Same(current.server):
+	case p.dialed.Replica:
+		p.rotate(ID{})
 	default:
-		g.primaryAt = now
+		p.primaryAt = now
 	}
 }
 
-// Live says that the link that was made last is live, and that its server is a primary. It is called before anything rests on that. From its
-// return on, no command begins anywhere else.
-func (g *Pinned) Live() {
-	if g == nil {
+// Live records that the latest tracking connection is live, and that its server is a primary. Call it before anything relies on that.
+// After it returns, no command starts on another server.
+func (p *Pinned) Live() {
+	if p == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	server := ID{Run: g.dialed.Run}
-	g.live.Store(true)
-	g.primaryAt, g.rest = time.Now(), time.Time{}
-	g.backoff.Reset()
-	if current := g.current.Load(); current.fresh {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	server := ID{Run: p.dialed.Run}
+	p.live.Store(true)
+	p.primaryAt, p.retryAt = time.Now(), time.Time{}
+	p.backoff.Reset()
+	if current := p.current.Load(); current.fresh {
 		current.server = server
 	} else if !server.Same(current.server) {
-		g.turn(server)
+		p.rotate(server)
 	}
 }
 
-// Lost says that the link is no longer live; demoted that its server has said that it is no primary.
-func (g *Pinned) Lost(demoted bool) {
-	if g == nil {
+// Lost records that the tracking connection is no longer live. demoted means that its server has reported that it is not a primary.
+func (p *Pinned) Lost(demoted bool) {
+	if p == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.live.Store(false)
-	g.primaryAt = time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.live.Store(false)
+	p.primaryAt = time.Now()
 	if demoted {
-		g.turn(ID{})
+		p.rotate(ID{})
 	}
 }
 
-// Run returns the run ID of the server that the connections lead to; "" if that is not known.
-func (g *Pinned) RunID() string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.current.Load().server.Run
+// RunID returns the run ID of the pinned server, or "" if it is unknown.
+func (p *Pinned) RunID() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.current.Load().server.Run
 }
 
-// Vouch is Live for a link that leads elsewhere and knows that the server with this run ID is a primary. It reports false, and does nothing, if the
-// connections do not lead to that server.
-func (g *Pinned) Vouch(run string) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if run == "" || g.current.Load().server.Run != run {
+// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary. If that is not
+// the pinned server, Vouch does nothing and reports false.
+func (p *Pinned) Vouch(run string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if run == "" || p.current.Load().server.Run != run {
 		return false
 	}
-	g.live.Store(true)
-	g.primaryAt = time.Now()
+	p.live.Store(true)
+	p.primaryAt = time.Now()
 	return true
 }
 
-// turn has new commands go to new connections: to a server, or, if that is not known, to the first primary that is reached. The caller holds
-// the lock.
-func (g *Pinned) turn(server ID) {
-	before := g.current.Load()
-	if g.closed.Load() || g.options.Redis.InitAddress == nil || before.fresh && server == before.server {
+// rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches. The caller holds mu.
+func (p *Pinned) rotate(server ID) {
+	before := p.current.Load()
+	if p.closed.Load() || p.options.Redis.InitAddress == nil || before.fresh && server == before.server {
 		return
 	}
-	next, err := g.newGeneration(server)
+	next, err := p.newGeneration(server)
 	if err != nil {
-		return // New has tried the same options
+		return // cannot happen: New has accepted the same options
 	}
-	g.current.Store(next)
+	p.current.Store(next)
 	before.isRetired.Store(true)
-	g.retired.Go(func() { before.end(g.options.Timeout) })
+	p.retired.Go(func() { before.drain(p.options.Timeout) })
 }
 
-// DialFailure returns why no connection could be made when that was tried last, or nil.
-func (g *Pinned) DialFailure() error {
-	if g == nil {
+// DialFailure returns the error of the last dial, or nil.
+func (p *Pinned) DialFailure() error {
+	if p == nil {
 		return nil
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.trouble
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dialErr
 }
 
-// Check sends a PING, and so ends the trouble if there is none any more. Where the server has refused a connection, Check makes another one: those that
-// exist prove nothing.
-func (g *Pinned) Check(ctx context.Context) error {
-	before := g.DialFailure()
-	if answered(before) {
-		c, err := g.dial(ctx, g.current.Load())
+// Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new one instead,
+// because the existing connections prove nothing.
+func (p *Pinned) Check(ctx context.Context) error {
+	before := p.DialFailure()
+	if isRefusal(before) {
+		c, err := p.dial(ctx, p.current.Load())
 		if c != nil {
 			_ = c.Close()
 		}
 		return err
 	}
-	err := g.client.Do(ctx, g.client.B().Ping().Build()).NonRedisError()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if err == nil && g.trouble == before { //nolint:errorlint // that very error
-		g.trouble = nil
+	err := p.client.Do(ctx, p.client.B().Ping().Build()).NonRedisError()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && p.dialErr == before { //nolint:errorlint // that very error
+		p.dialErr = nil
 	}
 	return err
 }
 
-// Reach is Check while nobody else uses the connections: the end of the context closes them, so that it does not wait for a server that is silent.
-func (g *Pinned) Reach(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { g.current.Load().cut() })
+// Reach is Check for connections without other users. The end of ctx closes them, so Reach does not wait for a silent server.
+func (p *Pinned) Reach(ctx context.Context) error {
+	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
 	defer stop()
-	return g.Check(ctx)
+	return p.Check(ctx)
 }
 
-// Close closes all connections of the client. Commands that are under way may be answered, as with rueidis.
-func (g *Pinned) Close() {
-	if g == nil {
+// Close closes all connections of the client. As with rueidis, commands in flight may still get their replies.
+func (p *Pinned) Close() {
+	if p == nil {
 		return
 	}
-	g.mu.Lock()
-	closed := g.closed.Swap(true)
-	g.mu.Unlock()
+	p.mu.Lock()
+	closed := p.closed.Swap(true)
+	p.mu.Unlock()
 	if !closed {
-		g.current.Load().redis.Close()
+		p.current.Load().redis.Close()
 	}
-	g.retired.Wait()
+	p.retired.Wait()
 }
 
 const (
-	// sameAnswer is how often a name leads to the wrong server before it is believed to lead there. A balancer or a name with several addresses leads
-	// to another one each time.
-	sameAnswer = 3
-	// mostAnswers bounds the tries while the answers differ.
-	mostAnswers = 8
+	// dialsToConfirm is how often an address must lead to the same wrong server before that counts. A load balancer or a name with
+	// several addresses leads to a different server each time.
+	dialsToConfirm = 3
+	// maxDials bounds the attempts while the servers differ.
+	maxDials = 8
 
-	shortestRest, longestRest = 10 * time.Millisecond, 200 * time.Millisecond
+	minDialBackoff, maxDialBackoff = 10 * time.Millisecond, 200 * time.Millisecond
 
-	// refusedRest is longestRest after what only a person can mend: a wrong password, too many clients.
-	refusedRest = time.Second
+	// maxRefusedBackoff replaces maxDialBackoff after a refusal that needs an operator, such as a wrong password or too many clients.
+	maxRefusedBackoff = time.Second
 )
 
-// dial makes a connection to the server of a generation.
-func (g *Pinned) dial(caller context.Context, n *generation) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(caller, g.options.Redis.Dialer.Timeout)
+// dial opens a connection to the server of a generation.
+func (p *Pinned) dial(caller context.Context, gen *generation) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
-	if g.closed.Load() {
+	if p.closed.Load() {
 		return nil, rueidis.ErrClosing
 	}
-	if err := g.resting(); err != nil {
+	if err := p.backoffError(); err != nil {
 		return nil, &DialError{err}
 	}
-	answers := make(map[string]int)
+	seen := make(map[string]int)
 	for tries := 1; ; tries++ {
-		c, err := reach(ctx, &g.options.Redis)
+		c, err := dialAndIdentify(ctx, &p.options.Redis)
 		if err != nil {
 			if c != nil {
 				_ = c.Close()
@@ -295,120 +296,120 @@ func (g *Pinned) dial(caller context.Context, n *generation) (net.Conn, error) {
 			if deadline, limited := caller.Deadline(); caller.Err() != nil || limited && !time.Now().Before(deadline) {
 				return nil, &DialError{abandonedDial{err}}
 			}
-			g.note(fmt.Errorf("connect to %s: %w", g.options.Redis.InitAddress[0], err), answered(err))
+			p.recordFailure(fmt.Errorf("connect to %s: %w", p.options.Redis.InitAddress[0], err), isRefusal(err))
 			return nil, &DialError{err}
 		}
-		refusal := g.admit(c, n)
+		refusal := p.admit(c, gen)
 		if refusal == nil {
 			return c, nil
 		}
 		_ = c.Close()
-		answers[c.server.Run]++
-		if answers[c.server.Run] < sameAnswer && tries < mostAnswers && !n.isRetired.Load() {
+		seen[c.server.Run]++
+		if seen[c.server.Run] < dialsToConfirm && tries < maxDials && !gen.isRetired.Load() {
 			continue
 		}
-		if tries == mostAnswers && len(answers) == mostAnswers && g.forgetNames(n) {
+		if tries == maxDials && len(seen) == maxDials && p.disableRunIDs(gen) {
 			continue
 		}
-		g.elsewhere(c.server, n, refusal)
+		p.onWrongServer(c.server, gen, refusal)
 		return nil, &DialError{refusal}
 	}
 }
 
-// forgetNames heeds that each connection has named another server. That is a proxy which makes the names up, and not so many servers. From now on the role is
-// all that is known. It reports whether this is news.
-func (g *Pinned) forgetNames(n *generation) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.nameless {
+// disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents them. From then
+// on only the role is known. It reports false if run IDs were already disabled.
+func (p *Pinned) disableRunIDs(gen *generation) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ignoreRunIDs {
 		return false
 	}
-	g.nameless, n.server.Run = true, ""
+	p.ignoreRunIDs, gen.server.Run = true, ""
 	return true
 }
 
-// admit takes a connection into a generation, or says why not.
-func (g *Pinned) admit(c *conn, n *generation) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.nameless {
+// admit adds a connection to a generation, or returns why the connection is rejected.
+func (p *Pinned) admit(c *conn, gen *generation) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ignoreRunIDs {
 		c.server.Run = ""
 	}
 	switch {
-	case n.isRetired.Load():
+	case gen.isRetired.Load():
 		return ErrWrongServer
 	case c.server.Replica:
-		return fmt.Errorf("%s: %w", g.options.Redis.InitAddress[0], ErrNotPrimary)
-	case n.server.Run != "" && !n.server.Same(c.server):
-		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", g.options.Redis.InitAddress[0], ErrWrongServer, c.server, n.server)
-	case !g.live.Load() && n.server.Run == "":
-		n.server = c.server
+		return fmt.Errorf("%s: %w", p.options.Redis.InitAddress[0], ErrNotPrimary)
+	case gen.server.Run != "" && !gen.server.Same(c.server):
+		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, gen.server)
+	case !p.live.Load() && gen.server.Run == "":
+		gen.server = c.server
 	}
-	n.fresh = false
-	n.add(c)
-	g.trouble, g.rest = nil, time.Time{}
-	g.backoff.Reset()
+	gen.fresh = false
+	gen.add(c)
+	p.dialErr, p.retryAt = nil, time.Time{}
+	p.backoff.Reset()
 	return nil
 }
 
-// elsewhere heeds that the address has led several times to a server that is not that of the generation.
-func (g *Pinned) elsewhere(server ID, n *generation, refusal error) {
-	g.mu.Lock()
-	current, live := !n.isRetired.Load(), g.live.Load()
-	demoted := server.Replica && server.Same(n.server)
+// onWrongServer handles an address that has repeatedly led to a server other than the generation's.
+func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
+	p.mu.Lock()
+	current, live := !gen.isRetired.Load(), p.live.Load()
+	demoted := server.Replica && server.Same(gen.server)
 	switch {
 	case !current:
 	case demoted:
-		g.turn(ID{})
-	case !server.Replica && !live: // no link speaks for the other one
-		g.turn(server)
+		p.rotate(ID{})
+	case !server.Replica && !live: // no tracking connection vouches for the pinned server
+		p.rotate(server)
 	}
-	g.mu.Unlock()
+	p.mu.Unlock()
 	if !current {
 		return
 	}
-	g.note(refusal, live || server.Replica)
+	p.recordFailure(refusal, live || server.Replica)
 	if live && (demoted || !server.Replica) {
-		g.options.Doubt(refusal)
+		p.options.Doubt(refusal)
 	}
 }
 
-// note remembers why there is no connection. After a refusal the address is left alone for a moment: it leads where it leads for everybody.
-func (g *Pinned) note(trouble error, refused bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.trouble = trouble
+// recordFailure records a failed dial. After a refusal all dials back off, because they would get the same result.
+func (p *Pinned) recordFailure(dialErr error, refused bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.dialErr = dialErr
 	if refused {
-		g.backoff.Max = longestRest
-		if answered(trouble) {
-			g.backoff.Max = refusedRest
+		p.backoff.Max = maxDialBackoff
+		if isRefusal(dialErr) {
+			p.backoff.Max = maxRefusedBackoff
 		}
-		g.rest = time.Now().Add(background.Jitter(g.backoff.Next()))
+		p.retryAt = time.Now().Add(background.Jitter(p.backoff.Next()))
 	}
 }
 
-// resting returns the last refusal while the address is left alone.
-func (g *Pinned) resting() error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if time.Now().Before(g.rest) {
-		return g.trouble
+// backoffError returns the last refusal while dials are backing off.
+func (p *Pinned) backoffError() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Now().Before(p.retryAt) {
+		return p.dialErr
 	}
 	return nil
 }
 
-// readOnly heeds that the server of a generation has refused to write.
-func (g *Pinned) readOnly(n *generation, refusal error) {
-	g.mu.Lock()
-	current, live := g.current.Load() == n, g.live.Load()
+// onReadOnly handles a write that the server of a generation has refused.
+func (p *Pinned) onReadOnly(gen *generation, refusal error) {
+	p.mu.Lock()
+	current, live := p.current.Load() == gen, p.live.Load()
 	if current {
-		g.turn(ID{})
+		p.rotate(ID{})
 	}
-	g.mu.Unlock()
+	p.mu.Unlock()
 	if current && live {
-		g.options.Doubt(fmt.Errorf("%s: %w: %w", g.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
+		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
 	}
 }
 
-// errOpening ends the connection that rueidis wants before anybody has a command for it.
+// errOpening rejects the connection that rueidis dials before there is any command.
 var errOpening = errors.New("no connection is wanted yet")

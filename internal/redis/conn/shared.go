@@ -7,28 +7,28 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
-// shared is the context of commands on a connection that others use, too. It hides the deadline of the caller, and ends when that passes all the same.
-// With a deadline, rueidis gives a command that comes alone the connection to itself, and closes it when the deadline passes, under those who have come since.
-type shared struct {
+// A sharedContext is for commands on a shared connection. It hides the caller's deadline, but still ends at that deadline. With a
+// visible deadline, rueidis runs a lone command synchronously and closes the connection on timeout, which fails the later commands.
+type sharedContext struct {
 	context.Context
-	// endless belongs to the guard. A channel of the package would stop the clock of a testing/synctest bubble while a command waits for it.
-	endless <-chan struct{}
+	// never belongs to the Pinned. A package-level channel would stop the clock of a testing/synctest bubble while a command waits for it.
+	never <-chan struct{}
 }
 
-func (g *Pinned) shared(ctx context.Context) shared { return shared{ctx, g.endless} }
+func (p *Pinned) shared(ctx context.Context) sharedContext { return sharedContext{ctx, p.never} }
 
-func (shared) Deadline() (deadline time.Time, ok bool) { return time.Time{}, false }
+func (sharedContext) Deadline() (deadline time.Time, ok bool) { return time.Time{}, false }
 
-// Done is never nil: without an end, rueidis would do the same after ClientOption.ConnWriteTimeout.
-func (s shared) Done() <-chan struct{} {
+// Done is never nil. With a nil channel, rueidis would close the connection in the same way after ClientOption.ConnWriteTimeout.
+func (s sharedContext) Done() <-chan struct{} {
 	if done := s.Context.Done(); done != nil {
 		return done
 	}
-	return s.endless
+	return s.never
 }
 
-// An abandonedDial failed because its caller left, which says nothing about the server. rueidis dials a shared connection with the context of
-// the first command, and returns the error to all commands that waited for that connection.
+// An abandonedDial failed because its caller's context ended, which says nothing about the server. rueidis dials a shared connection
+// with the context of the first command, and returns the error to all commands that waited for that connection.
 type abandonedDial struct{ error }
 
 func (d abandonedDial) Unwrap() error { return d.error }
