@@ -1,0 +1,143 @@
+package tracking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// open connects, enables tracking, and verifies tracking and the server's role. The returned connection is not live yet.
+func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
+	ctx, cancel := withTimeout(ctx, t.options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
+	defer cancel()
+	tc := &trackingConn{tracker: t, prefixes: t.followed(), conn: new(dedicatedConn), down: make(chan struct{})}
+	tc.fences.wakeup = background.NewSignal()
+	detach := tc.conn.connect(ctx, t.options.Redis, tc.fail)
+	err := tc.handshake(ctx)
+	if !detach() && err == nil {
+		err = tc.transient("connect", context.Cause(ctx), "")
+	}
+	if err != nil {
+		tc.fail(err)
+		t.discard(tc)
+		return nil, err
+	}
+	return tc, nil
+}
+
+// handshake turns a new connection into a tracking connection. The order matters: the reader must run before the first push can
+// arrive. All prefixes are sent once, in one command, on a new connection.
+func (tc *trackingConn) handshake(ctx context.Context) error {
+	if failure := tc.conn.failure; failure != nil {
+		return failure
+	}
+	value, err := tc.conn.do(ctx, "HELLO", "3")
+	if failure := tc.conn.failure; failure != nil {
+		return failure
+	}
+	if err != nil {
+		return tc.helloError(causeOf(ctx, err))
+	}
+	hello, err := parseHello(value)
+	if err != nil {
+		return tc.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
+	}
+	if hello.mode == modeCluster && tc.tracker.options.Topology == nil && !tc.tracker.options.Replica {
+		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "set Options.Topology, to be told when slots move")
+	}
+	if hello.protocol != 3 {
+		return tc.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol), "connect to the server itself: the proxy before it does not speak RESP3")
+	}
+	tc.server = Server{Address: tc.address(), Product: hello.product, Version: hello.version, Connection: hello.connection}
+
+	tc.conn.receive(tc.onPush)
+	requests := []request{tc.enableTracking(), tc.verifyTracking()}
+	if tc.tracker.options.Resumed != nil {
+		requests = append(requests, tc.counterRequest())
+	}
+	if tc.filtered = tc.server.filtersPushes(); tc.filtered {
+		requests = append(requests, tc.aclRequest())
+	}
+	requests = append(requests, tc.roleRequest())
+	if tc.tracker.options.Topology != nil {
+		requests = append(requests, tc.nodeIDRequest(), tc.slotsRequest(&tc.topology))
+	}
+	tc.opened = time.Now()
+	return tc.sendAll(ctx, requests)
+}
+
+// sendAll sends requests in one round trip, and returns the error of the first check that fails. If the last reply is missing, that
+// is the error, whatever the other replies say: when a proxy drops a reply, the following replies shift into its place.
+func (tc *trackingConn) sendAll(ctx context.Context, requests []request) error {
+	responses := tc.conn.doMulti(ctx, requests)
+	last := responses[len(responses)-1].err
+	incomplete := last != nil && !reply.IsError(last)
+	for i, req := range requests {
+		switch err := tc.check(ctx, req, responses[i]); {
+		case err == nil:
+		case incomplete:
+			return tc.transient(req.step, causeOf(ctx, last), "")
+		default:
+			return tc.handshakeError(ctx, req.step, err)
+		}
+	}
+	return nil
+}
+
+// enableTracking makes the server push invalidations for the prefixes.
+func (tc *trackingConn) enableTracking() request {
+	command := []string{"CLIENT", "TRACKING", "ON", "BCAST"}
+	for _, prefix := range tc.prefixes {
+		command = append(command, "PREFIX", prefix)
+	}
+	const step = "CLIENT TRACKING"
+	return request{step: step, command: command, check: func(value any, err error) error {
+		switch {
+		case reply.IsRefusal(err):
+			return tc.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
+		case err == nil && value != "OK":
+			return tc.noTracking(step, fmt.Errorf("the reply is not OK: %s", excerpt(value)), "connect to the server itself, without a proxy")
+		}
+		return err
+	}}
+}
+
+// verifyTracking checks the server's own view of the connection.
+func (tc *trackingConn) verifyTracking() request {
+	const step = "CLIENT TRACKINGINFO"
+	return request{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, check: func(value any, err error) error {
+		if err == nil {
+			if err := checkTracking(value, tc.prefixes); err != nil {
+				return tc.noTracking(step, err, "connect to the server itself, without a proxy")
+			}
+			return nil
+		}
+		if reply.IsRefusal(err) {
+			return nil // the command is optional: Redis 6.0 lacks it, and the ACL may deny it
+		}
+		return err
+	}}
+}
+
+func (tc *trackingConn) handshakeError(ctx context.Context, step string, err error) error {
+	if _, isLinkError := errors.AsType[*LinkError](err); isLinkError {
+		return err
+	}
+	return tc.transient(step, causeOf(ctx, err), "")
+}
+
+func (tc *trackingConn) helloError(err error) error {
+	switch reply.Classify(err) {
+	case reply.BadCredentials:
+		return tc.newError("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
+	case reply.NoProtocol:
+		return tc.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")
+	case reply.UnknownCommand:
+		return tc.noTracking("HELLO 3", err, "use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
+	}
+	return tc.transient("HELLO 3", err, "")
+}

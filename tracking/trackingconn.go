@@ -1,0 +1,142 @@
+package tracking
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// A trackingConn is one tracking connection, from the dial until it is dropped. Its state goes from new to live to down, or from
+// new to down, and never back. Each reconnect creates a new trackingConn.
+type trackingConn struct {
+	tracker  *Tracker
+	prefixes []string // the tracked prefixes
+	conn     *dedicatedConn
+	server   Server
+	fences   fenceQueue
+	node     string // the server's cluster node ID, if Options.Topology is set
+
+	// These fields belong to the goroutine that opens the connection and then runs heartbeatLoop.
+	topology     Topology      // the latest
+	slotsDue     bool          // the next heartbeat requests the slots
+	filtered     bool          // the server filters pushes by the user's ACL
+	aclDue       bool          // the next heartbeat checks the ACL
+	position     Position      // the latest, if Options.Position is set
+	refusedRoles int           // how many of roleCommands the server has refused
+	counter      changeCounter // the latest, if Options.Resumed is set
+	counterDue   time.Time     // when to read the counter again
+	opened       time.Time     // just before CLIENT TRACKING was sent
+
+	failOnce sync.Once
+	down     chan struct{} // closed first by fail
+	err      error         // the reason; readable once down is closed
+
+	// These fields are guarded by tracker.delivery.
+	live       bool // between Live and Lost
+	missedPush bool // a push arrived before the connection was live, and was dropped
+
+	// The last completed round trip. Only heartbeatLoop uses it.
+	answered struct {
+		number uint64
+		sent   time.Time
+		took   [8]time.Duration // durations of the most recent round trips
+	}
+}
+
+// goLive tells the handler that the connection is live, unless it is already down.
+func (tc *trackingConn) goLive() error {
+	t := tc.tracker
+	t.delivery.Lock()
+	defer t.delivery.Unlock()
+	if tc.isDown() {
+		return tc.err
+	}
+	if !slices.Equal(tc.prefixes, t.prefixes) {
+		return tc.transient(conn.StepPrefixes, errPrefixes, "")
+	}
+	asOf, live := time.Now(), t.options.Handler.Live
+	if t.options.Resumed != nil && tc.resumes() {
+		asOf, live = tc.opened, t.options.Resumed
+	}
+	t.recordLive(tc, asOf)
+	t.current.Store(tc)
+	tc.live = true
+	if t.options.Topology != nil {
+		t.options.Topology(tc.topology)
+	}
+	live(asOf)
+	return nil
+}
+
+func (tc *trackingConn) isDown() bool {
+	select {
+	case <-tc.down:
+		return true
+	default:
+		return false
+	}
+}
+
+// fail drops the connection. The first caller sets the reason, and no call returns before the handler has been told.
+func (tc *trackingConn) fail(err error) {
+	tc.failOnce.Do(func() {
+		t := tc.tracker
+		if _, ok := errors.AsType[*LinkError](err); !ok && !errors.Is(err, ErrClosed) {
+			err = &LinkError{Address: tc.address(), Step: conn.StepConnection, Kind: ErrLinkDown, Cause: err}
+		}
+		tc.err = err
+		close(tc.down)
+		t.delivery.Lock()
+		defer t.delivery.Unlock()
+		if tc.live {
+			tc.live = false
+			t.options.Handler.Lost(err)
+			t.recordLost(err) // first: a caller that finds no current connection reads the reason from the status
+			t.current.Store(nil)
+		}
+	})
+}
+
+// A request is a command with a check of its reply. An error from check that is not a LinkError is still unclassified.
+type request struct {
+	step    string
+	command []string
+	check   func(value any, err error) error
+
+	// fallback returns the request to send if the server refuses the command to this user. It may be nil.
+	fallback func() request
+}
+
+// send sends one request and checks its reply.
+func (tc *trackingConn) send(ctx context.Context, req request) error {
+	value, err := tc.conn.do(ctx, req.command...)
+	return tc.check(ctx, req, response{value, err})
+}
+
+// check checks the response to a request, or sends the request's fallback.
+func (tc *trackingConn) check(ctx context.Context, req request, a response) error {
+	if reply.IsRefusal(a.err) && req.fallback != nil {
+		return tc.send(ctx, req.fallback())
+	}
+	return req.check(a.value, a.err)
+}
+
+func (tc *trackingConn) address() string { return tc.tracker.options.Redis.InitAddress[0] }
+
+func (tc *trackingConn) newError(step string, kind, cause error, advice string) *LinkError {
+	return &LinkError{Address: tc.address(), Step: step, Kind: kind, Cause: tc.conn.secrets.Redact(cause), Advice: advice}
+}
+
+func (tc *trackingConn) noTracking(step string, cause error, advice string) *LinkError {
+	return tc.newError(step, ErrNoTracking, cause, advice)
+}
+
+// transient returns the error for a failure that may be temporary.
+func (tc *trackingConn) transient(step string, cause error, advice string) *LinkError {
+	return tc.newError(step, ErrLinkDown, cause, advice)
+}
