@@ -3,6 +3,8 @@ package telemetry
 import (
 	"regexp"
 	"testing"
+
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
 // FuzzStatusCode feeds it what servers, scripts and proxies may send as an error. Its result names a series: it must be a short
@@ -20,4 +22,20 @@ func FuzzStatusCode(f *testing.F) {
 			t.Errorf("statusCode(%q) = %q", message, got)
 		}
 	})
+}
+
+type errorReply string
+
+func (e errorReply) Error() string { return string(e) }
+func (errorReply) IsNil() bool     { return false }
+
+// A redacted reply keeps its status code, unless that word is the secret.
+func TestStatusOfARedactedReply(t *testing.T) {
+	var secrets secret.Keeper
+	secrets.Add("SESAME")
+	for text, want := range map[errorReply]string{"NOPERM user SESAME": "NOPERM", "SESAME is unknown": "ERR"} {
+		if got := classifyRedis(secrets.Redact(text)).status; got != want {
+			t.Errorf("%q has the status %q, want %q", text, got, want)
+		}
+	}
 }

@@ -28,7 +28,7 @@ func TestOnlyMonotonicTime(t *testing.T) {
 		"valuecodec/compare.go": "Equal",    // times in users' values
 		"valuecodec/foreign.go": "UnmarshalJSON Parse Format",
 		"l2/marks.go":           "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
-		"identity/ask.go":       "Unix",     // a constant in the past
+		"conn/ask.go":           "Unix",     // a constant in the past
 		"localcache/instant.go": "UnixNano", // picks the base of Instants once
 	}
 

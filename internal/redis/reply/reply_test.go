@@ -115,3 +115,12 @@ func TestParseReplication(t *testing.T) {
 		t.Errorf("a reply without an offset gives %+v", got)
 	}
 }
+
+func TestInfoField(t *testing.T) {
+	const info = "txt:maxmemory_policy:allkeys-lru\r\nmaxmemory:100\r\naddress:host:6379"
+	for name, want := range map[string]string{"maxmemory_policy": "allkeys-lru", "maxmemory": "100", "address": "host:6379", "memory": ""} {
+		if got := reply.Info(info).Field(name); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}

@@ -69,12 +69,3 @@ func TestCommand(t *testing.T) {
 		}
 	}
 }
-
-func TestInfoField(t *testing.T) {
-	const info = "txt:maxmemory_policy:allkeys-lru\r\nmaxmemory:100\r\naddress:host:6379"
-	for name, want := range map[string]string{"maxmemory_policy": "allkeys-lru", "maxmemory": "100", "address": "host:6379", "memory": ""} {
-		if got := InfoField(info, name); got != want {
-			t.Errorf("%s: got %q, want %q", name, got, want)
-		}
-	}
-}

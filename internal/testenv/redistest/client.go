@@ -6,7 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // ClientOption returns how a client connects as the default user: address, password, no client-side cache.
@@ -65,4 +65,4 @@ func (s *Server) Command(ctx context.Context, args ...string) rueidis.RedisResul
 }
 
 // InfoField returns the value of a field in the reply of INFO, or "" if it is not there.
-func InfoField(info, field string) string { return resp.InfoField(info, field) }
+func InfoField(info, field string) string { return reply.Info(info).Field(field) }
