@@ -3,6 +3,7 @@
 package scripttest
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,6 +18,7 @@ func TestAPI(t *testing.T) {
 	}
 	write(t, filepath.Join(folder, "go.mod"), "module "+path+"\n\ngo 1.26.0\n", 0o644)
 	write(t, filepath.Join(folder, "scripts/boundary"), "#!/bin/sh\necho internal/stable\n", 0o755)
+	write(t, filepath.Join(folder, "checks/only_test.go"), "package checks\n", 0o644)
 	declare := func(public, stable, private string) {
 		write(t, filepath.Join(folder, "cache.go"), "package cache\n"+public, 0o644)
 		write(t, filepath.Join(folder, "internal/stable/stable.go"), "package stable\n"+stable, 0o644)
@@ -29,6 +31,9 @@ func TestAPI(t *testing.T) {
 		}
 	}
 
+	if err := os.RemoveAll(filepath.Join(folder, "checks")); err != nil {
+		t.Fatal(err)
+	}
 	declare("type Open struct{ A int }; type Generic[V any] struct{ A V }; type Closed struct{ A, b, c int }; type New struct{ a int }",
 		"func F(int) {}; func G() {}; type S struct{ A int }", "type S struct{ A, b int }")
 	if output, err := run(t, folder, environment, "scripts/api", "HEAD"); err != nil || !strings.Contains(output, "1 modules and 1 internal packages") {
