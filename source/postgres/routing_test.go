@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	internal "github.com/go-nearcache/nearcache/internal/relay"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -92,7 +93,7 @@ func (w world) register(client *nearcache.Client) internal.Store {
 	outbox, err := postgres.Open(w.pool, postgres.Options{})
 	check(w, err)
 	store := outbox.Routing()
-	check(w, store.Register(w.Context(), internal.ClientOf(client).Claims()))
+	check(w, store.Register(w.Context(), extension.RelayClientOf(client).Claims()))
 	return store
 }
 
@@ -247,7 +248,7 @@ func TestSweepResumesOnAnotherRelay(t *testing.T) {
 			if other, err := stores[1-steps%2].TakeSweep(t.Context(), time.Hour); other != nil || err != nil {
 				t.Fatalf("a leased sweep was taken: %v, %v", other, err)
 			}
-			eventually(t, "a step", func() bool { return internal.ClientOf(client).Step(t.Context(), sweep, time.Time{}) == nil })
+			eventually(t, "a step", func() bool { return extension.RelayClientOf(client).Step(t.Context(), sweep, time.Time{}) == nil })
 			check(t, store.SaveSweep(t.Context(), sweep, 0))
 			done = sweep.Done
 		}
