@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -139,9 +140,9 @@ func (c *Client) SetUntracked(prefixes ...string) error {
 	case c.options.withoutRedis():
 		return fmt.Errorf("nearcache: SetUntracked: %w", ErrNoRedis)
 	case c.options.readsReplicas():
-		return servers.NewWrongOption("Redis.ReadNodeSelector", "set", "conflicts with SetUntracked: tracking connections to replicas cover all prefixes")
+		return errs.Option("Redis.ReadNodeSelector", "set", "conflicts with SetUntracked: tracking connections to replicas cover all prefixes")
 	case len(prefixes) > 0 && c.options.Prefixes[0] == "":
-		return servers.NewWrongOption("Prefixes", "AllKeys", "has no part that SetUntracked can leave out: list the prefixes, or use Client.SetBypass to go past L1")
+		return errs.Option("Prefixes", "AllKeys", "has no part that SetUntracked can leave out: list the prefixes, or use Client.SetBypass to go past L1")
 	}
 	for _, prefix := range prefixes {
 		if !slices.Contains(c.options.Prefixes, prefix) {

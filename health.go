@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -35,7 +36,7 @@ type Health struct {
 // one lost tracking connection makes the client not ready, but L1 still serves the keys of the other servers.
 func (c *Client) Health() Health {
 	links := linkStats(c.node)
-	health := Health{Ready: true, Link: worst(links), Links: links, Undelivered: UndeliveredStats(c.node.Remote.Undelivered.Stats()), Refusals: refusals(c.node.Servers.Refused())}
+	health := Health{Ready: true, Link: worst(links), Links: links, Undelivered: UndeliveredStats(c.node.Remote.Undelivered.Stats()), Refusals: refusals(c.node.Servers.Refusals())}
 	for _, s := range c.node.Servers.All() {
 		health.Mode = max(health.Mode, modeOf(c.node, s))
 		ready, since, reason := c.healthOf(s)
@@ -49,7 +50,7 @@ func (c *Client) Health() Health {
 	}
 	if s := c.node.Servers.Uncovered(); s != nil && health.Ready {
 		health.Ready, health.Reason = false, "some keys have no known owner with a live tracking connection"
-		if failure := s.Status().LastError; failure != nil {
+		if failure := s.Tracking.Status().LastError; failure != nil {
 			health.Reason += ": " + failure.Error()
 		}
 	}
@@ -67,18 +68,18 @@ func (c *Client) Health() Health {
 
 // healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
 func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
-	status := s.Status()
-	if trouble := s.Trouble(); trouble != nil && s.Shard.Live() {
+	status := s.Tracking.Status()
+	if trouble := s.Send.Pinned.DialFailure(); trouble != nil && s.Shard.Live() {
 		return false, time.Now(), "the tracking connection is live, but no connection can be made for reads and writes: " + c.node.Secrets.Redact(trouble).Error()
 	}
 	switch {
-	case s.Degraded() && status.LastError != nil && s.Away(): // Away may know of a loss that status does not
+	case s.Degraded() && status.LastError != nil && s.Unreachable(): // Unreachable may know of a loss that status does not
 		return false, status.Since, status.LastError.Error()
 	case s.Degraded():
-		since, why := s.ModeSince()
+		since, why := s.Tracking.ModeSince()
 		return true, since, fmt.Sprintf("L1 is degraded to %q: %v", s.Mode(), why)
 	case s.Shard.Live():
-		return true, status.Since, s.Shunned()
+		return true, status.Since, s.ReplicaRejection()
 	case status.LastError != nil:
 		reason = ": " + status.LastError.Error()
 	}
@@ -100,7 +101,7 @@ func (c *Client) serves() bool {
 	caches := c.node.Caches()
 	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.Reloads })
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
-		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Relinking()
+		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()
 		return failing || !loaded && !s.AnswersReads()
 	})
 }
@@ -217,7 +218,7 @@ type Refusal struct {
 }
 
 // String returns one line for people.
-func (r Refusal) String() string { return servers.Refusal(r).String() }
+func (r Refusal) String() string { return send.Refusal(r).String() }
 
 // The reasons of a Refusal, which are also values of the attribute nearcache.reason in telemetry.
 const (
@@ -232,9 +233,9 @@ const (
 	RefusesOther       = "other"       // any other error, such as an unknown command
 )
 
-func refusals(now []servers.Refusal) []Refusal {
+func refusals(now []send.Refusal) []Refusal {
 	if len(now) == 0 {
 		return nil
 	}
-	return lists.Map(now, func(r servers.Refusal) Refusal { return Refusal(r) })
+	return lists.Map(now, func(r send.Refusal) Refusal { return Refusal(r) })
 }

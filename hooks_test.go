@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -316,7 +317,7 @@ func keepDeletion(c *nearcache.Client, key string, find func() string) {
 
 // askEviction asks a client's first server how it evicts, and how many nodes follow it.
 func askEviction(ctx context.Context, c *nearcache.Client) (byUse bool, nodes int, err error) {
-	answer, ok := nearcache.NodeOf(c).Servers.All()[0].AskEviction(ctx)
+	answer, ok := touch.AskPolicy(ctx, nearcache.NodeOf(c).Servers.All()[0])
 	if !ok {
 		err = errors.New("no answer")
 	}

@@ -84,7 +84,7 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 		return e
 	}
 	reply := m.Node.Remote.Fetch(ctx, e.Key)
-	e.Refusals = refusals(s.Standing())
+	e.Refusals = refusals(s.Send.Refusals.Active())
 	e.Remote = RemoteExplanation{Present: reply.State == l2.Held, Negative: reply.State == l2.Negative, Leased: reply.State == l2.Leased, TTL: reply.Life, Err: reply.Err}
 	if e.Remote.Present {
 		e.Remote.Bytes = len(reply.Data)

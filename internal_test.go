@@ -119,8 +119,8 @@ func TestRueidisKeepsADeadlineApart(t *testing.T) {
 	defer cancel()
 	quiet(t, client)
 	owner := client.node.Servers.All()[0]
-	redis := &lateOnce{Client: owner.Redis, begun: make(chan struct{}), joined: func() bool { return client.Stats().Caches[rueidisName].Coalesced == 1 }}
-	owner.Redis = redis
+	redis := &lateOnce{Client: owner.Send.Redis, begun: make(chan struct{}), joined: func() bool { return client.Stats().Caches[rueidisName].Coalesced == 1 }}
+	owner.Send.Redis = redis
 	first := make(chan error, 1)
 	go func() { first <- r.DoCache(pastDeadline{ctx}, r.B().Get().Key("test:a").Cache(), time.Hour).Error() }()
 	<-redis.begun
@@ -155,7 +155,7 @@ func TestRueidisPanics(t *testing.T) {
 	defer r.Close()
 	quiet(t, client)
 	owner := client.node.Servers.All()[0]
-	inner := owner.Redis
+	inner := owner.Send.Redis
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	b := r.B()
@@ -164,7 +164,7 @@ func TestRueidisPanics(t *testing.T) {
 		"MGET":         func() error { return r.DoCache(ctx, b.Mget().Key("test:a", "test:b").Cache(), time.Hour).Error() },
 		"DoMultiCache": func() error { return r.DoMultiCache(ctx, gets(b, "test:a", "test:b")...)[1].Error() },
 	} {
-		owner.Redis = panicking{inner}
+		owner.Send.Redis = panicking{inner}
 		func() {
 			defer func() {
 				if recover() == nil {
@@ -173,7 +173,7 @@ func TestRueidisPanics(t *testing.T) {
 			}()
 			_ = read()
 		}()
-		owner.Redis = inner
+		owner.Send.Redis = inner
 		if err := read(); err != nil && !rueidis.IsRedisNil(err) {
 			t.Errorf("%s afterwards: %v", name, err)
 		}
@@ -258,7 +258,7 @@ func TestReadersThatWaitTogetherAnswerForThemselves(t *testing.T) {
 	quiet(t, client)
 	owner := client.node.Servers.All()[0]
 	trips := make(chan struct{}, 100)
-	owner.Redis = counting{owner.Redis, trips}
+	owner.Send.Redis = counting{owner.Send.Redis, trips}
 	await := func(roundTrips int) {
 		t.Helper()
 		for range roundTrips {
@@ -328,8 +328,8 @@ func TestTheDeadlineOfALeaderIsHisOwn(t *testing.T) {
 					t.Fatal(err)
 				}
 				owner := client.node.Servers.All()[0]
-				redis := &lateOnce{Client: punctual{owner.Redis}, begun: make(chan struct{}), joined: func() bool { return client.Stats().Caches["test"].Coalesced > 0 }}
-				owner.Redis = redis
+				redis := &lateOnce{Client: punctual{owner.Send.Redis}, begun: make(chan struct{}), joined: func() bool { return client.Stats().Caches["test"].Coalesced > 0 }}
+				owner.Send.Redis = redis
 				var leader sync.WaitGroup
 				defer leader.Wait()
 				leader.Go(func() { lead(pastDeadline{t.Context()}, c) })

@@ -16,8 +16,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -289,7 +290,7 @@ func (o Options) validate() error {
 			}
 		}
 	}
-	if err := firstBroken(servers.NewWrongOption, []rule{
+	if err := firstBroken(errs.Option, []rule{
 		{o.Bus != nil && len(redis.InitAddress) > 0 && o.Tracking != Degrade, "Bus", "set together with Redis", "conflicts with Redis unless Tracking is Degrade: Redis sends its own invalidations, so leave one of the two out"},
 		{len(redis.InitAddress) == 0 && o.Bus == nil, "Redis.InitAddress", "empty", `must name a server, such as []string{"127.0.0.1:6379"}`},
 		{o.StartWithoutRedis && without, "StartWithoutRedis", true, "needs Redis: leave it out"},
@@ -306,8 +307,8 @@ func (o Options) validate() error {
 		{len(redis.Standalone.ReplicaAddress) > 0 && !o.readsReplicas() && !o.FollowReplicas, "Redis.Standalone.ReplicaAddress", fmt.Sprintf("%q", redis.Standalone.ReplicaAddress), "is only for FollowReplicas, or for a Redis.ReadNodeSelector, which chooses among them, such as rueidis.PreferReplicaNodeSelector()"},
 		{o.FollowReplicas && without, "FollowReplicas", true, "needs Redis: leave it out"},
 		{o.FollowReplicas && o.MaxStaleness < leastFollowing, "MaxStaleness", o.MaxStaleness, fmt.Sprintf("must be at least %v with FollowReplicas", leastFollowing)},
-		{o.FollowReplicas && slices.ContainsFunc(o.Prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, servers.BeatPrefix) }),
-			"Prefixes", fmt.Sprintf("%q", o.Prefixes), "must have none that begins with " + servers.BeatPrefix + ", which FollowReplicas uses"},
+		{o.FollowReplicas && slices.ContainsFunc(o.Prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, replica.HeartbeatPrefix) }),
+			"Prefixes", fmt.Sprintf("%q", o.Prefixes), "must have none that begins with " + replica.HeartbeatPrefix + ", which FollowReplicas uses"},
 		{redis.Standalone.EnableRedirect, "Redis.Standalone.EnableRedirect", true, "must be false: name the primary, sentinels or nodes of a cluster"},
 		within("MaxStaleness", o.MaxStaleness, 5*time.Millisecond, 10*time.Minute),
 		{o.Tracking != RequireTracking && o.Tracking != Degrade, "Tracking", o.Tracking, "must be RequireTracking or Degrade"},
@@ -332,7 +333,7 @@ func (o Options) validate() error {
 	}
 	for field, given := range map[string]any{"TracerProvider": o.TracerProvider, "MeterProvider": o.MeterProvider, "Propagator": o.Propagator} {
 		if v := reflect.ValueOf(given); v.Kind() == reflect.Pointer && v.IsNil() {
-			return servers.NewWrongOption(field, fmt.Sprintf("a nil %T", given), "must be a provider, or nil without a type for the global one")
+			return errs.Option(field, fmt.Sprintf("a nil %T", given), "must be a provider, or nil without a type for the global one")
 		}
 	}
 	return nil

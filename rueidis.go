@@ -83,7 +83,7 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 	defer c.wrapping.Unlock()
 	if c.wrapped == nil {
 		wrapped, err := dropin.New(dropin.Config{
-			Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Recency: n.Recency, Invalidations: n.Invalidations,
+			Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: n.Touch, Invalidations: n.Invalidations,
 			Name: rueidisName, MaxBytes: c.options.MaxBytes, Unordered: c.options.UnorderedReads, DisableRetry: c.disableRetry,
 			FlushLocal: n.FlushLocal, Owner: c,
 		})

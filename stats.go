@@ -133,7 +133,7 @@ func (c *Client) Stats() Stats {
 	n, links := c.node, linkStats(c.node)
 	stats := Stats{
 		Caches: make(map[string]CacheStats), Local: n.Local.Stats(), Link: worst(links), Links: links,
-		Undelivered: UndeliveredStats(n.Remote.Undelivered.Stats()), Refusals: refusals(n.Servers.Refused()), Recency: RecencyStats(n.Recency.Counts()),
+		Undelivered: UndeliveredStats(n.Remote.Undelivered.Stats()), Refusals: refusals(n.Servers.Refusals()), Recency: RecencyStats(n.Touch.Counts()),
 		Losses: LossStats{Resumed: n.Resumed.Load(), Lost: n.Refiller.Lost.Load(), Refilled: n.Refiller.Refilled.Load(), Forgotten: n.Refiller.Forgotten.Load()},
 		Source: SourceStats(n.Relays.Stats()),
 	}
@@ -191,7 +191,7 @@ func linkStats(n *node.Node) []LinkStats {
 	primaries := n.Servers.All()
 	all := lists.Map(primaries, func(s *servers.Server) LinkStats { return linkStatsOf(n, s) })
 	for _, s := range primaries {
-		if r := s.Replica.Load(); r != nil {
+		if r := s.Replica(); r != nil {
 			all = append(all, linkStatsOf(n, r))
 		}
 	}
@@ -204,18 +204,18 @@ func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
 	case s.Degraded():
 		staleness = -1
 	case s.Shard.AsOf() == 0: // the link has never been live
-		staleness = time.Since(s.Status().Since)
+		staleness = time.Since(s.Tracking.Status().Since)
 	}
 	return LinkStats{
 		Server:     s.Node.Address,
 		Replica:    s.Primary != nil,
-		Follows:    s.Follows(),
+		Follows:    s.FollowedReplica(),
 		Mode:       modeOf(n, s),
 		Live:       s.Shard.Live() && !s.Degraded(),
 		Epoch:      s.Shard.Beginnings(),
 		Staleness:  staleness,
-		Reconnects: s.Status().Reconnects,
-		CanaryLag:  s.Canary.LastLag(),
+		Reconnects: s.Tracking.Status().Reconnects,
+		CanaryLag:  s.CanaryLag(),
 	}
 }
 
@@ -303,7 +303,7 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 	if c.node.Bus != nil {
 		return
 	}
-	for _, refusal := range c.node.Servers.Refused() {
+	for _, refusal := range c.node.Servers.Refusals() {
 		one := telemetry.Refusal{Server: telemetry.ParseServer(refusal.Server), Reason: refusal.Reason, Operation: refusal.What}
 		if !slices.Contains(snapshot.Refusals, one) { // of other prefixes
 			snapshot.Refusals = append(snapshot.Refusals, one)

@@ -111,7 +111,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 }
 
 func fence(ctx context.Context, primaries []*servers.Server) error {
-	return servers.InParallel(primaries, func(s *servers.Server) error { return s.FenceShortly(ctx) })
+	return servers.InParallel(primaries, func(s *servers.Server) error { return s.FenceForRead(ctx) })
 }
 
 // miss answers a read with a computation. refused is the result in L1 that has not satisfied it, or nil.

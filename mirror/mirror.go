@@ -23,6 +23,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -148,7 +149,7 @@ type Mirror[V any] struct {
 	done       chan struct{} // closed when run has returned
 
 	// Only run uses these.
-	weight  servers.Weight
+	weight  send.ItemSize
 	resting localcache.Instant // after a failure, only changed keys are read until then
 
 	mu       sync.Mutex

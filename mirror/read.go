@@ -256,7 +256,7 @@ func (m *Mirror[V]) judgeAll(q *query) error {
 	case !synced && (m.usable(q, m.asOf, m.passed) || m.servesStale(q, m.asOf, m.passed, false)):
 		return nil
 	case !synced:
-		untracked := m.node.Servers.Untracks(m.keys.Prefix)
+		untracked := m.node.Servers.CheckTracked(m.keys.Prefix)
 		cause, q.last = cmp.Or(untracked, m.stats.Err, errRescans), q.last || untracked != nil
 	case pushed < q.notBefore && (!q.fenced || pushed < q.began), // see readpolicy.Fresh
 		contained < q.notBefore || contained <= min(m.fenced, q.began):

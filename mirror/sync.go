@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -37,7 +38,7 @@ func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
 	giveUp := localcache.Now().Add(m.node.Servers.RemoteTimeout)
 	for current := first; ctx.Err() == nil; {
 		err := m.sync(current)
-		lasting := errors.Is(err, ErrTooLarge) || errors.Is(err, tracking.ErrNoTracking) || servers.RefusedForLong(err)
+		lasting := errors.Is(err, ErrTooLarge) || errors.Is(err, tracking.ErrNoTracking) || send.NeedsOperator(err)
 		if !lasting && m.node.StartWithoutRedis {
 			err = nil
 		}
@@ -111,12 +112,12 @@ func (m *Mirror[V]) scan(ctx context.Context, coverage *servers.Coverage) error 
 			return errOvertaken
 		}
 		err := cmp.Or(m.drain(ctx, true), m.read(ctx, keys))
-		if errors.Is(err, ErrTooLarge) || isFirst && servers.RefusedForLong(err) {
+		if errors.Is(err, ErrTooLarge) || isFirst && send.NeedsOperator(err) {
 			return err
 		}
 		return nil // a key that failed stays marked
 	}
-	for batch := range slices.Chunk(known, servers.MostPortionKeys) { // first, so that deleted keys make room
+	for batch := range slices.Chunk(known, send.MaxBatchKeys) { // first, so that deleted keys make room
 		for _, e := range batch {
 			m.changed(m.keys.Full(e.key), false)
 		}
@@ -172,9 +173,9 @@ func (m *Mirror[V]) drain(ctx context.Context, tracked bool) error {
 
 // read reads keys and applies the replies, in batches whose size follows that of the values. It returns the first failure.
 func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
-	var silent servers.Silence
+	var silent send.Timeouts
 	for len(keys) > 0 {
-		batch := keys[:min(len(keys), m.node.Servers.Of("", keys[0]).Portion(&m.weight))]
+		batch := keys[:min(len(keys), m.node.Servers.Of("", keys[0]).Send.Batches.Keys(&m.weight))]
 		keys = keys[len(batch):]
 		var barriers int
 		m.locked(func() { barriers = m.barriers })

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // open opens a client that is closed with the test. options are the program's, with the test's own Redis or Bus.
@@ -28,7 +28,7 @@ func open(t testing.TB, program, options nearcache.Options) *nearcache.Client {
 			cleanUp(t, "client", client.Close)
 			return client
 		}
-		wrong, _ := errors.AsType[servers.WrongOption](err)
+		wrong, _ := errors.AsType[errs.OptionError](err)
 		name, _, _ := strings.Cut(wrong.Field, ".")
 		field := reflect.ValueOf(&options).Elem().FieldByName(name)
 		if !field.IsValid() || field.IsZero() || name == "Redis" || name == "Bus" || errors.Is(invalid, wrong) {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -119,7 +119,7 @@ func (e *examination) tlsMismatch(ctx context.Context) bool {
 	if err == nil {
 		closeClient(ctx, client)
 	}
-	wrong, _ := errors.AsType[servers.WrongOption](err)
+	wrong, _ := errors.AsType[errs.OptionError](err)
 	return strings.HasSuffix(wrong.Field, "TLSConfig")
 }
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -38,7 +38,7 @@ func (c Cache) SendRole(ctx context.Context) error {
 // IsClusterNode reports whether nearcache.Open has failed because ForceSingleClient is set and the server is a node of a cluster.
 // The options must not name sentinels.
 func IsClusterNode(err error) bool {
-	wrong, ok := errors.AsType[servers.WrongOption](err)
+	wrong, ok := errors.AsType[errs.OptionError](err)
 	return ok && wrong.Field == "Redis.ForceSingleClient"
 }
 

@@ -51,3 +51,16 @@ func Config[T any](cache, field string, value T, rule string) error {
 func NilClient(cache string) error {
 	return fmt.Errorf("nearcache: cache %q: the client is nil: pass the result of nearcache.Open", cache)
 }
+
+// An OptionError is the error for a field of Options.
+type OptionError struct {
+	Field string // such as "Redis.InitAddress"
+	Text  string
+}
+
+func (e OptionError) Error() string { return e.Text }
+
+// Option returns the error for a field of Options that breaks a rule.
+func Option(field string, value any, rule string) error {
+	return OptionError{field, fmt.Sprintf("nearcache: Options.%s is %v: it %s", field, value, rule)}
+}

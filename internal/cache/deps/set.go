@@ -115,7 +115,8 @@ func (s *Set) record(do func()) {
 func (s *Set) Add(pool *servers.Pool, key string) {
 	s.record(func() {
 		if in := (input{key: key}); s.link(pool, in) {
-			s.follow(in, pool.Of("", key))
+			owner := pool.Of("", key)
+			s.follow(in, owner, owner.Replica())
 		}
 	})
 }
@@ -139,7 +140,7 @@ func (s *Set) addAtAll(pool *servers.Pool, in input) {
 			s.finish(&End{Input: in.String(), Reason: untracked})
 		}
 		for _, server := range all {
-			s.follow(in, server)
+			s.follow(in, server, server.Replica())
 		}
 	})
 }
@@ -161,14 +162,14 @@ func (s *Set) link(pool *servers.Pool, in input) bool {
 	return s.err == nil
 }
 
-// follow adds a primary as a source, and notes the replica that may answer for it.
-func (s *Set) follow(in input, primary *servers.Server) {
+// follow adds a primary as a source, and notes the replica that may answer for it, which may be nil.
+func (s *Set) follow(in input, primary, replica *servers.Server) {
 	epoch := primary.Shard.Epoch()
 	if epoch == 0 || primary.Degraded() { // a mode gets worse before its epoch begins
 		s.refuse(&End{Input: in.String(), Reason: untracked})
 	}
 	s.addSource(source{primary.Shard, epoch, primary})
-	if replica := primary.Replica.Load(); replica != nil {
+	if replica != nil {
 		if from := (source{replica.Shard, replica.Shard.Epoch(), primary}); from.epoch != 0 && !slices.Contains(s.replicas, from) {
 			s.replicas = append(s.replicas, from)
 		}

@@ -65,9 +65,8 @@ func TestEachServerHasItsOwnWatermarkAndEpoch(t *testing.T) {
 	}
 	first, second := serverAt(30, nil), serverAt(20, nil)
 	replica := serverAt(10, first)
-	first.Replica.Store(replica)
-	s.follow(input{}, first)
-	s.follow(input{}, second)
+	s.follow(input{}, first, replica)
+	s.follow(input{}, second, nil)
 	behind := func(notBefore, wantAsOf localcache.Instant, want ...*servers.Server) {
 		t.Helper()
 		if got, asOf := s.Behind(notBefore); !slices.Equal(got, want) || asOf != wantAsOf || s.Covers(notBefore) != (len(want) == 0) {

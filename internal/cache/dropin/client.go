@@ -12,7 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -21,7 +23,7 @@ type Config struct {
 	Servers       *servers.Pool
 	Remote        *l2.Store
 	Rules         *readpolicy.Rules
-	Recency       *servers.Recency
+	Touch         *touch.Reporter
 	Invalidations *Invalidations // nil without ClientOption.OnInvalidations
 	Name          string         // in the statistics of L1
 	MaxBytes      int64          // of L1
@@ -39,7 +41,7 @@ type Client struct {
 	config    Config
 	view      *localcache.View[*entry]
 	staleness time.Duration
-	recency   *servers.Recency
+	touch     *touch.Reporter
 
 	bypassesL1, storesNothing atomic.Bool // see SetBypass
 
@@ -50,7 +52,7 @@ type Client struct {
 	admission    admission
 	counts       replyCounts
 	fieldSupport fieldSupport
-	weight       servers.Weight // of the replies
+	weight       send.ItemSize // of the replies
 }
 
 // New fails if this version of rueidis is not known, or if the options ask for invalidations that cannot be had.
@@ -73,7 +75,7 @@ func New(config Config) (*Client, error) {
 		flights:   inflight.Table[flightResult]{View: view},
 		reader:    readpolicy.Reader[*entry]{Rules: config.Rules, View: view},
 		staleness: config.Servers.MaxStaleness,
-		recency:   config.Recency,
+		touch:     config.Touch,
 	}
 	r.writeThrough = writeThrough{Client: config.Servers.Client, cache: r}
 	return r, nil
@@ -126,7 +128,7 @@ func (r *Client) hit(parts []string, at int) *cachedReply {
 	if found, result := r.view.Get(k, now, now.Add(-r.staleness)); result == localcache.Hit {
 		e := *found
 		if reply := e.find(parts, at, now); reply != nil && reply.cover.Load() >= r.required(e) && !r.bypassesL1.Load() {
-			if e.use.Load()&wasHit == 0 || r.recency.Wants(&e.heard) {
+			if e.use.Load()&wasHit == 0 || r.touch.Wants(&e.lastTouch) {
 				r.served(parts[at], k, e)
 			}
 			return reply

@@ -11,11 +11,11 @@ import (
 
 // An entry holds all cached replies about one Redis key, because an invalidation names the key. Readers take no lock. Writers hold a lock for the key.
 type entry struct {
-	floor atomic.Int64 // see order.go
-	heard uint32       // see servers.Recency
-	use   atomic.Uint32
-	first cachedReply // most keys are read by one command
-	more  atomic.Pointer[replyTable]
+	floor     atomic.Int64 // see order.go
+	lastTouch uint32       // see touch.Reporter
+	use       atomic.Uint32
+	first     cachedReply // most keys are read by one command
+	more      atomic.Pointer[replyTable]
 
 	// The expiry of the key, for TTL and PTTL. It has its own cover, because an unchanged reply does not prove an unchanged TTL.
 	expires, expiresCover atomic.Int64

@@ -45,7 +45,7 @@ func (f *fences) start(s *servers.Server) {
 	lists.Put(&f.running, s, cancel)
 	f.all.Go(func() {
 		defer cancel()
-		_ = s.FenceShortly(ctx) // after an error, reads keep going to Redis
+		_ = s.FenceForRead(ctx) // after an error, reads keep going to Redis
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		delete(f.running, s)

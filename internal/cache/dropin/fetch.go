@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -34,8 +35,8 @@ type wanted struct {
 
 // retry repeats a read after a network error, unless the user has disabled retries.
 func (r *Client) retry(ctx context.Context, do func() error) error {
-	return servers.Repeat(ctx, do, func(err error) bool {
-		return !r.config.DisableRetry && !errors.Is(err, rueidis.ErrClosing) && !servers.Expired(ctx)
+	return send.Retry(ctx, do, func(err error) bool {
+		return !r.config.DisableRetry && !errors.Is(err, rueidis.ErrClosing) && !send.Expired(ctx)
 	})
 }
 
@@ -77,7 +78,7 @@ func takeAnswers(results []rueidis.RedisResult, misses ...*Miss) []rueidis.Redis
 
 // send makes one round trip to s for some of the reads, and reports whether s has answered. After a redirection, the cluster's client repeats the round trip.
 func (r *Client) send(ctx context.Context, s *servers.Server, all []wanted, some []int) (direct bool) {
-	for attempt, redis := range []rueidis.Client{s.Redis, r.Client} {
+	for attempt, redis := range []rueidis.Client{s.Send.Redis, r.Client} {
 		var results []rueidis.RedisResult
 		_ = r.retry(ctx, func() error {
 			commands := make(rueidis.Commands, 0, 2*len(some))
@@ -93,7 +94,7 @@ func (r *Client) send(ctx context.Context, s *servers.Server, all []wanted, some
 			rest = takeAnswers(takeAnswers(rest, all[i].miss), all[i].elements...)
 			all[i].result, rest = rest[0], rest[1:]
 		}
-		if !slices.ContainsFunc(results, func(result rueidis.RedisResult) bool { return s.Redirects(result.Error()) }) {
+		if !slices.ContainsFunc(results, func(result rueidis.RedisResult) bool { return s.Send.Redirects(result.Error()) }) {
 			return attempt == 0
 		}
 	}
@@ -110,9 +111,9 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 	_ = servers.Split(keys, r.config.Servers.Owners(keys), func(s *servers.Server, some []int, _ []string) error {
 		failure := unsettled
 		for len(some) > 0 && failure == nil {
-			part := some[:min(len(some), s.Portion(&r.weight))]
+			part := some[:min(len(some), s.Send.Batches.Keys(&r.weight))]
 			some = some[len(part):]
-			began, bytes := localcache.Now(), int64(len(part))*servers.KeyBytes
+			began, bytes := localcache.Now(), int64(len(part))*send.KeyBytes
 			direct := r.send(ctx, s, all, part)
 			for _, i := range part {
 				all[i].shard = s.ShardFor(keys[i], direct)
@@ -122,7 +123,7 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 				failure = cmp.Or(failure, all[i].result.NonRedisError())
 			}
 			if failure == nil {
-				s.Moved(&r.weight, len(part), bytes, began)
+				s.Send.Batches.Record(&r.weight, len(part), bytes, began)
 			}
 		}
 		for _, i := range some { // nothing more is sent after an error
@@ -135,7 +136,7 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 // fetch sends reads to Redis, sets their results and finishes them. operation names the span.
 func (r *Client) fetch(ctx context.Context, operation string, all []wanted) {
 	first := &all[0]
-	spanned, span := r.config.Servers.Telemetry.StartRedis(ctx, operation, r.config.Servers.Of("", first.parts[first.at]).Name, len(all))
+	spanned, span := r.config.Servers.Telemetry.StartRedis(ctx, operation, r.config.Servers.Of("", first.parts[first.at]).Send.Name, len(all))
 	r.ask(spanned, all)
 	var failure error
 	if len(all) == 1 {
@@ -160,7 +161,7 @@ func (r *Client) fetch(ctx context.Context, operation string, all []wanted) {
 func (r *Client) deliver(ctx context.Context, w *wanted) {
 	shared := flightResult{err: w.result.NonRedisError(), answered: true}
 	if shared.err != nil {
-		shared.answered = !servers.Expired(ctx)
+		shared.answered = !send.Expired(ctx)
 	} else {
 		message, err := w.result.ToMessage()
 		held := r.landMessage(w.miss, &message, err, w.shard, r.stamp())

@@ -57,7 +57,7 @@ type supportKey struct {
 }
 
 type supportAnswer struct {
-	process   any // see servers.Server.Process
+	process   servers.Process
 	supported bool
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -67,7 +67,7 @@ func tracksReads(options []string) bool {
 // they are about rueidis's own cache alone, which L1 replaces.
 func checkTrackingOptions(options []string) error {
 	refused := func(rule string) error {
-		return servers.NewWrongOption("Redis.ClientTrackingOptions", fmt.Sprintf("%q", options), rule)
+		return errs.Option("Redis.ClientTrackingOptions", fmt.Sprintf("%q", options), rule)
 	}
 	switch {
 	case hasOption(options, "REDIRECT"):

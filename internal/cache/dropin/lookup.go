@@ -103,7 +103,7 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 				return errNotAwaited
 			}
 			if q.unfenced == nil {
-				q.unfenced = s.FenceShortly(ctx)
+				q.unfenced = s.FenceForRead(ctx)
 			}
 			return q.unfenced
 		})
@@ -143,8 +143,8 @@ func (r *Client) served(key string, k localcache.Key, e *entry) {
 	if e.use.Load()&wasHit == 0 && e.use.Or(wasHit)&wasHit == 0 {
 		r.admission.hit(k)
 	}
-	if r.recency.Wants(&e.heard) {
-		r.recency.Note("", key, &e.heard)
+	if r.touch.Wants(&e.lastTouch) {
+		r.touch.Queue("", key, &e.lastTouch)
 	}
 }
 

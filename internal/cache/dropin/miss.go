@@ -248,7 +248,7 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 	held.cover.Store(cover)
 	e.newest = &held.cover
 	if held.moment.Store(moment); held == &e.first {
-		e.heard = r.recency.Now()
+		e.lastTouch = r.touch.Round()
 	}
 	if !publish(r.view, m.hash, m.token, e, held) {
 		return deadline, nil

@@ -173,7 +173,7 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*Miss,
 		return rueidis.NewErrorResult(err)
 	}
 	s := r.config.Servers.Of("", keys[0])
-	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, "PIPELINE", s.Name, len(keys))
+	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, "PIPELINE", s.Send.Name, len(keys))
 	if s.Shard.AsOf() < q.NotBefore {
 		ctx = conn.FromPrimary(ctx)
 	}

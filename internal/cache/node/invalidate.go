@@ -19,7 +19,7 @@ import (
 func (n *Node) Invalidate(full string, cause localcache.Cause) {
 	n.tellMirrors(full, cause == localcache.Local)
 	if cause == localcache.Local {
-		n.Servers.Saw(full)
+		n.Servers.Floors.Raise(full)
 	} else if a := n.activity.Load(); a != nil && !servers.IsOwnKey(full) {
 		a.announced(full, n.holder(full))
 	}
@@ -34,7 +34,7 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
 		n.tellMirrors(key, true)
-		n.Servers.Saw(key)
+		n.Servers.Floors.Raise(key)
 		for c := range n.Holders(key) {
 			c.Invalidate(key, localcache.Local)
 			if c.Typed != nil {
@@ -87,7 +87,7 @@ func (n *Node) FlushLocal(why servers.FlushReason) {
 			c.Typed.Emptied()
 		}
 	}
-	n.Servers.SawAll()
+	n.Servers.Floors.RaiseAll()
 	n.flushed(why)
 	n.wakeAll()
 }
@@ -208,12 +208,12 @@ func (n *Node) DeletedSince(ctx context.Context, prefix string, keys []string, s
 }
 
 func (n *Node) mayMissDeletions(prefix, key string, since localcache.Instant) bool {
-	return n.Bus == nil && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).ToldSince(since, n.Servers.MaxStaleness))
+	return n.Bus == nil && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).TrackedSince(since, n.Servers.MaxStaleness))
 }
 
 // MustCheck reports whether DeletedSince would ask Redis about a key, and could expect an answer.
 func (n *Node) MustCheck(prefix, key string, since localcache.Instant) bool {
 	s := n.Servers.Of(prefix, key)
-	reachable := !s.Away() && (s.Degraded() || s.Shard.AsOf() >= localcache.Now().Add(-n.Servers.MaxStaleness))
+	reachable := !s.Unreachable() && (s.Degraded() || s.Shard.AsOf() >= localcache.Now().Add(-n.Servers.MaxStaleness))
 	return reachable && n.mayMissDeletions(prefix, key, since)
 }

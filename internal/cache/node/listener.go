@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A listener is a Node as the lower packages see it. It implements servers.News, peers.News and l2.Caches.
+// A listener is a Node as the lower packages see it. It implements servers.Listener, peers.News and l2.Caches.
 type listener Node
 
 func (l *listener) Invalidate(key string) { (*Node)(l).Invalidate(key, localcache.Tracking) }
@@ -41,8 +41,8 @@ func (l *listener) Wake() {
 	l.Remote.Undelivered.Hurry() // a connection may have come up
 }
 
-// Linked starts the refill of what L1 held before the reconnect.
-func (l *listener) Linked(s *servers.Server, resumed bool) {
+// Connected starts the refill of what L1 held before the reconnect.
+func (l *listener) Connected(s *servers.Server, resumed bool) {
 	n := (*Node)(l)
 	if resumed {
 		n.Resumed.Add(1)

@@ -25,7 +25,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/internal/relay"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -63,7 +65,7 @@ type Node struct {
 	Telemetry     *telemetry.Telemetry
 	Logger        *slog.Logger
 	Secrets       secret.Keeper
-	Recency       *servers.Recency
+	Touch         *touch.Reporter
 	Rules         readpolicy.Rules
 	Origins       *expiry.Origins
 	Vacancies     inflight.Vacancies
@@ -113,7 +115,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		return nil, fmt.Errorf("nearcache: %w", err)
 	}
 	n := &Node{
-		Local: local, Unstored: local.NewShard(), Telemetry: instruments, Logger: config.Servers.Logger, Recency: servers.NewRecency(),
+		Local: local, Unstored: local.NewShard(), Telemetry: instruments, Logger: config.Servers.Logger, Touch: touch.NewReporter(),
 		Rules: config.Rules, DegradedTTL: config.DegradedTTL, Panicked: config.Panicked, done: make(chan struct{}),
 		StartWithoutRedis: config.StartWithoutRedis,
 	}
@@ -134,7 +136,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		return nil, errors.Join(err, n.disconnect(ctx))
 	}
 	if !config.BusOnly {
-		n.Background.Start(func(ctx context.Context) { n.Recency.Tell(ctx, n.Servers) })
+		n.Background.Start(func(ctx context.Context) { n.Touch.Run(ctx, n.Servers) })
 	}
 	return n, nil
 }
@@ -145,7 +147,7 @@ func (n *Node) newPool(c servers.Config) *servers.Pool {
 	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands too.
 	c.Redis.AlwaysPipelining = true
 	c.Local, c.Secrets, c.Telemetry, c.Background = n.Local, &n.Secrets, n.Telemetry, &n.Background
-	c.News, c.CacheOf, c.Untracked = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
+	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
 	return servers.New(c)
 }
 
@@ -174,7 +176,7 @@ func (n *Node) connect(ctx context.Context, config Config) error {
 		link.Server = n.Servers.OpenWithoutRedis(config.Bus.Capabilities().System)
 		n.Bus = peers.New(link)
 		n.Remote.Bus = n.Bus
-		link.Server.SetLink(n.Bus)
+		link.Server.Tracking.SetSource(n.Bus)
 		return n.Bus.Subscribe(ctx)
 	}
 	n.Peers = peers.New(link)
@@ -221,7 +223,7 @@ func (n *Node) Unavailable(cache string, cause error) error {
 	if n.Closed() {
 		return errs.ErrClosed
 	}
-	if servers.RefusedForLong(cause) { // it matches ErrUnavailable without its text
+	if send.NeedsOperator(cause) { // it matches ErrUnavailable without its text
 		return fmt.Errorf("%.0wnearcache: cache %q: Redis refuses the read, so fix the server or the ACL: %w", errs.ErrUnavailable, cache, cause)
 	}
 	return fmt.Errorf("%w: cache %q: %w", errs.ErrUnavailable, cache, cause)

@@ -69,14 +69,14 @@ func (n *Node) Track(prefixes []string) {
 	// L1 stops using a prefix before its pushes end, and resumes only after they have started.
 	before := n.Servers.Tracked()
 	n.useInL1(lists.Filter(prefixes, func(prefix string) bool { return slices.Contains(before, prefix) }))
-	n.Servers.Follow(prefixes)
+	n.Servers.Retrack(prefixes)
 	n.useInL1(prefixes)
 }
 
 func (n *Node) useInL1(prefixes []string) {
 	n.registering.Lock()
 	defer n.registering.Unlock()
-	n.Servers.Track(prefixes)
+	n.Servers.SetTracked(prefixes)
 	for c := range n.typed {
 		n.applyTracked(c)
 	}
@@ -99,7 +99,7 @@ func (n *Node) PollInterval(full string, limit time.Duration) time.Duration {
 	switch s := n.Servers.Of("", full); {
 	case s.Degraded() || !s.Shard.Live() || !n.tracks(full):
 		return min(limit, unpushedPoll)
-	case s.Follows() != "":
+	case s.FollowedReplica() != "":
 		return min(limit, followedPoll)
 	}
 	return limit
@@ -108,5 +108,5 @@ func (n *Node) PollInterval(full string, limit time.Duration) time.Duration {
 // PushesAtOnce reports whether a key's primary itself pushes the key's changes to this node.
 func (n *Node) PushesAtOnce(full string) bool {
 	s := n.Servers.Of("", full)
-	return !s.Degraded() && s.Shard.Live() && n.tracks(full) && s.Follows() == ""
+	return !s.Degraded() && s.Shard.Live() && n.tracks(full) && s.FollowedReplica() == ""
 }

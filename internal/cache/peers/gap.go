@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -52,14 +53,14 @@ func (l *Link) forget() {
 // live marks the link as up. resumed means that every message from the outage has been applied, so L1 may serve what it kept.
 func (l *Link) live(resumed bool) {
 	now := time.Now()
-	asOf, server := now, (*servers.LinkHandler)(l.Server)
+	asOf := now
 	switch {
-	case server == nil:
+	case l.Server == nil:
 	case resumed:
 		asOf = l.Status().AsOf // later messages may be on their way, so the watermark must not move
-		server.Resumed(asOf)
+		l.Server.Tracking.Resumed(asOf)
 	default:
-		server.Live(asOf)
+		l.Server.Tracking.Live(asOf)
 	}
 	l.setStatus(func(s *tracking.Status) {
 		s.Live, s.Since, s.AsOf, s.Reconnects = true, now, asOf, s.Epoch
@@ -69,7 +70,7 @@ func (l *Link) live(resumed bool) {
 
 func (l *Link) lost(err error) {
 	if l.Server != nil { // after the loss of a connection, and after no other failure, a server's L1 can resume
-		(*servers.LinkHandler)(l.Server).Lost(&tracking.LinkError{Step: "connection", Kind: tracking.ErrLinkDown, Cause: err})
+		l.Server.Tracking.Lost(&tracking.LinkError{Step: conn.StepConnection, Kind: tracking.ErrLinkDown, Cause: err})
 	}
 	l.setStatus(func(s *tracking.Status) { s.Live, s.Since, s.LastError = false, time.Now(), err })
 }

@@ -92,7 +92,7 @@ func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, foun
 	case r.OnDisconnect == ServeStale && r.Refilled && result == localcache.Miss:
 		found, result, asOf = r.lookBack(s, k, q)
 	case linked:
-	case r.OnDisconnect == Fail && !q.Offline && !s.Relinking():
+	case r.OnDisconnect == Fail && !q.Offline && !s.Tracking.Switching():
 		return nil, localcache.Miss, 0, errs.ErrDisconnected
 	case r.OnDisconnect != ServeStale && result != localcache.Hit:
 		r.Bypassed.Add(1)

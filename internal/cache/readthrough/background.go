@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -45,7 +46,7 @@ func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFun
 func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
 	return lists.Map(keys, func(key string) time.Duration {
 		o := p.runOne(inflight.Outside(ctx), plan[V]{asksRedis: true}, key)
-		if o.err == nil && p.due(key, o.reply) && p.owner(key).Refuses(servers.Writes) == nil {
+		if o.err == nil && p.due(key, o.reply) && p.owner(key).Send.Refusals.Allow(send.Writes) == nil {
 			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {
 				return 0
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -73,7 +74,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		switch {
 		case s.answered:
 			continue
-		case sent && len(led) == 0 && servers.Expired(r.ctx):
+		case sent && len(led) == 0 && send.Expired(r.ctx):
 			s.settle(Result[V]{Err: expired(r.ctx)})
 			continue
 		}
@@ -82,7 +83,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		}
 		if len(led) == 0 {
 			if limit = len(batch) - i; r.plan.shared && limit > 1 {
-				limit = min(limit, r.owner(s.Key).Portion(&r.weight))
+				limit = min(limit, r.owner(s.Key).Send.Batches.Keys(&r.weight))
 			}
 			led = make([]*flight[V], 0, limit)
 		}
@@ -224,5 +225,5 @@ func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
 	}
 }
 
-// expired is the error of a context for which servers.Expired is true. The context itself may not have noticed its deadline yet.
+// expired is the error of a context for which send.Expired is true. The context itself may not have noticed its deadline yet.
 func expired(ctx context.Context) error { return cmp.Or(context.Cause(ctx), context.DeadlineExceeded) }

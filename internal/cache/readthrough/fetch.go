@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -149,7 +150,7 @@ func (r *read[V]) settle(ctx context.Context, flights []*flight[V], withTTLs boo
 			o.withoutTTL = true
 			r.publish(f, o)
 			published = append(slices.Grow(published, len(flights)-len(published)), f)
-		case f.Data.reply.State == l2.Unavailable && servers.Expired(ctx):
+		case f.Data.reply.State == l2.Unavailable && send.Expired(ctx):
 			f.Data.from = r.owner(f.Data.key)
 			cutOff = append(cutOff, f)
 		default:
@@ -215,7 +216,7 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 	case l2.Refused:
 		o.err, o.wrongType = j.reply.Err, true
 	case l2.Unavailable:
-		if servers.Expired(ctx) {
+		if send.Expired(ctx) {
 			o.err = expired(ctx)
 			return o, !r.plan.shared || errors.Is(o.err, errs.ErrClosed)
 		}

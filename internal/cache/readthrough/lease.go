@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -115,7 +115,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		case state == l2.Leased:
 			a.refusal = errLeased
 		case r.plan.lease != toUpdate && !a.Data.presumed:
-			a.refusal = r.owner(a.Data.key).Refuses(servers.Writes)
+			a.refusal = r.owner(a.Data.key).Send.Refusals.Allow(send.Writes)
 		}
 		if a.refusal == nil {
 			wanted = append(wanted, a)

@@ -28,8 +28,8 @@ type Record[V any] struct {
 	// Unstored marks a loaded value that Redis did not accept: see keepUnstored. Then at is when its load began.
 	Unstored bool
 
-	heard uint32             // see servers.Recency; atomic once the record is in L1
-	at    localcache.Instant // when a refresh is due, or 0 for never
+	lastTouch uint32             // see touch.Reporter; atomic once the record is in L1
+	at        localcache.Instant // when a refresh is due, or 0 for never
 }
 
 // due is one comparison, in which 0 wraps around to never.
@@ -44,7 +44,7 @@ type Hit[V any] struct {
 
 // Notices reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
 func (p *Pipeline[V]) Notices(q Query, found *Record[V]) bool {
-	return found.due(q.Began) || q.flags&observed != 0 || p.recency.Wants(&found.heard)
+	return found.due(q.Began) || q.flags&observed != 0 || p.touch.Wants(&found.lastTouch)
 }
 
 // Served tells the hooks and Redis about a hit.
@@ -64,8 +64,8 @@ func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller L
 	if l.Found.due(q.Began) && q.Stores() && p.refreshes(caller) {
 		p.Refresher.Due(ctx, l.Key, l.Hash, l.Found.at, caller)
 	}
-	if p.recency.Wants(&l.Found.heard) {
-		p.recency.Note(p.Keys.Prefix, l.Key, &l.Found.heard)
+	if p.touch.Wants(&l.Found.lastTouch) {
+		p.touch.Queue(p.Keys.Prefix, l.Key, &l.Found.lastTouch)
 	}
 }
 
@@ -144,7 +144,7 @@ func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
 		ctx, cancel = context.WithDeadline(ctx, pl.halfway().Time())
 		defer cancel()
 	}
-	return s.FenceShortly(ctx)
+	return s.FenceForRead(ctx)
 }
 
 // lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.

@@ -30,7 +30,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -102,7 +104,7 @@ type Pipeline[V any] struct {
 	// The hit path reads these.
 	View *localcache.View[Record[V]]
 	Switches
-	recency *servers.Recency
+	touch *touch.Reporter
 
 	Config[V]
 	Hooks[V]
@@ -115,7 +117,7 @@ type Pipeline[V any] struct {
 	loads   inflight.Loads[sharedResult[V]]
 	clock   atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
 	waiters inflight.Waiters
-	weight  servers.Weight // of the values in Redis
+	weight  send.ItemSize // of the values in Redis
 	sizes   heapsize.Sizer[V]
 	names   *names.List // of the keys in L1, for refills; may be nil
 	lag     *LagMarks   // may be nil
@@ -128,7 +130,7 @@ type Pipeline[V any] struct {
 func New[V any](config Config[V]) *Pipeline[V] {
 	n := config.Node
 	view := localcache.NewView[Record[V]](n.Local, config.Keys.Cache)
-	p := &Pipeline[V]{View: view, recency: n.Recency, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(config.SourceLag)}
+	p := &Pipeline[V]{View: view, touch: n.Touch, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.Bus != nil
 	p.Init(n)

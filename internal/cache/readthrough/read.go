@@ -9,7 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -53,7 +53,7 @@ type read[V any] struct {
 	plan   plan[V]
 	ctx    context.Context   // the caller's
 	span   trace.SpanContext // the caller's
-	silent servers.Silence
+	silent send.Timeouts
 	queue  queue[V]
 
 	spawning   sync.Mutex

@@ -277,7 +277,7 @@ func (r *read[V]) dropUnreplaced(f *flight[V]) {
 
 // fill stores a result in L1, unless the key has changed since the flight's token was taken.
 func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2.Reply) {
-	record := Record[V]{Value: o.value, Absent: o.absent, Missing: reply.State == l2.Missing, heard: r.recency.Now()}
+	record := Record[V]{Value: o.value, Absent: o.absent, Missing: reply.State == l2.Missing, lastTouch: r.touch.Round()}
 	ttl := r.Expiry.LocalAbsent()
 	if !o.absent {
 		ttl, record.at = r.Expiry.Local(entry), r.refreshAt(f.Data.key, reply)

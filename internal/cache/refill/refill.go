@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -149,7 +150,7 @@ func (p *pass) countNodes(ctx context.Context) {
 	if known {
 		return
 	}
-	answer, _ := p.server.AskEviction(ctx)
+	answer, _ := touch.AskPolicy(ctx, p.server)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.nodes = max(p.nodes, answer.Nodes)

@@ -6,14 +6,14 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
 // setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
 func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s l2.Setting) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	if err := w.Redis.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
-		if !servers.RefusedForLong(err) {
+		if !send.NeedsOperator(err) {
 			return err
 		}
 		marker = "" // a full Redis must not keep anybody from writing the source

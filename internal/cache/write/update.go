@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // maxTries is how often Update starts over because another writer was faster.
@@ -70,8 +70,8 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	failures, err = w.surround(ctx, []string{key}, func(full []string) Failures {
 		var err error
 		swapped, err = w.swap(ctx, key, old, value, s)
-		leased = leased && servers.IsReply(err) // otherwise the lease is gone, or l2 removes it
-		if servers.IsNetworkError(err) && w.Reloads {
+		leased = leased && reply.IsError(err) // otherwise the lease is gone, or l2 removes it
+		if reply.IsNetworkError(err) && w.Reloads {
 			w.Redis.KeepDoubtful(full[0])
 		}
 		return one(err)

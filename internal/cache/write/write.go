@@ -19,7 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -190,7 +190,7 @@ func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error)
 	switch {
 	case cause == nil || !w.Reloads:
 		return cause
-	case !servers.IsNetworkError(cause):
+	case !reply.IsNetworkError(cause):
 		return errs.Join(cause, w.delete(ctx, full))
 	case !errors.Is(cause, errs.ErrClosed):
 		w.Redis.KeepDoubtful(full)

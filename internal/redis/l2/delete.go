@@ -13,6 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -88,7 +90,7 @@ func (r *Store) DeleteMarked(ctx context.Context, keys []string, gone time.Durat
 	return each
 }
 
-// deleteInline deletes a key on the caller's goroutine, if it needs no marks and nothing is pending. After false the key may still exist.
+// deleteInline deletes a key on the caller's goroutine, if the server is near, the key needs no marks and nothing is pending. After false the key may still exist.
 func (r *Store) deleteInline(ctx context.Context, key string) bool {
 	if r.Bus != nil || r.Undelivered.Waiting.Load() > 0 {
 		return false
@@ -97,7 +99,8 @@ func (r *Store) deleteInline(ctx context.Context, key string) bool {
 		return false
 	}
 	s := r.Servers.Of("", key)
-	return s.Redis != nil && s.DeleteNow(ctx, key)
+	status := s.Tracking.Status()
+	return s.Send.Redis != nil && status.Live && status.RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key)
 }
 
 // retryLater queues keys if their deletion has failed, and returns the error for the caller.
@@ -106,7 +109,7 @@ func (r *Store) retryLater(cause error, keys ...string) error {
 		return cause
 	}
 	pending := pendingKey{remaining: 1}
-	if isDenied(cause) {
+	if reply.IsDenied(cause) {
 		pending.denied = time.Now()
 	}
 	_, pending.inFlight = errors.AsType[*leftError](cause)
@@ -114,21 +117,15 @@ func (r *Store) retryLater(cause error, keys ...string) error {
 	return errs.Pending(cause)
 }
 
-// isDenied reports whether err is an ACL error.
-func isDenied(err error) bool {
-	reason, _ := servers.RefusalOf(err)
-	return reason == servers.Rights
-}
-
 // delete deletes keys and returns the first error. Like every write, it is not retried.
 func (r *Store) delete(ctx context.Context, keys []string) error {
 	if r.Servers.Slotted() {
-		return servers.FirstError(r.DeleteEach(ctx, keys)...)
+		return reply.FirstError(r.DeleteEach(ctx, keys)...)
 	}
 	s := r.Servers.Of("", keys[0])
-	for batch := range slices.Chunk(keys, servers.MostPortionKeys) { // a DEL blocks the server
-		if err := s.Delete(ctx, batch); err != nil {
-			s.Heed(ctx, servers.Writes, batch[0], err)
+	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL blocks the server
+		if err := s.Send.Delete(ctx, batch); err != nil {
+			s.Send.Refusals.Record(ctx, send.Writes, batch[0], err)
 			return err
 		}
 	}
@@ -207,8 +204,8 @@ func (r *Store) Scan(ctx context.Context, s *servers.Server, prefix string, do f
 
 func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64) (scan rueidis.ScanEntry, err error) {
 	pattern := globEscapes.Replace(prefix) + "*"
-	err = s.Asking(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
-		scan, err = s.Redis.Do(ctx, s.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(batchKeys).Build()).AsScanEntry()
+	err = s.Send.RoundTrip(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
+		scan, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(batchKeys).Build()).AsScanEntry()
 		return err
 	})
 	return scan, err

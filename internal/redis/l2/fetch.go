@@ -3,13 +3,14 @@ package l2
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -103,7 +104,7 @@ const NoExpiry = time.Duration(-1)
 // Fetch reads a value and what is left of its life in one round trip. The life is counted from before the request, so it ends no later here than in Redis.
 func (r *Store) Fetch(ctx context.Context, key string) Reply {
 	answer := r.fetchAt(ctx, r.Servers.Of("", key), key)
-	r.Servers.Saw(key)
+	r.Servers.Floors.Raise(key)
 	return answer
 }
 
@@ -124,33 +125,33 @@ func (r *Store) knows(answer Reply) bool {
 }
 
 func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Reply {
-	if s.Redis == nil {
+	if s.Send.Redis == nil {
 		return Reply{State: Nowhere}
 	}
-	if err := cmp.Or(s.Paused(), s.Refuses(servers.Reads)); err != nil {
+	if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
-	if err := servers.FirstError(r.settle(ctx, s.Primary != nil, key)...); err != nil {
+	if err := reply.FirstError(r.settle(ctx, s.Primary != nil, key)...); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
-	f := s.Fetch(ctx, key)
+	f := s.Send.Fetch(ctx, key)
 	if f.Err != nil {
 		return r.failure(ctx, s, key, f.Err)
 	}
-	s.Did(servers.Reads)
+	s.Send.Refusals.RecordSuccess(send.Reads)
 	switch {
 	case !f.Value.IsNil():
 		answer := classify(f.Value, f.PTTL, f.Began)
-		answer.Shard = s.ShardFor(key, !f.Elsewhere)
+		answer.Shard = s.ShardFor(key, !f.Redirected)
 		return answer
 	case f.PTTL != AbsentKey: // it came in between, or is no string
 		replies := []Reply{{State: Missing, Fetched: f.Began}}
-		if err := r.RefuseOtherTypes(ctx, []string{key}, replies); servers.IsNetworkError(err) {
+		if err := r.RefuseOtherTypes(ctx, []string{key}, replies); reply.IsNetworkError(err) {
 			return Reply{State: Unavailable, Err: err}
 		}
 		return replies[0]
 	}
-	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, !f.Elsewhere)}
+	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, !f.Redirected)}
 }
 
 // What PTTL answers for a key that does not exist, and for a key without an end. unknownKey stands for a key of which PTTL was not asked.
@@ -188,13 +189,12 @@ func classify(message rueidis.RedisMessage, pttl int64, began localcache.Instant
 
 // failure turns an error of a read into what the reader does about it.
 func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err error) Reply {
-	s.Heed(ctx, servers.Reads, key, err)
-	redisError, ok := rueidis.IsRedisErr(err)
-	if !ok || !strings.HasPrefix(redisError.Error(), "WRONGTYPE") {
+	s.Send.Refusals.Record(ctx, send.Reads, key, err)
+	if !reply.Is(err, reply.WrongType) {
 		return Reply{State: Unavailable, Err: err}
 	}
 	var kind string
-	_, err = s.Once(ctx, "TYPE", func(ctx context.Context, redis rueidis.Client) (err error) {
+	_, err = s.Send.Once(ctx, "TYPE", func(ctx context.Context, redis rueidis.Client) (err error) {
 		kind, err = redis.Do(ctx, redis.B().Type().Key(key).Build()).ToString()
 		return err
 	})
@@ -202,7 +202,7 @@ func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err 
 	case err != nil:
 		kind = "value of another type"
 	case kind == "none", kind == "string": // it has become that since
-		return r.fetchFrom(ctx, s, []string{key}, new(servers.Weight), new(servers.Silence))[0]
+		return r.fetchFrom(ctx, s, []string{key}, new(send.ItemSize), new(send.Timeouts))[0]
 	}
 	return Reply{State: Refused, Err: r.WrongType(key, kind)}
 }

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -16,12 +17,12 @@ import (
 // FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
 // would cost more than the values. Lives reads them afterwards.
 func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
-	return r.FetchWeighed(ctx, keys, r.Servers.Owners(keys), new(servers.Weight), new(servers.Silence))
+	return r.FetchWeighed(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
 }
 
 // FetchWeighed is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. The weight estimates
 // the size of a value, and silent lists the servers on which this read has timed out.
-func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers.Server, w *servers.Weight, silent *servers.Silence) []Reply {
+func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers.Server, w *send.ItemSize, silent *send.Timeouts) []Reply {
 	replies := make([]Reply, len(keys))
 	fetch := func(from []*servers.Server) {
 		_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
@@ -34,7 +35,7 @@ func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers
 	fetch(from)
 	var again []*servers.Server // none for most
 	for i, s := range from {
-		if s.Primary != nil && !r.knows(replies[i]) && !servers.Expired(ctx) {
+		if s.Primary != nil && !r.knows(replies[i]) && !send.Expired(ctx) {
 			if again == nil {
 				again = make([]*servers.Server, len(keys))
 			}
@@ -48,8 +49,8 @@ func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers
 }
 
 // fetchFrom reads the values of keys that one server owns.
-func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string, w *servers.Weight, silent *servers.Silence) []Reply {
-	if s.Redis == nil {
+func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string, w *send.ItemSize, silent *send.Timeouts) []Reply {
+	if s.Send.Redis == nil {
 		return slices.Repeat([]Reply{{State: Nowhere}}, len(keys))
 	}
 	replies := make([]Reply, len(keys))
@@ -58,12 +59,12 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			replies[i] = r.failure(ctx, s, keys[i], err)
 		}
 	}
-	if err := silent.Of(s); err != nil {
+	if err := silent.Allow(s.Send); err != nil {
 		fail(0, len(keys), err)
 		return replies
 	}
-	s.InPortions(ctx, len(keys), w, true, func(first, last int, apart bool) (sent int, bytes int64, err error) {
-		if err := cmp.Or(s.Paused(), s.Refuses(servers.Reads)); err != nil {
+	s.Send.Batches.Run(ctx, len(keys), w, true, func(first, last int, apart bool) (sent int, bytes int64, err error) {
+		if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
 			return last - first, 0, err
 		}
 		part := keys[first:last]
@@ -79,21 +80,21 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			}
 		}()
 		began := localcache.Now()
-		values, direct, err := s.Values(ctx, part, apart)
-		if !servers.Expired(ctx) {
-			silent.Note(s, err)
+		values, direct, err := s.Send.Values(ctx, part, apart)
+		if !send.Expired(ctx) {
+			silent.Record(s.Send, err)
 		}
 		if err != nil {
-			if isDenied(err) && len(part) > 1 {
+			if reply.IsDenied(err) && len(part) > 1 {
 				r.fetchEach(ctx, s, part, replies[first:last])
-			} else if !servers.IsNetworkError(err) {
+			} else if !reply.IsNetworkError(err) {
 				fail(first, last, err)
 			}
-			return len(part), int64(len(part)) * servers.KeyBytes, err
+			return len(part), int64(len(part)) * send.KeyBytes, err
 		}
 		for n, key := range part {
 			if s.Primary == nil {
-				r.Servers.Saw(key)
+				r.Servers.Floors.Raise(key)
 			}
 			answer := Reply{State: Missing, Fetched: began}
 			if values[n] != nil {
@@ -101,8 +102,8 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			}
 			answer.Shard = s.ShardFor(key, direct[n])
 			replies[first+n] = answer
-			s.Did(servers.Reads)
-			bytes += int64(len(key)+len(answer.Data)) + servers.KeyBytes
+			s.Send.Refusals.RecordSuccess(send.Reads)
+			bytes += int64(len(key)+len(answer.Data)) + send.KeyBytes
 		}
 		return len(part), bytes, nil
 	}, fail)
@@ -112,23 +113,23 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 // fetchEach reads several values by a command for each, since the user may lack the right to one of the keys alone.
 func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string, replies []Reply) {
 	began := localcache.Now()
-	results, direct := s.Each(ctx, s.Redis, "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
+	results, direct := s.Send.Each(ctx, s.Send.Redis, "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
 		return redis.B().Get().Key(keys[n]).Build()
 	})
 	for n, key := range keys {
 		message, err := results[n].ToMessage()
 		replies[n] = Reply{State: Missing, Fetched: began}
-		switch failure, refused := rueidis.IsRedisErr(err); {
+		switch {
 		case err == nil:
 			replies[n] = classify(message, unknownKey, began)
 			replies[n].Shard = s.ShardFor(key, direct[n])
-		case rueidis.IsRedisNil(err), refused && strings.HasPrefix(failure.Error(), "WRONGTYPE"): // as MGET has it
+		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // as MGET has it
 		default:
 			replies[n] = r.failure(ctx, s, key, err)
 			continue
 		}
 		if s.Primary == nil {
-			r.Servers.Saw(key)
+			r.Servers.Floors.Raise(key)
 		}
 	}
 }
@@ -138,7 +139,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 func (r *Store) Lives(ctx context.Context, keys []string, from []*servers.Server, replies []Reply) {
 	_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
 		began := localcache.Now()
-		results, direct := s.Each(ctx, s.Redis, "PIPELINE PTTL", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
+		results, direct := s.Send.Each(ctx, s.Send.Redis, "PIPELINE PTTL", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
 			return redis.B().Pttl().Key(part[n]).Build()
 		})
 		for n, i := range mine {
@@ -168,7 +169,7 @@ func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []R
 		}
 	}
 	return servers.Split(keys, asked, func(s *servers.Server, mine []int, part []string) error {
-		results, _ := s.Each(ctx, s.Redis, "PIPELINE TYPE", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
+		results, _ := s.Send.Each(ctx, s.Send.Redis, "PIPELINE TYPE", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
 			return redis.B().Type().Key(part[n]).Build()
 		})
 		var texts []int
@@ -184,7 +185,7 @@ func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []R
 			}
 		}
 		if len(texts) > 0 {
-			for n, answer := range r.fetchFrom(ctx, s, lists.Pick(keys, texts), new(servers.Weight), new(servers.Silence)) {
+			for n, answer := range r.fetchFrom(ctx, s, lists.Pick(keys, texts), new(send.ItemSize), new(send.Timeouts)) {
 				replies[texts[n]] = answer
 			}
 		}

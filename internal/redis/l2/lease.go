@@ -13,6 +13,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -70,7 +72,7 @@ func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) ru
 
 // Untroubled reports whether a server is a tracked primary that has lately answered and refused nothing, and no deletion is pending.
 func (r *Store) Untroubled(s *servers.Server) bool {
-	return r.Undelivered.Waiting.Load() == 0 && s.Untroubled()
+	return r.Undelivered.Waiting.Load() == 0 && s.Healthy()
 }
 
 // acquireOrFetch is Acquire for a key that has not been read. If it does not get the lease, it returns what Fetch would, usually from the same round trip.
@@ -96,7 +98,7 @@ func (r *Store) acquireOrFetch(ctx context.Context, key, lease string, ttl time.
 	case err != nil || read.State == Unavailable: // Fetch knows what each failure means, and repeats a read on a broken connection
 		return r.Fetch(ctx, key), false
 	}
-	r.Servers.Saw(key)
+	r.Servers.Floors.Raise(key)
 	return *read, false
 }
 
@@ -106,7 +108,7 @@ func (r *Store) acquire(ctx context.Context, operation, key, lease string, set c
 	if err != nil {
 		r.dropMarker(err, key, lease)
 	} else if acquired {
-		r.Servers.Of("", key).Did(servers.Writes)
+		r.Servers.Of("", key).Send.Refusals.RecordSuccess(send.Writes)
 	}
 	return acquired, err
 }
@@ -122,7 +124,7 @@ func (r *Store) Mark(ctx context.Context, key, marker string, life time.Duration
 
 // dropMarker queues the removal of a marker, unless err is Redis's reply that it did not set the marker. It ignores ordinary values.
 func (r *Store) dropMarker(err error, key, marker string) {
-	if !servers.IsReply(err) && isLease([]byte(marker)) {
+	if !reply.IsError(err) && isLease([]byte(marker)) {
 		r.Undelivered.enqueueMarker(key, marker)
 	}
 }
@@ -148,14 +150,14 @@ func (r *Store) Replace(ctx context.Context, key, expected string, data []byte, 
 // other nodes need not wait for the lease. That may delete a value written a moment ago, which costs a load.
 func (r *Store) GiveBack(ctx context.Context, key, lease string) {
 	_, err := r.Replace(ctx, key, lease, nil, 0)
-	if reason, _ := servers.RefusalOf(err); reason == "" {
+	if !send.IsRefusal(err) {
 		return
 	}
 	if held := r.Fetch(ctx, key); held.State != Leased || string(held.Data) != lease {
 		return
 	}
-	if reason, _ := servers.RefusalOf(r.delete(ctx, []string{key})); reason != "" {
-		_, _ = r.Servers.Of("", key).Set(ctx, key, []byte(lease), time.Millisecond)
+	if send.IsRefusal(r.delete(ctx, []string{key})) {
+		_, _ = r.Servers.Of("", key).Send.Set(ctx, key, []byte(lease), time.Millisecond)
 	}
 }
 
@@ -166,7 +168,7 @@ func (r *Store) ReplaceDue(ctx context.Context, key, expected string, data []byt
 	const rounding = 5 // milliseconds
 	value := rueidis.BinaryString(data)
 	replace := script(replaceDueScript, "+get +pttl +set +del", key, expected, value, milliseconds(ttl), strconv.FormatInt(left.Milliseconds()+rounding, 10))
-	_, err = r.Servers.Of("", key).Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
+	_, err = r.Servers.Of("", key).Send.Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
 		replaced, err = replace(ctx, redis)
 		return err
 	})
@@ -213,7 +215,7 @@ func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Durati
 			l.Acquired = n == 1
 		}
 		if l.Acquired {
-			r.Servers.Of("", l.Key).Did(servers.Writes)
+			r.Servers.Of("", l.Key).Send.Refusals.RecordSuccess(send.Writes)
 		} else if err != nil && !rueidis.IsRedisNil(err) {
 			l.Err = err
 			r.dropMarker(err, l.Key, l.Marker)
@@ -227,7 +229,7 @@ func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duratio
 	copy(waiting, r.MakeWay(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
 	var ready []int
 	for i := range values {
-		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Refuses(servers.Writes)); values[i].Err == nil {
+		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Send.Refusals.Allow(send.Writes)); values[i].Err == nil {
 			ready = append(ready, i)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -137,7 +137,7 @@ func (r *Store) MarkEmptied(ctx context.Context, chosen func(prefix string) bool
 		}
 	}
 	for _, err := range r.setMany(ctx, m.names, m.values) {
-		if servers.IsReply(err) {
+		if reply.IsError(err) {
 			r.markRefused(err)
 		} else if err != nil {
 			return err
@@ -148,7 +148,7 @@ func (r *Store) MarkEmptied(ctx context.Context, chosen func(prefix string) bool
 
 func firstNetworkError(errs []error) error {
 	for _, err := range errs {
-		if servers.IsNetworkError(err) {
+		if reply.IsNetworkError(err) {
 			return err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -12,6 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -26,7 +27,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 		err error
 	}
 	s := r.Servers.Of("", key)
-	_, err = s.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
+	_, err = s.Send.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
 		ended := make(chan outcome)
 		r.Work.More()
 		background.Go(func() {
@@ -34,8 +35,8 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			var o outcome
 			lasting := context.WithoutCancel(ctx)
 			failures, done := r.makeWayFor(lasting, overwrites, key)
-			if o.err = servers.FirstError(failures...); o.err == nil {
-				o.ok, o.err = do(lasting, s.Gathering(redis)) // rueidis bounds it by ConnWriteTimeout
+			if o.err = reply.FirstError(failures...); o.err == nil {
+				o.ok, o.err = do(lasting, s.Send.Batched(redis)) // rueidis bounds it by ConnWriteTimeout
 				done(key, o.err)
 			}
 			select {
@@ -53,7 +54,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 		}
 	})
 	if err != nil {
-		s.Heed(ctx, servers.Writes, key, err)
+		s.Send.Refusals.Record(ctx, send.Writes, key, err)
 	}
 	return ok, err
 }
@@ -62,7 +63,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 func script(s *rueidis.Lua, permissions, key string, args ...string) command {
 	return func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		n, err := s.Exec(ctx, redis, []string{key}, args).AsInt64()
-		if reply, ok := rueidis.IsRedisErr(err); ok && (strings.Contains(reply.Error(), "can't run this command") || strings.Contains(reply.Error(), "ACL failure")) {
+		if reply.Is(err, reply.ScriptDenied) {
 			err = fmt.Errorf("%w: grant the user %s", err, permissions)
 		}
 		return n == 1, err
@@ -132,16 +133,16 @@ func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touch
 func (r *Store) each(ctx context.Context, patient bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
 	results := make([]rueidis.RedisResult, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, places []int, _ []string) error {
-		redis := s.Redis
+		redis := s.Send.Redis
 		if patient {
-			redis = s.Patient(redis)
+			redis = s.Send.WaitForPrimary(redis)
 		}
-		theirs, _ := s.Each(ctx, redis, operation, len(places), func(redis rueidis.Client, n int) rueidis.Completed {
+		theirs, _ := s.Send.Each(ctx, redis, operation, len(places), func(redis rueidis.Client, n int) rueidis.Completed {
 			return command(redis, places[n])
 		})
 		for n, i := range places {
 			if err := theirs[n].Error(); err != nil && !rueidis.IsRedisNil(err) {
-				s.Heed(ctx, servers.Writes, keys[i], err)
+				s.Send.Refusals.Record(ctx, send.Writes, keys[i], err)
 			}
 			results[i] = theirs[n]
 		}

@@ -13,13 +13,15 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 const (
 	// The pause between passes doubles from firstPause to lastPause.
-	firstPause = 20 * time.Millisecond
-	lastPause  = 500 * time.Millisecond
+	firstPause   = 20 * time.Millisecond
+	lastPause    = 500 * time.Millisecond
+	blockedPause = time.Second // replaces lastPause while Redis refuses the deletions
 
 	// deniedPause is how long a deletion is skipped after an ACL error: see ready.
 	deniedPause = 30 * time.Second
@@ -50,7 +52,7 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	if u.store.Bus != nil {
 		send = u.publishPending
 	}
-	for pause := firstPause; ; {
+	for backoff := (background.Backoff{Min: firstPause}); ; {
 		last := u.IsClosing() // nothing is queued after the start of this pass
 		u.logLost()
 		progress, blocked, err := send(ctx)
@@ -62,21 +64,19 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 		u.blocked = blocked
 		u.mu.Unlock()
 		if u.removeMarkers(ctx) || progress {
-			pause = firstPause
+			backoff.Reset()
 		}
 		if u.stopIfEmpty() || last && blocked != nil && !u.hasMarkers() {
 			return
 		}
+		if backoff.Max = lastPause; blocked != nil {
+			backoff.Max = blockedPause
+		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff.Next()):
 		case <-wake:
 		case <-ctx.Done():
 			return
-		}
-		if blocked != nil {
-			pause = min(2*pause, servers.LastRefusalPause)
-		} else {
-			pause = min(2*pause, lastPause)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 			switch name := batch[i].name; {
 			case err == nil:
 				deleted = append(deleted, name)
-			case isDenied(err):
+			case reply.IsDenied(err):
 				blocked, failure = err, err
 				u.deny(name)
 			case !errors.Is(err, errNoTags):
@@ -139,7 +139,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		case err == nil:
 			u.TakenPrefix(prefix, p.version)
 			progress = true
-		case isDenied(err):
+		case reply.IsDenied(err):
 			blocked, failure = err, err
 			u.deny(prefix)
 		default:
@@ -192,7 +192,7 @@ func (u *Undelivered) removeMarkers(ctx context.Context) (progress bool) {
 		if r.Err == nil {
 			p.remaining--
 		}
-		if r.Replaced || p.remaining == 0 || isDenied(r.Err) || r.Err != nil && u.IsClosing() {
+		if r.Replaced || p.remaining == 0 || reply.IsDenied(r.Err) || r.Err != nil && u.IsClosing() {
 			delete(u.markers, r.Expected)
 			u.Waiting.Add(-1)
 			progress = true

@@ -10,13 +10,14 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Settle delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
 func (r *Store) Settle(ctx context.Context, keys ...string) error {
-	return servers.FirstError(r.settle(ctx, false, keys...)...)
+	return reply.FirstError(r.settle(ctx, false, keys...)...)
 }
 
 // SettleNamed delivers the deletions that KeepFound holds under the names of keys. It returns nil, or one result per key.
@@ -40,17 +41,17 @@ func (r *Store) SettleNamed(ctx context.Context, keys []string, name func(string
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
 // Paused reports whether the server of a key failed a moment ago and is not being asked.
-func (r *Store) Paused(key string) bool { return r.Servers.Of("", key).Paused() != nil }
+func (r *Store) Paused(key string) bool { return r.Servers.Of("", key).Send.Circuit.Allow() != nil }
 
 // settle returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
 // the primary has that deletion.
-func (r *Store) settle(ctx context.Context, replica bool, keys ...string) []error {
+func (r *Store) settle(ctx context.Context, fromReplica bool, keys ...string) []error {
 	if r.Undelivered.Waiting.Load() == 0 {
 		return nil
 	}
 	due := r.Undelivered.due(keys...)
-	failures := slices.Repeat([]error{servers.ErrBehind}, len(due))
-	if !replica {
+	failures := slices.Repeat([]error{replica.ErrBehind}, len(due))
+	if !fromReplica {
 		failures = r.deliver(ctx, due)
 	}
 	if cmp.Or(failures...) == nil {
@@ -91,7 +92,7 @@ func (r *Store) makeWayFor(ctx context.Context, overwrites bool, keys ...string)
 	}
 	denied := make(map[string]deletion)
 	for i, err := range failures {
-		if isDenied(err) {
+		if reply.IsDenied(err) {
 			failures[i] = nil
 			for _, d := range r.Undelivered.due(keys[i]) {
 				denied[d.name] = d

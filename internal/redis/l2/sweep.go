@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
@@ -82,15 +82,15 @@ var processID = rand.Text()
 // runID identifies a server's process. If the server does not tell, the result holds only in this process and until the next reconnect.
 func runID(ctx context.Context, s *servers.Server) (string, error) {
 	var info string
-	err := s.Asking(ctx, "INFO", 1, func(ctx context.Context) (err error) {
-		info, err = s.Redis.Do(ctx, s.Redis.B().Info().Section("server").Build()).ToString()
+	err := s.Send.RoundTrip(ctx, "INFO", 1, func(ctx context.Context) (err error) {
+		info, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Info().Section("server").Build()).ToString()
 		return err
 	})
-	if err != nil && !servers.IsReply(err) {
+	if err != nil && !reply.IsError(err) {
 		return "", err
 	}
-	if id := resp.InfoField(info, "run_id"); id != "" {
+	if id := reply.Info(info).Field("run_id"); id != "" {
 		return id, nil
 	}
-	return fmt.Sprint(processID, " ", s.Node.Address, " ", s.Status().Reconnects), nil
+	return fmt.Sprint(processID, " ", s.Node.Address, " ", s.Tracking.Status().Reconnects), nil
 }

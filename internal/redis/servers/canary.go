@@ -10,75 +10,70 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// canaryLife is how long the key of a canary outlives its writer, besides two intervals. The key never expires while the canary is alive: the push of an
-// expiry could be taken for that of a write.
-const canaryLife = time.Minute
+// canaryTTL, plus two intervals, is the TTL of a canary's key. The key must not expire while the canary runs: that push could pass for a write's.
+const canaryTTL = time.Minute
 
-// A canary writes a key over a data connection, again and again, and waits for its push on the link: see Options.Canary. A flush or the loss of the link ends
-// a trial, because its push may never come.
+// A canary writes a key at intervals and waits for its push: see Options.Canary. A flush or a disconnect ends the wait.
 type canary struct {
-	trials
-	live     background.Signal // the link has become live
-	lag      atomic.Int64
-	key      string // what is written; in a cluster it follows the slots of the server
-	reported string // the failure to write that was logged last
+	server    *Server
+	writes    testWrites
+	restarted background.Signal
+	lag       atomic.Int64
+	key       string // in a cluster it follows the server's slots
+	logged    string // the last failure
 }
 
-// LastLag returns the newest measurement, or 0.
-func (c *canary) LastLag() time.Duration { return time.Duration(c.lag.Load()) }
-
-// renew starts a trial on a new link at once: the old link may have been given up because of this canary.
-func (c *canary) renew() {
-	c.end()
-	c.live.Give()
+// restart tests a new connection at once, because this canary may have ended the previous one.
+func (c *canary) restart() {
+	c.writes.end()
+	c.restarted.Give()
 }
 
-func (s *Server) keepCanary(ctx context.Context) {
-	tick := time.NewTicker(s.pool.Canary)
+func (c *canary) run(ctx context.Context) {
+	tick := time.NewTicker(c.server.pool.Canary)
 	defer tick.Stop()
 	for {
 		select {
-		case <-s.Canary.live:
+		case <-c.restarted:
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		if link, ok := s.link().(doubtful); ok && !s.Degraded() {
-			s.tryCanary(ctx, link)
+		if source, ok := c.server.Tracking.source().(doubtable); ok && !c.server.Degraded() {
+			c.test(ctx, source)
 		}
 	}
 }
 
 var errCanaryUnheard = errors.New("nearcache: the server acknowledged the canary's write but sent no invalidation (Options.Canary)")
 
-// tryCanary writes once. If the push does not come, a fence tells late from lost, so that a slow server is not accused. The finding is about the link of that
-// epoch. If there is another link by now, the loss of the first one has ended the trial.
-func (s *Server) tryCanary(ctx context.Context, link doubtful) {
-	c, status := &s.Canary, link.Status()
-	if !s.pool.follows(c.key) || !s.mayOwn(c.key) {
-		c.key = s.ownKey("canary")
+// test writes once. A fence tells a late push from a lost one. The verdict concerns only the connection of that epoch, whose loss ends the wait.
+func (c *canary) test(ctx context.Context, source doubtable) {
+	s, p, status := c.server, c.server.pool, source.Status()
+	if !underOneOf(c.key, p.prefixes.wanted()) || !s.Tracking.mayOwn(c.key) {
+		c.key = s.Tracking.newKey("canary")
 	}
 	if !status.Live || c.key == "" {
 		return
 	}
-	links, _ := s.linkState()
-	t := c.begin(ctx, c.key)
-	defer c.end()
-	direct, err := s.Set(ctx, c.key, nil, canaryLife+2*s.pool.Canary)
-	s.pool.warnOnce(ctx, &c.reported, "nearcache: the canary cannot be written", s.Node.Address, err)
-	if err != nil || !direct { // the slot of the key has moved to another server
+	connection, _ := s.mode.connection()
+	write := c.writes.begin(ctx, c.key)
+	defer c.writes.end()
+	direct, err := s.Send.Set(ctx, c.key, nil, canaryTTL+2*p.Canary)
+	p.warnOnce(ctx, &c.logged, "nearcache: the canary cannot be written", s.Node.Address, err)
+	if err != nil || !direct { // the key's slot has moved
 		return
 	}
-	overdue := background.Pause(t, s.pool.MaxStaleness) == nil && Fenced(s.pool.Of("", c.key).FenceShortly(ctx))
-	if lag := t.lag.Load(); lag > 0 {
+	overdue := background.Pause(write, p.MaxStaleness) == nil && Fenced(p.Of("", c.key).FenceForRead(ctx))
+	if lag := write.lag.Load(); lag > 0 {
 		c.lag.Store(lag)
-		s.pool.Telemetry.InvalidationLag(ctx, s.Name, time.Duration(lag))
+		p.Telemetry.InvalidationLag(ctx, s.Send.Name, time.Duration(lag))
 	}
-	if overdue && !t.ended() {
-		evidence := fmt.Errorf("%w: waited for %v and fenced", errCanaryUnheard, s.pool.MaxStaleness)
-		if s.pool.Degrade {
-			s.degrade(ctx, links, evidence) // so that the next link has to prove itself
+	if overdue && !write.ended() {
+		evidence := fmt.Errorf("%w: waited for %v and fenced", errCanaryUnheard, p.MaxStaleness)
+		if p.Degrade {
+			s.Tracking.degrade(ctx, connection, evidence) // so that the next connection is verified first
 		}
-		link.Doubt(status.Epoch, evidence)
+		source.Doubt(status.Epoch, evidence)
 	}
 }

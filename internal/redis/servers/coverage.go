@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -26,10 +28,10 @@ var (
 	errMigrating = errors.New("a slot is moving to a primary that is not tracked yet, because it owned no slots")
 )
 
-// Untracks returns why a primary pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or ErrLinkDown of package tracking.
+// CheckTracked returns why a primary pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or ErrLinkDown of package tracking.
 // It ignores connections that are only being replaced.
-func (p *Pool) Untracks(prefix string) error {
-	if !slices.ContainsFunc(p.Tracked(), func(tracked string) bool { return strings.HasPrefix(prefix, tracked) }) {
+func (p *Pool) CheckTracked(prefix string) error {
+	if !underOneOf(prefix, p.Tracked()) {
 		return fmt.Errorf("%w: Client.SetUntracked has turned it off for %q", tracking.ErrNoTracking, prefix)
 	}
 	all, err := p.Every()
@@ -40,7 +42,7 @@ func (p *Pool) Untracks(prefix string) error {
 		if s.Degraded() {
 			return fmt.Errorf("%w: the server %s is degraded to %q", tracking.ErrNoTracking, s.Node.Address, s.Mode())
 		}
-		if !s.Shard.Live() && !s.Relinking() && s.Status().LastError != nil {
+		if !s.Shard.Live() && !s.Tracking.Switching() && s.Tracking.Status().LastError != nil {
 			return fmt.Errorf("%w: the server is %s", tracking.ErrLinkDown, s.Node.Address)
 		}
 	}
@@ -53,7 +55,7 @@ func (p *Pool) Cover(prefix string) (*Coverage, error) {
 	for _, s := range c.Servers {
 		c.epochs = append(c.epochs, s.Shard.Epoch()) // first: whatever makes the checks below untrue ends an epoch
 	}
-	if err := p.Untracks(prefix); err != nil {
+	if err := p.CheckTracked(prefix); err != nil {
 		return nil, err
 	}
 	if _, holds := c.Watermark(); !holds || p.Uncovered() != nil || p.Slotted() && !claimAll(c.Servers) {
@@ -62,17 +64,15 @@ func (p *Pool) Cover(prefix string) (*Coverage, error) {
 	return c, nil
 }
 
-// claimAll reports whether each slot has a server that has claimed it on its link. The routing learns of a lost slot later than the link.
+// claimAll reports whether each slot has a server that has claimed it on its tracking connection. The routing learns of a lost slot later.
 func claimAll(servers []*Server) bool {
-	var all slotSet
+	var all topology.SlotSet
 	for _, s := range servers {
-		if owned := s.owned(); owned != nil {
-			for i, word := range owned {
-				all[i] |= word
-			}
+		if slots := s.slots(); slots != nil {
+			all.Merge(slots)
 		}
 	}
-	return !slices.ContainsFunc(all[:], func(word uint64) bool { return ^word != 0 })
+	return all.Full()
 }
 
 // Watermark returns the oldest watermark of the servers, if the coverage still holds. It may be called on nil.
@@ -91,12 +91,12 @@ func (c *Coverage) Watermark() (asOf localcache.Instant, holds bool) {
 	return asOf, slices.Equal(c.Servers, c.pool.All())
 }
 
-// containment is what the last CLUSTER NODES has shown. A primary without slots has no link, yet it holds the keys of a slot that
+// containment is what the last CLUSTER NODES has shown. A primary without slots is not tracked, yet it holds the keys of a slot that
 // it is importing, and accepts writes to them. No push and no CLUSTER SLOTS reveals that.
 type containment struct {
-	asOf   atomic.Int64
-	asking chan struct{} // holds a token during a check, so that those who wait share the next one
-	broken atomic.Bool
+	asOf     replica.Floor
+	checking chan struct{} // holds a token during a check, so that those who wait share the next one
+	broken   atomic.Bool
 }
 
 // Contained returns the latest instant at which the tracked primaries were known to hold all keys.
@@ -104,7 +104,7 @@ func (p *Pool) Contained() localcache.Instant {
 	if !p.Slotted() {
 		return localcache.Never
 	}
-	return localcache.Instant(p.containment.asOf.Load())
+	return p.containment.asOf.Load()
 }
 
 // CheckContained moves Contained to the present, unless it is later than notBefore already.
@@ -115,8 +115,8 @@ func (p *Pool) CheckContained(ctx context.Context, notBefore localcache.Instant)
 	ctx, cancel := context.WithTimeout(ctx, p.RemoteTimeout)
 	defer cancel()
 	select {
-	case p.containment.asking <- struct{}{}:
-		defer func() { <-p.containment.asking }()
+	case p.containment.checking <- struct{}{}:
+		defer func() { <-p.containment.checking }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -126,21 +126,21 @@ func (p *Pool) CheckContained(ctx context.Context, notBefore localcache.Instant)
 	began, all := localcache.Now(), p.All()
 	err := InParallel(all, func(s *Server) error {
 		var nodes string
-		err := s.try(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
-			nodes, err = s.Redis.Do(ctx, s.Redis.B().ClusterNodes().Build()).ToString()
+		err := s.Send.Read(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
+			nodes, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().ClusterNodes().Build()).ToString()
 			return err
 		})
 		if err != nil || contains(all, nodes) {
 			return err
 		}
 		if !p.containment.broken.Swap(true) { // the server's absences may be wrong
-			(*LinkHandler)(s).forget(FlushTopology)
+			s.Tracking.flush(FlushTopology)
 		}
 		return errMigrating
 	})
 	if err == nil {
 		p.containment.broken.Store(false)
-		raise(&p.containment.asOf, began)
+		p.containment.asOf.Raise(began)
 	}
 	return err
 }
@@ -167,7 +167,7 @@ func contains(servers []*Server, nodes string) bool {
 func (p *Pool) FencePrimaries(ctx context.Context) error {
 	began := localcache.Now()
 	return p.timeFence(ctx, func() error {
-		if err := InParallel(p.All(), func(s *Server) error { return s.fenceLink(ctx) }); err != nil {
+		if err := InParallel(p.All(), func(s *Server) error { return s.Tracking.fence(ctx) }); err != nil {
 			return err
 		}
 		return p.CheckContained(ctx, began)

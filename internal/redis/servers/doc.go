@@ -1,13 +1,12 @@
-// Package servers keeps the Redis servers of a client: their connections, the links that tell which keys change, and the knowledge of who owns which key. It
-// answers two questions: who answers for this key, and may L1 keep the answer?
+// Package servers knows which Redis server answers for a key, and whether L1 may keep its reply.
 //
-// The package knows nothing of what a key holds. It never calls the packages that use it, except through [News]: a key was written, everything was flushed, or
-// pushes may not come.
+// A [Pool] routes keys to primaries. A [Server] joins a shard of L1, the [Tracking] that keeps the shard coherent, and a send.Client for commands.
+// The package knows nothing of what a key holds. It calls upward only through [Listener].
 //
-// What the code relies on:
+// The code relies on these rules:
 //
-//   - L1 keeps an answer only under the shard of the server that gave it. [Server.ShardFor] returns that shard, or nil.
-//   - The shard of a server is live only while a link protects it, or while the server is degraded and every entry has a short life.
-//   - When a server loses slots, L1 forgets everything that came from it, before the as-of time of its link moves on.
-//   - The methods of a link's handler run on the goroutine that reads the link. None may block.
+//   - L1 keeps a reply only under the shard of the server that sent it: see [Server.ShardFor].
+//   - A shard is live only while a tracking connection protects it, or while its server is degraded and every entry has a short TTL.
+//   - When a server loses slots, L1 flushes that server's shard before its watermark advances.
+//   - The methods of a tracking.Handler run on the goroutine that reads pushes, and must not block.
 package servers

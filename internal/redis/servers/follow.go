@@ -4,275 +4,219 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"math/rand/v2"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Following a replica. In broadcast mode a server tells each follower of each write, which slows down a primary with many. So a replica can tell in its place
-// what changes. The link to the replica protects what was read at the primary, and beats say how far that link has come: see beats.go.
+// A server pushes each write to each node, which slows down a primary with many nodes. With FollowReplicas, a replica pushes in its place.
+// The replica's connection then protects the primary's shard, and replication heartbeats give the watermark.
 //
-// A node begins with a link to the primary, as ever. It moves when a replica has proved by beats that it keeps up. A move forgets nothing: the link to the
-// primary ends when it has told of everything from before the link to the replica. If the replica is lost, another may take its place at once. Otherwise the
-// node goes back to the primary.
-//
-// The lock of a replica's following orders moves: who changes follows to a replica, or from it, holds that lock.
+// A node starts on the primary, and switches once a replica keeps up. The switch keeps L1, because the two connections overlap.
+// If the replica is lost, another one may take over. Otherwise the node falls back to the primary.
 
-// mayFollow reports whether replicas are to tell what changes.
-func (s *Server) mayFollow() bool { return s.pool.FollowReplicas && s.guard != nil }
-
-// Follows returns the address of the replica that tells what changes at a primary; "" while the primary does.
-func (s *Server) Follows() string {
-	if r := s.follows.Load(); r != nil {
-		return r.Node.Address
-	}
-	return ""
-}
-
-// keepsUp reports whether a replica is so close behind its primary that reads within the bound need not ask the primary.
-func (p *Pool) keepsUp(asOf localcache.Instant) bool {
-	return localcache.Now().Sub(asOf) < p.MaxStaleness*3/4
-}
-
-// moveOn has the candidate tell what changes, if it can go on where the present link is. asOf is what that link has just confirmed.
-func (s *Server) moveOn(asOf localcache.Instant) {
-	r := s.candidate.Load()
-	if r == nil || !s.mayFollow() || s.Degraded() {
-		return
-	}
-	f := &r.following
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.up && localcache.Instant(f.since.Load()) <= asOf && r.Shard.Live() && s.pool.keepsUp(r.Shard.AsOf()) && f.beats.executor() == s.guard.RunID() && s.passSlots(r) {
-		s.follows.Store(r)
-		s.homing.Give()
-	}
-}
-
-// ofUse reports whether a replica can be read from and, if it is to tell what changes, keeps up.
-func (s *Server) ofUse(r *Server) bool {
-	return r.Shard.Live() && (!s.mayFollow() || s.pool.keepsUp(r.Shard.AsOf()))
-}
-
-// prefersOther reports whether there is a replica that comes before the present one for this node.
-func (s *Server) prefersOther(r *Server, replicas []tracking.Node, failed string) bool {
-	if !s.mayFollow() || s.pool.readsReplicas() {
-		return false // the selector is asked once
-	}
-	best := s.nearest(replicas)
-	return best != r.Node && best.Address != failed
-}
-
-// goHome leaves a replica for the primary. The replica is followed again when it keeps up.
-func (s *Server) goHome(r *Server, why error) {
-	r.following.mu.Lock()
-	defer r.following.mu.Unlock()
-	if s.follows.Load() == r {
-		s.home.Store(true)
-		s.unfollow(r, why)
-	}
-}
-
-// covered takes in that the link to a replica has told of all writes until an instant, at which the server that this node reads from was a primary. The caller
-// holds the replica's lock.
-func (s *Server) covered(r *Server, asOf localcache.Instant) {
-	following := s.follows.Load()
-	switch {
-	case s.pool.closed.Load() || s.Degraded():
-	case following == r && s.Shard.Live():
-		s.linkConfirms(asOf.Time())
-		if s.candidate.Load() != r {
-			s.moveOn(asOf)
-		}
-	case following == r, following == nil && s.linked.Load() == nil && !s.home.Load() && s.candidate.Load() == r && s.pool.keepsUp(asOf):
-		if !s.guard.Vouch(r.following.beats.executor()) {
-			return
-		}
-		s.follows.Store(r)
-		protects, _ := s.linkLive(asOf.Time(), false)
-		s.endIfClosed()
-		s.reachable()
-		s.Canary.renew()
-		s.pool.News.Wake()
-		if protects {
-			s.pool.News.Linked(s, false)
-		}
-		s.homing.Give() // see learnSlots
-	}
-}
-
-// unfollow ends the use of everything that rests on a replica, if the replica tells what changes. The caller holds the replica's lock.
-func (s *Server) unfollow(r *Server, why error) {
-	if s.follows.Load() != r {
-		return
-	}
-	(*LinkHandler)(s).lose(why)
-	s.follows.Store(nil)
-	_ = s.failed(fmt.Errorf("%w: %w", tracking.ErrLinkDown, why))
-	s.mu.Lock()
-	s.since = time.Now()
-	s.mu.Unlock()
-	s.homing.Give()
-}
-
-// errDropped is why a replica is left that is gone, or of no use.
+// errDropped is why a replica that is gone or unusable is left.
 var errDropped = errors.New("nearcache: the replica is no longer followed")
 
+// switchToReplica follows the candidate, if its pushes began before asOf, the watermark of the present source.
+func (rs *replicaSelector) switchToReplica(asOf localcache.Instant) {
+	s, r := rs.primary, rs.candidate.Load()
+	if r == nil || !s.MayFollowReplica() || s.Degraded() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.up || localcache.Instant(r.since.Load()) > asOf || !r.usable() || r.clock.Primary() != s.RunID() {
+		return
+	}
+	if s.Node.ID != "" {
+		slots := s.slots()
+		if !r.clock.Confirms(slots) {
+			return
+		}
+		r.slots.Store(slots)
+	}
+	rs.followed.Store(r)
+	rs.moved.Give()
+}
+
+// onReplicaWatermark advances the primary's watermark, or makes the replica the source if there is none. The caller holds the replica's lock.
+func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.Instant) {
+	switch s, followed := rs.primary, rs.followed.Load(); {
+	case s.pool.closed.Load() || s.Degraded():
+	case followed == r && s.Shard.Live():
+		s.mode.confirm(asOf.Time())
+		if rs.candidate.Load() != r {
+			rs.switchToReplica(asOf)
+		}
+	case followed == r, followed == nil && s.Tracking.own.Load() == nil && !rs.needPrimary.Load() && rs.candidate.Load() == r && r.keepsUp(asOf):
+		if s.pinned.Vouch(r.clock.Primary()) {
+			rs.followed.Store(r)
+			s.Tracking.connected(asOf.Time(), false)
+			rs.moved.Give()
+		}
+	}
+}
+
+// fallBackToPrimary leaves a replica until it keeps up again.
+func (rs *replicaSelector) fallBackToPrimary(r *replicaState, why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.isFollowed() {
+		rs.needPrimary.Store(true)
+		rs.unfollow(r, why)
+	}
+}
+
+// unfollow leaves the primary without a source, if r is followed. The caller holds the replica's lock.
+func (rs *replicaSelector) unfollow(r *replicaState, why error) {
+	if !r.isFollowed() {
+		return
+	}
+	t := &rs.primary.Tracking
+	t.disconnected(why)
+	rs.followed.Store(nil)
+	t.mu.Lock()
+	t.failure, t.since = fmt.Errorf("%w: %w", tracking.ErrLinkDown, why), time.Now()
+	t.mu.Unlock()
+	rs.moved.Give()
+}
+
 const (
-	// homesick is how long a node whose replica was lost waits for another one before it goes back to the primary.
-	homesick = time.Second
-	// homeRetry is at most the time between the first two tries to make a link to the primary.
-	homeRetry = 100 * time.Millisecond
+	fallbackDelay = time.Second            // how long a node that has lost its replica waits for another one
+	fallbackRetry = 100 * time.Millisecond // the first backoff of connections to the primary
 )
 
-// keepHome makes a link to the primary while no replica tells what changes, and ends that link when one does. In a cluster it also learns the slots that no link
-// tells of.
-func (s *Server) keepHome(ctx context.Context) {
-	var without time.Time // since when there has been no link at all
-	var next time.Time    // when the next link to the primary may be tried, so that a fleet that has lost its server does not come back as one
-	pause := homeRetry    // until then, at most
-	var unheard time.Time // since when the link to the primary has been live without L1: it was made, or ended, while the node moved
+// fallbackLoop opens a tracking connection to the primary while no replica is followed, and closes it when one is.
+func (rs *replicaSelector) fallbackLoop(ctx context.Context) {
+	s, t := rs.primary, &rs.primary.Tracking
+	backoff := background.Backoff{Min: fallbackRetry, Max: tracking.DefaultMaxBackoff}
+	var nextAttempt time.Time
+	var noSourceSince time.Time
+	var ignoredSince time.Time // the own connection went live or down during a switch, so L1 has not heard of it
 	for ctx.Err() == nil {
-		wait := unrest
-		link, followed := s.linked.Load(), s.follows.Load() != nil
-		if link == nil || followed || s.Degraded() || s.Shard.Live() || !(*link).Status().Live {
-			unheard = time.Time{}
-		} else if unheard.IsZero() {
-			unheard = time.Now()
+		wait, own, followed := retryInterval, t.own.Load(), rs.followed.Load() != nil
+		if own == nil || followed || s.Degraded() || s.Shard.Live() || !(*own).Status().Live {
+			ignoredSince = time.Time{}
+		} else if ignoredSince.IsZero() {
+			ignoredSince = time.Now()
 		}
 		switch {
-		case link != nil && (followed || !unheard.IsZero() && time.Since(unheard) >= unrest):
-			s.linked.Store(nil)
-			s.end(ctx, *link)
-			if !followed {
-				s.home.Store(true)
+		case own != nil && (followed || !ignoredSince.IsZero() && time.Since(ignoredSince) >= retryInterval):
+			t.own.Store(nil)
+			closing, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout) // the user's dialer may hang
+			_ = (*own).Close(closing)
+			cancel()
+			if wait = 0; !followed {
+				rs.needPrimary.Store(true)
 			}
-			wait = 0
-		case followed, link != nil:
-			without = time.Time{}
-		case without.IsZero() && !s.home.Load() && len(s.replicas.get()) > 1:
-			without, wait = time.Now(), homeRetry
-		case time.Now().Before(next):
-			wait = time.Until(next)
-		case s.home.Load() || time.Since(without) > homesick: // a replica that keeps up is followed all the same, unless the node has left it
-			if s.reopenLink(ctx) == nil {
-				s.home.Store(false)
-				pause = homeRetry
+		case followed, own != nil:
+			noSourceSince = time.Time{}
+		case noSourceSince.IsZero() && !rs.needPrimary.Load() && len(rs.known()) > 1:
+			noSourceSince, wait = time.Now(), fallbackRetry
+		case time.Now().Before(nextAttempt):
+			wait = time.Until(nextAttempt)
+		case rs.needPrimary.Load() || time.Since(noSourceSince) > fallbackDelay:
+			if t.reopen(ctx) == nil {
+				rs.needPrimary.Store(false)
+				backoff.Reset()
 			}
-			wait = rand.N(pause)
-			next, pause = time.Now().Add(wait), min(2*pause, tracking.DefaultMaxBackoff)
+			wait = rand.N(backoff.Next())
+			nextAttempt = time.Now().Add(wait)
 		default:
-			wait = homeRetry
+			wait = fallbackRetry
 		}
-		if !s.learnSlots(ctx) {
-			wait = min(wait, homeRetry)
+		if !rs.learnSlots(ctx) {
+			wait = min(wait, fallbackRetry)
 		}
 		select {
 		case <-time.After(wait):
-		case <-s.homing:
+		case <-rs.moved:
 		case <-ctx.Done():
-			return
 		}
 	}
 }
 
-// end closes a link, and does not wait for functions of the user's that hang.
-func (s *Server) end(ctx context.Context, link Link) {
+// learnSlots asks the primary for its slots after a heartbeat has shown a change. Until they are known, L1 keeps none of the primary's replies.
+func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
+	s, r := rs.primary, rs.followed.Load()
+	if r == nil || s.Node.ID == "" || r.slots.Load() != nil {
+		return true
+	}
+	s.pool.Refresh()
 	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 	defer cancel()
-	_ = link.Close(ctx)
-}
-
-// nearest spreads nodes over replicas: each node prefers another order of them. When a replica is added, it gets its share, and no node moves otherwise.
-func (s *Server) nearest(replicas []tracking.Node) (best tracking.Node) {
-	var most uint64
-	for _, node := range replicas {
-		if rank := maphash.String(s.pool.seed, node.Address); rank >= most {
-			best, most = node, rank
-		}
+	slots, err := topology.AskSlots(ctx, s.Send.Redis, s.Node)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if known = err == nil && r.clock.Confirms(slots); known {
+		r.slots.Store(slots)
 	}
-	return best
+	return known
 }
 
-// A doubtful link can be given up for evidence that comes from elsewhere.
-type doubtful interface {
-	Link
-	Doubt(epoch uint64, evidence error)
-}
+// A replicaSource is a followed replica as its primary's source of invalidations.
+type replicaSource struct{ replica *replicaState }
 
-// A relay is the link of a primary whose replica tells what changes.
-type relay struct{ primary, replica *Server }
+func (s replicaSource) Doubt(epoch uint64, evidence error) { s.replica.tracker.Doubt(epoch, evidence) }
 
-var _ doubtful = relay{}
+// Close does nothing, because selectLoop closes the replica.
+func (s replicaSource) Close(context.Context) error { return nil }
 
-func (l relay) link() doubtful { return l.replica.link().(doubtful) } //nolint:forcetypeassert // it is a tracker, set before the replica is a candidate
-
-// Status is that of the link to the replica, since it last skipped something.
-func (l relay) Status() tracking.Status {
-	status := l.link().Status()
-	if since := localcache.Instant(l.replica.following.since.Load()).Time(); status.Since.Before(since) {
+// Status is that of the replica's connection, since it last skipped a push.
+func (s replicaSource) Status() tracking.Status {
+	status := s.replica.tracker.Status()
+	if since := localcache.Instant(s.replica.since.Load()).Time(); status.Since.Before(since) {
 		status.Since = since
 	}
 	if status.Live {
-		status.AsOf = l.primary.Shard.AsOf().Time()
+		status.AsOf = s.replica.primary.Shard.AsOf().Time()
 	}
 	return status
 }
 
-// Doubt gives up the link to the replica.
-func (l relay) Doubt(epoch uint64, evidence error) { l.link().Doubt(epoch, evidence) }
-
-// Close does nothing: keepReplica ends the link to the replica.
-func (l relay) Close(context.Context) error { return nil }
-
-// fencePause is how long a fence waits for the next beat.
-const fencePause = beatInterval / 5
-
-// Fence waits for beats that were written after the call. If they do not come in time, L1 forgets what it holds. Then everything is read at the primary, and
-// nothing older can be.
-func (l relay) Fence(ctx context.Context) error {
-	called := localcache.Now()
-	within, cancel := context.WithTimeout(ctx, max(l.primary.pool.RemoteTimeout, 2*beatLife))
+// Fence waits for a heartbeat that was written after the call. If none comes in time, it flushes the shard instead.
+func (s replicaSource) Fence(ctx context.Context) error {
+	r, called := s.replica, localcache.Now()
+	limited, cancel := context.WithTimeout(ctx, max(r.primary.pool.RemoteTimeout, 2*replica.LeaseTTL))
 	defer cancel()
-	for l.primary.Shard.AsOf() <= called { // see nextTick
-		err := l.link().Fence(within)
-		switch {
+	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
+		switch err := r.tracker.Fence(limited); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err != nil && within.Err() == nil:
+		case err != nil && limited.Err() == nil:
 			return err
 		case err != nil:
-			return l.forget(ctx, called)
+			return s.fenceByFlush(ctx, called)
 		}
-		_ = background.Pause(within, fencePause)
+		_ = background.Pause(limited, replica.Interval/5)
 	}
-	if l.primary.follows.Load() != l.replica || !l.primary.Shard.Live() {
+	if !r.isFollowed() || !r.primary.Shard.Live() {
 		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, errDropped)
 	}
 	return nil
 }
 
-// forget has L1 forget everything, so that it knows every write from before an instant. What is read afterwards has these writes if the server is a primary, or
-// was one later than that. So it is asked.
-func (l relay) forget(ctx context.Context, called localcache.Instant) error {
-	ctx, cancel := context.WithTimeout(ctx, l.primary.pool.RemoteTimeout)
+// fenceByFlush first checks that the server is still a primary. Only then do later reads see every write from before called.
+func (s replicaSource) fenceByFlush(ctx context.Context, called localcache.Instant) error {
+	r, primary, redis := s.replica, s.replica.primary, s.replica.primary.Send.Redis
+	ctx, cancel := context.WithTimeout(ctx, primary.pool.RemoteTimeout)
 	defer cancel()
-	redis := l.primary.Redis
 	if err := redis.Do(conn.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, l.primary.pool.Secrets.Redact(err))
+		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, primary.pool.Secrets.Redact(err))
 	}
-	f := &l.replica.following
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if l.primary.follows.Load() != l.replica {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.isFollowed() {
 		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, errDropped)
 	}
-	(*LinkHandler)(l.primary).forget(FlushReconnect)
-	l.primary.linkConfirms(called.Time())
+	primary.Tracking.flush(FlushReconnect)
+	primary.mode.confirm(called.Time())
 	return nil
 }

@@ -10,49 +10,45 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/tracking"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
 
-// OpenLater is for Options.StartWithoutRedis, after Open has failed. The client goes on without Redis and looks for it in the background. Until Redis is there
-// nobody owns the keys, so reads go to the loader and nothing is kept.
+// OpenLater implements Options.StartWithoutRedis after Open has failed. It looks for Redis in the background.
+// Until then no key has an owner, so reads go to the loader and L1 keeps nothing.
 func (p *Pool) OpenLater(ctx context.Context, cause error) error {
 	if err := p.Close(ctx); err != nil && ctx.Err() == nil {
 		return errors.Join(cause, err)
 	}
-	p.routing.Store(new(routing)) // the servers of the failed attempt are closed, and may have been those of a cluster
-	var source topologySource
-	switch {
-	case p.Redis.Sentinel.MasterSet != "":
-		source = newSentinels(p)
-	case len(p.Redis.InitAddress) > 1:
-		source = clusterSource{p}
-	default:
-		source = &unknownSource{clusterSource: clusterSource{p}}
+	p.routing.Store(new(routing)) // the closed servers may have been those of a cluster
+	newSource := topology.NewUnknown
+	if p.Redis.Sentinel.MasterSet != "" {
+		newSource = topology.NewSentinel
+	} else if len(p.Redis.InitAddress) > 1 {
+		newSource = topology.NewCluster
 	}
-	all := p.newPrimaries(source)
-	all.late = true
-	option := p.optionFor(p.Redis.InitAddress[0])
+	newPrimaries(p, newSource).late = true
+	option := p.serverOption(p.Redis.InitAddress[0])
 	option.DialFn = nil
 	option.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
-		return nil, &conn.DialError{Cause: fmt.Errorf("nearcache: Redis has not been available yet: %w", p.unowned.Status().LastError)}
+		return nil, &conn.DialError{Cause: fmt.Errorf("nearcache: Redis has not been available yet: %w", p.unowned.Tracking.Status().LastError)}
 	}
-	_ = p.unowned.failed(cause)
-	away, _ := rueidis.NewClient(option) // it fails to connect, and is a client all the same
-	p.Client = conn.Retrying(away, p.RemoteTimeout)
-	p.unowned.Redis = p.Client
+	_ = p.unowned.Tracking.fail(cause)
+	placeholder, _ := rueidis.NewClient(option) // it returns a client despite the dial error
+	p.Client = conn.Retrying(placeholder, p.RemoteTimeout)
+	p.unowned.Send.Redis = p.Client
 	p.Warn(ctx, "nearcache: Redis is unavailable, and every read goes to its loader; will try again", cause)
-	p.Background.Start(all.run)
+	p.Background.Start(p.primaries.run)
 	return nil
 }
 
-// arrive is called once there is a server. It gives connections to the client that finds the server of a key by itself.
-func (p *primaries) arrive(ctx context.Context) {
+// finishLateOpen replaces the placeholder of OpenLater, once a server is ready.
+func (p *primaries) finishLateOpen(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.ready) == 0 {
 		return
 	}
-	redis, err := p.finder()
+	redis, err := p.newRedirector()
 	if err != nil {
 		p.pool.Warn(ctx, "nearcache: Redis is available, but some connections cannot be made; will try again", err)
 		return
@@ -62,43 +58,12 @@ func (p *primaries) arrive(ctx context.Context) {
 	p.route()
 }
 
-// proveLate is prove for a server that was away when the client was opened. If the server announces nothing, the link is ended, as Open does.
-func (s *Server) proveLate(ctx context.Context) error {
-	err := s.prove(ctx)
+// verifyLate closes a tracking connection that fails its probe, as Open would.
+func verifyLate(ctx context.Context, t *Tracking) error {
+	err := t.verify(ctx)
 	if err == nil {
 		return nil
 	}
-	if l := s.link(); l != nil {
-		_ = l.Close(ctx)
-	}
-	return s.failed(err)
-}
-
-// An unknownSource is for one address that has not answered yet. The address may be that of a server on its own, or of a node of a cluster.
-type unknownSource struct {
-	clusterSource
-	found topologyKind
-}
-
-func (s *unknownSource) kind() topologyKind { return s.found }
-
-func (s *unknownSource) ask(ctx context.Context, p *primaries) (tracking.Topology, error) {
-	if s.found != kindName {
-		view, err := s.clusterSource.ask(ctx, p)
-		failure, _ := errors.AsType[*tracking.LinkError](err)
-		_, refused := errors.AsType[*rueidis.RedisError](err)
-		switch {
-		case err == nil:
-			s.found = kindCluster
-			return view, nil
-		case s.found == kindCluster || !refused || failure == nil || failure.Step != "CLUSTER SLOTS":
-			return tracking.Topology{}, err
-		}
-		s.found = kindName // it has said that it is in no cluster
-	}
-	if err := s.pool.replicasUnnamed(); err != nil {
-		return tracking.Topology{}, err
-	}
-	all := tracking.SlotRange{Last: tracking.Slots - 1, Primary: tracking.Node{Address: s.pool.Redis.InitAddress[0]}, Replicas: s.pool.namedReplicas()}
-	return tracking.Topology{Slots: []tracking.SlotRange{all}}, nil
+	_ = t.close(ctx)
+	return t.fail(err)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -23,8 +24,8 @@ func TestServersHaveClientsBeforeTheyAreOpen(t *testing.T) {
 	nobody := ports.ForTest(t).Addr()
 	config := Config{Redis: rueidis.ClientOption{InitAddress: []string{nobody}, DisableCache: true}, RemoteTimeout: time.Millisecond, Local: local}
 	s := New(config).newPrimary(tracking.Node{Address: nobody}, true)
-	defer s.guard.Close()
-	if s.invalid != nil || s.Redis == nil {
+	defer s.pinned.Close()
+	if s.invalid != nil || s.Send.Redis == nil {
 		t.Fatalf("no client: %v", s.invalid)
 	}
 }
@@ -32,10 +33,11 @@ func TestServersHaveClientsBeforeTheyAreOpen(t *testing.T) {
 // A node that has left a lagging replica has no link until that to the primary is up. A fence must fail meanwhile, although its error names the lag.
 func TestFenceFailsAfterLeavingALaggingReplica(t *testing.T) {
 	p := New(Config{RemoteTimeout: time.Minute})
-	s := &Server{pool: p, failure: fmt.Errorf("%w: %w", tracking.ErrLinkDown, ErrBehind)} // as goHome leaves it
+	s := &Server{pool: p}
+	s.Tracking.server, s.Tracking.failure = s, fmt.Errorf("%w: %w", tracking.ErrLinkDown, replica.ErrBehind) // as fallBackToPrimary leaves it
 	p.routing.Store(&routing{only: s, servers: []*Server{s}})
-	if err := s.FenceShortly(t.Context()); Fenced(err) {
-		t.Errorf("FenceShortly = %v, which counts as fenced", err)
+	if err := s.FenceForRead(t.Context()); Fenced(err) {
+		t.Errorf("FenceForRead = %v, which counts as fenced", err)
 	}
 	if err := p.Fence(t.Context()); !errors.Is(err, tracking.ErrLinkDown) {
 		t.Errorf("Fence = %v, want ErrLinkDown", err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,220 +15,197 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A watch tells when the routing may be out of date, in a cluster or behind sentinels. The zero watch is for a server on its own, and does nothing.
+const (
+	retryInterval      = 500 * time.Millisecond // of background checks, and of discovery while a slot has no reachable owner
+	minRefreshInterval = 50 * time.Millisecond  // a migrating slot redirects many reads, and each asks for a refresh
+)
+
+// A watch carries news of the topology to primaries.run. The zero value, for a single server, does nothing.
 type watch struct {
-	kicked   background.Signal // the topology may have changed
-	reported background.Signal // a link has told of latest
+	refresh  background.Signal // the topology may have changed
+	reported background.Signal // a tracking connection has reported latest
 	latest   atomic.Pointer[tracking.Topology]
 }
 
-// report passes on what one node says of the topology. It replaces an older report that nobody has read yet, and does not block.
-func (w *watch) report(topology tracking.Topology) {
-	w.latest.Store(&topology)
+// report replaces an unread report, and does not block.
+func (w *watch) report(view tracking.Topology) {
+	w.latest.Store(&view)
 	w.reported.Give()
 }
 
-// primaries keep a server for each primary that owns keys, and the routing. They do so for a cluster, and for the one primary that sentinels name. Only the
-// goroutine of run uses the fields; before run starts, Open does.
+// primaries keeps a Server for each primary that a topology.Source names, and publishes the routing.
 //
-// Coherence does not rest on the routing; the routing only spares redirections, and forgets earlier. Coherence rests on three things:
-//
-//   - L1 keeps a value only under the shard of the server that gave the value, and a server answers only for what it owns.
-//   - When a server says that it has lost a slot, L1 forgets everything that came from that server, before the as-of time of its link moves on.
-//   - Every link evicts the keys that its server announces, whichever server they were read from.
+// The routing only spares redirections and flushes earlier. Coherence rests on the rules in the package comment, and on one more:
+// every push evicts its key, whichever server the entry came from.
 type primaries struct {
 	pool    *Pool
-	source  topologySource
-	mu      sync.Mutex // guards what follows while run is running: it may have been given up
+	source  topology.Source
+	mu      sync.Mutex // guards changes of the fields below against close and Retrack; only run makes them
 	servers map[tracking.Node]*Server
 	ready   map[*Server]bool
 	opening map[*Server]context.CancelFunc
 	view    tracking.Topology
 	opened  chan *Server
-	working sync.WaitGroup // what opens and ends servers in the background
-	late    bool           // Redis was away when the client was opened: see OpenLater
+	working sync.WaitGroup // opens and closes servers
+	late    bool           // Redis has not been reached yet: see OpenLater
 }
 
-// A topologySource knows which servers are primaries.
-type topologySource interface {
-	// ask returns who owns which slots. It is called by one goroutine at a time.
-	ask(ctx context.Context, p *primaries) (tracking.Topology, error)
-	// option says how to make a client that finds the server of a key by itself, given the addresses that can be reached.
-	option(reached []string) rueidis.ClientOption
-	kind() topologyKind
-	close()
-}
-
-type topologyKind int
-
-const (
-	kindUnknown  topologyKind = iota // one address that has not answered yet
-	kindName                         // one server behind a name, which may come to lead to another server
-	kindCluster                      // the keys are divided into slots
-	kindSentinel                     // sentinels name the primary
-)
-
-// interval is how often the topology is asked for when nothing happens.
-func (k topologyKind) interval() time.Duration {
-	if k == kindSentinel {
-		return time.Second // a replaced primary may not know that, and then no link reports it
+// newPrimaries prepares a pool for discovered servers, of which none is known yet.
+func newPrimaries(pool *Pool, newSource func(topology.Options) topology.Source) *primaries {
+	pool.watch.refresh, pool.watch.reported = background.NewSignal(), background.NewSignal()
+	// The stand-in uses the redirector, which routes by slot. A command for an exclusive connection names no slot.
+	pool.unowned = pool.newServer(tracking.Node{Address: pool.Redis.InitAddress[0]}, func(_ *Server, config *send.Config) { config.SharedOnly = true })
+	pool.primaries = &primaries{
+		pool: pool, servers: make(map[tracking.Node]*Server), ready: make(map[*Server]bool),
+		opening: make(map[*Server]context.CancelFunc), opened: make(chan *Server),
+		source: newSource(topology.Options{Redis: pool.Redis, Timeout: pool.RemoteTimeout, Replicas: pool.readsReplicas() || pool.FollowReplicas, Changed: pool.Refresh}),
 	}
-	return 10 * time.Second // links report changes sooner
+	pool.primaries.route()
+	return pool.primaries
 }
 
-const (
-	// unrest is how often the topology is asked for while a primary cannot be reached, or slots have no owner.
-	unrest = 500 * time.Millisecond
-	// calm is the least time between two questions. A slot on the move redirects many reads, and each of them asks.
-	calm = 50 * time.Millisecond
-)
-
-// connectPrimaries opens a link to every primary. It fails if tracking is not allowed, or if no primary can be reached. A primary that is away is tried again
-// later.
-func (p *Pool) connectPrimaries(ctx context.Context, source topologySource) error {
-	all := p.newPrimaries(source)
-	view, err := source.ask(ctx, all)
+// connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
+func (p *primaries) connect(ctx context.Context) error {
+	pool := p.pool
+	view, err := p.source.Discover(ctx, nil)
 	if err != nil {
-		return fmt.Errorf("nearcache: %w", p.Secrets.Redact(err))
+		return fmt.Errorf("nearcache: %w", pool.Secrets.Redact(err))
 	}
-	primaries := primariesOf(view)
-	outcomes := make([]error, len(primaries))
-	var opening sync.WaitGroup
-	for i, node := range primaries {
-		s := all.add(node)
-		opening.Go(func() { outcomes[i] = s.open(ctx) })
-	}
-	opening.Wait()
-	for i, node := range primaries {
-		if outcomes[i] == nil {
-			all.ready[all.servers[node]] = true
-		}
-	}
-	failures := lists.Filter(outcomes, func(err error) bool { return err != nil })
-	for _, err := range failures {
-		if !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNotPrimary) || len(failures) == len(primaries) {
+	all := lists.Map(topology.Primaries(view), p.add)
+	results := make([]error, len(all))
+	_ = InParallel(all, func(s *Server) error {
+		results[slices.Index(all, s)] = s.open(ctx)
+		return nil
+	})
+	failures := lists.Filter(results, func(err error) bool { return err != nil })
+	for i, err := range results {
+		switch {
+		case err == nil:
+			p.ready[all[i]] = true
+		case !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNotPrimary) || len(failures) == len(all):
 			return errors.Join(failures...)
+		default:
+			pool.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
 		}
-		p.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
 	}
-	if p.Client, err = all.finder(); err != nil {
+	if pool.Client, err = p.newRedirector(); err != nil {
 		return err
 	}
-	p.unowned.Redis = p.Client
-	for s := range all.ready {
-		s.tend()
+	pool.unowned.Send.Redis = pool.Client
+	for s := range p.ready {
+		s.start()
 	}
-	if err := InParallel(slices.Collect(maps.Keys(all.ready)), func(s *Server) error { return s.prove(ctx) }); err != nil {
+	if err := InParallel(slices.Collect(maps.Keys(p.ready)), func(s *Server) error { return s.Tracking.verify(ctx) }); err != nil {
 		return err
 	}
-	all.view = view
-	all.route()
-	p.Background.Start(all.run)
+	p.view = view
+	p.route()
+	pool.Background.Start(p.run)
 	return nil
 }
 
-// newPrimaries prepares the pool for several servers, of which none is known yet.
-func (p *Pool) newPrimaries(source topologySource) *primaries {
-	p.watch.kicked, p.watch.reported = background.NewSignal(), background.NewSignal()
-	all := &primaries{
-		pool: p, source: source, servers: make(map[tracking.Node]*Server), ready: make(map[*Server]bool),
-		opening: make(map[*Server]context.CancelFunc), opened: make(chan *Server),
-	}
-	p.unowned = p.newServer(tracking.Node{Address: p.Redis.InitAddress[0]})
-	p.primaries = all
-	all.route()
-	return all
-}
-
-// finder makes the client that finds the server of a key by itself. It is for keys of which the routing knows no owner, or the wrong one.
-func (p *primaries) finder() (rueidis.Client, error) {
-	var reached []string
-	for node, s := range p.servers {
-		if p.ready[s] {
-			reached = append(reached, node.Address)
-			if p.source.kind() == kindName {
-				return s.guard.Client(), nil
-			}
+// newRedirector makes the client for keys whose owner the routing lacks or has wrong.
+func (p *primaries) newRedirector() (rueidis.Client, error) {
+	var reachable []string
+	for s := range p.ready {
+		if p.source.Kind() == topology.Name {
+			return s.pinned.Client(), nil
 		}
+		reachable = append(reachable, s.Node.Address)
 	}
-	option := p.source.option(reached)
+	option := p.source.RedirectorOption(reachable)
 	redis, err := rueidis.NewClient(option)
 	if err != nil {
 		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", option.InitAddress, p.pool.Secrets.Redact(err))
 	}
-	if p.source.kind() == kindCluster {
-		return redis, nil
+	if p.source.Kind() == topology.Cluster {
+		return redis, nil // a demoted node says MOVED, not READONLY
 	}
-	return conn.Retrying(redis, p.pool.RemoteTimeout), nil // a node of a cluster says MOVED instead
+	return conn.Retrying(redis, p.pool.RemoteTimeout), nil
 }
 
 // add makes a server that is not open yet.
 func (p *primaries) add(node tracking.Node) *Server {
-	s := p.pool.newPrimary(node, p.source.kind() != kindName)
-	p.servers[node] = s
-	return s
+	p.servers[node] = p.pool.newPrimary(node, p.source.Kind() != topology.Name)
+	return p.servers[node]
 }
 
+// run follows the topology until ctx ends.
 func (p *primaries) run(ctx context.Context) {
 	p.mu.Lock()
 	for _, s := range p.servers {
 		if !p.ready[s] {
-			p.openLater(ctx, s)
+			p.openInBackground(ctx, s)
 		}
 	}
 	p.mu.Unlock()
-	timer := time.NewTimer(unrest)
+	timer := time.NewTimer(retryInterval)
 	defer timer.Stop()
-	asked := time.Now()
-	for {
+	for refreshed := time.Now(); ; {
 		select {
 		case <-p.pool.watch.reported:
 			p.adopt(ctx, *p.pool.watch.latest.Load())
 		case s := <-p.opened:
-			p.nowOpen(ctx, s)
+			p.activate(ctx, s)
 		case <-timer.C:
 			p.refresh(ctx)
-			asked = time.Now()
-		case <-p.pool.watch.kicked:
-			if wait := calm - time.Since(asked); wait > 0 {
+			refreshed = time.Now()
+		case <-p.pool.watch.refresh:
+			if wait := minRefreshInterval - time.Since(refreshed); wait > 0 {
 				timer.Reset(wait)
 				continue
 			}
 			p.refresh(ctx)
-			asked = time.Now()
+			refreshed = time.Now()
 		case <-ctx.Done():
 			p.working.Wait()
 			return
 		}
 		if p.late {
-			p.arrive(ctx)
+			p.finishLateOpen(ctx)
 		}
 		if p.settled() && !p.late {
-			timer.Reset(p.source.kind().interval())
+			timer.Reset(p.source.Kind().RefreshInterval())
 		} else {
-			timer.Reset(unrest)
+			timer.Reset(retryInterval)
 		}
 	}
 }
 
 func (p *primaries) refresh(ctx context.Context) {
-	view, err := p.source.ask(ctx, p)
+	var known []string // the live ones first
+	for node, s := range p.servers {
+		if s.Shard.Live() {
+			known = append(known, node.Address)
+		}
+	}
+	for _, r := range p.view.Slots {
+		known = append(known, r.Primary.Address)
+		for _, replica := range r.Replicas {
+			known = append(known, replica.Address)
+		}
+	}
+	view, err := p.source.Discover(ctx, known)
+	if err == nil && p.source.Kind() == topology.Name {
+		err = p.pool.checkSingleServer()
+	}
 	if err == nil {
 		p.adopt(ctx, view)
 	} else if ctx.Err() == nil {
-		_ = p.pool.unowned.failed(p.pool.Secrets.Redact(err))
+		_ = p.pool.unowned.Tracking.fail(p.pool.Secrets.Redact(err))
 	}
 }
 
-// settled reports whether every slot has an owner whose link is live.
+// settled reports whether every slot has an owner that is tracked or degraded.
 func (p *primaries) settled() bool {
 	owned := 0
 	for _, r := range p.view.Slots {
-		s := p.servers[r.Primary]
-		if s == nil || !s.Degraded() && !s.Shard.Live() {
+		if s := p.servers[r.Primary]; s == nil || !s.Degraded() && !s.Shard.Live() {
 			return false
 		}
 		owned += r.Last - r.First + 1
@@ -237,49 +213,49 @@ func (p *primaries) settled() bool {
 	return owned == tracking.Slots
 }
 
-// adopt routes by a new view. It opens new primaries and lets others go.
+// adopt routes by a new view. It opens new primaries and retires former ones.
 func (p *primaries) adopt(ctx context.Context, view tracking.Topology) {
 	if len(view.Slots) == 0 {
-		return // of a node that belongs to no cluster, or not yet
+		return // the node belongs to no cluster yet
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.view = view
-	primaries := primariesOf(view)
-	for _, node := range primaries {
+	wanted := topology.Primaries(view)
+	for _, node := range wanted {
 		if p.servers[node] == nil {
-			p.openLater(ctx, p.add(node))
+			p.openInBackground(ctx, p.add(node))
 		}
 	}
-	var gone []*Server
+	var former []*Server
 	for node, s := range p.servers {
-		if slices.Contains(primaries, node) {
+		if slices.Contains(wanted, node) {
 			continue
 		}
-		delete(p.servers, node)
 		if cancel := p.opening[s]; cancel != nil {
 			cancel()
-			delete(p.opening, s)
-			continue
+		} else {
+			former = append(former, s)
 		}
+		delete(p.servers, node)
+		delete(p.opening, s)
 		delete(p.ready, s)
-		gone = append(gone, s)
 	}
 	p.route()
-	for _, s := range gone {
-		p.working.Go(func() { p.leave(ctx, s) })
+	for _, s := range former {
+		p.working.Go(func() { p.retire(ctx, s) })
 	}
 }
 
-// openLater opens a server in the background. It tries until it succeeds, or until the server is no longer wanted.
-func (p *primaries) openLater(ctx context.Context, s *Server) {
+// openInBackground retries until the server is open or no longer wanted.
+func (p *primaries) openInBackground(ctx context.Context, s *Server) {
 	ctx, cancel := context.WithCancel(ctx)
 	p.opening[s] = cancel
 	late := p.late
 	p.working.Go(func() {
 		defer cancel()
-		for wait := time.Duration(0); background.Pause(ctx, wait) == nil; wait = unrest {
-			if s.open(ctx) != nil || late && s.proveLate(ctx) != nil {
+		for wait := time.Duration(0); background.Pause(ctx, wait) == nil; wait = retryInterval {
+			if s.open(ctx) != nil || late && verifyLate(ctx, &s.Tracking) != nil {
 				continue
 			}
 			select {
@@ -288,43 +264,42 @@ func (p *primaries) openLater(ctx context.Context, s *Server) {
 			case <-ctx.Done():
 			}
 		}
-		p.end(ctx, s)
+		p.closeServer(ctx, s)
 	})
 }
 
-// nowOpen gives its part of the keys to a server that was opened in the background, unless the server is no longer wanted.
-func (p *primaries) nowOpen(ctx context.Context, s *Server) {
+// activate routes keys to a server that has opened in the background, if it is still wanted.
+func (p *primaries) activate(ctx context.Context, s *Server) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.opening[s] == nil {
-		p.working.Go(func() { p.leave(ctx, s) })
+		p.working.Go(func() { p.retire(ctx, s) })
 		return
 	}
 	delete(p.opening, s)
 	p.ready[s] = true
-	s.tend()
+	s.start()
 	p.route()
 }
 
-// leave ends a server that no longer owns anything. Requests may still be on its connections, and get the time to be answered.
-func (p *primaries) leave(ctx context.Context, s *Server) {
+// retire closes a server that owns nothing, after its requests in flight have had their time.
+func (p *primaries) retire(ctx context.Context, s *Server) {
 	s.suspend()
 	_ = background.Pause(ctx, 2*p.pool.RemoteTimeout)
-	p.end(ctx, s)
+	p.closeServer(ctx, s)
 }
 
-// end closes a server, and gives up on what does not end in time.
-func (p *primaries) end(ctx context.Context, s *Server) {
+func (p *primaries) closeServer(ctx context.Context, s *Server) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.pool.RemoteTimeout)
 	defer cancel()
 	_ = s.close(ctx)
 }
 
-// route publishes the routing, and then forgets everything that came from a server that has lost a slot. The order matters. A reader who takes a token after
-// the flush finds the new routing when ShardFor asks whether the answer may be kept.
+// route publishes the routing, and then flushes each server that has lost a slot. In this order, a reader who takes a token after the flush
+// finds the new routing in ShardFor.
 func (p *primaries) route() {
 	next := &routing{only: p.pool.unowned}
-	if p.source.kind() == kindCluster {
+	if p.source.Kind() == topology.Cluster {
 		next.only, next.slots = nil, new([tracking.Slots]*Server)
 		for slot := range next.slots {
 			next.slots[slot] = p.pool.unowned
@@ -333,15 +308,13 @@ func (p *primaries) route() {
 	replicas := make(map[*Server][]tracking.Node)
 	for _, r := range p.view.Slots {
 		s := p.servers[r.Primary]
-		if s != nil {
-			for _, node := range r.Replicas {
-				if !slices.Contains(replicas[s], node) {
-					replicas[s] = append(replicas[s], node)
-				}
+		for _, node := range r.Replicas {
+			if !slices.Contains(replicas[s], node) {
+				replicas[s] = append(replicas[s], node)
 			}
 		}
 		switch {
-		case s == nil || !p.ready[s] || p.late:
+		case !p.ready[s] || p.late:
 		case next.slots == nil:
 			next.only = s
 		default:
@@ -353,33 +326,18 @@ func (p *primaries) route() {
 	for _, s := range p.servers {
 		s.replicas.set(replicas[s])
 	}
-	next.servers = slices.Collect(maps.Values(p.servers))
-	slices.SortFunc(next.servers, func(a, b *Server) int { return compareAddress(a.Node, b.Node) })
-	before := p.pool.routing.Swap(next)
-	for s := range before.lostTo(next) {
+	next.servers = slices.SortedFunc(maps.Values(p.servers), func(a, b *Server) int { return topology.CompareAddress(a.Node, b.Node) })
+	for s := range p.pool.routing.Swap(next).losers(next) {
 		if s != p.pool.unowned {
-			(*LinkHandler)(s).forget(FlushTopology)
+			s.Tracking.flush(FlushTopology)
 		}
 	}
 }
 
-func compareAddress(a, b tracking.Node) int { return strings.Compare(a.Address, b.Address) }
-
-// close ends all servers. Nothing else may be running.
+// close closes all servers, after run was stopped.
 func (p *primaries) close(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.source.close()
+	p.source.Close()
 	return InParallel(slices.Collect(maps.Values(p.servers)), func(s *Server) error { return s.close(ctx) })
-}
-
-// primariesOf returns the nodes that own slots and whose addresses are known.
-func primariesOf(view tracking.Topology) []tracking.Node {
-	var primaries []tracking.Node
-	for _, r := range view.Slots {
-		if r.Primary.Address != "" && !slices.Contains(primaries, r.Primary) {
-			primaries = append(primaries, r.Primary)
-		}
-	}
-	return primaries
 }

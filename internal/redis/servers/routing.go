@@ -2,20 +2,42 @@ package servers
 
 import (
 	"errors"
+	"maps"
 	"slices"
+	"sync"
 
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A routing says which server owns which key. Where no owner is known and open, that is the unowned server of the pool. A published routing never changes.
+// A routing maps keys to primaries, or to Pool.unowned. A published routing never changes.
 type routing struct {
-	only    *Server                  // it owns every key; nil in a cluster
-	slots   *[tracking.Slots]*Server // in a cluster: the owner of each slot
+	only    *Server                  // owns every key; nil in a cluster
+	slots   *[tracking.Slots]*Server // in a cluster
 	servers []*Server
 }
 
-// Of returns the server that owns the key prefix+key. The key has two parts so that nobody has to join them.
+func routeAllTo(s *Server) *routing { return &routing{only: s, servers: []*Server{s}} }
+
+// losers returns the servers that lose keys in the next routing.
+func (r *routing) losers(next *routing) map[*Server]bool {
+	lost := make(map[*Server]bool)
+	if r.slots != nil {
+		for slot, s := range r.slots {
+			if s != next.slots[slot] {
+				lost[s] = true
+			}
+		}
+	} else if r.only != nil && r.only != next.only {
+		lost[r.only] = true
+	}
+	return lost
+}
+
+// Of returns the owner of the key prefix+key. The two parts spare a concatenation.
 func (p *Pool) Of(prefix, key string) *Server {
 	r := p.routing.Load()
 	if r.slots == nil {
@@ -24,91 +46,85 @@ func (p *Pool) Of(prefix, key string) *Server {
 	return r.slots[tracking.Slot(prefix, key)]
 }
 
-// ShardFor returns the shard under which L1 may keep an answer about a key, or nil if L1 must not keep it. The answer is direct if the server itself
-// gave it, and no other that it redirected to.
-//
-// That is the shard of the server that answered, if the server still owns the key. If the key has moved meanwhile, a token from before the move has ended with
-// its epoch, and one from after the move is refused here: see primaries.route. A node of a cluster must also have said on its link that it owns the slot: only
-// then will the link tell that the slot is lost.
-func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
-	if owner := s.pool.Of("", key); !direct || owner != s && owner.Replica.Load() != s || !s.claims("", key) {
-		return nil
-	}
-	return s.Shard
+// Owners returns the owner of each key.
+func (p *Pool) Owners(keys []string) []*Server {
+	return lists.Map(keys, func(key string) *Server { return p.Of("", key) })
 }
 
-// All returns the servers that own something. Some may still be opened in the background.
+// ReaderOf returns the server for a read that must see every write acknowledged before notBefore. A replica still answers for slots
+// that its primary has lost, so the primary must claim the key.
+func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Server {
+	owner := p.Of(prefix, key)
+	r := owner.Replica()
+	if r == nil || owner.Degraded() || !owner.claims(prefix, key) || !r.Shard.Live() || r.Shard.AsOf() < max(notBefore, owner.replicas.floor.Load(), p.Floors.Of(prefix, key)) {
+		return owner
+	}
+	return r
+}
+
+// All returns the primaries. Some may still be opening.
 func (p *Pool) All() []*Server { return p.routing.Load().servers }
 
-// Every is All for whoever has to go through all keys. It fails while no server is known.
+// Every is All for a caller that must cover all keys. It fails while no server is known.
 func (p *Pool) Every() ([]*Server, error) {
-	all := p.All()
-	if len(all) == 0 {
-		return nil, errUnreached
+	if all := p.All(); len(all) > 0 {
+		return all, nil
 	}
-	return all, nil
+	return nil, errors.New("nearcache: no server of Redis has been reached yet")
 }
 
-var errUnreached = errors.New("nearcache: no server of Redis has been reached yet")
+// Uncovered returns the stand-in for missing owners if some key has no open owner. Otherwise it returns nil.
+func (p *Pool) Uncovered() *Server {
+	if r := p.routing.Load(); r.only == p.unowned || r.slots != nil && slices.Contains(r.slots[:], p.unowned) {
+		return p.unowned
+	}
+	return nil
+}
 
-// routeOnly has one server own everything.
-func (p *Pool) routeOnly(s *Server) { p.routing.Store(&routing{only: s, servers: []*Server{s}}) }
-
-// Slotted reports whether the keys are divided into slots. Then all keys of one command must be in one slot.
+// Slotted implements send.Router.
 func (p *Pool) Slotted() bool { return p.routing.Load().slots != nil }
 
-// Uncovered returns the server that stands for missing owners if a key has no owner whose link is open. Otherwise it returns nil.
-func (p *Pool) Uncovered() *Server {
-	r := p.routing.Load()
-	if p.primaries == nil || r.only != p.unowned && (r.slots == nil || !slices.Contains(r.slots[:], p.unowned)) {
+// Refresh implements send.Router.
+func (p *Pool) Refresh() { p.watch.refresh.Give() }
+
+// Redirector implements send.Router.
+func (p *Pool) Redirector() rueidis.Client {
+	if p.primaries == nil {
 		return nil
 	}
-	return p.unowned
+	return p.Client
 }
 
-// lostTo returns the servers that own less in the next routing.
-func (r *routing) lostTo(next *routing) map[*Server]bool {
-	lost := make(map[*Server]bool)
-	switch {
-	case r.slots == nil && r.only != nil && r.only != next.only:
-		lost[r.only] = true
-	case r.slots != nil:
-		for slot, s := range r.slots {
-			if s != next.slots[slot] {
-				lost[s] = true
-			}
+// Split calls do in parallel for each server, with its keys and their indexes. It skips keys whose server is nil, and joins the errors.
+func Split(keys []string, servers []*Server, do func(s *Server, indexes []int, keys []string) error) error {
+	if len(servers) > 0 && servers[0] != nil && !slices.ContainsFunc(servers, func(s *Server) bool { return s != servers[0] }) { // the usual case
+		all := make([]int, len(servers))
+		for i := range all {
+			all[i] = i
+		}
+		return do(servers[0], all, keys)
+	}
+	byServer := make(map[*Server][]int, 1)
+	for i, s := range servers {
+		if s != nil {
+			byServer[s] = append(byServer[s], i)
 		}
 	}
-	return lost
+	return InParallel(slices.Collect(maps.Keys(byServer)), func(s *Server) error {
+		return do(s, byServer[s], lists.Pick(keys, byServer[s]))
+	})
 }
 
-// A slotSet is a set of slots.
-type slotSet [tracking.Slots / 64]uint64
-
-func (s *slotSet) add(first, last int) {
-	for slot := first; slot <= last; slot++ {
-		s[slot/64] |= 1 << (slot % 64)
+// InParallel calls do for all servers at once, and joins the errors. The error of a single server stays unwrapped.
+func InParallel(servers []*Server, do func(*Server) error) error {
+	if len(servers) == 1 {
+		return do(servers[0])
 	}
-}
-
-func (s *slotSet) has(slot int) bool { return s[slot/64]&(1<<(slot%64)) != 0 }
-
-func (s *slotSet) contains(other *slotSet) bool {
-	for i := range s {
-		if other[i]&^s[i] != 0 {
-			return false
-		}
+	failures := make([]error, len(servers))
+	var running sync.WaitGroup
+	for i, s := range servers {
+		running.Go(func() { failures[i] = do(s) })
 	}
-	return true
-}
-
-// ownedBy returns the slots of a node.
-func ownedBy(topology tracking.Topology, id string) *slotSet {
-	owned := new(slotSet)
-	for _, r := range topology.Slots {
-		if r.Primary.ID == id {
-			owned.add(r.First, r.Last)
-		}
-	}
-	return owned
+	running.Wait()
+	return errors.Join(failures...)
 }

@@ -7,493 +7,299 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
-	"github.com/go-nearcache/nearcache/telemetry"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Server is one Redis server that the client reads from. It has the connections for data, the link that tells which keys change, and the shard of L1 that
-// the link keeps coherent. A client without Redis has one server, too: its link is the bus.
+// A Server is where replies come from: a primary, or a replica that is read. A client without Redis has one server, whose invalidations come from the bus.
 type Server struct {
-	pool     *Pool
 	Node     tracking.Node // without an ID outside a cluster
-	Name     telemetry.Server
 	Shard    *localcache.Shard
-	Redis    rueidis.Client // nil without Redis; it never changes
-	guard    *conn.Pinned   // of a primary: keeps the connections of redis at the server of the link
-	invalid  error          // why there is no guard: what is wrong with Options.Redis
-	Canary   canary         // idle unless Options.Canary asks for one
-	probes   trials         // the write by which the link proves itself
-	far      sync.Once      // logs that reads are not fenced: see TooFar
-	linked   atomic.Pointer[Link]
-	opening  sync.Mutex // held while a link is made for want of one
-	tending  background.Group
-	fetches  combiner
-	gatherer gatherer     // of a primary
-	asking   atomic.Int32 // round trips under way
-	portions portions     // how much is sent at once when there is much
-	apartNow atomic.Int32 // see BeginApart
+	Send     *send.Client
+	Tracking Tracking
+	Primary  *Server // nil unless this is a replica
 
-	slowUntil   atomic.Int64 // ends the caution after an unanswered write: see DeleteNow and Untroubled
-	gatherUntil atomic.Int64 // see gathers
-	relinkUntil atomic.Int64 // see Relinking
-
-	degradation degradation
-	refusals    refusals
-	eviction    Eviction
-
-	// downUntil ends a pause in which nobody asks the server. Without the pause, every read would wait for its own timeout before it goes to its loader, for as
-	// long as the server is away.
-	downUntil atomic.Int64
-
-	// owns are the slots that the server said it owns, when it was last asked on the link. Those of a replica are its primary's, by beats: see beat_slots.go.
-	owns atomic.Pointer[slotSet]
-
-	// Of a primary whose replicas may be read: see replicas.go.
-	positions    positions
-	replicas     replicaSet
-	mirrors      mirrors
-	Replica      atomic.Pointer[Server] // the one that reads go to; nil for none
-	replicaFloor atomic.Int64           // what it has to have come to, so that it is no further behind than one before
-
-	// Of a primary of which a replica is to tell what changes: see follow.go.
-	candidate atomic.Pointer[Server] // the replica that is to
-	follows   atomic.Pointer[Server] // the one that does; nil while the primary does
-	home      atomic.Bool            // the next link has to be one to the primary
-	homing    background.Signal      // holds a token when there may be no link
-
-	// Of a replica.
-	Primary   *Server
-	following following
-
-	mu      sync.Mutex
-	failure error // why there is no link yet
-	since   time.Time
+	pool       *Pool
+	pinned     *conn.Pinned // of a primary: keeps the data connections on the server of the tracking connection
+	invalid    error        // what is wrong with Options.Redis; pinned is nil then
+	mode       modeState
+	replicas   replicaSelector
+	canary     canary
+	loops      background.Group
+	warnTooFar sync.Once
 }
 
-// A Link tells which keys change: that of a tracker, or the bus, or a relay.
-type Link interface {
-	Fence(context.Context) error // always an error if the link cannot say that nothing is on its way
-	Status() tracking.Status
-	Close(context.Context) error
-}
-
-func (p *Pool) newServer(node tracking.Node) *Server {
-	s := &Server{pool: p, Node: node, Name: telemetry.ParseServer(node.Address), Shard: p.Local.NewShard(), since: time.Now()}
-	s.fetches.send = s.sendTogether
-	s.replicas.changed, s.homing = background.NewSignal(), background.NewSignal()
-	s.Canary.live, s.degradation.kicked = background.NewSignal(), background.NewSignal()
+// newServer makes a server. configure sets the fields of its send.Config that depend on its kind.
+func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Config)) *Server {
+	s := &Server{pool: p, Node: node, Shard: p.Local.NewShard()}
+	s.Tracking.server, s.Tracking.since = s, time.Now()
+	s.mode.shard, s.mode.closed, s.mode.changed = s.Shard, &p.closed, background.NewSignal()
+	s.replicas.primary, s.replicas.changed, s.replicas.moved = s, background.NewSignal(), background.NewSignal()
+	s.canary.server, s.canary.restarted = s, background.NewSignal()
+	config := send.Config{
+		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, Router: p,
+		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,
+		SharedOnly: p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
+	}
+	configure(s, &config)
+	s.Send = send.New(config)
 	return s
 }
 
-// open makes the link and the connections for data. If open fails, nothing is left behind but the shard. With Degrade, open succeeds without a link.
+// newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it. Otherwise it is a name that may move.
+func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
+	return p.newServer(node, func(s *Server, config *send.Config) {
+		s.pinned, s.invalid = conn.New(conn.Options{Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: fixed})
+		if s.invalid == nil {
+			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
+		}
+	})
+}
+
+// open makes the tracking connection and a data connection, side by side. A failure leaves only the shard. A degraded server opens without tracking.
 func (s *Server) open(ctx context.Context) error {
 	if s.invalid != nil {
 		return fmt.Errorf("nearcache: Options.Redis: %w", s.invalid)
 	}
-	// Both are made at once: each takes several round trips.
-	reaching, giveUp := context.WithCancel(ctx)
-	defer giveUp()
-	reached := make(chan error, 1)
-	go func() { reached <- s.guard.Reach(reaching) }()
-	err := s.openLink(ctx)
-	if errors.Is(err, tracking.ErrNotPrimary) { // the server may have been demoted a moment ago, and its name lead to the next one
-		err = s.openLink(ctx)
+	dialing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	dialed := make(chan error, 1)
+	go func() { dialed <- s.pinned.Reach(dialing) }()
+	err := s.Tracking.open(ctx)
+	if errors.Is(err, tracking.ErrNotPrimary) { // the server may just have been demoted, and its name may now lead to the new primary
+		err = s.Tracking.open(ctx)
 	}
 	if err != nil && !s.Degraded() {
-		giveUp()
-		<-reached //nolint:errcheck // the link says what is wrong
+		cancel()
+		<-dialed //nolint:errcheck // the error of the tracking connection says more
 		return err
 	}
-	if err := <-reached; err != nil {
+	if err := <-dialed; err != nil {
 		err = fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", s.Node.Address, s.pool.Secrets.Redact(err))
-		if l := s.link(); l != nil {
-			err = errors.Join(err, l.Close(ctx))
-		}
-		return s.failed(err)
+		return s.Tracking.fail(errors.Join(err, s.Tracking.close(ctx)))
 	}
 	return nil
 }
 
-// newPrimary makes a server that is to be opened. Its address is fixed if a cluster or sentinels have named it. Otherwise the address is a name, which may
-// come to lead elsewhere.
-func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
-	s := p.newServer(node)
-	s.guard, s.invalid = conn.New(conn.Options{Redis: p.optionFor(node.Address), Timeout: p.RemoteTimeout, Doubt: s.doubt, Fixed: fixed})
-	if s.invalid == nil {
-		s.Redis = s.guard.FailFast() // before anybody else knows the server: see Pool.All
-		s.gatherer.Client = s.Redis
-	}
-	return s
-}
-
-// Patient returns the client for a write that nothing else can replace. The client waits while a name leads to no primary.
-func (s *Server) Patient(redis rueidis.Client) rueidis.Client {
-	if redis == s.Redis && s.guard != nil {
-		return s.guard.Client()
-	}
-	return redis
-}
-
-// doubt gives up the link, because the server is no longer the one to follow.
-func (s *Server) doubt(evidence error) {
-	if r := s.follows.Load(); r != nil {
-		s.home.Store(true) // also if the replica is lost meanwhile
-		s.goHome(r, evidence)
-	} else if tracker, ok := s.link().(*tracking.Tracker); ok {
-		if status := tracker.Status(); status.Live {
-			tracker.Doubt(status.Epoch, evidence)
-		}
-	}
-}
-
-// reopenLink makes the link of a server that has none, unless somebody else has just made it.
-func (s *Server) reopenLink(ctx context.Context) error {
-	s.opening.Lock()
-	defer s.opening.Unlock()
-	if s.link() != nil {
-		return nil
-	}
-	return s.openLink(ctx)
-}
-
-// linkOptions returns the options that the links of primaries and of replicas have in common.
-func (s *Server) linkOptions(redis rueidis.ClientOption, handler tracking.Handler) tracking.Options {
-	options := tracking.Options{
-		Redis:     redis,
-		Prefixes:  s.announced(),
-		Handler:   handler,
-		Replica:   s.Primary != nil,
-		Heartbeat: s.pool.Heartbeat,
-		Deadline:  s.pool.linkDeadline(),
-		Logger:    s.pool.Logger,
-	}
-	if slices.Contains(options.Prefixes, "") { // nearcache.AllKeys
-		options.Prefixes, options.All = nil, true
-	}
-	return options
-}
-
-// openLink makes the link. If tracking is not allowed and the policy is Degrade, the server is degraded.
-func (s *Server) openLink(ctx context.Context) error {
-	options := s.linkOptions(s.guard.TrackingOption(), (*LinkHandler)(s))
-	options.Node = s.Node.ID
-	if s.Node.ID != "" {
-		options.Topology = (*LinkHandler)(s).Topology
-	}
-	switch {
-	case s.pool.readsReplicas():
-		options.Position = (*LinkHandler)(s).Position
-	case !s.mayFollow(): // else the fleet is too large for questions to the primary
-		options.Resumed = (*LinkHandler)(s).Resumed
-	}
-	tracker, err := tracking.Open(ctx, options)
-	if err != nil {
-		if s.pool.Degrade && errors.Is(err, tracking.ErrNoTracking) {
-			s.degrade(ctx, 0, err)
-		}
-		return s.failed(fmt.Errorf("nearcache: %w", err))
-	}
-	s.SetLink(tracker)
-	s.follow()
-	return nil
-}
-
-// tend starts the background work of a server that is open. The work may need all other servers.
-func (s *Server) tend() {
-	s.tending.Start(s.keepConnected)
+// start starts the background work of an open primary. That work may need the other servers.
+func (s *Server) start() {
+	s.loops.Start(s.reconnectLoop)
 	if s.pool.Canary > 0 {
-		s.tending.Start(s.keepCanary)
+		s.loops.Start(s.canary.run)
 	}
 	if s.pool.Degrade {
-		s.tending.Start(s.keepMode)
+		s.loops.Start(s.Tracking.recoveryLoop)
 	}
-	if s.pool.readsReplicas() || s.mayFollow() {
-		s.tending.Start(s.keepReplica)
+	if s.pool.readsReplicas() || s.MayFollowReplica() {
+		s.loops.Start(s.replicas.selectLoop)
 	}
-	if s.mayFollow() {
-		s.tending.Start(s.keepHome)
+	if s.MayFollowReplica() {
+		s.loops.Start(s.replicas.fallbackLoop)
 	}
 }
 
-// keepConnected finds out when the server can be reached again, although nobody has anything to ask, and when the server no longer refuses something.
-func (s *Server) keepConnected(ctx context.Context) {
-	for background.Pause(ctx, unrest) == nil {
-		s.endRefusals(ctx)
-		trouble := s.guard.DialFailure()
-		if trouble == nil && !s.Away() {
-			s.Did(Connections)
-			s.reachable() // any dial may have ended the trouble, also that of a link which the server refuses to track
+// reconnectLoop notices without traffic that the server is reachable again, or that a refusal has ended.
+func (s *Server) reconnectLoop(ctx context.Context) {
+	for background.Pause(ctx, retryInterval) == nil {
+		s.Send.Refusals.Expire(ctx)
+		failure := s.pinned.DialFailure()
+		if failure == nil && !s.Unreachable() {
+			s.Send.Refusals.RecordSuccess(send.Connections)
+			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
 			continue
 		}
-		if trouble != nil {
-			s.Heed(ctx, Connections, "", trouble)
+		if failure != nil {
+			s.Send.Refusals.Record(ctx, send.Connections, "", failure)
 		}
 		attempt, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
-		if s.guard.Check(attempt) == nil && s.guard.DialFailure() == nil { // else it notes why
-			s.reachable()
+		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
+			s.Send.Circuit.Close()
 		}
 		cancel()
 	}
 }
 
-// claims reports whether the server itself has said that it owns the key prefix+key. A server in no cluster owns all keys. A server without a link is not
-// asked. A replica owns what its primary owns.
-func (s *Server) claims(prefix, key string) bool {
-	if s.Primary != nil {
-		return s.Primary.claims(prefix, key)
-	}
-	if s.Node.ID == "" || s.Degraded() {
-		return true
-	}
-	owns := s.owned()
-	return owns != nil && owns.has(tracking.Slot(prefix, key))
-}
-
-func (s *Server) failed(err error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.failure = err
-	return err
-}
-
-// SetLink gives the server its link.
-func (s *Server) SetLink(l Link) { s.linked.Store(&l) }
-
-func (s *Server) link() Link {
-	if r := s.follows.Load(); r != nil {
-		return relay{s, r}
-	}
-	if l := s.linked.Load(); l != nil {
-		return *l
-	}
-	return nil
-}
-
-// RunID returns the run ID of the server, or "" if it is unknown.
-func (s *Server) RunID() string {
-	if s.guard == nil {
-		return ""
-	}
-	return s.guard.RunID()
-}
-
-// Process tells the server from another one that has taken its place, such as after an upgrade.
-func (s *Server) Process() any {
-	if run := s.RunID(); run != "" {
-		return run
-	}
-	return s.Status().Server
-}
-
-// Status returns the state of the link, or why there is no link yet.
-func (s *Server) Status() tracking.Status {
-	if l := s.link(); l != nil {
-		status := l.Status()
-		if s.mayFollow() { // whose links are of several trackers
-			links, _ := s.linkState()
-			status.Reconnects = max(links, 1) - 1
-		}
-		return status
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return tracking.Status{Server: tracking.Server{Address: s.Node.Address}, Since: s.since, LastError: s.failure}
-}
-
-// fence returns once L1 knows every write that the server acknowledged before since, and the replica that is read has come that far. It returns that replica.
-func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *Server, err error) {
-	if err = s.fenceLink(ctx); err != nil {
-		return nil, err
-	}
-	if r = s.Replica.Load(); r != nil {
-		err = r.fenceReplica(ctx, since)
-	}
-	return r, err
-}
-
-func (s *Server) fenceLink(ctx context.Context) error {
-	if s.Degraded() {
-		s.degradation.mu.Lock()
-		defer s.degradation.mu.Unlock()
-		err := fmt.Errorf("nearcache: L1 is degraded to %q, and there is no fence without tracking: %w", s.Mode(), s.degradation.reason)
-		if !errors.Is(err, tracking.ErrNoTracking) {
-			err = fmt.Errorf("%w: %w", tracking.ErrNoTracking, err)
-		}
-		return err
-	}
-	return s.fenceAny(ctx)
-}
-
-// fenceAny fences the link that there is, and the next one if the server has moved on to that meanwhile: see follow.go.
-func (s *Server) fenceAny(ctx context.Context) error {
-	for {
-		l := s.link()
-		if l == nil {
-			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, s.Status().LastError)
-		}
-		if err := l.Fence(ctx); err == nil || ctx.Err() != nil || s.link() == l {
-			return err
-		}
-	}
-}
-
-// TooFar reports whether L1 can never be certain enough for a read: two round trips of the link take longer than the bound of the read. Redis itself answers
-// after one round trip. A read that accepts nothing older than now is fenced all the same, and pays two round trips for what L1 holds.
-func (s *Server) TooFar(bound time.Duration) bool {
-	if s.follows.Load() != nil {
-		return true // it has to ask the primary how far that is, and can as well ask for the value
-	}
-	if bound <= 0 {
-		return false
-	}
-	way := s.Status().RoundTrip
-	if 2*way <= bound {
-		return false
-	}
-	s.far.Do(func() {
-		s.pool.Logger.LogAttrs(context.Background(), slog.LevelWarn,
-			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
-			slog.String("server", s.Node.Address), slog.Duration("round_trip", way), slog.Duration("max_staleness", bound))
-	})
-	return true
-}
-
-// ToldSince reports whether the link has been live since an instant. Then all deletions since that instant have been announced, except those of the last
-// moments, which the bound allows.
-func (s *Server) ToldSince(read localcache.Instant, bound time.Duration) bool {
-	status := s.Status()
-	lived := time.Since(status.Since)
-	now := localcache.Now()
-	return status.Live && s.Shard.Live() && !s.Degraded() && now.Sub(read) < lived && s.Shard.AsOf() >= now.Add(-bound)
-}
-
-// suspend ends the use of everything that came from the server or its replica. A replica that is opened later finds the client closed, or the server without
-// keys.
+// suspend stops L1 from serving anything of the server and its replicas. A replica that opens later finds the pool closed, or the server without keys.
 func (s *Server) suspend() {
 	s.Shard.Suspend()
-	for _, r := range []*Server{s.Replica.Load(), s.candidate.Load(), s.follows.Load()} {
-		if r != nil {
-			r.turnAway(errDropped)
-		}
-	}
+	s.replicas.suspend()
 }
 
-// close ends the server. The order matters: nothing can be stored after its protection is gone.
-func (s *Server) close(ctx context.Context) (err error) {
+// close suspends first, so that nothing is stored after its protection has ended.
+func (s *Server) close(ctx context.Context) error {
 	s.suspend()
-	err = s.tending.Stop(ctx)
-	if l := s.link(); l != nil {
-		err = errors.Join(err, l.Close(ctx))
-	}
-	if s.Redis != nil {
-		s.Redis.Close() // and with it the guard
-	}
-	s.fetches.close()
+	err := errors.Join(s.loops.Stop(ctx), s.Tracking.close(ctx))
+	s.Send.Close()
 	s.Shard.Close()
 	return err
 }
 
-func (s *Server) reachable() {
-	if s.downUntil.Load() != 0 {
-		s.downUntil.Store(0)
+// Mode returns what keeps the server's shard coherent.
+func (s *Server) Mode() Mode { return s.mode.load() }
+
+// Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
+func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
+
+// Unreachable reports whether the tracking connection is lost. For a degraded server, the last attempt to track must have got no reply.
+func (s *Server) Unreachable() bool {
+	if !s.Degraded() {
+		return !s.Shard.Live()
 	}
+	status := s.Tracking.Status()
+	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
 }
 
-// A LinkHandler is a server as its link sees it. The goroutine that reads the link calls the methods, so no method may block.
-type LinkHandler Server
-
-// Live says that the link has come up.
-func (h *LinkHandler) Live(asOf time.Time) { h.live(asOf, false) }
-
-// Resumed says that the link has come up, and that the server has changed nothing since the link before.
-func (h *LinkHandler) Resumed(asOf time.Time) { h.live(asOf, true) }
-
-func (h *LinkHandler) live(asOf time.Time, unchanged bool) {
-	if h.pool.closed.Load() || h.follows.Load() != nil {
-		return
-	}
-	h.guard.Live()
-	(*Server)(h).reachable()
-	protects, resumed := (*Server)(h).linkLive(asOf, unchanged)
-	if !protects {
-		return
-	}
-	h.Canary.renew()
-	h.pool.News.Wake()
-	h.pool.News.Linked((*Server)(h), resumed)
+// Healthy reports whether the server is a tracked primary that has lately answered and refused nothing.
+func (s *Server) Healthy() bool {
+	return s.Primary == nil && s.Shard.Live() && !s.Degraded() && s.Send.Healthy()
 }
 
-// Invalidate says that somebody has written a key.
-func (h *LinkHandler) Invalidate(key string) {
-	if !h.Canary.pushed(key) && !h.probes.pushed(key) {
-		h.pool.News.Invalidate(key)
+// AnswersReads reports whether the server answered the last reads. A live tracking connection outweighs an open circuit.
+func (s *Server) AnswersReads() bool {
+	return s.pinned.DialFailure() == nil && (!s.Send.Circuit.IsOpen() || !s.Unreachable()) &&
+		!slices.ContainsFunc(s.Send.Refusals.Active(), func(r send.Refusal) bool { return r.What == string(send.Reads) })
+}
+
+// RunID returns the server's run ID, or "" if it is unknown.
+func (s *Server) RunID() string {
+	if s.pinned == nil {
+		return ""
 	}
+	return s.pinned.RunID()
 }
 
-// Flush says that all keys may have changed.
-func (h *LinkHandler) Flush() {
-	h.probes.end() // pushes arrive
-	h.forget(FlushAll)
+// A Process tells a server from one that has taken its place, for example after an upgrade.
+type Process struct {
+	runID      string
+	connection tracking.Server // only without a run ID
 }
 
-// Overflow is Flush for a push with too many keys.
-func (h *LinkHandler) Overflow() {
-	h.probes.end()
-	h.forget(FlushOverflow)
-}
-
-// forget has L1 forget everything that came from the server.
-func (h *LinkHandler) forget(why FlushReason) {
-	h.Shard.Flush()
-	if r := h.Replica.Load(); r != nil {
-		r.Shard.Flush() // the slots that one has lost, the other has lost as well
+// Process identifies the server's process.
+func (s *Server) Process() Process {
+	if id := s.RunID(); id != "" {
+		return Process{runID: id}
 	}
-	h.pool.News.Flushed(why)
-	h.Canary.end()
-	h.pool.News.Wake()
+	return Process{connection: s.Tracking.Status().Server}
 }
 
-// Lost says that the link is down.
-func (h *LinkHandler) Lost(err error) {
-	if h.follows.Load() == nil {
-		h.lose(err)
+// ShardFor returns the shard under which L1 may keep a reply about a key, or nil. direct means that the reply was not redirected.
+//
+// The server must still own the key. After a move, an older token has ended with its epoch, and a newer one is refused here: see primaries.route.
+// A cluster node must also have claimed the slot on its tracking connection, because only then is the loss of the slot reported.
+func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
+	if owner := s.pool.Of("", key); !direct || owner != s && owner.Replica() != s || !owner.claims("", key) {
+		return nil
 	}
+	return s.Shard
 }
 
-func (h *LinkHandler) lose(err error) {
-	closed := h.pool.closed.Load()
-	if lost := (*Server)(h).linkLost(err, h.pool.Freeze && !closed); lost && !closed {
-		h.pool.News.Flushed(FlushReconnect)
+// claims reports whether a primary itself has said that it owns the key prefix+key. A degraded one is not asked.
+func (s *Server) claims(prefix, key string) bool {
+	if s.Node.ID == "" || s.Degraded() {
+		return true
 	}
-	h.guard.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
-	h.Canary.end()
-	h.pool.News.Wake()
-	h.pool.watch.kicked.Give()
+	slots := s.slots()
+	return slots != nil && slots.Has(tracking.Slot(prefix, key))
 }
 
-// Confirm says that L1 knows every write that the server had acknowledged at an instant.
-func (h *LinkHandler) Confirm(asOf time.Time) {
-	if h.follows.Load() == nil {
-		(*Server)(h).linkConfirms(asOf)
-		(*Server)(h).moveOn(localcache.At(asOf))
+// slots returns the slots that the server's source of invalidations has reported, or nil.
+func (s *Server) slots() *topology.SlotSet {
+	if r := s.replicas.followed.Load(); r != nil {
+		return r.slots.Load()
 	}
+	return s.Tracking.slots.Load()
 }
 
-// Topology takes in what the server says of the slots of its cluster. Keys in a slot that the server has lost are written elsewhere from then on, and may have
-// been dropped without a word. So L1 forgets everything that came from the server. Slots that the server has gained do no harm: nothing was read from them
-// here.
-func (h *LinkHandler) Topology(topology tracking.Topology) {
-	owns := ownedBy(topology, topology.Self)
-	if before := h.owns.Swap(owns); before != nil && !owns.contains(before) {
-		h.forget(FlushTopology)
+// Replica returns the replica that reads may go to, or nil.
+func (s *Server) Replica() *Server {
+	if r := s.replicas.reading.Load(); r != nil {
+		return r.server
 	}
-	h.pool.watch.report(topology)
+	return nil
+}
+
+// MayFollowReplica reports whether a replica should push in place of this server.
+func (s *Server) MayFollowReplica() bool { return s.pool.FollowReplicas && s.pinned != nil }
+
+// FollowedReplica returns the address of the replica that pushes in place of this server, or "".
+func (s *Server) FollowedReplica() string {
+	if r := s.replicas.followed.Load(); r != nil {
+		return r.server.Node.Address
+	}
+	return ""
+}
+
+// ReplicaRejection says why the last replica was rejected as differing from this server, or returns "".
+func (s *Server) ReplicaRejection() string {
+	if err := s.replicas.checks.Last(); err != nil && len(s.replicas.known()) > 0 {
+		return err.Error()
+	}
+	return ""
+}
+
+// CanaryLag returns the canary's latest measurement, or 0.
+func (s *Server) CanaryLag() time.Duration { return time.Duration(s.canary.lag.Load()) }
+
+// FenceForRead fences this server within RemoteTimeout. After a failure the read can ask Redis: see Fenced.
+func (s *Server) FenceForRead(ctx context.Context) error {
+	since := replica.NextTick()
+	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
+	defer cancel()
+	return s.pool.timeFence(ctx, func() error {
+		_, err := s.fence(ctx, since)
+		return err
+	})
+}
+
+// fence returns once L1 has applied every write acknowledged before since, and so has the replica that is read. It returns that replica.
+func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replicaState, err error) {
+	if err = s.Tracking.fence(ctx); err != nil {
+		return nil, err
+	}
+	if r = s.replicas.reading.Load(); r != nil {
+		err = r.fence(ctx, since)
+	}
+	return r, err
+}
+
+// Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.
+// A tracking connection that is down because its replica was behind has covered nothing.
+func Fenced(err error) bool {
+	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
+}
+
+// TooFar reports whether a fence cannot help a read, because its two round trips take longer than the read's bound. Redis answers in one.
+// A read with the bound 0 is still fenced.
+func (s *Server) TooFar(bound time.Duration) bool {
+	if s.replicas.followed.Load() != nil {
+		return true // the fence would wait for a replication heartbeat
+	}
+	if bound <= 0 {
+		return false
+	}
+	roundTrip := s.Tracking.Status().RoundTrip
+	if 2*roundTrip <= bound {
+		return false
+	}
+	s.warnTooFar.Do(func() {
+		s.pool.Logger.LogAttrs(context.Background(), slog.LevelWarn,
+			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
+			slog.String("server", s.Node.Address), slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
+	})
+	return true
+}
+
+// TrackedSince reports whether every write since an instant has been pushed, except those within the bound.
+func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) bool {
+	status := s.Tracking.Status()
+	uptime := time.Since(status.Since)
+	now := localcache.Now()
+	return status.Live && s.Shard.Live() && !s.Degraded() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
 }

@@ -13,43 +13,33 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
-
-// A WrongOption is the error for a field of Options.
-type WrongOption struct {
-	Field string // such as "Redis.InitAddress"
-	text  string
-}
-
-func (e WrongOption) Error() string { return e.text }
-
-// NewWrongOption returns the error for a field whose value breaks a rule.
-func NewWrongOption(field string, value any, rule string) error {
-	return WrongOption{field, fmt.Sprintf("nearcache: Options.%s is %v: it %s", field, value, rule)}
-}
 
 // WorthWaiting reports whether a failed Open may succeed later with the same options and the same server configuration.
 // This is the only classification of start-up errors, for every topology. An unknown error is worth waiting for.
 func WorthWaiting(ctx context.Context, err error) bool {
-	_, wrong := errors.AsType[WrongOption](err)
+	_, wrong := errors.AsType[errs.OptionError](err)
 	permanent := wrong || errors.Is(err, tracking.ErrNoTracking) || errors.Is(err, tracking.ErrCredentials) || remedyFor(err) != ""
 	return !permanent && !errors.Is(ctx.Err(), context.Canceled)
 }
 
 // diagnose adds the remedy to an error of Open.
-func (p *Pool) diagnose(ctx context.Context, err error) error {
+func diagnose(ctx context.Context, c *Config, err error) error {
 	switch {
-	case errors.Is(err, tracking.ErrNoTracking) && !p.Degrade:
+	case errors.Is(err, tracking.ErrNoTracking) && !c.Degrade:
 		return fmt.Errorf("%w; or set Options.Tracking to Degrade, to run without tracking: with a test server such as miniredis, also set DegradedTTL to NoLocal; "+
 			"for a drop-in client, pass these options to Open and call goredis.AttachTo or Client.Rueidis", err)
 	case errors.Is(err, tracking.ErrNoTracking), errors.Is(err, tracking.ErrCredentials):
 		return err // it has its remedy
 	}
-	if mismatch := p.tlsMismatch(ctx, err); mismatch != nil && ctx.Err() == nil {
+	if mismatch := tlsMismatch(ctx, c, err); mismatch != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w (%w)", mismatch, err)
 	}
 	if remedy := remedyFor(err); remedy != "" {
@@ -58,26 +48,17 @@ func (p *Pool) diagnose(ctx context.Context, err error) error {
 	return err
 }
 
-// permanentReplies are the refusals of a connection that only a change of the configuration ends. Servers have no codes for most of them.
-var permanentReplies = []struct{ words, remedy string }{
-	{"DB index", "set Options.Redis.SelectDB to a database that the server has"},
-	{"SELECT is not allowed", "set Options.Redis.SelectDB to 0: the server has no other database"},
-	{"Client names cannot", "remove spaces and special characters from Options.Redis.ClientName"},
-	{"WRONGPASS", credentialsRemedy},
-	{"NOAUTH", credentialsRemedy},
-	{"NOPERM", "grant the user the ACL permission"},
-	{"DENIED", "set a password on the server, or turn protected-mode off"},
-	{"unknown command 'SENTINEL'", sentinelRemedy},
-	{"unknown command `SENTINEL`", sentinelRemedy},
-	{"unknown command", commandRemedy},
-	{"unknown subcommand", commandRemedy},
+// remedies are for the refusals of a connection that only a change of the configuration ends.
+var remedies = map[reply.Class]string{
+	reply.BadDatabase:    "set Options.Redis.SelectDB to a database that the server has",
+	reply.NoDatabases:    "set Options.Redis.SelectDB to 0: the server has no other database",
+	reply.BadClientName:  "remove spaces and special characters from Options.Redis.ClientName",
+	reply.BadCredentials: "correct Username and Password in Options.Redis, or for sentinels in Options.Redis.Sentinel",
+	reply.CommandDenied:  "grant the user the ACL permission",
+	reply.KeyDenied:      "grant the user the ACL permission",
+	reply.ProtectedMode:  "set a password on the server, or turn protected-mode off",
+	reply.UnknownCommand: "enable the command on the server, or clear the field of Options.Redis that needs it",
 }
-
-const (
-	credentialsRemedy = "correct Username and Password in Options.Redis, or for sentinels in Options.Redis.Sentinel"
-	sentinelRemedy    = "the server is not a sentinel: name sentinels in Options.Redis.InitAddress, or clear Sentinel.MasterSet"
-	commandRemedy     = "enable the command on the server, or clear the field of Options.Redis that needs it"
-)
 
 // remedyFor returns the remedy for the first cause of err that waiting cannot cure, or "" if there is none.
 func remedyFor(err error) string {
@@ -113,58 +94,54 @@ func remedyForOne(err error) string {
 		return "allow the CLIENT command on the server, or clear the field of Options.Redis that needs it"
 	case errors.Is(err, rueidis.ErrInvalidShardsRefreshInterval), errors.Is(err, rueidis.ErrInvalidTopologyRefreshInterval):
 		return "correct that field of Options.Redis"
+	case errors.Is(err, topology.ErrNotSentinel):
+		return "name sentinels in Options.Redis.InitAddress, or clear Sentinel.MasterSet"
+	case errors.Is(err, reply.RoleError{Role: reply.Sentinel}):
+		return "the server is a sentinel: set Options.Redis.Sentinel.MasterSet, which is master_set in a URL"
 	case errors.Unwrap(err) != nil:
 		return remedyFor(errors.Unwrap(err))
-	case strings.Contains(err.Error(), `role is "sentinel"`):
-		return "the server is a sentinel: set Options.Redis.Sentinel.MasterSet, which is master_set in a URL"
 	}
-	_, reply := RefusalOf(err)
-	for _, known := range permanentReplies {
-		if strings.Contains(strings.ToLower(reply), strings.ToLower(known.words)) {
-			return known.remedy
-		}
-	}
-	return ""
+	return remedies[reply.Classify(err)]
 }
 
 // tlsMismatch returns an error if only one side of the failed connection uses TLS. Such a server hangs up or stays silent, like one that is
 // unavailable. So tlsMismatch tries both ways, without credentials.
-func (p *Pool) tlsMismatch(ctx context.Context, failure error) error {
-	field, config, addresses := "Redis.TLSConfig", p.Redis.TLSConfig, p.Redis.InitAddress
-	if link, ok := errors.AsType[*tracking.LinkError](failure); ok {
-		addresses = []string{link.Address}
-	} else if p.Redis.Sentinel.MasterSet != "" {
-		field, config = "Redis.Sentinel.TLSConfig", p.Redis.Sentinel.TLSConfig
+func tlsMismatch(ctx context.Context, c *Config, failure error) error {
+	field, config, addresses := "Redis.TLSConfig", c.Redis.TLSConfig, c.Redis.InitAddress
+	if failed, ok := errors.AsType[*tracking.LinkError](failure); ok {
+		addresses = []string{failed.Address}
+	} else if c.Redis.Sentinel.MasterSet != "" {
+		field, config = "Redis.Sentinel.TLSConfig", c.Redis.Sentinel.TLSConfig
 	}
 	hungUp := slices.ContainsFunc([]error{io.EOF, syscall.ECONNRESET, syscall.EPIPE, resp.ErrSyntax}, func(kind error) bool { return errors.Is(failure, kind) })
-	if p.Redis.DialCtxFn != nil || p.Redis.DialFn != nil || config == nil && !hungUp {
+	if c.Redis.DialCtxFn != nil || c.Redis.DialFn != nil || config == nil && !hungUp {
 		return nil
 	}
 	for _, address := range addresses {
 		switch {
-		case config == nil && p.speaksTLS(ctx, address) && !p.speaksPlaintext(ctx, address):
-			return NewWrongOption(field, "nil", "must be set, because "+address+" speaks only TLS: nearcache.ParseURL sets it for rediss://")
-		case config != nil && p.speaksPlaintext(ctx, address) && !p.speaksTLS(ctx, address):
-			return NewWrongOption(field, "set", "must be nil, because "+address+" does not speak TLS")
+		case config == nil && speaksTLS(ctx, c, address) && !speaksPlaintext(ctx, c, address):
+			return errs.Option(field, "nil", "must be set, because "+address+" speaks only TLS: nearcache.ParseURL sets it for rediss://")
+		case config != nil && speaksPlaintext(ctx, c, address) && !speaksTLS(ctx, c, address):
+			return errs.Option(field, "set", "must be nil, because "+address+" does not speak TLS")
 		}
 	}
 	return nil
 }
 
-func (p *Pool) speaksTLS(ctx context.Context, address string) bool {
-	c, err := conn.Dial(ctx, rueidis.ClientOption{InitAddress: []string{address}, Dialer: p.Redis.Dialer, TLSConfig: new(tls.Config)})
+func speaksTLS(ctx context.Context, c *Config, address string) bool {
+	raw, err := conn.Dial(ctx, rueidis.ClientOption{InitAddress: []string{address}, Dialer: c.Redis.Dialer, TLSConfig: new(tls.Config)})
 	if err == nil {
-		_ = c.Close()
+		_ = raw.Close()
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return err == nil || untrusted
 }
 
-func (p *Pool) speaksPlaintext(ctx context.Context, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, p.RemoteTimeout)
+func speaksPlaintext(ctx context.Context, c *Config, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.RemoteTimeout)
 	defer cancel()
-	option := rueidis.ClientOption{InitAddress: []string{address}, Dialer: p.Redis.Dialer}
+	option := rueidis.ClientOption{InitAddress: []string{address}, Dialer: c.Redis.Dialer}
 	option.Dialer.Timeout = 0 // ctx bounds the attempt
 	_, err := conn.Identify(ctx, option)
-	return err == nil || conn.Answer(err) != ""
+	return err == nil || reply.Classify(err) != reply.None
 }

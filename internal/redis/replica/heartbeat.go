@@ -1,0 +1,92 @@
+// Package replica measures how far a replica is behind its primary, and checks that it mirrors the primary.
+//
+// A node that reads a replica compares replication offsets: see [Positions]. A node that only follows a replica's pushes asks the primary nothing, and relies on
+// replication heartbeats. One follower, the [Writer], writes them at the primary. The replica executes them in order with all other writes, and pushes them.
+// Each heartbeat names the last one that the writer has received, so every follower can compare its [Clock] with the writer's.
+package replica
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A push carries only a key, so the key holds the whole heartbeat. These names are a data format: nodes of all releases share one writer.
+const (
+	KeyPrefix       = "nearcache:beat" // of leases and heartbeats; users need it in their ACL
+	leasePrefix     = KeyPrefix + "."  // followed by the address and the run ID of the replica
+	HeartbeatPrefix = KeyPrefix + ":"  // followed by the address of the replica, a colon and the heartbeat
+
+	runIDLength    = 16 // enough to tell servers apart
+	checksumLength = 16
+)
+
+// HeartbeatsOf returns the prefix of the heartbeats for the nodes that know a replica by an address.
+func HeartbeatsOf(address string) string { return HeartbeatPrefix + address + ":" }
+
+// A Heartbeat is a replication heartbeat. Its times are on the writer's monotonic clock.
+type Heartbeat struct {
+	replica string // the run ID of the replica whose followers it serves
+	primary string // the run ID of the server that executed it
+	history string // the primary's replication ID, which changes with each promotion
+	term    string // names the period in which one node is the writer
+	number  int64
+	sent    localcache.Instant // or earlier
+	acked   int64              // the last heartbeat of the term that was pushed to the writer; 0 before the first
+	ackedAt localcache.Instant // when that push had arrived
+	slots   string             // the checksum of the primary's slots, at sent or later; "" outside a cluster
+}
+
+// ParseHeartbeat reads a key after its prefix. Times are in microseconds. In a cluster, a hash tag follows the replica, and the checksum comes last.
+func ParseHeartbeat(name string) (h Heartbeat, ok bool) {
+	parts, slots := strings.Split(name, ":"), ""
+	if len(parts) == 9 && len(parts[8]) == checksumLength {
+		parts, slots = parts[:8], parts[8]
+	}
+	if len(parts) != 8 {
+		return h, false
+	}
+	replica, _, _ := strings.Cut(parts[0], "{")
+	var numbers [4]int64
+	for i := range numbers {
+		var err error
+		if numbers[i], err = strconv.ParseInt(parts[4+i], 10, 64); err != nil || numbers[i] < 0 {
+			return h, false
+		}
+	}
+	h = Heartbeat{replica, parts[1], parts[2], parts[3], numbers[0], fromMicros(numbers[1]), numbers[2], fromMicros(numbers[3]), slots}
+	return h, h.replica != "" && h.primary != "" && h.history != "" && h.term != ""
+}
+
+// suffix returns the part of the key after the history, which the script adds.
+func (h *Heartbeat) suffix() string {
+	ackedAt := h.ackedAt.Add(time.Microsecond - 1) // rounded up, as sent is rounded down
+	name := fmt.Sprintf("%s:%d:%d:%d:%d", h.term, h.number, micros(h.sent), h.acked, micros(ackedAt))
+	if h.slots != "" {
+		name += ":" + h.slots
+	}
+	return name
+}
+
+func micros(i localcache.Instant) int64 { return time.Duration(i).Microseconds() }
+func fromMicros(n int64) localcache.Instant {
+	return localcache.Instant(time.Duration(n) * time.Microsecond)
+}
+func shortRunID(id string) string { return id[:min(len(id), runIDLength)] }
+
+// checksum stands for the primary's slots in a heartbeat, because a replica's tracking connection does not report them.
+func checksum(slots *topology.SlotSet) string {
+	words := make([]byte, 0, 8*len(slots))
+	for _, word := range slots {
+		words = binary.LittleEndian.AppendUint64(words, word)
+	}
+	hash := sha256.Sum256(words)
+	return hex.EncodeToString(hash[:checksumLength/2])
+}

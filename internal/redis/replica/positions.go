@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// ErrBehind means that a replica has not yet applied a write that its primary has acknowledged.
+var ErrBehind = errors.New("nearcache: the replica is behind its primary")
+
+// Positions maps a primary's replication offsets to instants. Once a replica has pushed everything up to an offset, its instant is a watermark.
+// The zero value is ready.
+type Positions struct {
+	mu      sync.Mutex
+	history string
+	known   []position // ascending
+}
+
+// A position says that every write acknowledged before asOf is at offset or earlier.
+type position struct {
+	offset int64
+	asOf   localcache.Instant
+}
+
+// Positions reach back further than a useful replica can lag.
+const (
+	positionsPerBound = 128
+	maxPositions      = 4 * positionsPerBound
+)
+
+// Record takes a position of the primary. bound is MaxStaleness.
+func (p *Positions) Record(asOf localcache.Instant, at tracking.Position, bound time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.history != at.History {
+		p.history, p.known = at.History, nil
+	}
+	switch next, n := (position{at.Offset, asOf}), len(p.known); {
+	case n > 0 && p.known[n-1].offset == at.Offset, n > 1 && p.known[n-1].asOf.Sub(p.known[n-2].asOf) < bound/positionsPerBound:
+		p.known[n-1] = next
+	case n == maxPositions:
+		p.known = append(slices.Delete(p.known, 0, n/2), next)
+	default:
+		p.known = append(p.known, next)
+	}
+}
+
+// Watermark returns the latest instant whose position a replica has reached. diverged means that the replica has another history.
+func (p *Positions) Watermark(replica tracking.Position) (asOf localcache.Instant, ok, diverged bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.history == "" || replica.History == "" {
+		return 0, false, false
+	}
+	n := sort.Search(len(p.known), func(i int) bool { return p.known[i].offset > replica.Offset })
+	if diverged = p.history != replica.History; diverged || n == 0 {
+		return 0, false, diverged
+	}
+	return p.known[n-1].asOf, true, false
+}
+
+// A Client sends commands to a replica, together with a query for its position. A replica can go back in time, for example when it restarts
+// from an old file. The commands then fail with ErrBehind.
+type Client struct {
+	rueidis.Client
+	Delivered *atomic.Pointer[tracking.Position] // up to which the replica has pushed; nil while unknown
+	Cluster   bool
+	noRole    atomic.Bool // the replica has refused ROLE, so INFO names the position
+}
+
+// Do is DoMulti for one command.
+func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return c.DoMulti(ctx, command)[0]
+}
+
+// DoMulti sends commands after the query for the position.
+func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	at := c.Delivered.Load() // the readers were routed here at this position or an earlier one
+	before := rueidis.Commands{c.B().Role().Build()}
+	if c.noRole.Load() {
+		before[0] = c.B().Info().Section("replication").Build()
+	}
+	if c.Cluster {
+		before = append(before, c.B().Readonly().Build()) // cheaper than to remember which connections are new
+	}
+	results := c.Client.DoMulti(ctx, append(before, commands...)...)
+	answer, err := results[0].ToAny()
+	if reply.IsNetworkError(err) {
+		return conn.FailAll(err, len(commands))
+	}
+	if send.IsUnsupported(err) {
+		c.noRole.Store(true) // the primary answers this time
+	}
+	if now, ok := reply.ParseReplication(answer); !ok || at == nil || now.Role != reply.Replica || now.Source != at.Source || now.Offset < max(at.Offset, 0) {
+		return conn.FailAll(ErrBehind, len(commands))
+	}
+	return results[len(before):]
+}

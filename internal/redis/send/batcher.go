@@ -1,0 +1,101 @@
+package send
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const (
+	maxRoundTrips = 2                     // beyond this many at once, a node is busy and batches
+	maxBatch      = 128                   // commands or fetches in a shared round trip
+	batchingTime  = 10 * time.Millisecond // how long a node batches after a write has ended beside other round trips
+)
+
+// A batcher sends the commands of concurrent callers in one pipeline. rueidis flushes as soon as it has one command, so under load
+// most of the CPU time goes to system calls. The batcher first lets the other runnable goroutines run. It never waits for a timer or a reply.
+//
+// A command is sent even if its caller has left. So only reads, deletions, and writes that outlast their caller anyway may use it.
+type batcher struct {
+	rueidis.Client // nil for a server that never batches
+	activeUntil    atomic.Int64
+
+	mu   sync.Mutex
+	next *batch // nil while nobody waits
+}
+
+type batch struct {
+	commands rueidis.Commands
+	results  []rueidis.RedisResult
+	done     chan struct{} // closed when results is set
+}
+
+// startIfBusy is called after an answered write. A lone command is faster on its own connection. Unanswered writes do not count,
+// so that reads do not queue behind the writes of a server that has paused them.
+func (b *batcher) startIfBusy(roundTrips int32) {
+	if roundTrips >= maxRoundTrips && b.Client != nil {
+		b.activeUntil.Store(int64(localcache.Now().Add(batchingTime)))
+	}
+}
+
+func (b *batcher) active() bool {
+	until := b.activeUntil.Load()
+	if until != 0 && int64(localcache.Now()) >= until {
+		b.activeUntil.CompareAndSwap(until, 0) // later callers need no clock
+		return false
+	}
+	return until != 0
+}
+
+func (b *batcher) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return b.DoMulti(ctx, command)[0]
+}
+
+func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	if err := ctx.Err(); err != nil {
+		return conn.FailAll(err, len(commands))
+	}
+	if slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return bytesOf(c) > exclusiveBytes }) { // the others would wait for it
+		return b.Client.DoMulti(ctx, commands...)
+	}
+	b.mu.Lock()
+	if b.next == nil || len(b.next.commands) >= maxBatch {
+		b.next = &batch{commands: make(rueidis.Commands, 0, 16), done: make(chan struct{})}
+	}
+	joined, first := b.next, len(b.next.commands)
+	joined.commands = append(joined.commands, commands...)
+	b.mu.Unlock()
+	switch {
+	case first > 0:
+	case ctx.Done() == nil:
+		b.send(joined)
+	default:
+		background.Go(func() { b.send(joined) })
+	}
+	select {
+	case <-joined.done:
+		return joined.results[first : first+len(commands)]
+	case <-ctx.Done():
+		return conn.FailAll(ctx.Err(), len(commands))
+	}
+}
+
+func (b *batcher) send(full *batch) {
+	runtime.Gosched()
+	b.mu.Lock()
+	if b.next == full {
+		b.next = nil
+	}
+	b.mu.Unlock()
+	full.results = b.Client.DoMulti(context.Background(), full.commands...)
+	close(full.done)
+}

@@ -1,0 +1,65 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+)
+
+// Each caller gets the replies to its own commands, also beside callers that leave.
+func TestGatheredCommandsGetTheirOwnReplies(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
+		server := memoryredis.New()
+		defer server.Close()
+		route := server.NewRoute()
+		route.SetLatency(time.Millisecond)
+		client, err := rueidis.NewClient(route.Option())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		g := &batcher{Client: client}
+		var callers sync.WaitGroup
+		for i := range maxBatch {
+			callers.Go(func() {
+				key, leaves, ctx := strconv.Itoa(i), i%3 == 0, context.Background()
+				if leaves {
+					var cancel context.CancelFunc
+					ctx, cancel = context.WithTimeout(ctx, time.Microsecond)
+					defer cancel()
+				}
+				results := g.DoMulti(ctx, client.B().Set().Key(key).Value(key).Build(), client.B().Get().Key(key).Build())
+				if got, err := results[1].ToString(); len(results) != 2 || leaves != errors.Is(err, context.DeadlineExceeded) || !leaves && got != key {
+					t.Errorf("caller %d got %d results, the last with %q, %v", i, len(results), got, err)
+				}
+			})
+		}
+		callers.Wait()
+		time.Sleep(time.Second) // the last commands arrive
+	})
+}
+
+// Gathering starts with a write beside other round trips, and ends soon after the last such write.
+func TestOnlyABusyNodeGathers(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		b := &batcher{Client: new(batcher)}
+		if b.startIfBusy(0); b.active() {
+			t.Error("a lone write starts to gather")
+		}
+		if b.startIfBusy(maxRoundTrips); !b.active() {
+			t.Error("a busy node does not gather")
+		}
+		if time.Sleep(batchingTime); b.active() {
+			t.Error("a node gathers although no write has been answered")
+		}
+	})
+}

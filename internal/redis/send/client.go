@@ -1,0 +1,228 @@
+// Package send sends commands to one Redis server. It applies the timeout, follows redirections, batches commands, and records which requests the server refuses.
+//
+// A read is retried after a network error. A write is sent again only if no server has executed it: a second attempt might undo another node's later write.
+package send
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// A Router knows the other servers of a node.
+type Router interface {
+	Slotted() bool              // the keys of one command must share a slot
+	Redirector() rueidis.Client // finds a key's server by itself; nil if there is only one server
+	Refresh()                   // the topology may have changed; it must not block
+	IsClosed() bool
+}
+
+// A Config describes a Client.
+type Config struct {
+	Address     string
+	Redis       rueidis.Client // nil without Redis
+	Pinned      *conn.Pinned   // the connections of a primary; otherwise nil
+	Replica     bool           // failed reads are not retried, because the primary answers sooner
+	SharedOnly  bool           // no command gets an exclusive connection
+	Timeout     time.Duration  // of one round trip
+	Unreachable func() bool    // reports whether the tracking connection is down too
+	CacheOf     func(key string) (prefix string)
+	Router      Router
+	Secrets     *secret.Keeper
+	Telemetry   *telemetry.Telemetry
+	Logger      *slog.Logger
+}
+
+// A Client sends commands to one server. All methods may be called from any goroutine.
+type Client struct {
+	Config
+	Name     telemetry.Server
+	Circuit  Circuit
+	Refusals Refusals
+	Batches  Sizer
+
+	batcher   batcher
+	fetches   fetchQueue
+	inFlight  atomic.Int32 // round trips
+	exclusive atomic.Int32 // see AcquireExclusive
+	slowUntil atomic.Int64 // a write has timed out less than one Timeout ago
+}
+
+// New returns a client. It does not connect.
+func New(config Config) *Client {
+	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address)}
+	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.Timeout, c.Timeout, &c.Config
+	c.fetches.send = c.fetchQueued
+	if c.Pinned != nil {
+		c.batcher.Client = c.Redis
+	}
+	return c
+}
+
+// Close closes the connections, and fails the fetches that still wait.
+func (c *Client) Close() {
+	if c.Redis != nil {
+		c.Redis.Close()
+	}
+	c.fetches.close()
+}
+
+// Healthy reports whether the server has lately answered and refused nothing. Unlike Circuit.Allow and Refusals.Allow, it uses up no attempt.
+func (c *Client) Healthy() bool {
+	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.active.Load() && !c.isSlow()
+}
+
+func (c *Client) isSlow() bool { return int64(localcache.Now()) < c.slowUntil.Load() }
+func (c *Client) markSlow()    { c.slowUntil.Store(int64(localcache.Now().Add(c.Timeout))) }
+
+// RoundTrip calls do with the timeout and a span, and redacts its error. A nil reply is no error.
+func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
+	c.inFlight.Add(1)
+	defer c.inFlight.Add(-1)
+	if ctx.Done() != nil {
+		ctx = conn.WithPromptCancel(ctx)
+	}
+	timeout := withLazyTimeout(ctx, c.Timeout)
+	defer timeout.cancel()
+	traced, span := c.Telemetry.StartRedis(timeout, operation, c.Name, commands)
+	err := c.Secrets.Redact(do(traced))
+	span.End(err)
+	switch {
+	case !reply.IsNetworkError(err):
+		c.Circuit.Close()
+	case !Expired(ctx) && (c.Unreachable() || c.Pinned.DialFailure() != nil):
+		if !connectionBroke(err) {
+			c.Circuit.open()
+		}
+		c.Router.Refresh()
+	}
+	switch {
+	case rueidis.IsRedisNil(err):
+		return nil
+	case errors.Is(err, rueidis.ErrClosing) && c.Router.IsClosed():
+		return errs.ErrClosed
+	}
+	return err
+}
+
+// connectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
+func connectionBroke(err error) bool {
+	op, ok := secret.AsType[*net.OpError](err)
+	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
+}
+
+// Read is RoundTrip with retries, because a restart of the server breaks every idle connection.
+func (c *Client) Read(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
+	return c.RoundTrip(ctx, operation, commands, func(ctx context.Context) error {
+		return Retry(ctx, func() error { return do(ctx) }, func(err error) bool {
+			_, rejected := secret.AsType[reply.HandshakeError](err)
+			return unanswered(err) && !c.Replica && !rejected
+		})
+	})
+}
+
+// unanswered reports whether another connection might answer a read that has failed.
+func unanswered(err error) bool { return reply.IsNetworkError(err) || reply.IsFromReplica(err) }
+
+// Retry calls do, and up to three more times while its error is retryable. The delays give rueidis time to drop a broken connection.
+func Retry(ctx context.Context, do func() error, retryable func(error) bool) error {
+	err := do()
+	for _, delay := range [...]time.Duration{0, time.Millisecond, 10 * time.Millisecond} {
+		if err == nil || !retryable(err) || background.Pause(ctx, delay) != nil {
+			break
+		}
+		err = do()
+	}
+	return err
+}
+
+// Once sends one command. After a redirection it sends the command to the right server, and direct is false.
+func (c *Client) Once(ctx context.Context, operation string, do func(context.Context, rueidis.Client) error) (direct bool, err error) {
+	direct = true
+	err = c.RoundTrip(ctx, operation, 1, func(ctx context.Context) error {
+		err := do(ctx, c.Redis)
+		if c.Redirects(err) {
+			direct = false
+			err = do(ctx, c.Router.Redirector())
+		}
+		return err
+	})
+	if !reply.IsNetworkError(err) {
+		c.batcher.startIfBusy(c.inFlight.Load())
+	} else if !Expired(ctx) {
+		c.markSlow()
+	}
+	return direct, err
+}
+
+// Redirects reports whether a command was not executed and must go to another server. It refreshes the topology if that may have changed.
+func (c *Client) Redirects(err error) bool {
+	if err == nil || c.Router.Redirector() == nil {
+		return false
+	}
+	if reply.Is(err, reply.Moved, reply.ReadOnly, reply.MasterDown) || conn.Misdirected(err) {
+		c.Router.Refresh()
+		return true
+	}
+	return reply.Is(err, reply.Ask)
+}
+
+// WaitForPrimary returns the client for a write that has no alternative. It waits while the server's name leads to no primary.
+func (c *Client) WaitForPrimary(redis rueidis.Client) rueidis.Client {
+	if redis == c.Redis && c.Pinned != nil {
+		return c.Pinned.Client()
+	}
+	return redis
+}
+
+// Batched returns the batcher in place of the server's own client while the node is busy with writes.
+func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
+	if redis == c.Redis && c.batcher.active() {
+		return &c.batcher
+	}
+	return redis
+}
+
+// allowsExclusive reports whether a command may have a connection to itself. rueidis then uses the caller's goroutine, which takes half the time.
+// The caller's deadline closes that connection, so a caller with little time must share: otherwise each read of a slow server would dial.
+func (c *Client) allowsExclusive(ctx context.Context) bool {
+	deadline, limited := ctx.Deadline()
+	hurried := limited && time.Until(deadline) <= c.Timeout/10
+	return !hurried && !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil
+}
+
+// AcquireExclusive reports whether a command may use an exclusive connection. Few may at a time, because these connections stay open.
+// After true, the caller must call ReleaseExclusive.
+func (c *Client) AcquireExclusive(ctx context.Context) bool {
+	if !c.allowsExclusive(ctx) {
+		return false
+	}
+	if c.exclusive.Add(1) > maxRoundTrips {
+		c.ReleaseExclusive()
+		return false
+	}
+	return true
+}
+
+// ReleaseExclusive undoes AcquireExclusive.
+func (c *Client) ReleaseExclusive() { c.exclusive.Add(-1) }
+
+// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does. The failure then concerns only that caller.
+func Expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}

@@ -1,0 +1,112 @@
+package send_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+const timeout = time.Second
+
+type router struct {
+	redirector rueidis.Client
+	refreshes  int
+}
+
+func (*router) Slotted() bool                { return false }
+func (*router) IsClosed() bool               { return false }
+func (r *router) Redirector() rueidis.Client { return r.redirector }
+func (r *router) Refresh()                   { r.refreshes++ }
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// withClient runs a test in virtual time. The client's password is an ordinary word, and its tracking connection counts as down.
+func withClient(t *testing.T, test func(*testing.T, *send.Client, *memoryredis.Route, *router)) {
+	virtualtime.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
+		server := memoryredis.New()
+		defer server.Close()
+		route, routes, secrets := server.NewRoute(), new(router), new(secret.Keeper)
+		secrets.Add("command")
+		redis, err := rueidis.NewClient(route.Option())
+		check(t, err)
+		instruments, err := telemetry.New(telemetry.Options{})
+		check(t, err)
+		c := send.New(send.Config{
+			Redis: redis, Timeout: timeout, Unreachable: func() bool { return true }, Router: routes,
+			Secrets: secrets, Telemetry: instruments, Logger: slog.New(slog.DiscardHandler),
+		})
+		defer c.Close()
+		test(t, c, route, routes)
+	})
+}
+
+func TestTimeoutOpensTheCircuitUntilAReply(t *testing.T) {
+	withClient(t, func(t *testing.T, c *send.Client, route *memoryredis.Route, routes *router) {
+		_, err := c.Set(t.Context(), "k", []byte("v"), time.Hour)
+		check(t, err)
+		route.SetLatency(2 * timeout)
+		if c.Fetch(t.Context(), "k").Err == nil || !errors.Is(c.Circuit.Allow(), send.ErrCircuitOpen) || routes.refreshes != 1 {
+			t.Fatalf("after a timeout the circuit says %v, with %d refreshes", c.Circuit.Allow(), routes.refreshes)
+		}
+		route.SetLatency(0)
+		time.Sleep(10 * timeout)
+		if first, second := c.Circuit.Allow(), c.Circuit.Allow(); first != nil || second == nil {
+			t.Fatalf("exactly one read may try the server: %v, %v", first, second)
+		}
+		fetched := c.Fetch(t.Context(), "k")
+		if value, _ := fetched.Value.ToString(); value != "v" || !c.Healthy() {
+			t.Errorf("Fetch = %q, %v; healthy: %t", value, fetched.Err, c.Healthy())
+		}
+	})
+}
+
+func TestOnceFollowsARedirection(t *testing.T) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, routes *router) {
+		routes.redirector = struct{ rueidis.Client }{}
+		direct, err := c.Once(t.Context(), "SET", func(_ context.Context, redis rueidis.Client) error {
+			if redis == routes.redirector {
+				return nil
+			}
+			return reply.HandshakeError("MOVED 1 other:6379")
+		})
+		if direct || err != nil || routes.refreshes != 1 {
+			t.Errorf("Once = %t, %v, with %d refreshes", direct, err, routes.refreshes)
+		}
+	})
+}
+
+func TestRedactedRefusalIsRecordedAndEnds(t *testing.T) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+		c.Refusals.Record(t.Context(), send.Writes, "k", c.Secrets.Redact(reply.HandshakeError("OOM command not allowed")))
+		active := c.Refusals.Active()
+		if len(active) != 1 || active[0].Reason != "memory" || strings.Contains(active[0].Answer, "command") {
+			t.Fatalf("refusals: %v", active)
+		}
+		if !send.NeedsOperator(c.Refusals.Allow(send.Writes)) || c.Refusals.Allow(send.Reads) != nil {
+			t.Error("only writes must be skipped")
+		}
+		time.Sleep(10 * time.Second)
+		c.Refusals.RecordSuccess(send.Writes)
+		if c.Refusals.Expire(t.Context()); !c.Healthy() {
+			t.Errorf("after a success: %v", c.Refusals.Active())
+		}
+	})
+}

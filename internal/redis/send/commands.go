@@ -1,0 +1,208 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// Set writes a value. direct is false if the key has moved to another server.
+func (c *Client) Set(ctx context.Context, key string, data []byte, ttl time.Duration) (direct bool, err error) {
+	return c.Once(ctx, "SET", func(ctx context.Context, redis rueidis.Client) error {
+		return c.WaitForPrimary(redis).Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
+	})
+}
+
+// Delete deletes keys that the server owns.
+func (c *Client) Delete(ctx context.Context, keys []string) error {
+	exclusive := !c.batcher.active() && c.AcquireExclusive(ctx)
+	if exclusive {
+		defer c.ReleaseExclusive()
+	}
+	_, err := c.Once(ctx, "DEL", func(ctx context.Context, redis rueidis.Client) error {
+		return c.del(ctx, redis, exclusive && redis == c.Redis, keys...)
+	})
+	return err
+}
+
+func (c *Client) del(ctx context.Context, redis rueidis.Client, exclusive bool, keys ...string) error {
+	if exclusive {
+		return c.WaitForPrimary(redis).Do(ctx, redis.B().Arbitrary("DEL").Args(keys...).Blocking()).Error()
+	}
+	if batcher := c.Batched(redis); batcher != redis {
+		// The batcher does not wait for a new primary. After these errors nothing was executed.
+		if err := batcher.Do(ctx, redis.B().Del().Key(keys...).Build()).Error(); !conn.Misdirected(err) && !reply.IsFromReplica(err) {
+			return err
+		}
+	}
+	return c.WaitForPrimary(redis).Do(ctx, redis.B().Del().Key(keys...).Build()).Error()
+}
+
+// inlineTimeout is how long DeleteInline may keep a caller whose context has ended.
+const inlineTimeout = 10 * time.Millisecond
+
+// DeleteInline deletes a key on the caller's goroutine, which saves a third of the time on a near server. After false the key may still exist.
+func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
+	if c.isSlow() || c.batcher.active() || !c.AcquireExclusive(ctx) { // a batched DEL outlasts its caller, and could remove the caller's next write
+		return false
+	}
+	defer c.ReleaseExclusive()
+	brief := withLazyTimeout(context.WithoutCancel(ctx), inlineTimeout)
+	defer brief.cancel()
+	err := c.RoundTrip(brief, "DEL", 1, func(ctx context.Context) error { return c.del(ctx, c.Redis, true, key) })
+	if reply.IsNetworkError(err) { // the timeout has closed the connection, which must not happen for each deletion
+		c.markSlow()
+	}
+	return err == nil
+}
+
+// Values reads keys in one round trip. A value is nil if its key holds no string. direct says which replies came from this server.
+func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) (values []*rueidis.RedisMessage, direct []bool, err error) {
+	if !exclusive && c.AcquireExclusive(ctx) {
+		defer c.ReleaseExclusive()
+		exclusive = true
+	}
+	if c.Router.Slotted() {
+		return c.getEach(ctx, keys, exclusive)
+	}
+	var messages []rueidis.RedisMessage
+	err = c.Read(ctx, "MGET", 1, func(ctx context.Context) (err error) {
+		var command rueidis.Completed
+		if b := c.Redis.B(); exclusive && !c.SharedOnly {
+			command, exclusive = b.Arbitrary("MGET").Args(keys...).Blocking(), false // a retry shares, because all idle connections may be broken
+		} else {
+			command = b.Mget().Key(keys...).Build()
+		}
+		messages, err = c.Redis.DoMulti(ctx, command)[0].ToArray()
+		return err
+	})
+	if err == nil && len(messages) != len(keys) {
+		err = errors.New("nearcache: MGET answered with another number of values than it was asked for")
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	values = make([]*rueidis.RedisMessage, len(keys))
+	for i := range messages {
+		if !messages[i].IsNil() {
+			values[i] = &messages[i]
+		}
+	}
+	return values, slices.Repeat([]bool{true}, len(keys)), nil
+}
+
+// getEach is Values for a cluster, where one command cannot span slots.
+func (c *Client) getEach(ctx context.Context, keys []string, exclusive bool) (values []*rueidis.RedisMessage, direct []bool, err error) {
+	get := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Get().Key(keys[i]).Build() }
+	results, direct, err := c.pipeline(ctx, c.Redis, "PIPELINE GET", c.buildAll(len(keys), get), exclusive, get)
+	if err != nil {
+		return nil, nil, err
+	}
+	values = make([]*rueidis.RedisMessage, len(keys))
+	for i, result := range results {
+		if message, err := result.ToMessage(); err == nil {
+			values[i] = &message
+		} else if !rueidis.IsRedisNil(err) && !reply.Is(err, reply.WrongType) {
+			return nil, nil, err
+		}
+	}
+	return values, direct, nil
+}
+
+// A Builder builds the command for the key at an index. It may be called again for a retry or a redirection.
+type Builder func(redis rueidis.Client, i int) rueidis.Completed
+
+func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
+	commands := make(rueidis.Commands, n)
+	for i := range commands {
+		commands[i] = build(c.Redis, i)
+	}
+	return commands
+}
+
+// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys. direct says which replies came from this server.
+func (c *Client) Each(ctx context.Context, redis rueidis.Client, operation string, n int, build Builder) (results []rueidis.RedisResult, direct []bool) {
+	results, direct = make([]rueidis.RedisResult, n), make([]bool, n)
+	var size ItemSize
+	size.record(KeyBytes, 1)
+	c.Batches.Run(ctx, n, &size, false, func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
+		commands := make(rueidis.Commands, 0, last-first)
+		for limit := c.Batches.limit(); sent < last-first && (sent == 0 || bytes < limit); sent++ {
+			commands = append(commands, build(c.Redis, first+sent))
+			bytes += bytesOf(commands[sent]) + KeyBytes
+		}
+		part, own, err := c.pipeline(ctx, redis, operation, commands, exclusive || bytes > exclusiveBytes, func(redis rueidis.Client, i int) rueidis.Completed {
+			return build(redis, first+i)
+		})
+		copy(results[first:], part)
+		copy(direct[first:], own)
+		return sent, bytes, err
+	}, func(first, last int, err error) { copy(results[first:], conn.FailAll(err, last-first)) })
+	return results, direct
+}
+
+// pipeline sends commands in one round trip, and redirected ones in a second. It retries if all commands are reads.
+func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation string, commands rueidis.Commands, exclusive bool, build Builder) (results []rueidis.RedisResult, direct []bool, err error) {
+	direct = slices.Repeat([]bool{true}, len(commands))
+	if !exclusive && redis == c.Redis && commands[0].IsReadOnly() && c.AcquireExclusive(ctx) {
+		defer c.ReleaseExclusive()
+		exclusive = true
+	}
+	roundTrip, isRetry := c.Read, false
+	if slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() }) {
+		roundTrip = c.RoundTrip
+	}
+	if exclusive && !c.SharedOnly { // one blocking command gives the whole pipeline its own connection
+		first := commands[0].Commands()
+		commands[0] = c.Redis.B().Arbitrary(first[0]).Args(first[1:]...).Blocking()
+	}
+	err = roundTrip(ctx, operation, len(commands), func(ctx context.Context) error {
+		if isRetry { // it shares a connection, and needs a new slice: a cancelled call may still read the old one
+			commands = c.buildAll(len(commands), build)
+		}
+		isRetry = true
+		results = c.redact(redis.DoMulti(ctx, commands...))
+		var moved []int
+		var again rueidis.Commands
+		for i, result := range results {
+			if err := result.Error(); reply.IsNetworkError(err) {
+				return err
+			} else if c.Redirects(err) {
+				moved, again = append(moved, i), append(again, build(c.Router.Redirector(), i))
+			}
+		}
+		if len(moved) == 0 {
+			return nil
+		}
+		for n, result := range c.redact(c.Router.Redirector().DoMulti(ctx, again...)) {
+			if err := result.Error(); reply.IsNetworkError(err) {
+				return err
+			}
+			results[moved[n]], direct[moved[n]] = result, false
+		}
+		return nil
+	})
+	return results, direct, err
+}
+
+func (c *Client) redact(results []rueidis.RedisResult) []rueidis.RedisResult {
+	for i, result := range results {
+		if err := result.Error(); c.Secrets.In(err) {
+			results[i] = rueidis.NewErrorResult(c.Secrets.Redact(err))
+		}
+	}
+	return results
+}
+
+func bytesOf(command rueidis.Completed) (bytes int64) {
+	for _, part := range command.Commands() {
+		bytes += int64(len(part))
+	}
+	return bytes
+}

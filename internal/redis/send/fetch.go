@@ -1,0 +1,159 @@
+package send
+
+import (
+	"context"
+	"slices"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Fetched is a key's value and TTL.
+type Fetched struct {
+	Value      rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
+	PTTL       int64                // as PTTL replies
+	Began      localcache.Instant   // before the request was sent
+	Redirected bool                 // another server has answered
+	Err        error
+}
+
+// A fetch is one call of Fetch.
+type fetch struct {
+	Fetched
+	key         string
+	done        chan struct{} // of a queued fetch: receives when Fetched is set
+	exclusive   bool          // uses a connection of its own
+	batched     bool          // uses the batcher
+	fromPrimary bool          // see conn.FromPrimary
+}
+
+// Fetch reads a value and its TTL in one round trip. The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
+func (c *Client) Fetch(ctx context.Context, key string) Fetched {
+	fromPrimary := conn.IsFromPrimary(ctx)
+	if !fromPrimary && c.batcher.active() {
+		return c.fetchOne(ctx, fetch{key: key, batched: true})
+	}
+	f := c.fetches.enter(key, fromPrimary)
+	if f == nil {
+		defer c.fetches.leave()
+		return c.fetchOne(ctx, fetch{key: key, exclusive: c.allowsExclusive(ctx)})
+	}
+	span := c.Telemetry.StartSharedRedis(ctx, "PIPELINE", c.Name, 2)
+	select {
+	case <-f.done:
+		fetched := f.Fetched
+		fetched.Err = c.Secrets.Redact(fetched.Err)
+		span.End(fetched.Err)
+		*f = fetch{done: f.done}
+		c.fetches.spare.Put(f)
+		return fetched
+	case <-ctx.Done():
+		span.End(ctx.Err())
+		return Fetched{Err: ctx.Err()}
+	}
+}
+
+func (c *Client) fetchOne(ctx context.Context, f fetch) Fetched {
+	if err := c.fetchAll(ctx, []*fetch{&f}); err != nil {
+		f.Err = err
+	}
+	f.Err = c.Secrets.Redact(f.Err)
+	return f.Fetched
+}
+
+func (c *Client) fetchQueued(batch []*fetch) {
+	ctx := context.Background()
+	if slices.ContainsFunc(batch, func(f *fetch) bool { return f.fromPrimary }) {
+		ctx = conn.FromPrimary(ctx)
+	}
+	deliver(batch, c.fetchAll(ctx, batch))
+}
+
+// fetchAll makes one round trip, and another for redirected keys. Its error applies to all fetches.
+func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
+	return c.Read(ctx, "PIPELINE", 2*len(batch), func(ctx context.Context) error {
+		if err := c.fetchHere(ctx, batch); err != nil {
+			return err
+		}
+		var moved []*fetch
+		for _, f := range batch {
+			if f.Redirected = c.Redirects(f.Err); f.Redirected {
+				moved = append(moved, f)
+			}
+		}
+		if len(moved) > 0 {
+			if err := fetchEach(ctx, c.Router.Redirector(), moved); err != nil {
+				return err
+			}
+		}
+		if len(batch) == 1 {
+			return batch[0].Err
+		}
+		return nil // the error of one command concerns only its reader
+	})
+}
+
+// fetchHere makes one attempt at this server. It returns only errors that a retry might cure.
+func (c *Client) fetchHere(ctx context.Context, batch []*fetch) error {
+	redis, first := c.Redis, batch[0]
+	switch {
+	case first.exclusive: // the usual miss of a lone reader
+		first.exclusive = false // a retry shares, because all idle connections may be broken
+		began, b := localcache.Now(), redis.B()
+		// Args saves the hashing that Keys does for the slot.
+		return first.take(redis.DoMulti(ctx, b.Arbitrary("GET").Args(first.key).Blocking(), b.Arbitrary("PTTL").Args(first.key).Build()), began)
+	case first.batched:
+		return fetchEach(ctx, &c.batcher, batch)
+	case len(batch) == 1 || c.Router.Slotted():
+		return fetchEach(ctx, redis, batch)
+	}
+	began, keys, commands := localcache.Now(), make([]string, len(batch)), make(rueidis.Commands, 1+len(batch))
+	for i, f := range batch {
+		keys[i], commands[1+i] = f.key, redis.B().Arbitrary("PTTL").Args(f.key).Build()
+	}
+	commands[0] = redis.B().Mget().Key(keys...).Build()
+	results := redis.DoMulti(ctx, commands...)
+	values, err := results[0].ToArray()
+	switch {
+	case reply.IsNetworkError(err):
+		return err
+	case err != nil || len(values) != len(batch): // the ACL may deny a single key
+		return fetchEach(ctx, redis, batch)
+	}
+	for i, f := range batch {
+		f.Value, f.Began = values[i], began
+		if f.PTTL, f.Err = results[1+i].AsInt64(); reply.IsNetworkError(f.Err) {
+			return f.Err
+		}
+	}
+	return nil
+}
+
+// fetchEach sends GET and PTTL for each key.
+func fetchEach(ctx context.Context, redis rueidis.Client, batch []*fetch) error {
+	began, commands := localcache.Now(), make(rueidis.Commands, 0, 2*len(batch))
+	for _, f := range batch {
+		commands = append(commands, redis.B().Get().Key(f.key).Build(), redis.B().Pttl().Key(f.key).Build())
+	}
+	results := redis.DoMulti(ctx, commands...)
+	for i, f := range batch {
+		if err := f.take(results[2*i:], began); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// take stores the replies to GET and PTTL. It returns only errors that a retry might cure.
+func (f *fetch) take(results []rueidis.RedisResult, began localcache.Instant) error {
+	var getErr, pttlErr error
+	f.Value, getErr = results[0].ToMessage()
+	f.PTTL, pttlErr = results[1].AsInt64()
+	if f.Began, f.Err = began, reply.FirstError(getErr, pttlErr); unanswered(f.Err) {
+		return f.Err
+	}
+	return nil
+}

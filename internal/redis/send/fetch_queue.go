@@ -1,0 +1,121 @@
+package send
+
+import (
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+const (
+	minFetchBatch = 32                   // a round trip takes only its share of the queue, so the next batch forms while the server answers
+	maxQueueWait  = 5 * time.Millisecond // one connection may hang while others work; this is longer than a round trip in a data center
+)
+
+// A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers' goroutines. Later ones share the next
+// round trip. Only fetches can be merged, which is why this exists beside the batcher: that one gives a fifth fewer misses per second (`bench -only miss`).
+type fetchQueue struct {
+	send  func([]*fetch) // calls deliver
+	spare sync.Pool      // of *fetch
+
+	mu      sync.Mutex
+	running int         // round trips
+	waiting []*fetch    // only while running is at least maxRoundTrips
+	overdue *time.Timer // runs while any wait
+	closed  bool
+	loops   sync.WaitGroup
+}
+
+// enter queues a fetch. After nil the caller makes the round trip itself, and then calls leave.
+func (q *fetchQueue) enter(key string, fromPrimary bool) *fetch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.running < maxRoundTrips || q.closed {
+		q.running++
+		return nil
+	}
+	f, ok := q.spare.Get().(*fetch)
+	if !ok {
+		f = &fetch{done: make(chan struct{}, 1)}
+	}
+	f.key, f.fromPrimary = key, fromPrimary
+	if q.waiting = append(q.waiting, f); len(q.waiting) == 1 {
+		q.startTimer()
+	}
+	return f
+}
+
+// leave ends a round trip, and starts the next if fetches wait.
+func (q *fetchQueue) leave() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if batch := q.next(); batch != nil {
+		q.run(batch)
+	}
+}
+
+// run sends batches until the queue is empty. The caller holds the lock.
+func (q *fetchQueue) run(batch []*fetch) {
+	q.loops.Go(func() {
+		for batch != nil {
+			q.send(batch)
+			q.mu.Lock()
+			batch = q.next()
+			q.mu.Unlock()
+		}
+	})
+}
+
+// next returns the batch that follows a round trip, or nil. The caller holds the lock.
+func (q *fetchQueue) next() []*fetch {
+	if len(q.waiting) == 0 {
+		q.running--
+		return nil
+	}
+	n := min(len(q.waiting), max(minFetchBatch, min(len(q.waiting)/maxRoundTrips, maxBatch)))
+	batch := q.waiting[:n:n]
+	if q.waiting = q.waiting[n:]; len(q.waiting) > 0 {
+		q.startTimer()
+	}
+	return batch
+}
+
+func (q *fetchQueue) startTimer() {
+	if q.overdue == nil {
+		q.overdue = time.AfterFunc(maxQueueWait, q.flushOverdue)
+	} else {
+		q.overdue.Reset(maxQueueWait)
+	}
+}
+
+// flushOverdue sends the waiting fetches although the limit of round trips is reached.
+func (q *fetchQueue) flushOverdue() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) > 0 {
+		q.running++
+		q.run(q.next())
+	}
+}
+
+// deliver wakes the readers of a batch. err is the failure of the round trip, or nil.
+func deliver(batch []*fetch, err error) {
+	for _, f := range batch {
+		if err != nil {
+			f.Err = err
+		}
+		f.done <- struct{}{}
+	}
+}
+
+// close fails the waiting fetches, and waits for the shared round trips.
+func (q *fetchQueue) close() {
+	q.mu.Lock()
+	deliver(q.waiting, errs.ErrClosed)
+	q.closed, q.waiting = true, nil
+	if q.overdue != nil {
+		q.overdue.Stop()
+	}
+	q.mu.Unlock()
+	q.loops.Wait()
+}

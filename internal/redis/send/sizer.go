@@ -1,0 +1,133 @@
+package send
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Sizes of batches.
+const (
+	MaxBatchKeys = 1000 // of one command
+	KeyBytes     = 64   // the cost of a key beside its value
+
+	firstBatchKeys  = 100 // while the size of the values is unknown
+	firstBatchBytes = 128 << 10
+	minBatchBytes   = 8 << 10
+	maxBatchBytes   = 1 << 20
+	exclusiveBytes  = 32 << 10 // a larger batch would delay the others on a shared connection
+	timeoutShare    = 4        // a batch may take this fraction of the timeout
+)
+
+// A Sizer splits a call with many keys into batches. A large command blocks the server and may exceed the timeout.
+// So a batch has as many bytes as recent ones have transferred in a fraction of the timeout.
+type Sizer struct {
+	timeout time.Duration
+	bytes   atomic.Int64 // of request and reply; 0 before the first batch
+}
+
+func (s *Sizer) limit() int64 { return cmp.Or(s.bytes.Load(), firstBatchBytes) }
+
+// adapt at most doubles or halves the limit.
+func (s *Sizer) adapt(bytes int64, took time.Duration) {
+	limit, allowed := s.limit(), s.timeout/timeoutShare
+	if took <= allowed && bytes < limit/2 {
+		return // too little to tell
+	}
+	fitting := int64(float64(bytes) * float64(allowed) / float64(max(took, 1)))
+	s.bytes.Store(min(max(fitting, limit/2, minBatchBytes), 2*limit, maxBatchBytes))
+}
+
+func (s *Sizer) timedOut() { s.bytes.Store(max(minBatchBytes, s.limit()/4)) }
+
+// Keys returns how many items of a size fit into a batch.
+func (s *Sizer) Keys(size *ItemSize) int {
+	each := size.bytes.Load()
+	if each == 0 {
+		return firstBatchKeys
+	}
+	return int(min(max(s.limit()/each, 1), MaxBatchKeys))
+}
+
+// Record learns from a round trip that has just ended.
+func (s *Sizer) Record(size *ItemSize, items int, bytes int64, began localcache.Instant) {
+	s.adapt(bytes, localcache.Now().Sub(began))
+	size.record(bytes, items)
+}
+
+// Run sends n items, one batch after the other, each with its own timeout.
+//
+// send makes the round trip for the items [first, last), or for fewer, and returns their number and bytes. fail gets the items of a failed batch,
+// or all remaining items after two failures in a row. With retry, a batch that timed out is sent again in smaller parts. Writes must not retry.
+func (s *Sizer) Run(ctx context.Context, n int, size *ItemSize, retry bool,
+	send func(first, last int, exclusive bool) (sent int, bytes int64, err error), fail func(first, last int, err error)) {
+	failures := 0
+	for first := 0; first < n; {
+		last, began := min(n, first+s.Keys(size)), localcache.Now()
+		sent, bytes, err := send(first, last, int64(last-first)*max(size.bytes.Load(), KeyBytes) > exclusiveBytes)
+		if !reply.IsNetworkError(err) {
+			s.Record(size, sent, bytes, began)
+			first, failures = first+sent, 0
+			continue
+		}
+		failures++
+		if errors.Is(err, context.DeadlineExceeded) && !Expired(ctx) {
+			s.timedOut()
+			if retry && failures == 1 && (first > 0 || sent > firstBatchKeys) {
+				continue
+			}
+		}
+		if failures > 1 || Expired(ctx) {
+			sent = n - first
+		}
+		fail(first, first+sent, err)
+		first += sent
+	}
+}
+
+// An ItemSize estimates the bytes of one cache's items. The zero value has no estimate.
+type ItemSize struct{ bytes atomic.Int64 }
+
+func (s *ItemSize) record(bytes int64, items int) {
+	each := max(bytes/int64(items), 1)
+	if before := s.bytes.Load(); before > each {
+		each = (3*before + each) / 4 // it falls slowly, because a low estimate causes timeouts
+	}
+	s.bytes.Store(each)
+}
+
+// Timeouts lets one read of many batches give up on a server after two timeouts in a row. The zero value is ready.
+type Timeouts struct {
+	mu   sync.Mutex
+	errs map[*Client][]error
+}
+
+const maxTimeouts = 2
+
+// Allow returns an error if the read should skip the server.
+func (t *Timeouts) Allow(c *Client) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errs := t.errs[c]; len(errs) >= maxTimeouts {
+		return errs[0]
+	}
+	return nil
+}
+
+// Record takes the result of a batch.
+func (t *Timeouts) Record(c *Client, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errors.Is(err, context.DeadlineExceeded) {
+		lists.Put(&t.errs, c, append(t.errs[c], err))
+	} else {
+		delete(t.errs, c)
+	}
+}

@@ -1,0 +1,58 @@
+package send
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A lazyTimeout is context.WithTimeout whose timer starts at the first call of Done. An exclusive connection only needs the deadline.
+type lazyTimeout struct {
+	context.Context // the caller's
+	deadline        time.Time
+	start           sync.Once
+	timed           atomic.Pointer[timed] // nil until Done is called
+}
+
+type timed struct {
+	context.Context
+	cancel context.CancelFunc
+}
+
+// withLazyTimeout returns a context that ends after a time, or with ctx. The caller must call cancel.
+func withLazyTimeout(ctx context.Context, after time.Duration) *lazyTimeout {
+	l := &lazyTimeout{Context: ctx, deadline: time.Now().Add(after)}
+	if sooner, ok := ctx.Deadline(); ok && sooner.Before(l.deadline) {
+		l.deadline = sooner
+	}
+	return l
+}
+
+func (l *lazyTimeout) Deadline() (deadline time.Time, ok bool) { return l.deadline, true }
+
+func (l *lazyTimeout) Done() <-chan struct{} {
+	l.start.Do(func() {
+		ctx, cancel := context.WithDeadline(l.Context, l.deadline)
+		l.timed.Store(&timed{ctx, cancel})
+	})
+	return l.timed.Load().Done()
+}
+
+// Err is nil until Done is closed, as for every context. So it needs no clock.
+func (l *lazyTimeout) Err() error { return l.inner().Err() }
+
+func (l *lazyTimeout) Value(key any) any { return l.inner().Value(key) }
+
+func (l *lazyTimeout) inner() context.Context {
+	if t := l.timed.Load(); t != nil {
+		return t
+	}
+	return l.Context
+}
+
+func (l *lazyTimeout) cancel() {
+	if t := l.timed.Load(); t != nil {
+		t.cancel()
+	}
+}

@@ -1,0 +1,105 @@
+package servers
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A Config describes a Pool. Options in the root package documents the settings.
+type Config struct {
+	Redis          rueidis.ClientOption
+	Prefixes       []string
+	MaxStaleness   time.Duration
+	RemoteTimeout  time.Duration
+	Heartbeat      time.Duration
+	Canary         time.Duration // 0 for none
+	Degrade        bool          // a server without tracking is used too
+	Freeze         bool          // L1 may be served during a disconnect
+	FollowReplicas bool
+
+	DegradedMode func() Mode             // returns the best mode for a server without tracking
+	CacheOf      func(key string) string // returns the prefix of a key's cache
+
+	Local      *localcache.Cache
+	Secrets    *secret.Keeper
+	Telemetry  *telemetry.Telemetry
+	Logger     *slog.Logger
+	Background *background.Group // stopped before Pool.Close
+	Listener   Listener
+}
+
+// A Listener receives the events of all servers. The goroutines that read pushes call it, so no method may block.
+type Listener interface {
+	// Invalidate reports a write to a key.
+	Invalidate(key string)
+	// Flushed reports that L1 has stopped serving a server's entries.
+	Flushed(FlushReason)
+	// Connected reports a new tracking connection. If resumed, L1 serves its old entries again. Otherwise the listener may refill them.
+	Connected(s *Server, resumed bool)
+	// Wake reports that awaited pushes may never come, so waiters must ask Redis again.
+	Wake()
+}
+
+// A FlushReason is why L1 is flushed, for one server or all.
+type FlushReason int
+
+// The reasons.
+const (
+	FlushReconnect FlushReason = iota // the tracking connection was lost
+	FlushOverflow                     // one push had too many keys
+	FlushAll                          // FLUSHALL or FLUSHDB
+	FlushGap                          // bus messages are missing or unknown
+	FlushManual                       // a caller asked for it
+	FlushTopology                     // a server has lost slots, or is no longer the primary
+	FlushReasons   = iota
+)
+
+// String returns the name in events and metrics.
+func (r FlushReason) String() string {
+	return [FlushReasons]string{"reconnect", "overflow", "flush_all", "gap", "manual", "topology"}[r]
+}
+
+func (c *Config) readsReplicas() bool { return c.Redis.ReadNodeSelector != nil }
+
+// trackingTimeout limits a round trip on a tracking connection.
+func (c *Config) trackingTimeout() time.Duration {
+	return max(tracking.DefaultDeadline, c.RemoteTimeout)
+}
+
+func (c *Config) serverOption(address string) rueidis.ClientOption {
+	return topology.ServerOption(c.Redis, address)
+}
+
+// checkSingleServer returns an error if the options need what a server without sentinels or a cluster cannot tell.
+func (c *Config) checkSingleServer() error {
+	if !c.FollowReplicas || len(c.Redis.Standalone.ReplicaAddress) > 0 {
+		return nil
+	}
+	return errs.Option("FollowReplicas", true, "needs to know the replicas: name them in Redis.Standalone.ReplicaAddress, or name sentinels or a node of a cluster")
+}
+
+// Warn logs an error for operators.
+func (c *Config) Warn(ctx context.Context, message string, err error) {
+	c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("error", err.Error()))
+}
+
+// warnOnce logs the error of a repeated operation, unless it equals last. A success clears last.
+func (c *Config) warnOnce(ctx context.Context, last *string, message, address string, err error) {
+	if err == nil {
+		*last = ""
+	} else if ctx.Err() == nil && err.Error() != *last {
+		*last = err.Error()
+		c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", address), slog.String("error", *last))
+	}
+}

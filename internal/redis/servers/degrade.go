@@ -1,0 +1,95 @@
+package servers
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// recoveryInterval is how often a degraded server is tried again where its tracker does not retry by itself.
+const recoveryInterval = 5 * time.Second
+
+// ModeSince returns when the mode last changed, or zero, and why the mode is not ByTracking.
+func (t *Tracking) ModeSince() (since time.Time, reason error) {
+	m := &t.server.mode
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.since, m.reason
+}
+
+func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error) {
+	if s := t.server; s.mode.degrade(connection, reason, s.pool.DegradedMode) {
+		s.pool.Listener.Wake()
+		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: L1 is degraded: the server sends no invalidations; will try again",
+			slog.String("server", s.Node.Address), slog.String("mode", s.Mode().String()), slog.String("error", reason.Error()))
+	}
+}
+
+// verify probes the live connection, and promotes or degrades the server. Without Degrade, a missing push is an error.
+func (t *Tracking) verify(ctx context.Context) error {
+	s := t.server
+	connection, up := s.mode.connection()
+	if s.Degraded() && !up {
+		return nil
+	}
+	err := t.probe(ctx)
+	switch latest, _ := s.mode.connection(); {
+	case errors.Is(err, tracking.ErrNoTracking) && latest != connection:
+		return t.verify(ctx) // the push was lost with its connection, which says nothing about the next one
+	case err == nil && s.mode.promote(connection):
+		s.pool.Listener.Wake()
+		s.pool.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: L1 is kept coherent by tracking again", slog.String("server", s.Node.Address))
+	case s.pool.Degrade && errors.Is(err, tracking.ErrNoTracking):
+		t.degrade(ctx, connection, err)
+		return nil
+	}
+	return err
+}
+
+// recoveryLoop degrades a server that starts to refuse tracking, and promotes it when tracking works again.
+func (t *Tracking) recoveryLoop(ctx context.Context) {
+	tick := time.NewTicker(retryInterval)
+	defer tick.Stop()
+	for next := time.Now().Add(recoveryInterval); ; {
+		changed := false
+		select {
+		case <-t.server.mode.changed:
+			changed = true
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		connection, up := t.server.mode.connection()
+		switch due := changed || !time.Now().Before(next); {
+		case t.source() == nil && due:
+			next = time.Now().Add(recoveryInterval)
+			_ = t.reopen(ctx) // Status has the error
+		case up && t.server.Degraded() && due:
+			next = time.Now().Add(recoveryInterval)
+			_ = t.verify(ctx)
+		case !up && !changed: // the tracker records the reason for a loss just after it reports the loss
+			if last := t.Status().LastError; errors.Is(last, tracking.ErrNoTracking) {
+				t.degrade(ctx, connection, last)
+			}
+		}
+	}
+}
+
+// UpdateDegraded moves degraded servers between ByMessages and ByTTL. L1 keeps its entries: DegradedTTL bounds them in both modes.
+func (p *Pool) UpdateDegraded() {
+	for _, s := range p.All() {
+		s.mode.ifDegraded(func() { s.mode.set(p.DegradedMode()) })
+	}
+}
+
+// FlushDegraded flushes the shards of degraded servers.
+func (p *Pool) FlushDegraded() {
+	for _, s := range p.All() {
+		if s.mode.ifDegraded(s.Shard.Flush) {
+			p.Listener.Flushed(FlushGap)
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package servers
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/probe"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A testWrite is one write whose push is awaited. Its context ends when there is nothing more to wait for.
+type testWrite struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	key    string
+	sent   localcache.Instant
+	lag    atomic.Int64 // until the push; 0 without one
+}
+
+var errTestEnded = errors.New("the test write has ended")
+
+func (w *testWrite) ended() bool { return errors.Is(context.Cause(w), errTestEnded) }
+
+// testWrites keeps the latest test write even after its end, so that a late push is not taken for an invalidation.
+type testWrites struct{ latest atomic.Pointer[testWrite] }
+
+// begin is called before the key is written. The caller defers end.
+func (ws *testWrites) begin(ctx context.Context, key string) *testWrite {
+	w := &testWrite{key: key, sent: localcache.Now()}
+	w.Context, w.cancel = context.WithCancelCause(ctx)
+	ws.latest.Store(w)
+	return w
+}
+
+// pushed reports whether a push is that of the test write, which then ends.
+func (ws *testWrites) pushed(key string) bool {
+	w := ws.latest.Load()
+	if w == nil || w.key != key {
+		return false
+	}
+	w.lag.CompareAndSwap(0, int64(max(localcache.Now().Sub(w.sent), 1)))
+	w.cancel(errTestEnded)
+	return true
+}
+
+// end ends the test write without its push.
+func (ws *testWrites) end() {
+	if w := ws.latest.Load(); w != nil {
+		w.cancel(errTestEnded)
+	}
+}
+
+// IsOwnKey reports whether a key is a probe, a canary or a replication heartbeat.
+func IsOwnKey(key string) bool {
+	return strings.Contains(key, "nearcache:probe:") || strings.Contains(key, "nearcache:canary:") || strings.HasPrefix(key, replica.KeyPrefix)
+}
+
+// newKey returns a unique key under the first prefix in a slot of the server, or "" if it finds none.
+func (t *Tracking) newKey(purpose string) string {
+	const tries = 20_000 // enough for a server that owns one in a thousand slots
+	for range tries {
+		if key := t.server.pool.prefixes.wanted()[0] + "nearcache:" + purpose + ":" + rand.Text(); t.mayOwn(key) {
+			return key
+		}
+	}
+	return ""
+}
+
+// mayOwn reports whether the server owns a key, or its slots are unknown.
+func (t *Tracking) mayOwn(key string) bool {
+	slots := t.server.slots()
+	return slots == nil || slots.Has(tracking.Slot(key))
+}
+
+// probe writes a key at the primary and waits for its push. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections
+// to two servers. A user who may not write cannot probe, and gets only a warning.
+func (t *Tracking) probe(ctx context.Context) error {
+	s, p := t.server, t.server.pool
+	primary, timeout := s, cmp.Or(p.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout) // a late proof is better than none
+	if s.Primary != nil {
+		primary, timeout = s.Primary, p.trackingTimeout()
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	key, prefix, redis := primary.Tracking.newKey("probe"), p.prefixes.wanted()[0], primary.Send.Redis
+	if key == "" {
+		p.Warn(ctx, "nearcache: tracking is not verified", errors.New("the server owns the slot of no key under the first prefix"))
+		return nil
+	}
+	write := t.probes.begin(ctx, key)
+	defer t.probes.end()
+	err := p.Secrets.Redact(probe.Write(key, func(commands ...[]string) []error {
+		// rueidis sends commands without declared keys over its first connection, which Open has made. Another one would take three more round trips.
+		build := func(command []string) rueidis.Completed { return redis.B().Arbitrary(command...).Build() }
+		return lists.Map(redis.DoMulti(ctx, lists.Map(commands, build)...), rueidis.RedisResult.Error)
+	}))
+	switch {
+	case reply.IsError(err) && !reply.IsBusy(err):
+		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)
+		return nil
+	case err != nil:
+		return fmt.Errorf("nearcache: %w", &tracking.LinkError{Address: primary.Node.Address, Step: "SET " + key, Kind: tracking.ErrLinkDown, Cause: err})
+	case s.Primary != nil:
+		<-write.Done() // a fence does not cover a replica's lag
+		err = fmt.Errorf("%w: the invalidation of a write under %q did not come from the replica %s in time", tracking.ErrNoTracking, prefix, s.Node.Address)
+	default:
+		err = t.fenceSource(write) // after a fence no push is in flight
+	}
+	if write.ended() {
+		return nil
+	}
+	if err == nil {
+		err = &tracking.LinkError{
+			Address: s.Node.Address, Step: "probe", Kind: tracking.ErrNoTracking,
+			Cause:  fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
+			Advice: "connect to the server itself: the proxy before it does not pass pushes on, or leads to several servers",
+		}
+	}
+	return fmt.Errorf("nearcache: %w", err)
+}

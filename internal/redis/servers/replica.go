@@ -1,0 +1,209 @@
+package servers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A replicaState is an open replica. It is the tracking.Handler of the replica's connection, and the replica.Follower of its heartbeat writer.
+//
+// The watermark of its shard refers to the primary's acknowledgements. It comes from replication heartbeats if the replica may be followed, and otherwise
+// from offsets. A read goes to the replica only if the watermark satisfies it beforehand. Later changes end the reader's token.
+// All other reads, and all writes and loads, go to the primary.
+type replicaState struct {
+	server, primary *Server
+	tracker         *tracking.Tracker // set before the replica is a candidate
+	clock           replica.Clock
+	delivered       atomic.Pointer[tracking.Position] // up to which it has pushed; nil while unknown
+	since           atomic.Int64                      // the localcache.Instant since which it has skipped no push
+	slots           atomic.Pointer[topology.SlotSet]  // the primary's, if the heartbeats confirm them
+	logged          string                            // the writer's last failure
+
+	mu           sync.Mutex // also held to change replicaSelector.followed to or from this replica
+	up           bool       // the connection is live, and the replica is wanted
+	skipPosition bool       // the next position may be from before a flush
+}
+
+func (r *replicaState) isFollowed() bool { return r.primary.replicas.followed.Load() == r }
+
+func (r *replicaState) Live(time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.server.Send.Circuit.Close()
+	r.up, r.skipPosition = true, false
+	r.since.Store(int64(localcache.Now()))
+	r.delivered.Store(nil)
+}
+
+func (r *replicaState) Invalidate(key string) {
+	switch {
+	case r.primary.MayFollowReplica() && strings.HasPrefix(key, replica.HeartbeatPrefix):
+		r.onHeartbeat(key)
+	case r.server.Tracking.probes.pushed(key):
+	case r.isFollowed():
+		r.primary.Tracking.Invalidate(key)
+	default:
+		r.server.pool.Listener.Invalidate(key)
+	}
+}
+
+// onHeartbeat flushes after a promotion, because the primary may have been read while it was behind. It also flushes if the primary's slots have changed.
+func (r *replicaState) onHeartbeat(key string) {
+	name, ours := strings.CutPrefix(key, replica.HeartbeatsOf(r.server.Node.Address))
+	if heartbeat, ok := replica.ParseHeartbeat(name); ours && ok {
+		answered := localcache.Instant(0)
+		if status := r.Status(); !status.Answered.IsZero() {
+			answered = localcache.At(status.Answered)
+		}
+		if r.clock.OnHeartbeat(heartbeat, r.primary.RunID(), answered, localcache.Now()) {
+			r.flush(FlushTopology)
+		}
+	}
+}
+
+// Flush follows FLUSHALL or a full resynchronization, after which the replica may have another primary.
+func (r *replicaState) Flush() { r.flush(FlushAll) }
+
+// flush drops everything that rests on the replica's earlier pushes.
+func (r *replicaState) flush(why FlushReason) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.skipPosition = true
+	r.since.Store(int64(localcache.Now()))
+	if !r.clock.Confirms(r.slots.Load()) {
+		r.slots.Store(nil) // before the flush, so that no later fill sees the old slots
+	}
+	r.forgetProgress()
+	if r.isFollowed() {
+		r.primary.Tracking.flush(why)
+		r.primary.replicas.moved.Give()
+	}
+}
+
+func (r *replicaState) Lost(err error) { r.suspend(err) }
+
+// suspend stops all use of the replica until its connection is live again.
+func (r *replicaState) suspend(why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.up = false
+	r.primary.replicas.unfollow(r, why)
+	r.forgetProgress()
+}
+
+// forgetProgress also raises the floor, because this replica or the next may be further behind. The caller holds the lock.
+func (r *replicaState) forgetProgress() {
+	r.clock.Forget()
+	r.delivered.Store(nil)
+	r.server.Shard.Suspend()
+	r.primary.replicas.floor.Raise(localcache.Now())
+}
+
+// Confirm advances the watermark only through replication heartbeats.
+func (r *replicaState) Confirm(asOf time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if watermark, ok := r.clock.Watermark(localcache.At(asOf)); ok && r.up {
+		r.advanceTo(watermark)
+		r.primary.replicas.onReplicaWatermark(r, watermark)
+	}
+}
+
+func (r *replicaState) onPosition(_ time.Time, at tracking.Position) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.skipPosition {
+		r.skipPosition = false
+		return
+	}
+	r.delivered.Store(&at)
+	r.advanceByOffset()
+}
+
+// advanceByOffset compares the replica's position with the primary's. The caller holds the lock.
+func (r *replicaState) advanceByOffset() {
+	at := r.delivered.Load()
+	if at == nil || r.primary.MayFollowReplica() {
+		return
+	}
+	if asOf, ok, diverged := r.primary.replicas.positions.Watermark(*at); diverged {
+		r.server.Shard.Suspend()
+	} else if ok && r.up {
+		r.advanceTo(asOf)
+	}
+}
+
+func (r *replicaState) advanceTo(asOf localcache.Instant) {
+	shard := r.server.Shard
+	if !shard.Live() {
+		if r.server.pool.closed.Load() {
+			return
+		}
+		shard.RenewUnconfirmed() // a restarted replica may be behind its old watermark
+	}
+	shard.Confirm(asOf)
+}
+
+// CheckReplica sees INFO with every round trip, before the reply confirms anything. An error closes the connection.
+func (r *replicaState) CheckReplica(info string) error {
+	return r.primary.replicas.checks.Check(r.server.Node.Address, reply.Info(info))
+}
+
+// fence returns once the watermark is since or later. The primary must have been fenced. The error wraps ErrBehind, or is the cause of ctx.
+func (r *replicaState) fence(ctx context.Context, since localcache.Instant) error {
+	const maxFences = 2 // one is usually enough
+	for fences := 0; !r.server.Shard.Live() || r.server.Shard.AsOf() < since; fences++ {
+		if fences == maxFences {
+			return replica.ErrBehind
+		}
+		if err := r.tracker.Fence(ctx); ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if err != nil {
+			return fmt.Errorf("%w: %v", replica.ErrBehind, err) //nolint:errorlint // it must not match ErrLinkDown, because the primary's connection is live
+		}
+	}
+	return nil
+}
+
+// keepsUp reports whether a watermark is so recent that reads within the bound need not ask the primary.
+func (r *replicaState) keepsUp(asOf localcache.Instant) bool {
+	return localcache.Now().Sub(asOf) < r.server.pool.MaxStaleness*3/4
+}
+
+// usable reports whether the replica has a watermark. One that may be followed must also keep up.
+func (r *replicaState) usable() bool {
+	return r.server.Shard.Live() && (!r.primary.MayFollowReplica() || r.keepsUp(r.server.Shard.AsOf()))
+}
+
+func (r *replicaState) Status() tracking.Status { return r.server.Tracking.Status() }
+
+func (r *replicaState) Connected() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.up
+}
+
+func (r *replicaState) HeartbeatRefused(ctx context.Context, err error) {
+	const message = "nearcache: replication heartbeats cannot be written, so no replica can be followed; the user needs +eval, +info and ~" + replica.KeyPrefix + "*"
+	if p := r.server.pool; r.primary.Shard.Live() || !errors.Is(err, conn.ErrNoRunID) { // otherwise the connections are about to move
+		p.warnOnce(ctx, &r.logged, message, r.primary.Node.Address, err)
+	}
+}
+
+func (r *replicaState) PrimaryUnreachable(err error) {
+	if r.isFollowed() {
+		r.primary.Tracking.doubt(fmt.Errorf("the primary accepts no replication heartbeats: %w", r.server.pool.Secrets.Redact(err)))
+	}
+}

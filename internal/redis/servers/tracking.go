@@ -1,0 +1,271 @@
+package servers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// An InvalidationSource reports which keys change: a tracker, a followed replica, or the bus.
+type InvalidationSource interface {
+	Fence(context.Context) error // always fails if the source cannot prove that nothing is in flight
+	Status() tracking.Status
+	Close(context.Context) error
+}
+
+// A doubtable source can be dropped on outside evidence that it misses writes.
+type doubtable interface {
+	InvalidationSource
+	Doubt(epoch uint64, evidence error)
+}
+
+// Tracking connects a server's shard to its source of invalidations. It is the tracking.Handler of a primary's connection.
+type Tracking struct {
+	server      *Server
+	own         atomic.Pointer[InvalidationSource] // the server's own; a followed replica takes precedence
+	opening     sync.Mutex                         // serializes reopen
+	slots       atomic.Pointer[topology.SlotSet]   // as last reported on the own connection
+	probes      testWrites
+	switchUntil atomic.Int64 // see Switching
+
+	mu      sync.Mutex
+	failure error // why there is no source
+	since   time.Time
+}
+
+// SetSource gives the server its own source.
+func (t *Tracking) SetSource(source InvalidationSource) { t.own.Store(&source) }
+
+// source returns the current source, or nil.
+func (t *Tracking) source() InvalidationSource {
+	if r := t.server.replicas.followed.Load(); r != nil {
+		return replicaSource{r}
+	}
+	if own := t.own.Load(); own != nil {
+		return *own
+	}
+	return nil
+}
+
+// Status returns the state of the source, or why there is none.
+func (t *Tracking) Status() tracking.Status {
+	if source := t.source(); source != nil {
+		status := source.Status()
+		if t.server.MayFollowReplica() { // its connections belong to several trackers
+			connection, _ := t.server.mode.connection()
+			status.Reconnects = max(connection, 1) - 1
+		}
+		return status
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return tracking.Status{Server: tracking.Server{Address: t.server.Node.Address}, Since: t.since, LastError: t.failure}
+}
+
+// fail records and returns why there is no source.
+func (t *Tracking) fail(err error) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.failure = err
+	return err
+}
+
+// Switching reports whether Pool.Retrack has closed a healthy connection, and the next one is still expected. That is no outage.
+func (t *Tracking) Switching() bool { return int64(localcache.Now()) < t.switchUntil.Load() }
+
+// options returns the options that the connections to primaries and replicas share.
+func (t *Tracking) options(redis rueidis.ClientOption, handler tracking.Handler) tracking.Options {
+	p := t.server.pool
+	options := tracking.Options{
+		Redis: redis, Prefixes: t.prefixes(), Handler: handler, Replica: t.server.Primary != nil,
+		Heartbeat: p.Heartbeat, Deadline: p.trackingTimeout(), Logger: p.Logger,
+	}
+	if slices.Contains(options.Prefixes, "") { // nearcache.AllKeys
+		options.Prefixes, options.All = nil, true
+	}
+	return options
+}
+
+// open connects to a primary. With Degrade, a server that refuses tracking is degraded.
+func (t *Tracking) open(ctx context.Context) error {
+	s := t.server
+	options := t.options(s.pinned.TrackingOption(), t)
+	if options.Node = s.Node.ID; s.Node.ID != "" {
+		options.Topology = t.onTopology
+	}
+	switch {
+	case s.pool.readsReplicas():
+		options.Position = s.replicas.onPrimaryPosition
+	case !s.MayFollowReplica(): // a fleet that follows replicas is too large to poll the primary's change counter
+		options.Resumed = t.Resumed
+	}
+	tracker, err := tracking.Open(ctx, options)
+	if err != nil {
+		if s.pool.Degrade && errors.Is(err, tracking.ErrNoTracking) {
+			t.degrade(ctx, 0, err)
+		}
+		return t.fail(fmt.Errorf("nearcache: %w", err))
+	}
+	t.SetSource(tracker)
+	t.retrack() // the prefixes may have changed meanwhile
+	return nil
+}
+
+// reopen is open, unless there is a source.
+func (t *Tracking) reopen(ctx context.Context) error {
+	t.opening.Lock()
+	defer t.opening.Unlock()
+	if t.source() != nil {
+		return nil
+	}
+	return t.open(ctx)
+}
+
+func (t *Tracking) close(ctx context.Context) error {
+	if source := t.source(); source != nil {
+		return source.Close(ctx)
+	}
+	return nil
+}
+
+// doubt drops the source, because the server may no longer be the right one.
+func (t *Tracking) doubt(evidence error) {
+	replicas := &t.server.replicas
+	if r := replicas.followed.Load(); r != nil {
+		replicas.needPrimary.Store(true) // also if the replica is lost meanwhile
+		replicas.fallBackToPrimary(r, evidence)
+	} else if tracker, ok := t.source().(*tracking.Tracker); ok {
+		if status := tracker.Status(); status.Live {
+			tracker.Doubt(status.Epoch, evidence)
+		}
+	}
+}
+
+func (t *Tracking) fence(ctx context.Context) error {
+	if !t.server.Degraded() {
+		return t.fenceSource(ctx)
+	}
+	_, reason := t.ModeSince()
+	err := fmt.Errorf("nearcache: L1 is degraded to %q, and there is no fence without tracking: %w", t.server.Mode(), reason)
+	if !errors.Is(err, tracking.ErrNoTracking) {
+		err = fmt.Errorf("%w: %w", tracking.ErrNoTracking, err)
+	}
+	return err
+}
+
+// fenceSource fences the source in any mode, and the next source if the node switches meanwhile.
+func (t *Tracking) fenceSource(ctx context.Context) error {
+	for {
+		source := t.source()
+		if source == nil {
+			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, t.Status().LastError)
+		}
+		if err := source.Fence(ctx); err == nil || ctx.Err() != nil || t.source() == source {
+			return err
+		}
+	}
+}
+
+// Live implements tracking.Handler.
+func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
+
+// Resumed is Live for a server that has changed nothing since the previous connection.
+func (t *Tracking) Resumed(asOf time.Time) { t.onLive(asOf, true) }
+
+func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
+	if s := t.server; !s.pool.closed.Load() && s.replicas.followed.Load() == nil {
+		s.pinned.Live()
+		t.connected(asOf, unchanged)
+	}
+}
+
+// connected lets L1 rely on a new source, unless the server is degraded.
+func (t *Tracking) connected(asOf time.Time, unchanged bool) {
+	s := t.server
+	s.Send.Circuit.Close()
+	if protects, resumed := s.mode.connected(asOf, unchanged); protects {
+		s.canary.restart()
+		s.pool.Listener.Wake()
+		s.pool.Listener.Connected(s, resumed)
+	}
+}
+
+// Invalidate implements tracking.Handler.
+func (t *Tracking) Invalidate(key string) {
+	if !t.server.canary.writes.pushed(key) && !t.probes.pushed(key) {
+		t.server.pool.Listener.Invalidate(key)
+	}
+}
+
+// Flush implements tracking.Handler. It also proves that pushes arrive.
+func (t *Tracking) Flush() {
+	t.probes.end()
+	t.flush(FlushAll)
+}
+
+// Overflow implements tracking.OverflowHandler.
+func (t *Tracking) Overflow() {
+	t.probes.end()
+	t.flush(FlushOverflow)
+}
+
+// flush empties the shards of the server and of its replica.
+func (t *Tracking) flush(why FlushReason) {
+	s := t.server
+	s.Shard.Flush()
+	if r := s.Replica(); r != nil {
+		r.Shard.Flush()
+	}
+	s.pool.Listener.Flushed(why)
+	s.canary.writes.end()
+	s.pool.Listener.Wake()
+}
+
+// Lost implements tracking.Handler.
+func (t *Tracking) Lost(err error) {
+	if t.server.replicas.followed.Load() == nil {
+		t.disconnected(err)
+	}
+}
+
+func (t *Tracking) disconnected(err error) {
+	s, closed := t.server, t.server.pool.closed.Load()
+	if failedStep(err) != conn.StepPrefixes {
+		t.switchUntil.Store(0)
+	}
+	if protected := s.mode.disconnected(err, s.pool.Freeze && !closed); protected && !closed {
+		s.pool.Listener.Flushed(FlushReconnect)
+	}
+	s.pinned.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
+	s.canary.writes.end()
+	s.pool.Listener.Wake()
+	s.pool.Refresh()
+}
+
+// Confirm implements tracking.Handler.
+func (t *Tracking) Confirm(asOf time.Time) {
+	if s := t.server; s.replicas.followed.Load() == nil {
+		s.mode.confirm(asOf)
+		s.replicas.switchToReplica(localcache.At(asOf))
+	}
+}
+
+// onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push. A gained slot does no harm.
+func (t *Tracking) onTopology(view tracking.Topology) {
+	slots := topology.OwnSlots(view)
+	if before := t.slots.Swap(slots); before != nil && !slots.Contains(before) {
+		t.flush(FlushTopology)
+	}
+	t.server.pool.watch.report(view)
+}

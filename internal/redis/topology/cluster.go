@@ -1,0 +1,82 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// NewCluster returns a source that asks the nodes of a Redis Cluster.
+func NewCluster(options Options) Source { return cluster{options} }
+
+type cluster struct{ Options }
+
+func (cluster) Kind() Kind { return Cluster }
+func (cluster) Close()     {}
+
+func (c cluster) RedirectorOption(reachable []string) rueidis.ClientOption {
+	option := withoutReplicas(c.Redis)
+	option.InitAddress = reachable
+	return option
+}
+
+// Discover asks one node after the other, until one knows slots with owners.
+func (c cluster) Discover(ctx context.Context, known []string) (tracking.Topology, error) {
+	var failures []error
+	asked := map[string]bool{"": true}
+	for _, address := range slices.Concat(known, c.Redis.InitAddress) {
+		if asked[address] {
+			continue
+		}
+		asked[address] = true
+		attempt, cancel := context.WithTimeout(ctx, c.Timeout)
+		view, err := tracking.AskTopology(attempt, ServerOption(c.Redis, address))
+		cancel()
+		switch {
+		case err != nil:
+			failures = append(failures, err)
+		case len(view.Slots) > 0:
+			return view, nil
+		}
+		if ctx.Err() != nil {
+			return tracking.Topology{}, errors.Join(append(failures, context.Cause(ctx))...)
+		}
+	}
+	if len(failures) == 0 {
+		return tracking.Topology{}, fmt.Errorf("no node of the cluster at %q owns slots: assign them first, with redis-cli --cluster create or fix", c.Redis.InitAddress)
+	}
+	return tracking.Topology{}, errors.Join(failures...)
+}
+
+// NewUnknown returns a source for one address that has not answered yet. Its first reply decides between Name and Cluster.
+func NewUnknown(options Options) Source { return &unknown{cluster: cluster{options}} }
+
+type unknown struct {
+	cluster
+	kind Kind
+}
+
+func (u *unknown) Kind() Kind { return u.kind }
+
+func (u *unknown) Discover(ctx context.Context, known []string) (tracking.Topology, error) {
+	if u.kind != Name {
+		view, err := u.cluster.Discover(ctx, known)
+		failure, _ := errors.AsType[*tracking.LinkError](err)
+		switch {
+		case err == nil:
+			u.kind = Cluster
+			return view, nil
+		case u.kind == Cluster || !reply.IsError(err) || failure == nil || failure.Step != conn.StepSlots:
+			return tracking.Topology{}, err
+		}
+		u.kind = Name // the server has said that it is in no cluster
+	}
+	return single(u.Redis.InitAddress[0], NamedReplicas(u.Redis)), nil
+}

@@ -1,0 +1,70 @@
+package topology
+
+import (
+	"context"
+	"slices"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A SlotSet is a bitmap of cluster slots.
+type SlotSet [tracking.Slots / 64]uint64
+
+// Add adds the slots from first to last, inclusive.
+func (s *SlotSet) Add(first, last int) {
+	for slot := first; slot <= last; slot++ {
+		s[slot/64] |= 1 << (slot % 64)
+	}
+}
+
+// Merge adds the slots of another set.
+func (s *SlotSet) Merge(other *SlotSet) {
+	for i, word := range other {
+		s[i] |= word
+	}
+}
+
+// Has reports whether the set has a slot.
+func (s *SlotSet) Has(slot int) bool { return s[slot/64]&(1<<(slot%64)) != 0 }
+
+// Full reports whether the set has every slot.
+func (s *SlotSet) Full() bool {
+	return !slices.ContainsFunc(s[:], func(word uint64) bool { return ^word != 0 })
+}
+
+// Contains reports whether the set has every slot of another set.
+func (s *SlotSet) Contains(other *SlotSet) bool {
+	merged := *s
+	merged.Merge(other)
+	return merged == *s
+}
+
+// OwnSlots returns the slots of the node that has reported a topology.
+func OwnSlots(view tracking.Topology) *SlotSet {
+	owned := new(SlotSet)
+	for _, r := range view.Slots {
+		if r.Primary.ID == view.Self {
+			owned.Add(r.First, r.Last)
+		}
+	}
+	return owned
+}
+
+// AskSlots asks a cluster node which slots it owns. The set is empty if another node has taken its address.
+func AskSlots(ctx context.Context, redis rueidis.Client, node tracking.Node) (*SlotSet, error) {
+	answer, err := redis.Do(ctx, redis.B().ClusterSlots().Build()).ToAny()
+	if err != nil {
+		return nil, err
+	}
+	ranges, err := resp.ParseSlots(answer, node.Address)
+	owned := new(SlotSet)
+	for _, r := range ranges {
+		if r.Primary.ID == node.ID {
+			owned.Add(r.First, r.Last)
+		}
+	}
+	return owned, err
+}

@@ -1,0 +1,67 @@
+package touch
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+const (
+	policyTTL     = 15 * time.Second
+	refusalTTL    = 10 * time.Minute       // of the policy after a refused INFO or TOUCH
+	policyRetry   = 500 * time.Millisecond // while a server has never answered
+	fleetQueryGap = 20 * time.Millisecond  // between two queries of all nodes that follow replicas, which may be thousands
+	assumedNodes  = 10                     // if the server refuses INFO
+)
+
+// A Policy is how a server evicts, and how many nodes use it.
+type Policy struct {
+	Nodes   int
+	ByUse   bool // LRU or LFU
+	expires time.Time
+}
+
+// AskPolicy reads a server's policy from INFO. ok is false if the server does not answer.
+func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) {
+	now, redis := time.Now(), s.Send.Redis
+	ctx, cancel := context.WithTimeout(ctx, s.Send.Timeout)
+	defer cancel()
+	results := redis.DoMulti(ctx, redis.B().Info().Section("memory").Build(), redis.B().Info().Section("clients").Build())
+	memory, err := results[0].ToString()
+	clients, _ := results[1].ToString()
+	if reply.IsError(err) { // a needless TOUCH is better than a missing one
+		return Policy{ByUse: true, Nodes: assumedNodes, expires: now.Add(refusalTTL)}, true
+	} else if err != nil {
+		return Policy{}, false
+	}
+	info := reply.Info(memory + "\n" + strings.TrimPrefix(clients, "txt:"))
+	nodes, ttl, name := info.Int("tracking_clients"), policyTTL, info.Field("maxmemory_policy")
+	if s.MayFollowReplica() { // such nodes track elsewhere; each has several connections, so this count is too high rather than too low
+		nodes = info.Int("connected_clients")
+		ttl = max(ttl, time.Duration(nodes)*fleetQueryGap)
+	}
+	byUse := info.Field("maxmemory") != "0" && (strings.HasSuffix(name, "-lru") || strings.HasSuffix(name, "-lfu"))
+	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), expires: now.Add(ttl)}, true
+}
+
+// refreshPolicies replaces expired policies. It returns the most nodes of any server that evicts by use, and when to call it again.
+func refreshPolicies(ctx context.Context, all []*servers.Server, old map[*servers.Server]*Policy) (policies map[*servers.Server]*Policy, nodes int, again time.Duration) {
+	policies, again = make(map[*servers.Server]*Policy, len(all)), policyTTL
+	for _, s := range all {
+		policy := old[s]
+		if (policy == nil || time.Now().After(policy.expires)) && s.Send.Redis != nil && !s.Unreachable() {
+			if answer, ok := AskPolicy(ctx, s); ok {
+				policy = &answer
+			}
+		}
+		if policies[s] = policy; policy == nil {
+			again = policyRetry
+		} else if policy.ByUse {
+			nodes = max(nodes, policy.Nodes)
+		}
+	}
+	return policies, nodes, again
+}

@@ -1,0 +1,157 @@
+// Package touch sends TOUCH for the keys that L1 answers. Redis does not see those reads, so under LRU or LFU it would evict the hottest keys first.
+package touch
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+)
+
+const (
+	fleetInterval = 125 * time.Millisecond // between two rounds of all nodes together; Redis's LRU clock ticks once a second
+	maxInterval   = time.Minute            // between two rounds of one node
+	maxKeys       = 512                    // in one round; if more keys are read, each is reported less often
+	maxBytes      = 64 << 10               // in one round
+	maxGap        = 256                    // rounds between two reports of a key
+)
+
+// A Reporter collects hits and reports them in rounds. The nodes share the work: the more there are, the longer a round takes.
+//
+// An entry of L1 stores the round in which Redis last saw its key. The first hit some rounds later queues the key. So a hit costs one comparison,
+// and the hottest keys are queued first.
+type Reporter struct {
+	due atomic.Uint32 // keys that Redis last saw before this round are queued; every hit reads it
+	_   [60]byte      // the fields below get another cache line
+
+	round atomic.Uint32 // written under the lock
+
+	mu    sync.Mutex
+	gap   uint32 // rounds between two reports of a key
+	keys  []string
+	bytes int
+
+	touched, commands, refused atomic.Uint64
+}
+
+// NewReporter returns a Reporter that wants no hits until Run is called.
+func NewReporter() *Reporter {
+	r := &Reporter{gap: 1}
+	r.round.Store(maxGap) // so that due is never 0 by accident
+	return r
+}
+
+// Wants reports whether a hit should call Queue. lastTouch is the round that the entry stores.
+func (r *Reporter) Wants(lastTouch *uint32) bool { return atomic.LoadUint32(lastTouch) < r.due.Load() }
+
+// Round returns the round to store in an entry that was just read from Redis.
+func (r *Reporter) Round() uint32 { return r.round.Load() }
+
+// Queue adds the key prefix+key to the round.
+func (r *Reporter) Queue(prefix, key string, lastTouch *uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.Wants(lastTouch) {
+		return // another reader was faster
+	}
+	atomic.StoreUint32(lastTouch, r.round.Load())
+	if size := len(prefix) + len(key); size <= maxBytes {
+		r.keys, r.bytes = append(r.keys, strings.Clone(prefix+key)), r.bytes+size
+	}
+	if r.full() {
+		r.due.Store(0)
+	}
+}
+
+func (r *Reporter) full() bool { return len(r.keys) == maxKeys || r.bytes >= maxBytes }
+
+// nextRound returns the queued keys and starts a round.
+func (r *Reporter) nextRound() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	keys, round := r.keys, r.round.Add(1)
+	if r.full() {
+		r.gap = min(2*r.gap, maxGap)
+	} else if len(keys) < maxKeys/4 && r.bytes < maxBytes/4 {
+		r.gap = max(r.gap/2, 1)
+	}
+	r.keys, r.bytes = nil, 0
+	r.due.Store(round - r.gap + 1)
+	return keys
+}
+
+// suspend queues nothing until the next round.
+func (r *Reporter) suspend() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.due.Store(0)
+	r.keys, r.bytes = nil, 0
+}
+
+// Run reports to the servers that evict by use, until ctx ends.
+func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
+	var policies map[*servers.Server]*Policy
+	for wait := fleetInterval; background.Pause(ctx, wait) == nil; {
+		var nodes int
+		if policies, nodes, wait = refreshPolicies(ctx, pool.All(), policies); nodes == 0 {
+			r.suspend()
+			continue
+		}
+		keys := r.nextRound()
+		_ = servers.Split(keys, pool.Owners(keys), func(s *servers.Server, _ []int, part []string) error {
+			if policy := policies[s]; policy != nil && policy.ByUse && !r.touch(ctx, s.Send, part) {
+				*policy = Policy{expires: time.Now().Add(refusalTTL)}
+			}
+			return nil
+		})
+		interval := min(time.Duration(nodes)*fleetInterval, maxInterval)
+		wait = interval*3/4 + rand.N(interval/2)
+	}
+}
+
+// touch reports false if the server does not allow TOUCH. TOUCH causes no invalidation. A failure is not retried: keys that are still read are queued again.
+func (r *Reporter) touch(ctx context.Context, c *send.Client, keys []string) (allowed bool) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	parts := [][]string{keys}
+	if c.Router.Slotted() {
+		parts = slices.Collect(slices.Chunk(keys, 1)) // one command cannot span slots
+	}
+	commands := make(rueidis.Commands, len(parts))
+	for i, part := range parts {
+		commands[i] = c.Redis.B().Touch().Key(part...).Build()
+	}
+	for i, result := range c.Redis.DoMulti(ctx, commands...) {
+		r.commands.Add(1)
+		switch err := result.Error(); {
+		case err == nil:
+			r.touched.Add(uint64(len(parts[i])))
+		case c.Redirects(err):
+		case send.IsUnsupported(err):
+			r.refused.Add(1)
+			c.Logger.WarnContext(ctx, "nearcache: TOUCH failed, so Redis does not see L1 hits and may evict the hottest keys first: grant the user +touch",
+				"error", c.Secrets.Redact(err).Error())
+			return false
+		default:
+			return true
+		}
+	}
+	return true
+}
+
+// Counts are the keys that were reported, the commands that took, and the commands that Redis refused.
+type Counts struct{ Keys, Commands, Refused uint64 }
+
+// Counts returns the totals since the client was opened.
+func (r *Reporter) Counts() Counts {
+	return Counts{Keys: r.touched.Load(), Commands: r.commands.Load(), Refused: r.refused.Load()}
+}
