@@ -1,26 +1,35 @@
 package client_test
 
 import (
+	"errors"
 	"go/build"
+	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
+const (
+	root   = "../../.."
+	module = "github.com/go-nearcache/nearcache"
+)
+
 // docs/architecture.md names files, and every one of them exists.
 func TestArchitectureNamesFilesThatExist(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/architecture.md")
+	page, err := os.ReadFile(root + "/docs/architecture.md")
 	Check(t, err)
 	named := 0
 	exists := func(path string) {
 		t.Helper()
 		named++
-		if _, err := os.Stat(filepath.Join("../../..", path)); err != nil {
+		if _, err := os.Stat(filepath.Join(root, path)); err != nil {
 			t.Errorf("docs/architecture.md names %s: %v", path, err)
 		}
 	}
@@ -35,40 +44,69 @@ func TestArchitectureNamesFilesThatExist(t *testing.T) {
 	}
 }
 
-// A package imports only from the lower rows of the diagram in docs/architecture.md.
+// A package imports only from the lower rows of the diagram in docs/architecture.md, which lists every package of the product.
 func TestImportsPointDown(t *testing.T) {
 	t.Parallel()
-	const module = "github.com/go-nearcache/nearcache"
-	page, err := os.ReadFile("../../../docs/architecture.md")
+	page, err := os.ReadFile(root + "/docs/architecture.md")
 	Check(t, err)
 	_, diagram, _ := strings.Cut(string(page), "```text\n")
 	diagram, _, _ = strings.Cut(diagram, "\n```")
-	rows := make(map[string]int) // by the path within the module
+	rows := make(map[string]int) // by name
 	for row, line := range strings.Split(diagram, "\n") {
 		for _, name := range strings.Fields(line)[1:] {
-			if name == "nearcache" {
-				rows[""] = row
-			} else if _, err := os.Stat("../../../internal/" + name); err == nil {
-				rows["/internal/"+name] = row
-			} else {
-				rows["/"+name] = row
+			rows[name] = row
+		}
+	}
+	packages := productPackages(t)
+	for name := range rows {
+		if _, exists := packages[name]; !exists {
+			t.Errorf("the diagram names %s, which is no package", name)
+		}
+	}
+	for name, imports := range packages {
+		row, listed := rows[name]
+		if !listed {
+			t.Errorf("the diagram omits the package %s", name)
+			continue
+		}
+		for _, imported := range imports {
+			if other, listed := rows[nameOf(imported)]; listed && strings.HasPrefix(imported, module) && other <= row {
+				t.Errorf("%s imports %s, which is not in a lower row", name, imported)
 			}
 		}
 	}
-	checked := 0
-	for path, row := range rows {
-		pkg, err := build.ImportDir("../../.."+path, 0)
-		Check(t, err)
-		for _, imported := range pkg.Imports {
-			other, ours := strings.CutPrefix(imported, module)
-			if otherRow, listed := rows[other]; ours && listed {
-				if checked++; otherRow <= row {
-					t.Errorf("%s imports %s, which is not in a lower row", module+path, imported)
-				}
-			}
+}
+
+// nameOf returns the diagram's name for an import path.
+func nameOf(importPath string) string {
+	if command, ok := strings.CutPrefix(importPath, module+"/cmd/"); ok {
+		return "cmd/" + command
+	}
+	return path.Base(importPath)
+}
+
+// productPackages returns the imports of each package of the root module, except for tests and their fixtures.
+func productPackages(t *testing.T) map[string][]string {
+	t.Helper()
+	packages := make(map[string][]string)
+	Check(t, fs.WalkDir(os.DirFS(root), ".", func(dir string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.IsDir() {
+			return err
 		}
-	}
-	if checked < len(rows) {
-		t.Errorf("only %d imports were checked", checked)
-	}
+		_, noModule := os.Stat(filepath.Join(root, dir, "go.mod"))
+		if dir != "." && (noModule == nil || dir[0] == '.' || slices.Contains([]string{"test", "testenv", "testdata"}, entry.Name())) {
+			return fs.SkipDir
+		}
+		pkg, err := build.ImportDir(filepath.Join(root, dir), 0)
+		if _, empty := errors.AsType[*build.NoGoError](err); empty {
+			return nil
+		}
+		name := nameOf(path.Join(module, dir))
+		if _, taken := packages[name]; taken {
+			t.Errorf("two packages are named %s", name)
+		}
+		packages[name] = pkg.Imports
+		return err
+	}))
+	return packages
 }
