@@ -16,29 +16,28 @@ func newBudget(maxBytes int64) budget {
 	return b
 }
 
-// Reserve takes bytes from the budget for what the caller keeps beside the entries, and gives them back if they are negative. An eighth of the budget stays for
-// entries whatever is reserved.
+// Reserve charges the budget for memory that the caller holds outside the entries. A negative number releases it. An eighth of the budget always remains for entries.
 func (c *Cache) Reserve(bytes int64) {
 	c.reserved.Add(bytes)
 	if bytes > 0 {
-		signal(c.settleRequests)
+		signal(c.drainRequests)
 	}
 }
 
-// tables is what the index, the window's history and the store take besides the entries. It needs keeping.
+// tables is the memory of the index, the ghosts and the store, without the entries. The caller holds mu.
 func (c *Cache) tables() int64 {
 	return c.index.bytes() + c.window.rejected.bytes() + c.window.evicted.bytes() + storeBytes(c.planned, c.peak)
 }
 
-// fixed is the part of MaxBytes that no entry can use. It needs keeping.
+// fixed is the part of MaxBytes that no entry can use. The caller holds mu.
 func (c *Cache) fixed() int64 {
 	return c.maxBytes - c.budget.capacity + c.reserved.Load() + c.tables()
 }
 
-// capacity is what is left for entries. It needs keeping.
+// capacity is what is left for entries. The caller holds mu.
 func (c *Cache) capacity() int64 { return max(c.maxBytes-c.fixed(), c.budget.capacity/8) }
 
-// room divides the capacity. The cache's goroutine fits the entries into room, and slack takes the fills that arrive until it runs. It needs keeping.
+// room splits the capacity. The maintenance goroutine fits the entries into room, and slack absorbs fills until it runs. The caller holds mu.
 func (c *Cache) room() (room, slack int64) {
 	const slackShare = 64
 	capacity := c.capacity()
@@ -47,8 +46,7 @@ func (c *Cache) room() (room, slack int64) {
 
 func powerOfTwoUpTo(n int64) int64 { return 1 << (bits.Len64(uint64(n)) - 1) }
 
-// allocated returns what the allocator sets aside for an object of n bytes. It asks by growing a slice, which rounds the
-// capacity up to the allocator's size class.
+// allocated returns the allocator's size class for an object of n bytes. Growing a slice rounds its capacity up to that class.
 func allocated(n int) int64 {
 	return int64(cap(append([]byte(nil), make([]byte, n)...)))
 }

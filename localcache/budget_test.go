@@ -127,8 +127,8 @@ func TestValueLargerThanTheBudget(t *testing.T) {
 }
 
 func TestFixedTablesFitTheLeastBudget(t *testing.T) {
-	for maxBytes := int64(leastMaxBytes); maxBytes <= mostMaxBytes; maxBytes *= 2 {
-		if b := newBudget(maxBytes); b.capacity-storeBytes(leastPlanned, 0) < maxBytes/2 {
+	for maxBytes := int64(smallestBudget); maxBytes <= largestBudget; maxBytes *= 2 {
+		if b := newBudget(maxBytes); b.capacity-storeBytes(minPlanned, 0) < maxBytes/2 {
 			t.Errorf("MaxBytes %d leaves %d for entries", maxBytes, b.capacity)
 		}
 	}
@@ -142,7 +142,7 @@ func TestExpiredEntriesAreSwept(t *testing.T) {
 		mortal, immortal := v.Key("mortal"), v.Key("immortal")
 		mustFill(t, v, mortal, v.Token(mortal, s), "m", Now().Add(time.Second), 1)
 		mustFill(t, v, immortal, v.Token(immortal, s), "i", Never, 1)
-		time.Sleep(tidyInterval + time.Second)
+		time.Sleep(sweepInterval + time.Second)
 		c.Wait()
 		if stats := c.Stats(); stats.Items != 1 || stats.Evictions.Expired != 1 {
 			t.Errorf("%+v", stats)

@@ -8,9 +8,8 @@ import (
 
 // Options configures a [Cache].
 type Options struct {
-	// MaxBytes is the budget of the whole cache in bytes. It covers values at the cost that their fills declare,
-	// what the package measured an entry to need besides, and the fixed tables. Zero means 64 MiB; the least is 1
-	// MiB, the most 1 TiB.
+	// MaxBytes is the budget of the whole cache in bytes. It covers the declared cost of values, the overhead of entries, and the fixed tables.
+	// Zero means 64 MiB. The minimum is 1 MiB, and the maximum is 1 TiB.
 	//
 	// The fixed tables are ristretto's queue (290 KiB), the generations of the stripes (8 KiB to 512 KiB) and the recent invalidations (40 KiB).
 	// The index and ristretto's maps and counters grow with the number of entries, by about 220 bytes each.
@@ -19,8 +18,8 @@ type Options struct {
 
 const (
 	defaultMaxBytes = 64 << 20
-	leastMaxBytes   = 1 << 20
-	mostMaxBytes    = 1 << 40
+	smallestBudget  = 1 << 20
+	largestBudget   = 1 << 40
 )
 
 func (o Options) withDefaults() Options {
@@ -31,18 +30,18 @@ func (o Options) withDefaults() Options {
 }
 
 func (o Options) validate() error {
-	if o.MaxBytes < leastMaxBytes || o.MaxBytes > mostMaxBytes {
+	if o.MaxBytes < smallestBudget || o.MaxBytes > largestBudget {
 		return fmt.Errorf("localcache: Options.MaxBytes is %d; it must be 0 for the default of %d, or from %d to %d",
-			o.MaxBytes, int64(defaultMaxBytes), int64(leastMaxBytes), int64(mostMaxBytes))
+			o.MaxBytes, int64(defaultMaxBytes), int64(smallestBudget), int64(largestBudget))
 	}
 	return nil
 }
 
-// lastEpoch is one for the process: an epoch identifies its shard and cache, too.
+// lastEpoch is process-wide, so an epoch also identifies its shard and cache.
 var lastEpoch atomic.Uint64
 
-// Cache is one byte budget of entries of any types. Values are read and filled through a [View]; what may be served is
-// ruled by [Shard]. All methods of all three may be called from any goroutine.
+// Cache holds entries of any type under one byte budget. A [View] reads and fills values, and a [Shard] decides which may be served.
+// All three types are safe for concurrent use.
 type Cache struct {
 	// Read by every hit and written seldom.
 	index    index
@@ -54,7 +53,7 @@ type Cache struct {
 
 	_ [64]byte
 
-	keeping sync.Mutex // guards every change of the index, and the fields down to recent
+	mu      sync.Mutex // guards every change of the index, and the fields down to recent
 	entries int
 	bytes   int64 // the cost of the entries
 	window  window
@@ -67,30 +66,29 @@ type Cache struct {
 	peak      int    // the most entries that it has held
 	halfFull  bool   // whether eviction is near enough for frequencies to matter
 
-	departed [departures]uint64
-	fills    [fillResults]uint64
-	evicted  [causes]uint64
-	absent   [causes]uint64
+	removed [removalReasons]uint64
+	fills   [fillResults]uint64
+	evicted [causes]uint64
+	absent  [causes]uint64
 
 	recent recentInvalidations
 
-	mu          sync.Mutex          // guards the replacement of shards and closedViews
-	closedViews map[uint32]struct{} // whose entries may still be there
+	shardsMu    sync.Mutex          // guards the replacement of shards and closedViews
+	closedViews map[uint32]struct{} // closed views that may still have entries
 
-	// before is called by each fill and invalidation when it is about to take keeping. Tests stop there.
-	before func(Key)
+	// beforeLock is a test hook. Each fill and invalidation calls it before locking mu.
+	beforeLock func(Key)
 
-	store *store // belongs to the cache's goroutine
+	store *store // belongs to the maintenance goroutine
 
-	tidyRequests, settleRequests chan struct{}
+	sweepRequests, drainRequests chan struct{}
 	waitBegins, waitEnds         chan struct{}
 	stop                         chan struct{}
-	working                      sync.WaitGroup
+	wg                           sync.WaitGroup
 	closing                      sync.Once
 }
 
-// New returns an empty cache, or an error that names the option that is wrong. The cache owns three goroutines until
-// [Cache.Close].
+// New returns an empty cache, or an error that names the invalid option. The cache owns three goroutines until [Cache.Close].
 func New(o Options) (*Cache, error) {
 	o = o.withDefaults()
 	if err := o.validate(); err != nil {
@@ -98,24 +96,24 @@ func New(o Options) (*Cache, error) {
 	}
 	budget := newBudget(o.MaxBytes)
 	c := &Cache{
-		index:          newIndex(o.MaxBytes),
-		stripes:        make([]atomic.Uint64, budget.stripes),
-		maxBytes:       o.MaxBytes,
-		budget:         budget,
-		planned:        leastPlanned,
-		closedViews:    make(map[uint32]struct{}),
-		before:         func(Key) {},
-		tidyRequests:   make(chan struct{}, 1),
-		settleRequests: make(chan struct{}, 1),
-		waitBegins:     make(chan struct{}),
-		waitEnds:       make(chan struct{}),
-		stop:           make(chan struct{}),
+		index:         newIndex(o.MaxBytes),
+		stripes:       make([]atomic.Uint64, budget.stripes),
+		maxBytes:      o.MaxBytes,
+		budget:        budget,
+		planned:       minPlanned,
+		closedViews:   make(map[uint32]struct{}),
+		beforeLock:    func(Key) {},
+		sweepRequests: make(chan struct{}, 1),
+		drainRequests: make(chan struct{}, 1),
+		waitBegins:    make(chan struct{}),
+		waitEnds:      make(chan struct{}),
+		stop:          make(chan struct{}),
 	}
 	c.window.init()
 	c.window.plan(c.planned)
-	c.store = openStore(c.planned, c.left)
+	c.store = openStore(c.planned, c.onStoreExit)
 	c.shards.Store(&shardTable{})
-	c.working.Go(c.tend)
+	c.wg.Go(c.maintain)
 	return c, nil
 }
 
@@ -125,8 +123,8 @@ func (c *Cache) stripe(k Key) *atomic.Uint64 {
 
 func (c *Cache) closed() bool { return c.shards.Load() == nil }
 
-// Wait returns when the background work that earlier calls have caused is done: dead entries are swept, and ristretto has applied the deletions and
-// judged the entries that were due. Reads do not need it, because a fill is visible when it returns. It is for tests and measurements.
+// Wait blocks until the background work of earlier calls is done: dead entries are swept, and ristretto has applied the deletions and due admissions.
+// It is for tests and measurements. Reads do not need it, because a fill is visible when it returns.
 func (c *Cache) Wait() {
 	select {
 	case c.waitBegins <- struct{}{}:
@@ -135,22 +133,21 @@ func (c *Cache) Wait() {
 	}
 }
 
-// Close drops everything and stops the cache's goroutines. It may be called at any time and more than once, and returns
-// when the cache is closed. Operations that are under way end normally; afterwards Get misses, Fill is refused and
-// Invalidate does nothing.
+// Close drops all entries and waits for the cache's goroutines to stop. It may be called at any time, and more than once.
+// Operations in progress end normally. Afterwards Get misses, Fill is refused and Invalidate does nothing.
 func (c *Cache) Close() {
 	c.closing.Do(func() {
-		c.mu.Lock()
+		c.shardsMu.Lock()
 		c.shards.Store(nil)
-		c.mu.Unlock()
+		c.shardsMu.Unlock()
 
 		close(c.stop)
-		c.working.Wait()
+		c.wg.Wait()
 		for _, p := range c.pages() {
-			c.visit(p, func(e *header) { c.drop(e, departedFlushed) })
+			c.visit(p, func(e *header) { c.drop(e, removedFlushed) })
 		}
-		c.keeping.Lock()
-		defer c.keeping.Unlock()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		c.backlog = backlog{}
 	})
 }

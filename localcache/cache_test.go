@@ -11,7 +11,7 @@ import (
 )
 
 func TestOptions(t *testing.T) {
-	for _, maxBytes := range []int64{-1, math.MinInt64, 1, leastMaxBytes - 1, mostMaxBytes + 1, math.MaxInt64} {
+	for _, maxBytes := range []int64{-1, math.MinInt64, 1, smallestBudget - 1, largestBudget + 1, math.MaxInt64} {
 		c, err := New(Options{MaxBytes: maxBytes})
 		if err == nil {
 			c.Close()
@@ -24,7 +24,7 @@ func TestOptions(t *testing.T) {
 			}
 		}
 	}
-	for _, maxBytes := range []int64{0, leastMaxBytes, 10_000_001} {
+	for _, maxBytes := range []int64{0, smallestBudget, 10_000_001} {
 		c, _ := open(t, Options{MaxBytes: maxBytes})
 		want := maxBytes
 		if want == 0 {
@@ -92,7 +92,7 @@ func TestCloseDuringEverything(t *testing.T) {
 		rounds = 10
 	}
 	for range rounds {
-		c, err := New(Options{MaxBytes: leastMaxBytes})
+		c, err := New(Options{MaxBytes: smallestBudget})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,10 +113,10 @@ func TestCloseDuringEverything(t *testing.T) {
 				}
 			},
 			func(Key) { c.Wait() },
-			func(Key) { c.Reserve(leastMaxBytes); c.Reserve(-leastMaxBytes) },
+			func(Key) { c.Reserve(smallestBudget); c.Reserve(-smallestBudget) },
 			func(Key) { c.Stats(); v.Lookups() },
 			func(Key) { s.Renew(Now()); s.Confirm(Now()); s.Freeze() },
-			func(Key) { signal(c.tidyRequests) },
+			func(Key) { signal(c.sweepRequests) },
 			func(k Key) {
 				if k.lo%1000 == 0 {
 					NewView[int](c, "w").Get(k, 0, 0)
@@ -167,7 +167,7 @@ func TestCloseDuringFillAndInvalidation(t *testing.T) {
 }
 
 func TestStatsAddUp(t *testing.T) {
-	c, s := open(t, Options{MaxBytes: leastMaxBytes})
+	c, s := open(t, Options{MaxBytes: smallestBudget})
 	v := NewView[int](c, "v")
 	var wg sync.WaitGroup
 	var results [fillResults]atomic.Uint64
@@ -242,7 +242,7 @@ func TestInstant(t *testing.T) {
 
 // bytesOf is what the cache takes without entries.
 func bytesOf(c *Cache) int64 {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return c.fixed()
 }

@@ -33,7 +33,7 @@ func TestCarry(t *testing.T) {
 	}
 	// What is carried while an invalidation is under way is worthless when that is over.
 	b := &breakpoints{set: map[Key]*breakpoint{}}
-	c.before = b.before
+	c.beforeLock = b.before
 	finish := b.run(k, func() { view.Invalidate(k, Tracking) })
 	token = view.Token(k, shard)
 	if view.Carry(k, token) == nil {

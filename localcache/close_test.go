@@ -48,7 +48,7 @@ func TestViewClose(t *testing.T) {
 // Views are closed while they are used, and then the cache.
 func TestViewCloseDuringEverything(t *testing.T) {
 	for range 10 {
-		c, s := open(t, Options{MaxBytes: leastMaxBytes})
+		c, s := open(t, Options{MaxBytes: smallestBudget})
 		var running sync.WaitGroup
 		for range 4 {
 			v := NewView[string](c, "v")
@@ -75,8 +75,8 @@ func TestViewCloseDuringEverything(t *testing.T) {
 func TestReserve(t *testing.T) {
 	c, _ := open(t, Options{})
 	capacityOf := func() int64 {
-		c.keeping.Lock()
-		defer c.keeping.Unlock()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		return c.capacity()
 	}
 	before, capacity := c.Stats().Bytes, capacityOf()
@@ -84,11 +84,11 @@ func TestReserve(t *testing.T) {
 	if got := c.Stats().Bytes; got != before+1000 || capacityOf() != capacity-1000 {
 		t.Errorf("%d bytes after %d, and %d for entries after %d", got, before, capacityOf(), capacity)
 	}
-	c.Reserve(mostMaxBytes)
+	c.Reserve(largestBudget)
 	if capacityOf() != c.budget.capacity/8 {
 		t.Errorf("%d bytes are left for entries", capacityOf())
 	}
-	c.Reserve(-mostMaxBytes - 1000)
+	c.Reserve(-largestBudget - 1000)
 	if got := c.Stats().Bytes; got != before {
 		t.Errorf("%d bytes, %d before", got, before)
 	}

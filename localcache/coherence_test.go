@@ -323,7 +323,7 @@ func TestNoWayBackToAnEarlierFill(t *testing.T) {
 
 // What is filled to be read much later stays while other keys are written, whose stripes it shares.
 func TestInvalidationsOfOtherKeysTakeNothing(t *testing.T) {
-	c, s := open(t, Options{MaxBytes: leastMaxBytes}) // with few stripes
+	c, s := open(t, Options{MaxBytes: smallestBudget}) // with few stripes
 	v := NewView[string](c, "v")
 	keys := make([]Key, 300)
 	for i := range keys {

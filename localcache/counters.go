@@ -7,36 +7,35 @@ import (
 	"unsafe"
 )
 
-// A tally counts what the reads of a view found, in cells, so that readers of one key seldom write to one cache line of the processor.
-type tally struct {
-	// cells are there from the first hit on, which grown tells: a client may have thousands of caches that nobody reads. They are written once.
-	cells []tallyCell
+// lookupCounters count the read results of a view. They are striped, so readers of one key seldom write to the same CPU cache line.
+type lookupCounters struct {
+	// cells is allocated once, at the first hit, because a client may have thousands of unread caches. grown publishes it.
+	cells []counterCell
 	grown atomic.Bool
-	first tallyCell
+	first counterCell
 }
 
-// A tallyCell fills one cache line.
-type tallyCell struct {
+// A counterCell fills one cache line.
+type counterCell struct {
 	found [results]atomic.Uint64
 	_     [64 - 8*results]byte
 }
 
-// grow makes several times as many cells as there are processors, so that two of them seldom meet in one.
-func (t *tally) grow() {
-	t.cells = make([]tallyCell, min(max(64, 8*runtime.GOMAXPROCS(0)), 1024))
+// grow allocates several cells per processor, so processors seldom share a cell.
+func (t *lookupCounters) grow() {
+	t.cells = make([]counterCell, min(max(64, 8*runtime.GOMAXPROCS(0)), 1024))
 	t.grown.Store(true)
 }
 
-func (t *tally) cell() *tallyCell {
+func (t *lookupCounters) cell() *counterCell {
 	if !t.grown.Load() {
 		return &t.first
 	}
 	return t.pick()
 }
 
-// pick goes by the address of the caller's stack. Goroutines that run at the same time have different ones, so they seldom
-// write to one cache line, even if all of them read one key.
-func (t *tally) pick() *tallyCell {
+// pick chooses a cell by the caller's stack address. Concurrent goroutines have different stacks, so they seldom share a cell even when they read one key.
+func (t *lookupCounters) pick() *counterCell {
 	var here byte
 	stack := uint64(uintptr(unsafe.Pointer(&here))) / smallestStack
 	i, _ := bits.Mul64(stack*goldenRatio, uint64(len(t.cells))) // the upper bits, which differ most
@@ -44,7 +43,7 @@ func (t *tally) pick() *tallyCell {
 }
 
 // all yields every cell that has been used.
-func (t *tally) all(yield func(*tallyCell) bool) {
+func (t *lookupCounters) all(yield func(*counterCell) bool) {
 	if !yield(&t.first) || !t.grown.Load() {
 		return
 	}

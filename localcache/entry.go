@@ -14,7 +14,7 @@ type entry[V any] struct {
 // typed returns the entry of a header that belongs to a view of V: its address is the entry's, since the header comes first.
 func typed[V any](h *header) *entry[V] { return (*entry[V])(unsafe.Pointer(h)) }
 
-// header is one cache line of the processor, and immutable but for its links and its count of hits.
+// header fills one CPU cache line. It is immutable except for its list pointers and hit count.
 type header struct {
 	hi, lo   uint64  // the key
 	origin   origin  // the shard and its epoch, from the token
@@ -22,8 +22,7 @@ type header struct {
 
 	newer, older *header // in the window, and nil outside of it
 
-	// seen is when the entry was filled, and in the low bits the hits that the store has not been told of. Reads count them without a lock. A count
-	// that is lost does no harm.
+	// seen holds the fill time and, in the low bits, the hits not yet reported to the store. Reads count without a lock; a lost hit is harmless.
 	seen atomic.Uint64
 
 	view   uint32
@@ -31,33 +30,33 @@ type header struct {
 }
 
 const (
-	hitBits  = 2
-	mostHits = 1<<hitBits - 1
+	hitBits = 2
+	maxHits = 1<<hitBits - 1
 
 	weightUnit = 8
 
-	// mostCost is the most that one entry can be charged.
-	mostCost = weightUnit * (1<<30 - 1)
+	// maxCost is the most that one entry can be charged.
+	maxCost = weightUnit * (1<<30 - 1)
 )
 
-func weigh(cost int64) uint32 { return uint32((cost + weightUnit - 1) / weightUnit) }
+func weightOf(cost int64) uint32 { return uint32((cost + weightUnit - 1) / weightUnit) }
 
 func (h *header) key() Key        { return Key{hi: h.hi, lo: h.lo} }
 func (h *header) cost() int64     { return int64(h.weight) * weightUnit }
 func (h *header) filled() Instant { return Instant(h.seen.Load() >> hitBits) }
-func (h *header) hits() int       { return int(h.seen.Load() & mostHits) }
+func (h *header) hits() int       { return int(h.seen.Load() & maxHits) }
 
 // hit counts a hit. The count saturates, so the readers of a hot key do not write to its cache line.
 func (h *header) hit() {
-	if seen := h.seen.Load(); seen&mostHits != mostHits {
+	if seen := h.seen.Load(); seen&maxHits != maxHits {
 		h.seen.Store(seen + 1)
 	}
 }
 
-// takeHits takes at most so many hits off the count, and returns how many it took.
-func (h *header) takeHits(most uint64) int {
+// takeHits subtracts up to limit hits from the count, and returns how many it subtracted.
+func (h *header) takeHits(limit uint64) int {
 	seen := h.seen.Load()
-	taken := min(seen&mostHits, most)
+	taken := min(seen&maxHits, limit)
 	if taken > 0 {
 		h.seen.Store(seen - taken)
 	}
@@ -68,24 +67,24 @@ func (h *header) takeHits(most uint64) int {
 type origin uint64
 
 const (
-	shardBits  = 16
-	mostShards = 1 << shardBits
+	shardBits = 16
+	maxShards = 1 << shardBits
 )
 
 func originOf(epoch uint64, shard uint32) origin { return origin(epoch<<shardBits | uint64(shard)) }
 
 func (o origin) epoch() uint64 { return uint64(o) >> shardBits }
-func (o origin) shard() int    { return int(o % mostShards) }
+func (o origin) shard() int    { return int(o % maxShards) }
 
-// departure is why an entry left.
-type departure uint8
+// removalReason is why an entry left.
+type removalReason uint8
 
 const (
-	departedCapacity    departure = iota // evicted by the store
-	departedExpired                      // its deadline had passed
-	departedRejected                     // not admitted by the store, or shed before it could judge
-	departedInvalidated                  // by Invalidate
-	departedFlushed                      // of an epoch that has ended, or of a view or cache that was closed
-	departedReplaced                     // a later fill took its place
-	departures
+	removedCapacity    removalReason = iota // evicted by the store
+	removedExpired                          // its deadline had passed
+	removedRejected                         // not admitted by the store, or shed before it could judge
+	removedInvalidated                      // by Invalidate
+	removedFlushed                          // of an epoch that has ended, or of a view or cache that was closed
+	removedReplaced                         // a later fill took its place
+	removalReasons
 )

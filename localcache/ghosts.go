@@ -2,7 +2,7 @@ package localcache
 
 import "math/bits"
 
-// Ghosts are fingerprints of keys that have left lately. A key is forgotten when a later one takes its slot.
+// ghosts are fingerprints of recently removed keys. A later key overwrites an earlier one in the same slot.
 type ghosts []uint32
 
 // newGhosts remembers a quarter as many keys as the cache has entries.
@@ -15,10 +15,10 @@ func (g ghosts) slot(k Key) *uint32 {
 	return &g[i]
 }
 
-func (g ghosts) note(k Key) { *g.slot(k) = uint32(k.lo) | 1 }
+func (g ghosts) add(k Key) { *g.slot(k) = uint32(k.lo) | 1 }
 
-// had reports whether k is remembered, and forgets it.
-func (g ghosts) had(k Key) bool {
+// remove reports whether k is remembered, and forgets it.
+func (g ghosts) remove(k Key) bool {
 	slot := g.slot(k)
 	if *slot != uint32(k.lo)|1 {
 		return false

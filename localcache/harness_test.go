@@ -34,7 +34,7 @@ func mustFill[V any](t testing.TB, v *View[V], k Key, token Token, value V, dead
 
 // sweep runs the periodic sweep now.
 func sweep(c *Cache) {
-	signal(c.tidyRequests)
+	signal(c.sweepRequests)
 	c.Wait()
 }
 
@@ -49,8 +49,8 @@ func checkBooks(t testing.TB, c *Cache) {
 
 func auditBooks(c *Cache) string {
 	stats := c.Stats()
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	held := map[*header]bool{}
 	for e := c.window.oldest(); e != &c.window.end; e = e.newer {
 		held[e] = true
@@ -81,10 +81,10 @@ func auditBooks(c *Cache) string {
 			stats.Bytes-c.fixed(), bytes, c.window.bytes, storedBytes, c.backlog.deletedBytes)
 	}
 	e, i := stats.Evictions, stats.Invalidations
-	departed := e.Capacity + e.Expired + e.Rejected + e.Flushed + e.Replaced +
+	removed := e.Capacity + e.Expired + e.Rejected + e.Flushed + e.Replaced +
 		i.Tracking.Evicted + i.Broadcast.Evicted + i.Local.Evicted
-	if stats.Fills.Accepted != uint64(stats.Items)+departed {
-		return fmt.Sprintf("%d fills, but %d items and %d departures: %+v", stats.Fills.Accepted, stats.Items, departed, stats)
+	if stats.Fills.Accepted != uint64(stats.Items)+removed {
+		return fmt.Sprintf("%d fills, but %d items and %d departures: %+v", stats.Fills.Accepted, stats.Items, removed, stats)
 	}
 	return ""
 }
@@ -133,7 +133,7 @@ func openWithBreakpoints(t testing.TB) (*Cache, *Shard, *breakpoints) {
 	t.Helper()
 	c, s := open(t, Options{})
 	b := &breakpoints{set: map[Key]*breakpoint{}}
-	c.before = b.before
+	c.beforeLock = b.before
 	return c, s, b
 }
 

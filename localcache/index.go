@@ -7,17 +7,16 @@ import (
 	"unsafe"
 )
 
-// An index finds entries by their keys. Reads take no lock. Changes are made under [Cache.keeping].
+// An index finds entries by their keys. Reads take no lock. Changes are made under [Cache.mu].
 //
-// It is an extendible hash table: a directory of pages, in which several places may name one page. A page that is full is split in two, so
-// the index grows by a few KiB at a time and nobody waits for all of it to be copied. A reader who still holds the page from before a split
-// sees what was there when the read began.
+// It is an extendible hash table: a directory in which several slots may point to one page. A full page is split in two, so the index grows
+// by a few KiB at a time and is never copied whole. A reader that holds a page from before a split sees the state at the start of its read.
 type index struct {
 	directory []atomic.Pointer[page]
 	pages     []*page
 }
 
-// A page fills 4 KiB with the eight bytes that the allocator adds, and its buckets begin where cache lines of the processor do.
+// A page fills 4 KiB, including the allocator's eight bytes. Its buckets are aligned to CPU cache lines.
 type page struct {
 	number  uint32 // in index.pages
 	depth   uint8  // how many low bits of the address all entries of the page share
@@ -30,11 +29,11 @@ const (
 	bucketEntries = 7
 	pageBytes     = 4 << 10
 
-	// directoryShare is how many bytes of the cache's budget go to one place of the directory: about as many as the least entries of one page need.
+	// directoryShare is the budget in bytes per directory slot: about the cost of a page of the smallest entries.
 	directoryShare = 16 << 10
 )
 
-// A bucket fills one cache line of the processor. Each entry has a byte in tags, which is 0 if there is no entry.
+// A bucket fills one CPU cache line. Each entry has a byte in tags, which is 0 if there is no entry.
 type bucket struct {
 	tags    atomic.Uint64
 	entries [bucketEntries]atomic.Pointer[header]
@@ -48,13 +47,13 @@ func newIndex(maxBytes int64) index {
 	return ix
 }
 
-// bytes is what the index takes.
+// bytes is the memory of the index.
 func (ix *index) bytes() int64 {
 	return int64(len(ix.pages))*pageBytes + int64(len(ix.directory))*int64(unsafe.Sizeof(ix.directory[0]))
 }
 
-// place returns the two buckets of a page that an entry of k may be in.
-func (k Key) place() [2]int {
+// buckets returns the two buckets of a page that an entry of k may be in.
+func (k Key) buckets() [2]int {
 	h := k.lo * goldenRatio
 	return [2]int{int(h >> 32 * pageBuckets >> 32), int(h & (1<<32 - 1) * pageBuckets >> 32)}
 }
@@ -66,12 +65,12 @@ const (
 	highBits = 0x0080808080808080
 )
 
-// first returns the bucket in which the entry of k most likely is. It and guess are short enough for the compiler to put them into each read.
+// first returns the most likely bucket of k. first and guess are short enough to be inlined into each read.
 func (ix *index) first(k Key) *bucket {
 	return ix.directory[k.lo&uint64(len(ix.directory)-1)].Load().bucket(k.lo * goldenRatio >> 32 * pageBuckets >> 32)
 }
 
-// bucket returns &p.buckets[i] for a page that is there. The compiler would read the beginning of the page to see that, which is another cache line.
+// bucket returns &p.buckets[i] for a non-nil page. It avoids the compiler's nil check, which would load another cache line.
 func (p *page) bucket(i uint64) *bucket {
 	return (*bucket)(unsafe.Add(unsafe.Pointer(p), unsafe.Offsetof(p.buckets)+uintptr(i)*unsafe.Sizeof(p.buckets[0])))
 }
@@ -81,7 +80,7 @@ func (b *bucket) guess(tag uint64) *header {
 	return b.entries[bits.TrailingZeros64(matches(b.tags.Load()^tag*lowBits)|1<<(8*bucketEntries-8))/8].Load()
 }
 
-// find returns the entry of k, or nil. It compares the tags of a bucket all at once. One can match by mistake, which the key then shows.
+// find returns the entry of k, or nil. It compares all tags of a bucket at once, and rejects false matches by the key.
 func (ix *index) find(k Key) *header {
 	p := ix.directory[k.lo&uint64(len(ix.directory)-1)].Load()
 	h := k.lo * goldenRatio
@@ -101,14 +100,14 @@ func (ix *index) find(k Key) *header {
 	}
 }
 
-// has reports whether e is the present entry of its key.
+// has reports whether e is the current entry of its key.
 func (ix *index) has(e *header) bool { return ix.find(e.key()) == e }
 
 // matches returns the highest bit of each byte that is 0, and of some others above one.
 func matches(tags uint64) uint64 { return (tags - lowBits) &^ tags & highBits }
 
-// number returns the number of an entry that is in the bucket, or bucketEntries.
-func (b *bucket) number(e *header) int {
+// slotOf returns the slot of e in the bucket, or bucketEntries.
+func (b *bucket) slotOf(e *header) int {
 	for i := range b.entries {
 		if b.entries[i].Load() == e {
 			return i
@@ -117,7 +116,7 @@ func (b *bucket) number(e *header) int {
 	return bucketEntries
 }
 
-// free returns the number of a free place, or bucketEntries.
+// free returns a free slot, or bucketEntries.
 func (b *bucket) free() int {
 	return bits.TrailingZeros64(matches(b.tags.Load())|1<<(8*bucketEntries)) / 8
 }
@@ -127,10 +126,10 @@ func (b *bucket) set(i int, e *header, tag uint64) {
 	b.tags.Store(b.tags.Load()&^(0xff<<(8*i)) | tag<<(8*i))
 }
 
-// add puts in an entry whose key is not there. If there is no place, and the page cannot be split, it returns an entry that has to go first.
-func (ix *index) add(e *header) (instead *header) {
+// add inserts an entry whose key is absent. If the page is full and cannot be split, add returns a victim to remove first.
+func (ix *index) add(e *header) (victim *header) {
 	k := e.key()
-	buckets := k.place()
+	buckets := k.buckets()
 	for {
 		i := k.lo & uint64(len(ix.directory)-1)
 		p := ix.directory[i].Load()
@@ -145,7 +144,7 @@ func (ix *index) add(e *header) (instead *header) {
 	}
 }
 
-// room returns one of two buckets and the number of a free place there, or bucketEntries.
+// room returns one of the two buckets and a free slot in it, or bucketEntries.
 func (p *page) room(buckets [2]int) (b, free int) {
 	for _, b := range buckets {
 		if free := p.buckets[b].free(); free < bucketEntries {
@@ -158,13 +157,12 @@ func (p *page) room(buckets [2]int) (b, free int) {
 	return buckets[1], p.makeRoom(buckets[1])
 }
 
-// makeRoom moves an entry of a full bucket to the other bucket that the entry may be in, and returns the number of its place, or bucketEntries. A read of that entry
-// may miss at this moment.
+// makeRoom moves an entry of a full bucket to its alternate bucket, and returns the freed slot or bucketEntries. A concurrent read of that entry may miss.
 func (p *page) makeRoom(b int) int {
 	from := &p.buckets[b]
 	for i := range from.entries {
 		e := from.entries[i].Load()
-		places := e.key().place()
+		places := e.key().buckets()
 		other := places[0] + places[1] - b
 		if free := p.buckets[other].free(); free < bucketEntries {
 			p.buckets[other].set(free, e, e.key().tag())
@@ -207,7 +205,7 @@ func (p *page) sort() {
 			if e == nil {
 				continue
 			}
-			first := &p.buckets[e.key().place()[0]]
+			first := &p.buckets[e.key().buckets()[0]]
 			if free := first.free(); first != &p.buckets[b] && free < bucketEntries {
 				first.set(free, e, e.key().tag())
 				p.buckets[b].set(i, nil, 0)
@@ -216,28 +214,28 @@ func (p *page) sort() {
 	}
 }
 
-// replace puts one entry of a key in the place of another.
+// replace swaps the entry of a key for a new one.
 func (ix *index) replace(old, e *header) {
 	b, i := ix.locate(old)
 	b.entries[i].Store(e)
 }
 
-// remove takes an entry out.
+// remove deletes an entry.
 func (ix *index) remove(e *header) {
 	b, i := ix.locate(e)
 	b.set(i, nil, 0)
 }
 
-// locate returns where an entry is that is there.
+// locate returns the bucket and slot of an entry, which must be in the index.
 func (ix *index) locate(e *header) (*bucket, int) {
 	k := e.key()
 	p := ix.directory[k.lo&uint64(len(ix.directory)-1)].Load()
-	places := k.place()
+	places := k.buckets()
 	b := &p.buckets[places[0]]
-	i := b.number(e)
+	i := b.slotOf(e)
 	if i == bucketEntries {
 		b = &p.buckets[places[1]]
-		i = b.number(e)
+		i = b.slotOf(e)
 	}
 	return b, i
 }

@@ -56,7 +56,7 @@ func TestReadsLookInTheRightBucketFirst(t *testing.T) {
 	}
 	first := 0
 	for _, e := range entries {
-		if ix.first(e.key()).number(e) < bucketEntries {
+		if ix.first(e.key()).slotOf(e) < bucketEntries {
 			first++
 		}
 	}

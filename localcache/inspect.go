@@ -10,13 +10,13 @@ import (
 type State uint8
 
 const (
-	// Servable: to every reader whose notBefore is not later than the shard's as-of instant.
+	// Servable: served to every reader whose notBefore is not later than the shard's watermark.
 	Servable State = iota
 	// Expired: its deadline has passed.
 	Expired
 	// EpochOver: its shard has begun another epoch, or is suspended.
 	EpochOver
-	// Invalidated is no longer reported: what is invalidated is gone when the invalidation returns.
+	// Invalidated is no longer reported, because an invalidation removes the entry before it returns.
 	Invalidated
 )
 
@@ -67,8 +67,8 @@ func (v *View[V]) PeekValue(k Key) (*V, Info, bool) {
 
 // describe reports false if the cache has been closed.
 func (c *Cache) describe(e *header, now Instant) (Info, bool) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	table := c.shards.Load()
 	if table == nil {
 		return Info{}, false
@@ -91,8 +91,8 @@ func (c *Cache) describe(e *header, now Instant) (Info, bool) {
 	return info, true
 }
 
-// All yields the resident entries of the view, servable or not, in no order. It collects them first, so that the loop may
-// use the cache in any way; an entry may have left by the time it is yielded. It is meant for tests and for diagnosis.
+// All yields the resident entries of the view, servable or not, in no order. It is for tests and diagnosis.
+// It collects the entries first, so the loop may use the cache, and a yielded entry may already be gone.
 func (v *View[V]) All() iter.Seq2[Info, *V] {
 	return func(yield func(Info, *V) bool) {
 		if v.closed.Load() {
@@ -115,7 +115,7 @@ func (v *View[V]) All() iter.Seq2[Info, *V] {
 	}
 }
 
-// Invalidation is one that evicted something.
+// Invalidation describes an invalidation that evicted an entry.
 type Invalidation struct {
 	Cause Cause
 	At    Instant
@@ -136,7 +136,7 @@ type recentInvalidations [recentGroups]struct {
 	what Invalidation
 }
 
-func (r *recentInvalidations) note(k Key, cause Cause) {
+func (r *recentInvalidations) add(k Key, cause Cause) {
 	now := Now()
 	group := &r[k.hi%recentGroups]
 	group.mu.Lock()

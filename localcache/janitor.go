@@ -5,49 +5,49 @@ import (
 	"time"
 )
 
-// tidyInterval bounds how long an expired entry that nobody asks for occupies its bytes. A pass over a million entries takes about a tenth of a second, so one that takes
-// longer than a hundredth of the interval stretches it.
+// sweepInterval bounds how long an expired entry occupies memory. Sweeping a million entries takes about 0.1 s.
+// A slow sweep extends the interval to sweepShare times its own duration.
 const (
-	tidyInterval = 10 * time.Second
-	tidyShare    = 100
+	sweepInterval = 10 * time.Second
+	sweepShare    = 100
 )
 
-// tend is the cache's own goroutine, and the only one that calls the store.
-func (c *Cache) tend() {
+// maintain is the maintenance goroutine. No other goroutine calls the store.
+func (c *Cache) maintain() {
 	defer func() {
 		c.store.close()
 		c.store = nil
 	}()
-	timer := time.NewTimer(tidyInterval)
+	timer := time.NewTimer(sweepInterval)
 	defer timer.Stop()
 	for {
-		tidy, waiting := false, false
+		sweep, waiting := false, false
 		select {
 		case <-c.stop:
 			return
-		case <-c.settleRequests:
+		case <-c.drainRequests:
 		case <-c.waitBegins:
 			waiting = true
-		case <-c.tidyRequests:
-			tidy = true
+		case <-c.sweepRequests:
+			sweep = true
 		case <-timer.C:
-			tidy = true
+			sweep = true
 		}
-		signaled(c.settleRequests)            // this run serves it
-		if signaled(c.tidyRequests) || tidy { // first, so that dead entries do not compete with new ones
+		signaled(c.drainRequests)               // this run serves it
+		if signaled(c.sweepRequests) || sweep { // first, so that dead entries do not compete with new ones
 			start := Now()
-			c.tidy()
-			timer.Reset(max(tidyInterval, tidyShare*Now().Sub(start)))
+			c.sweep()
+			timer.Reset(max(sweepInterval, sweepShare*Now().Sub(start)))
 		}
 		c.resize()
-		c.settle()
+		c.drainBacklog()
 		if waiting {
 			c.waitEnds <- struct{}{}
 		}
 	}
 }
 
-// signal leaves a request for the cache's goroutine, unless one is pending. It never blocks.
+// signal leaves a request for the maintenance goroutine, unless one is pending. It never blocks.
 func signal(requests chan<- struct{}) {
 	select {
 	case requests <- struct{}{}:
@@ -65,23 +65,22 @@ func signaled(requests <-chan struct{}) bool {
 	}
 }
 
-// tidy removes every entry that can never be served again. Reads remove nothing: what they find dead they are about to refill, and a fill takes a dead entry's
-// place at once.
-func (c *Cache) tidy() {
-	c.mu.Lock()
+// sweep removes every entry that can never be served again. Reads remove nothing, because the fill that follows a miss replaces the dead entry.
+func (c *Cache) sweep() {
+	c.shardsMu.Lock()
 	closedViews := maps.Clone(c.closedViews)
-	c.mu.Unlock()
+	c.shardsMu.Unlock()
 	now := Now()
 	for _, p := range c.pages() {
-		if !c.visit(p, func(e *header) { c.tidyEntry(e, now, closedViews) }) {
+		if !c.visit(p, func(e *header) { c.sweepEntry(e, now, closedViews) }) {
 			return
 		}
-		if signaled(c.settleRequests) {
-			c.settle()
+		if signaled(c.drainRequests) {
+			c.drainBacklog()
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
 	for id := range closedViews {
 		delete(c.closedViews, id)
 	}
@@ -89,15 +88,15 @@ func (c *Cache) tidy() {
 
 // pages returns the pages of the index as they are.
 func (c *Cache) pages() []*page {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return c.index.snapshot()
 }
 
-// visit calls each for the entries of a page under keeping, so fills and invalidations wait for one page only. It reports false if the cache is closed.
+// visit calls each for the entries of a page under mu, so fills and invalidations wait for one page only. It returns false if the cache is closed.
 func (c *Cache) visit(p *page, each func(*header)) bool {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	split := c.index.pages[p.number] != p // then its entries may have left the new pages since
 	for e := range p.all {
 		if !split || c.index.has(e) {
@@ -107,16 +106,16 @@ func (c *Cache) visit(p *page, each func(*header)) bool {
 	return !c.closed()
 }
 
-// tidyEntry drops a dead entry. It takes one hit off a saturated count, so that only entries that are still read rank first in [Shard.Kept].
-func (c *Cache) tidyEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
+// sweepEntry drops a dead entry. It decrements a saturated hit count, so only entries that are still read rank first in [Shard.Kept].
+func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
 	table := c.shards.Load()
 	_, closed := closedViews[e.view]
 	switch {
 	case e.deadline <= now:
-		c.drop(e, departedExpired)
+		c.drop(e, removedExpired)
 	case closed || table == nil || !table.has(e.origin) && !table.keeps(e.origin):
-		c.drop(e, departedFlushed)
-	case e.hits() == mostHits:
+		c.drop(e, removedFlushed)
+	case e.hits() == maxHits:
 		c.backlog.accessed(e, e.takeHits(1))
 	}
 }

@@ -2,14 +2,14 @@ package localcache
 
 import "sync/atomic"
 
-// What changes the entries is one short critical section each. A fill compares the token's generation and puts the entry in. An invalidation moves
-// the generation and takes the entry out. So neither can come between the two steps of the other.
+// A fill checks the token's generation and inserts the entry. An invalidation increments the generation and removes the entry.
+// Each is one short critical section, so their steps cannot interleave.
 
-// put keeps an entry if the generation is still that of its token, and counts the fill.
+// put inserts an entry if its token's generation is current, and counts the fill.
 func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult) {
-	c.before(e.key())
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.beforeLock(e.key())
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	defer func() { c.fills[result]++ }()
 	room, slack := c.room()
 	switch {
@@ -21,68 +21,68 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 		return FillCapacity
 	}
 	if old := c.index.find(e.key()); old != nil {
-		why := departedReplaced
+		why := removedReplaced
 		if old.deadline != Never && old.deadline <= Now() {
-			why = departedExpired
+			why = removedExpired
 		}
 		c.index.replace(old, e) // in one step, so that no read misses
 		c.release(old, why)
 	} else {
-		for instead := c.index.add(e); instead != nil; instead = c.index.add(e) {
-			c.drop(instead, departedCapacity)
+		for victim := c.index.add(e); victim != nil; victim = c.index.add(e) {
+			c.drop(victim, removedCapacity)
 		}
 	}
 	// If the slack is used up, the window sheds as much as this fill adds. A flood then costs hits, but neither memory nor time.
 	for shed := int64(0); shed < e.cost() && c.window.entries > 0 && c.used()+min(e.cost(), slack/2) > room+slack; {
 		oldest := c.leastRecent()
 		shed += oldest.cost()
-		c.drop(oldest, departedRejected)
+		c.drop(oldest, removedRejected)
 		c.backlog.accessed(oldest, 1) // its miss
-		c.window.rejected.note(oldest.key())
+		c.window.rejected.add(oldest.key())
 	}
 	c.entries++
 	c.bytes += e.cost()
 	c.window.adapt(e, room)
 	c.window.push(e)
-	if c.due() {
-		signal(c.settleRequests)
+	if c.batchDue() {
+		signal(c.drainRequests)
 	}
 	return Filled
 }
 
-// drop takes an entry out of the index, and out of the window or the store. It needs keeping.
-func (c *Cache) drop(e *header, why departure) {
+// drop removes an entry from the index, and from the window or the store. The caller holds mu.
+func (c *Cache) drop(e *header, why removalReason) {
 	c.index.remove(e)
 	c.release(e, why)
 }
 
-// release takes an entry that has left the index out of the window, or queues its deletion from the store. It needs keeping.
-func (c *Cache) release(e *header, why departure) {
+// release takes an entry that has left the index out of the window, or queues its deletion from the store. The caller holds mu.
+func (c *Cache) release(e *header, why removalReason) {
 	if e.inWindow() {
-		c.window.pull(e)
+		c.window.remove(e)
 	} else {
 		c.backlog.deleted = append(c.backlog.deleted, e)
 		c.backlog.deletedBytes += e.cost()
 	}
-	c.count(e, why)
+	c.countRemoval(e, why)
 }
 
-// count takes an entry off the books. It needs keeping.
-func (c *Cache) count(e *header, why departure) {
+// countRemoval updates the statistics for a removed entry. The caller holds mu.
+func (c *Cache) countRemoval(e *header, why removalReason) {
 	c.entries--
 	c.bytes -= e.cost()
-	c.departed[why]++
+	c.removed[why]++
 }
 
-// take moves the generation of the key's stripe and takes its entry out.
-func (c *Cache) take(k Key, cause Cause) (evicted bool) {
-	c.before(k)
-	// What a push needs is seldom in the caches of the processor. The stripe and the bucket come in the time of one if both are asked for before the first lock.
+// invalidate increments the generation of the key's stripe and removes the key's entry.
+func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
+	c.beforeLock(k)
+	// The stripe and the bucket are seldom in the CPU cache when a push arrives. Loading both before the lock overlaps the two cache misses.
 	stripe := c.stripe(k)
 	stripe.Load()
 	c.index.first(k).tags.Load()
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if c.closed() {
 		return false
 	}
@@ -92,7 +92,7 @@ func (c *Cache) take(k Key, cause Cause) (evicted bool) {
 		c.absent[cause]++
 		return false
 	}
-	c.drop(e, departedInvalidated)
+	c.drop(e, removedInvalidated)
 	c.evicted[cause]++
 	return true
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// When a link is lost, nothing that it covered may be served. But it need not be forgotten at once (Hold). The next link tells whether the server has changed anything
-// meanwhile. If not, all of it is served again (Resume). Otherwise a new epoch begins (Restart). What was there before says what to read again, the most wanted first
-// (Kept, Reread), until Forget. Until then GetKept serves it to readers who are content with the time before the loss.
+// When a tracking connection is lost, Hold keeps its entries without serving them. The next connection shows whether the server changed anything meanwhile.
+// If not, Resume serves the entries again. Otherwise Restart begins a new epoch, and the kept entries tell Kept and Reread what to refetch, hottest first.
+// Until Forget, GetKept serves them to readers that accept the watermark from before the loss.
 
-// Hold is Suspend for a link that is lost. What is there stays until Resume or Restart, or until whatever else ends an epoch.
+// Hold is Suspend for a lost tracking connection. The entries are kept until Resume, Restart or any other call that ends an epoch.
 func (s *Shard) Hold() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
@@ -19,7 +19,7 @@ func (s *Shard) Hold() {
 	})
 }
 
-// Doubt is Hold for a link that may not have announced every change. What is there may be read again, and nothing else.
+// Doubt is Hold for a tracking connection that may have missed invalidations. The kept entries can only be refetched, never served.
 func (s *Shard) Doubt() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
@@ -29,8 +29,8 @@ func (s *Shard) Doubt() {
 	})
 }
 
-// Resume goes on with the epoch that Hold or Freeze has interrupted, as if there had been no loss. It is for a server that has changed nothing between the last as-of
-// instant and a new link, which had begun to announce changes by asOf. Resume returns false, and changes nothing, if the epoch has ended since.
+// Resume continues the epoch that Hold or Freeze interrupted. The server must have changed nothing between the last watermark and the new tracking connection,
+// which must have been tracking by asOf. If the epoch has ended, Resume returns false and changes nothing.
 func (s *Shard) Resume(asOf Instant) (resumed bool) {
 	s.update(func(row *shardState) {
 		epoch := max(row.paused, row.epoch)
@@ -41,7 +41,7 @@ func (s *Shard) Resume(asOf Instant) (resumed bool) {
 			row.kept = epochNone
 		}
 		row.epoch, row.fill, row.paused = epoch, epoch, epochNone
-		row.last = lastEpoch.Add(1) // a token that was taken without an epoch is not good again after the next loss
+		row.last = lastEpoch.Add(1) // a token that was taken without an epoch must not become current again after the next loss
 		row.asOf = max(row.asOf, asOf)
 	})
 	return resumed
@@ -55,7 +55,7 @@ func (s *Shard) Beginnings() uint64 {
 	return 0
 }
 
-// Restart is Renew for a link after a loss. What was there before is served no more, but stays for Reread until Forget.
+// Restart is Renew for a tracking connection that replaces a lost one. Earlier entries are no longer served, but are kept for Reread until Forget.
 func (s *Shard) Restart(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -67,7 +67,7 @@ func (s *Shard) Restart(asOf Instant) uint64 {
 	return epoch
 }
 
-// Forget ends what Restart has kept, if Beginnings still returns this number.
+// Forget discards the entries that Restart kept, if Beginnings still returns this number.
 func (s *Shard) Forget(beginning uint64) {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone && row.last == beginning {
@@ -76,13 +76,12 @@ func (s *Shard) Forget(beginning uint64) {
 	})
 }
 
-// Keeps reports whether Restart has kept something that Forget has not ended.
+// Keeps reports whether the shard has kept entries that Forget has not discarded.
 func (s *Shard) Keeps() bool { return s.state().kept != epochNone }
 
-// Kept counts the entries that Restart has kept and that have been neither replaced nor invalidated since. It also returns the keys of those that were read most, as far as
-// that is known, at most so many, the most wanted first.
+// Kept counts the entries that Restart kept and that were neither replaced nor invalidated since. It also returns up to most of their keys, by approximate hit count, hottest first.
 func (s *Shard) Kept(most int) (entries int, wanted []Key) {
-	var byRank [mostHits + 1][]Key
+	var byRank [maxHits + 1][]Key
 	for _, p := range s.cache.pages() {
 		state := s.state()
 		s.cache.visit(p, func(e *header) {
@@ -101,14 +100,14 @@ func (s *Shard) Kept(most int) (entries int, wanted []Key) {
 	return entries, wanted
 }
 
-// keep notes the entries of the present epoch as kept, together with those that are.
+// keep adds the entries of the current epoch to the kept entries.
 func (row *shardState) keep() {
 	if row.kept == epochNone {
 		row.kept, row.keptAsOf = row.epoch, row.asOf
 	}
 }
 
-// keeps reports whether entries of an epoch stay although no read gets them.
+// keeps reports whether the entries of an epoch are kept without being served.
 func (row *shardState) keeps(epoch uint64) bool {
 	return row.kept != epochNone && epoch >= row.kept && epoch != row.epoch
 }
@@ -117,10 +116,10 @@ func (t *shardTable) keeps(o origin) bool {
 	return o.shard() < len(*t) && (*t)[o.shard()].keeps(o.epoch())
 }
 
-// keptEntry returns the entry of k in the view if the shard has kept it, or nil. It also returns the as-of instant of what is kept.
+// keptEntry returns the view's kept entry of k, or nil, and the watermark of the kept entries.
 func (v *View[V]) keptEntry(k Key, s *Shard) (*header, Instant) {
 	s.mustBelongTo(v.cache)
-	state := s.state() // before the look: see shardTable
+	state := s.state() // before the lookup: see shardTable
 	e := v.cache.index.find(k)
 	if e == nil || e.view != v.id || e.origin.shard() != int(s.index) || !state.keeps(e.origin.epoch()) || v.closed.Load() {
 		return nil, 0
@@ -128,16 +127,16 @@ func (v *View[V]) keptEntry(k Key, s *Shard) (*header, Instant) {
 	return e, state.keptAsOf
 }
 
-// Reread returns the token for k if the shard has kept an entry of k. The caller asks the server for k, and fills. The token is void if somebody else asks for k
-// meanwhile: see [View.Token].
+// Reread returns a token for k if the shard has kept an entry of k. The caller then fetches k and fills it.
+// Another fetch of k in the meantime invalidates the token: see [View.Token].
 func (v *View[V]) Reread(k Key, s *Shard) (t Token, ok bool) {
-	t, _ = v.token(k, s) // before the look: whoever takes the entry out ends the token
+	t, _ = v.token(k, s) // before the lookup: removing the entry invalidates the token
 	e, _ := v.keptEntry(k, s)
 	return t, e != nil
 }
 
-// GetKept looks for k among what the shard has kept, after Get has missed, and returns nil if that would be a miss or stale, too. Otherwise [View.Lookups] has a hit in place
-// of the miss. GetKept also returns the as-of instant at the loss: a write that was acknowledged later may have been missed.
+// GetKept looks up k among the shard's kept entries after Get has missed. It returns nil if the entry is absent, expired or stale.
+// Otherwise [View.Lookups] counts a hit instead of the miss. asOf is the watermark at the loss: a write acknowledged later may have been missed.
 func (v *View[V]) GetKept(k Key, s *Shard, now, notBefore Instant) (value *V, asOf Instant) {
 	e, asOf := v.keptEntry(k, s)
 	if e == nil || now >= e.deadline || asOf < notBefore {
@@ -159,13 +158,13 @@ func (v *View[V]) FilledAt(k Key) (Instant, bool) {
 	return e.filled(), true
 }
 
-// overtake takes the kept entry of k out, and ends the token of whoever reads k again: somebody else has asked for k, or does.
-func (c *Cache) overtake(k Key) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+// dropKept removes the kept entry of k and invalidates the token from Reread, because another reader has fetched k or is about to.
+func (c *Cache) dropKept(k Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	table, e := c.shards.Load(), c.index.find(k)
 	if e != nil && table != nil && table.keeps(e.origin) {
-		c.drop(e, departedFlushed)
+		c.drop(e, removedFlushed)
 	}
 	c.stripe(k).Add(1) // afterwards: Reread takes its token first, and then looks for the entry
 }

@@ -27,7 +27,7 @@ type fetch struct {
 // that holds everything it must serve all of it. The seed fixes the operations; ristretto runs beside them.
 func TestAgainstPlainMap(t *testing.T) {
 	for seed := range uint64(6) {
-		maxBytes, evicts := int64(leastMaxBytes), true
+		maxBytes, evicts := int64(smallestBudget), true
 		if seed%3 == 2 {
 			maxBytes, evicts = 64<<20, false
 		}
@@ -108,11 +108,11 @@ func mixOperations(t *testing.T, c *Cache, s *Shard, random *rand.Rand, evicts b
 			newEpoch()
 		case n >= 1995:
 			checkBooks(t, c)
-			if stats := c.Stats(); stats.Bytes > stats.MaxBytes && reserved < leastMaxBytes/4 {
+			if stats := c.Stats(); stats.Bytes > stats.MaxBytes && reserved < smallestBudget/4 {
 				t.Fatalf("step %d: %d bytes on the books of %d", step, stats.Bytes, stats.MaxBytes)
 			}
 		case n >= 1990:
-			next := random.Int64N(leastMaxBytes) >> random.IntN(4)
+			next := random.Int64N(smallestBudget) >> random.IntN(4)
 			c.Reserve(next - reserved)
 			reserved = next
 		}

@@ -1,23 +1,23 @@
 package localcache
 
 const (
-	// leastPlanned is the smallest number of entries that a store is opened for.
-	leastPlanned = 32
+	// minPlanned is the smallest number of entries that a store is opened for.
+	minPlanned = 32
 
-	// wornAfter is how many fills for each entry a store lasts. A cold key that shares its counters with a hot one is never evicted, and such keys
-	// pile up. A new store hashes keys differently. That gains two points of hit ratio in a small cache under a long Zipf load.
-	wornAfter = 32
+	// rebuildAfterFills is the number of fills per entry after which the store is rebuilt with a new hash seed. Cold keys that share counters with hot keys
+	// are never evicted, and accumulate. Rebuilding gains two points of hit ratio in a small cache under a long Zipf load.
+	rebuildAfterFills = 32
 )
 
-// resize moves the entries to a new store if the present one is worn or has the wrong size. ristretto fixes its counters when it is opened, but how many
-// entries fill the budget depends on the values. Too many counters age too slowly, and too few collide. A move also frees maps that have become too large.
+// resize moves the entries to a new store if the current one is too old or has the wrong size. ristretto sizes its counters once, but the number of entries
+// depends on the values. Too many counters age too slowly, and too few collide. A move also frees oversized maps.
 func (c *Cache) resize() {
 	planned, pages := c.replan()
 	if pages == nil {
 		return
 	}
 	c.store.close()
-	c.store = openStore(planned, c.left)
+	c.store = openStore(planned, c.onStoreExit)
 	for _, p := range pages {
 		var stored []*header
 		if !c.visit(p, func(e *header) {
@@ -36,10 +36,10 @@ func (c *Cache) resize() {
 	}
 }
 
-// replan returns the size for a new store and the pages of the index, or no pages if the present store fits.
+// replan returns the size for a new store and the pages of the index, or no pages if the current store fits.
 func (c *Cache) replan() (planned int, pages []*page) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	room, _ := c.room()
 	tables := storeBytes(c.planned, c.peak) - storeFixedBytes
 	planned = int((room + tables) / (c.averageCost() + storeEntryBytes + storeCounterBytes))
@@ -47,12 +47,12 @@ func (c *Cache) replan() (planned int, pages []*page) {
 	if !c.halfFull { // nothing will be evicted soon, so counters for a full cache would be wasted
 		planned = c.entries
 	}
-	planned = max(planned, leastPlanned)
+	planned = max(planned, minPlanned)
 	// A move takes time in proportion to the entries, so as many fills or deletions must come before it.
 	emptied := c.peak > 2*max(c.entries, batchEntries)
 	misplanned := 2*planned > 3*c.planned || 3*planned < 2*c.planned
-	fillsEach := (c.fills[Filled] - c.plannedAt) / uint64(max(c.entries, 1))
-	outdated := c.halfFull && (misplanned && fillsEach >= 1 || fillsEach >= wornAfter)
+	fillsPerEntry := (c.fills[Filled] - c.plannedAt) / uint64(max(c.entries, 1))
+	outdated := c.halfFull && (misplanned && fillsPerEntry >= 1 || fillsPerEntry >= rebuildAfterFills)
 	if !emptied && !outdated {
 		return 0, nil
 	}

@@ -2,9 +2,9 @@ package localcache
 
 import "slices"
 
-// Fills and invalidations change the index and the window at once, and leave a backlog for the store. The cache's goroutine works it off in batches.
+// Fills and invalidations change the index and the window at once, and leave a backlog for the store. The maintenance goroutine drains it in batches.
 
-// A backlog is what the store has not been told yet. It needs [Cache.keeping].
+// A backlog holds the changes that the store has not received yet. [Cache.mu] guards it.
 type backlog struct {
 	accesses     []uint64  // store keys, one for each miss or hit
 	deleted      []*header // gone from the index, but still in the store
@@ -15,40 +15,40 @@ const (
 	// batchEntries bounds the deletions and the offers of one step.
 	batchEntries = 256
 
-	// mostAccesses bounds the backlog of accesses. Those beyond it are not counted.
-	mostAccesses = 16 * batchEntries
+	// maxAccesses bounds the backlog of accesses. Those beyond it are not counted.
+	maxAccesses = 16 * batchEntries
 
 	// handSpeed is how many entries have their hits collected for each one that is offered.
 	handSpeed = 4
 )
 
 func (b *backlog) accessed(e *header, times int) {
-	for range min(times, mostAccesses-len(b.accesses)) {
+	for range min(times, maxAccesses-len(b.accesses)) {
 		b.accesses = append(b.accesses, e.key().storeKey())
 	}
 }
 
-// used is what the entries take, including deleted ones that the store still holds. It needs keeping.
+// used is the memory of the entries, including deleted ones that the store still holds. The caller holds mu.
 func (c *Cache) used() int64 { return c.bytes + c.backlog.deletedBytes }
 
 func (c *Cache) averageCost() int64 { return c.bytes / int64(max(c.entries, 1)) }
 
-// windowTarget leaves room for two entries of average cost, however small the window is. It needs keeping.
+// windowTarget leaves room for two entries of average cost, however small the window is. The caller holds mu.
 func (c *Cache) windowTarget(room int64) int64 {
-	return min(max(c.window.target, 2*c.averageCost()), room*mostWindow/100)
+	return min(max(c.window.target, 2*c.averageCost()), room*maxWindow/100)
 }
 
-// due reports whether a batch is worth waking the cache's goroutine for. It needs keeping.
-func (c *Cache) due() bool {
+// batchDue reports whether a batch is worth waking the maintenance goroutine for. The caller holds mu.
+func (c *Cache) batchDue() bool {
 	room, slack := c.room()
 	return c.window.bytes > c.windowTarget(room)+min(slack/4, batchEntries/2*c.averageCost()) || c.used() > room+slack/2
 }
 
-// settle works off the backlog. Fills that arrive meanwhile do not keep it from returning: they request the next run.
-func (c *Cache) settle() {
-	c.keeping.Lock()
+// drainBacklog applies the backlog to the store. Concurrent fills cannot keep it from returning: they request the next run.
+func (c *Cache) drainBacklog() {
+	c.mu.Lock()
 	steps := 2 * (1 + (c.window.entries+len(c.backlog.deleted))/batchEntries)
-	c.keeping.Unlock()
+	c.mu.Unlock()
 	for ; steps > 0 && !c.closed(); steps-- {
 		b, ok := c.nextBatch()
 		if !ok {
@@ -77,9 +77,9 @@ type batch struct {
 // nextBatch takes a batch from the backlog and the window, if there is work. Deletions go first: they make room, and the deletion of a key's old
 // entry must not come after the offer of its new one.
 func (c *Cache) nextBatch() (b batch, ok bool) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
-	if len(c.backlog.deleted) == 0 && !c.due() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.backlog.deleted) == 0 && !c.batchDue() {
 		return batch{}, false
 	}
 	left := max(len(c.backlog.deleted)-batchEntries, 0)
@@ -91,7 +91,7 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 		c.backlog.deleted = nil
 		for len(b.offered) < batchEntries && c.window.bytes > target {
 			e := c.leastRecent()
-			c.window.pull(e)
+			c.window.remove(e)
 			b.offered = append(b.offered, e)
 		}
 	}
@@ -110,58 +110,58 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 
 // finish updates the accounts after the store has applied a batch.
 func (c *Cache) finish(b batch) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, e := range b.deleted {
 		c.backlog.deletedBytes -= e.cost()
 	}
 	c.peak = max(c.peak, c.entries-c.window.entries)
 }
 
-// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets another turn. It needs keeping.
+// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets another turn. The caller holds mu.
 func (c *Cache) leastRecent() *header {
-	const mostTurns = 64
-	for range mostTurns {
+	const maxTurns = 64
+	for range maxTurns {
 		e := c.window.oldest()
-		hits := e.takeHits(mostHits)
+		hits := e.takeHits(maxHits)
 		if hits == 0 {
 			break
 		}
 		c.backlog.accessed(e, hits)
-		c.window.pull(e)
+		c.window.remove(e)
 		c.window.push(e)
 	}
 	return c.window.oldest()
 }
 
 // collectHits moves the hits of about n stored entries to the backlog. It goes round the index like the hand of a clock, page by page, so a hit
-// itself never calls ristretto. It needs keeping.
+// itself never calls ristretto. The caller holds mu.
 func (c *Cache) collectHits(n int) {
-	for c.handCredit += n; c.handCredit > 0 && len(c.backlog.accesses) < mostAccesses/2; {
+	for c.handCredit += n; c.handCredit > 0 && len(c.backlog.accesses) < maxAccesses/2; {
 		c.hand = (c.hand + 1) % len(c.index.pages)
 		c.handCredit--
 		for e := range c.index.pages[c.hand].all {
 			c.handCredit--
 			if !e.inWindow() {
-				c.backlog.accessed(e, e.takeHits(mostHits))
+				c.backlog.accessed(e, e.takeHits(maxHits))
 			}
 		}
 	}
 	c.handCredit = min(c.handCredit, 0)
 }
 
-// left is called by the store for an entry that it has let go.
-func (c *Cache) left(e *header, why departure) {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+// onStoreExit is called for an entry that the store has evicted or rejected.
+func (c *Cache) onStoreExit(e *header, why removalReason) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if !c.index.has(e) {
 		return
 	}
 	c.index.remove(e)
-	c.count(e, why)
-	if why == departedRejected {
-		c.window.rejected.note(e.key())
+	c.countRemoval(e, why)
+	if why == removedRejected {
+		c.window.rejected.add(e.key())
 	} else {
-		c.window.evicted.note(e.key())
+		c.window.evicted.add(e.key())
 	}
 }

@@ -9,9 +9,9 @@ import (
 // epochNone is the epoch of a shard that has none. No entry carries it.
 const epochNone = 0
 
-// A Shard is the coherence state of one server as the link to it sees it: an epoch and an as-of instant. Entries filled
-// under the shard's epoch are served while it lasts, to readers whom the as-of instant satisfies. Its methods may be
-// called from any goroutine, and each takes effect before it returns: a read that begins afterwards obeys it.
+// A Shard is the coherence state of one server, as its tracking connection sees it: an epoch and a watermark.
+// Entries are served during the epoch of their fill, to readers that accept the watermark.
+// Methods are safe for concurrent use, and take effect for every read that begins after they return.
 //
 // A new shard is suspended.
 type Shard struct {
@@ -24,18 +24,17 @@ type shardState struct {
 	owner *Shard  // a row is used again after its shard was closed
 	epoch uint64  // what entries must carry to be served
 	fill  uint64  // what fills must carry: epoch, or none while frozen
-	last  uint64  // the last epoch that began: it tells one time without an epoch from the next
+	last  uint64  // the last epoch that began: it distinguishes periods without an epoch
 	asOf  Instant // every write acknowledged before it has been applied
 
 	// See loss.go.
 	paused   uint64  // the epoch that Hold has interrupted
-	kept     uint64  // the first epoch of the entries that no read gets, but Reread and GetKept; none if there are none
-	keptAsOf Instant // the as-of instant of that epoch
+	kept     uint64  // the first epoch of the entries kept for Reread and GetKept, or epochNone
+	keptAsOf Instant // the watermark of that epoch
 }
 
-// shardTable is immutable once published. A read takes the table before it looks the key up, and judges what it found
-// by that table. An as-of instant read after the look-up could be one that was confirmed in between, together with the
-// invalidation of the very entry in the reader's hand.
+// shardTable is immutable once published. A read loads the table before the lookup, and checks the entry against it.
+// A watermark loaded after the lookup could already cover the invalidation of the entry that was found.
 type shardTable []shardState
 
 // has reports whether an entry of this origin may be served.
@@ -43,10 +42,10 @@ func (t *shardTable) has(o origin) bool {
 	return o.shard() < len(*t) && (*t)[o.shard()].epoch == o.epoch()
 }
 
-// NewShard returns a suspended shard. On a closed cache, and beside 65,536 others, it is suspended for ever.
+// NewShard returns a suspended shard. If the cache is closed or already has 65,536 shards, the shard stays suspended.
 func (c *Cache) NewShard() *Shard {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
 	s := &Shard{cache: c}
 	old := c.shards.Load()
 	if old == nil {
@@ -55,7 +54,7 @@ func (c *Cache) NewShard() *Shard {
 	table := slices.Clone(*old)
 	i := slices.IndexFunc(table, func(row shardState) bool { return row.owner == nil })
 	if i < 0 {
-		if i = len(table); i == mostShards {
+		if i = len(table); i == maxShards {
 			return s
 		}
 		table = append(table, shardState{})
@@ -66,10 +65,9 @@ func (c *Cache) NewShard() *Shard {
 	return s
 }
 
-// Renew begins a new epoch, whose number no shard of any cache in this process has had before, and larger than all of
-// them. Everything filled before is unservable when Renew returns and is swept out of the store in the background; a
-// token taken before is worthless. The as-of instant becomes asOf if that is later. Renew is for a link that goes live
-// and for a push that says "everything". On a closed cache or shard it returns 0.
+// Renew begins a new epoch, with a number larger than any other in this process. Earlier tokens become invalid, and earlier entries are no longer served.
+// Those entries are swept in the background. The watermark advances to asOf if that is later. On a closed cache or shard, Renew returns 0.
+// Call Renew when a tracking connection goes live, and for a push that flushes all keys.
 func (s *Shard) Renew(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -80,8 +78,8 @@ func (s *Shard) Renew(asOf Instant) uint64 {
 	return epoch
 }
 
-// RenewUnconfirmed is Renew where nothing tells what changes. The as-of instant becomes earlier than any that a reader asks for. So only
-// readers who ask for none ([math.MinInt64]) are served, until Renew or Confirm says better.
+// RenewUnconfirmed is Renew without a source of invalidations. It sets the watermark to [math.MinInt64].
+// Only readers that pass this value as notBefore are served, until Renew or Confirm advances the watermark.
 func (s *Shard) RenewUnconfirmed() uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -104,7 +102,7 @@ func (s *Shard) Flush() {
 	})
 }
 
-// Flush has every shard of the cache do what [Shard.Flush] does.
+// Flush calls [Shard.Flush] on every shard of the cache.
 func (c *Cache) Flush() {
 	if table := c.shards.Load(); table != nil {
 		for _, row := range *table {
@@ -122,15 +120,13 @@ func (s *Shard) Suspend() {
 	})
 }
 
-// Freeze refuses fills from now on. What is there stays servable to readers who are content with the as-of instant, which
-// no longer moves. Renew or Suspend ends it. Freezing a suspended shard changes nothing.
+// Freeze refuses fills and stops the watermark until Renew or Suspend. Entries are still served to readers that accept the watermark. It does nothing to a suspended shard.
 func (s *Shard) Freeze() {
 	s.update(func(row *shardState) { row.fill = epochNone })
 }
 
-// Confirm moves the as-of instant forward to asOf. It says that every write that the server acknowledged before asOf has
-// been applied to this cache: the [View.Invalidate] of each has returned. An earlier instant than the present one changes
-// nothing, and neither does confirming a shard that is not live.
+// Confirm advances the watermark to asOf. [View.Invalidate] must have returned for every write that the server acknowledged before asOf.
+// Confirm does nothing if asOf is earlier than the watermark, or if the shard is not live.
 func (s *Shard) Confirm(asOf Instant) {
 	s.update(func(row *shardState) {
 		if row.fill != epochNone {
@@ -139,7 +135,7 @@ func (s *Shard) Confirm(asOf Instant) {
 	})
 }
 
-// Close suspends the shard for good and gives its place in the cache's table back. Idempotent.
+// Close suspends the shard permanently and frees its row in the cache's table. It is idempotent.
 func (s *Shard) Close() {
 	s.update(func(row *shardState) { *row = shardState{} })
 }
@@ -147,7 +143,7 @@ func (s *Shard) Close() {
 // Epoch returns the epoch whose entries are served, or 0 for none.
 func (s *Shard) Epoch() uint64 { return s.row().epoch }
 
-// AsOf returns the as-of instant. It is meaningless while there is no epoch.
+// AsOf returns the watermark. It is meaningless while there is no epoch.
 func (s *Shard) AsOf() Instant { return s.row().asOf }
 
 // Live reports whether fills are allowed: renewed, and since then neither suspended nor frozen.
@@ -168,12 +164,12 @@ func (s *Shard) row() *shardState {
 	return &noRow
 }
 
-// update publishes a copy of the table in which change has been applied to the shard's row, and has the entries of an epoch
-// that this ended swept. Tables are small and updates are heartbeats, a few a second for each server.
+// update publishes a copy of the table with change applied to the shard's row. It requests a sweep if an epoch ended.
+// Copying is cheap: tables are small, and updates are heartbeats, a few per second for each server.
 func (s *Shard) update(change func(*shardState)) {
 	c := s.cache
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
 	old := c.shards.Load()
 	if old == nil || int(s.index) >= len(*old) || (*old)[s.index].owner != s {
 		return
@@ -186,7 +182,7 @@ func (s *Shard) update(change func(*shardState)) {
 	}
 	c.shards.Store(&table)
 	if before.epoch != epochNone && before.epoch != after.epoch || before.kept != epochNone && after.kept == epochNone {
-		signal(c.tidyRequests)
+		signal(c.sweepRequests)
 	}
 }
 

@@ -1,7 +1,6 @@
 package localcache
 
-// Stats is a snapshot of a cache's statistics. Counts are since New; a snapshot taken while the cache is used may be off
-// by the operations under way. When none is, and Wait has returned, then
+// Stats is a snapshot of a cache's statistics since New. It may be off by the operations in progress. With none in progress, and after Wait:
 //
 //	Fills.Accepted == Items + Evictions.* + Invalidations.*.Evicted
 type Stats struct {
@@ -27,7 +26,7 @@ type FillStats struct {
 type EvictionStats struct {
 	Capacity uint64 `json:"capacity"` // to make room
 	Expired  uint64 `json:"expired"`  // found expired by the sweep or by the next fill
-	Rejected uint64 `json:"rejected"` // not admitted: less popular than what would have had to go, or shed in a flood of fills
+	Rejected uint64 `json:"rejected"` // not admitted: less frequent than the eviction victim, or shed in a flood of fills
 	Flushed  uint64 `json:"flushed"`  // left behind by an epoch, or invalidated before they became visible, or dropped by Close
 	Replaced uint64 `json:"replaced"` // by the next fill of the key
 }
@@ -47,8 +46,8 @@ type InvalidationCounts struct {
 
 // Stats returns the statistics of all views together.
 func (c *Cache) Stats() Stats {
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	counts := func(cause Cause) InvalidationCounts {
 		return InvalidationCounts{Evicted: c.evicted[cause], Absent: c.absent[cause]}
 	}
@@ -64,11 +63,11 @@ func (c *Cache) Stats() Stats {
 			Closed:      c.fills[FillClosed],
 		},
 		Evictions: EvictionStats{
-			Capacity: c.departed[departedCapacity],
-			Expired:  c.departed[departedExpired],
-			Rejected: c.departed[departedRejected],
-			Flushed:  c.departed[departedFlushed],
-			Replaced: c.departed[departedReplaced],
+			Capacity: c.removed[removedCapacity],
+			Expired:  c.removed[removedExpired],
+			Rejected: c.removed[removedRejected],
+			Flushed:  c.removed[removedFlushed],
+			Replaced: c.removed[removedReplaced],
 		},
 		Invalidations: InvalidationStats{
 			Tracking:  counts(Tracking),
@@ -85,7 +84,7 @@ type Lookups struct {
 	Stale  uint64
 }
 
-// Lookups returns the view's counts. They cost a read one addition: see tally.
+// Lookups returns the view's counts. Counting costs each read one atomic addition.
 func (v *View[V]) Lookups() Lookups {
 	var l Lookups
 	for cell := range v.found.all {

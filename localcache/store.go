@@ -11,7 +11,7 @@ import (
 
 // A store is the ristretto cache that holds every entry behind the window. It decides which entries are admitted and which are evicted.
 //
-// Only the cache's goroutine calls a store, and never while it holds [Cache.keeping]. So no caller waits for ristretto's queue, no call overlaps
+// Only the maintenance goroutine calls a store, and never while it holds [Cache.mu]. So no caller waits for ristretto's queue, no call overlaps
 // ristretto's Close, and ristretto's channels never cross the border of a synctest bubble.
 type store struct {
 	cache *ristretto.Cache[uint64, *header]
@@ -22,9 +22,9 @@ type store struct {
 }
 
 const (
-	// countersEach is ristretto's NumCounters for each entry. The four rows of its sketch collide alike, so the usual 10 lose up to two points of
+	// countersPerEntry is ristretto's NumCounters for each entry. The four rows of its sketch collide alike, so the usual 10 lose up to two points of
 	// hit ratio.
-	countersEach = 20
+	countersPerEntry = 20
 
 	// What ristretto allocates, as TestBudget checks: its queue and shards, an entry's slots in its two maps, and an entry's counters on average.
 	storeFixedBytes   = 290 << 10
@@ -37,37 +37,37 @@ const (
 
 // storeBytes returns the heap of a store that was opened for planned entries and has held at most peak entries. Go's maps do not shrink.
 func storeBytes(planned, peak int) int64 {
-	counters := countersEach * int64(planned)
+	counters := countersPerEntry * int64(planned)
 	sketch := 2 * powerOfTwoUpTo(2*counters-1)         // 4 rows of 4 bits, rounded up
 	doorkeeper := powerOfTwoUpTo(2*counters*96/10) / 8 // 9.6 bits, rounded up
 	return storeFixedBytes + sketch + doorkeeper + storeEntryBytes*int64(peak)
 }
 
-// openStore returns an empty store with counters for planned entries. It calls left with each entry that leaves, possibly more than once.
-func openStore(planned int, left func(*header, departure)) *store {
+// openStore returns an empty store with counters for planned entries. It calls onExit for each entry that leaves, possibly more than once.
+func openStore(planned int, onExit func(*header, removalReason)) *store {
 	buffered := min(planned/32, 64)
 	if planned < 512 { // a small cache has turned over before a buffer fills
 		buffered = 1
 	}
 	s := &store{burst: 3 * buffered}
-	seed := maphash.MakeSeed() // other keys collide in each store: see wornAfter
-	tell := func(e *header, why departure) {
+	seed := maphash.MakeSeed() // other keys collide in each store: see rebuildAfterFills
+	notify := func(e *header, why removalReason) {
 		if e != nil && !s.closing {
-			left(e, why)
+			onExit(e, why)
 		}
 	}
 	cache, err := ristretto.NewCache(&ristretto.Config[uint64, *header]{
-		NumCounters:            countersEach * int64(planned),
+		NumCounters:            countersPerEntry * int64(planned),
 		MaxCost:                math.MaxInt64,
 		BufferItems:            int64(buffered),
 		IgnoreInternalCost:     true,
 		TtlTickerDurationInSec: math.MaxInt64 / int64(time.Second), // entries have their own deadlines
 		KeyToHash:              func(key uint64) (uint64, uint64) { return maphash.Comparable(seed, key), 0 },
-		OnReject:               func(item *ristretto.Item[*header]) { tell(item.Value, departedRejected) },
-		OnExit:                 func(e *header) { tell(e, departedCapacity) },
+		OnReject:               func(item *ristretto.Item[*header]) { notify(item.Value, removedRejected) },
+		OnExit:                 func(e *header) { notify(e, removedCapacity) },
 	})
 	if err != nil {
-		panic("localcache: " + err.Error()) // only for a number above that is not positive
+		panic("localcache: " + err.Error()) // only if a size above is not positive
 	}
 	s.cache = cache
 	return s

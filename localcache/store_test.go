@@ -20,7 +20,7 @@ func openReader(t *testing.T) reader {
 	// ristretto drops accesses while its goroutine waits for a processor. With one processor it runs whenever the store yields.
 	procs := runtime.GOMAXPROCS(1)
 	t.Cleanup(func() { runtime.GOMAXPROCS(procs) })
-	c, s := open(t, Options{MaxBytes: leastMaxBytes})
+	c, s := open(t, Options{MaxBytes: smallestBudget})
 	return reader{c, s, NewView[int](c, "v")}
 }
 
@@ -140,11 +140,11 @@ func TestFloodDoesNotWaitForRistretto(t *testing.T) {
 			t.Fatalf("key %d is served after its invalidation", n)
 		}
 	}
-	r.keeping.Lock()
-	if used := r.used() + r.fixed(); used > leastMaxBytes {
+	r.mu.Lock()
+	if used := r.used() + r.fixed(); used > smallestBudget {
 		t.Errorf("%d bytes are in use", used)
 	}
-	r.keeping.Unlock()
+	r.mu.Unlock()
 	resume()
 	checkBooks(t, r.Cache)
 }
@@ -174,7 +174,7 @@ func TestLateDeletionSparesTheNextEntry(t *testing.T) {
 
 // ristretto's counters follow the number of entries that fill the budget, and a cache that is far from full does not pay for them.
 func TestStoreFollowsTheSizeOfValues(t *testing.T) {
-	c, s := open(t, Options{MaxBytes: leastMaxBytes})
+	c, s := open(t, Options{MaxBytes: smallestBudget})
 	v := NewView[[]byte](c, "v")
 	fits := func() bool {
 		items := int(c.Stats().Items)
@@ -193,7 +193,7 @@ func TestStoreFollowsTheSizeOfValues(t *testing.T) {
 	}
 	c.Flush()
 	c.Wait()
-	if bytes := c.Stats().Bytes; bytes > leastMaxBytes/2 {
+	if bytes := c.Stats().Bytes; bytes > smallestBudget/2 {
 		t.Errorf("%d bytes after a flush", bytes)
 	}
 }
@@ -204,7 +204,7 @@ func TestWornStoreIsReplacedWithItsPopularKeys(t *testing.T) {
 	r.read(0, 300)
 	worn := r.store
 	for round := 0; r.store == worn; round++ {
-		if round > 2*wornAfter*200/30 {
+		if round > 2*rebuildAfterFills*200/30 {
 			t.Fatal("the store is not replaced")
 		}
 		r.read(0, popular)
@@ -226,9 +226,9 @@ func TestBudgetShrinksAndGrows(t *testing.T) {
 			}
 		},
 		"large window": func(r reader) {
-			r.keeping.Lock()
-			r.window.target = leastMaxBytes
-			r.keeping.Unlock()
+			r.mu.Lock()
+			r.window.target = smallestBudget
+			r.mu.Unlock()
 			r.read(0, 300)
 		},
 	} {
@@ -236,12 +236,12 @@ func TestBudgetShrinksAndGrows(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				r := openReader(t)
 				load(r)
-				r.Reserve(leastMaxBytes / 2)
+				r.Reserve(smallestBudget / 2)
 				synctest.Wait()
-				if stats := r.Stats(); stats.Bytes > leastMaxBytes || stats.Items < 30 {
+				if stats := r.Stats(); stats.Bytes > smallestBudget || stats.Items < 30 {
 					t.Errorf("%d items, %d bytes", stats.Items, stats.Bytes)
 				}
-				r.Reserve(-leastMaxBytes / 2)
+				r.Reserve(-smallestBudget / 2)
 				r.read(1000, 300)
 				if items := r.Stats().Items; items < 180 {
 					t.Errorf("%d items after the budget came back", items)

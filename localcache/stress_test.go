@@ -63,11 +63,11 @@ type deletionFirst struct {
 
 func (m deletionFirst) invalidate(k int) {
 	key := m.keys[k]
-	m.c.keeping.Lock()
+	m.c.mu.Lock()
 	if e := m.c.index.find(key); e != nil {
-		m.c.drop(e, departedInvalidated)
+		m.c.drop(e, removedInvalidated)
 	}
-	m.c.keeping.Unlock()
+	m.c.mu.Unlock()
 	m.between()
 	m.c.stripe(key).Add(1)
 }
@@ -77,7 +77,7 @@ type emptying struct{ *sound }
 
 func (m emptying) flush() {
 	for _, p := range m.c.pages() {
-		m.c.visit(p, func(e *header) { m.c.drop(e, departedFlushed) })
+		m.c.visit(p, func(e *header) { m.c.drop(e, removedFlushed) })
 	}
 }
 
@@ -171,7 +171,7 @@ func TestStressFindsRejectedPatterns(t *testing.T) {
 		"flush without an epoch":        func(m *sound) model { return emptying{m} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, _ := open(t, Options{MaxBytes: leastMaxBytes})
+			c, _ := open(t, Options{MaxBytes: smallestBudget})
 			if stale, _ := stress(broken(newSound(c)), 50_000_000, true); stale == 0 {
 				t.Error("not found")
 			}

@@ -2,10 +2,9 @@ package localcache
 
 import "sync/atomic"
 
-// A Token is the right to store one fetched value. It is taken before the fetch is sent, by [View.Token], and presented
-// with the value to [View.Fill]. An invalidation of the key, or the end of the shard's epoch, makes it worthless whenever
-// that happens. That may be between the token and the fill, during the fill, or between the fill and the moment the value
-// becomes visible. Tokens hold no resource and may be dropped.
+// A Token permits one fill. Take it with [View.Token] before sending the fetch, and pass it with the value to [View.Fill].
+// An invalidation of the key or the end of the shard's epoch invalidates the token at any point: before the fill, during it, or before the value is visible.
+// Tokens hold no resources and may be dropped.
 //
 // The zero Token is neither current nor live.
 type Token struct {
@@ -13,34 +12,33 @@ type Token struct {
 	stripe     *atomic.Uint64
 	generation uint64
 	epoch      uint64
-	last       uint64 // the shard's last epoch, which tells apart two times without one
+	last       uint64 // the shard's last epoch, which distinguishes periods without one
 }
 
-// Token notes the generation of the key's stripe and the epoch that the shard allows fills under. The shard must be one
-// of this view's cache: Token panics otherwise.
+// Token records the generation of the key's stripe and the shard's epoch for fills. It panics if the shard belongs to another cache.
 //
-// While the shard keeps entries from before a loss (see [Shard.Hold]), Token takes that of k out, and ends what [View.Reread] has returned for k. Whoever asks the server
-// for k may find something newer, and no later reader gets what is older.
+// While the shard has kept entries (see [Shard.Hold]), Token removes the kept entry of k and invalidates its token from [View.Reread].
+// The fetch may find a newer value, and later readers must not get the older one.
 func (v *View[V]) Token(k Key, s *Shard) Token {
 	s.mustBelongTo(v.cache)
 	t, keeps := v.token(k, s)
 	if keeps {
-		v.cache.overtake(k)
+		v.cache.dropKept(k)
 		t, _ = v.token(k, s)
 	}
 	return t
 }
 
-// token takes nothing out. keeps says that the shard keeps entries from before a loss.
+// token is Token without side effects. keeps reports whether the shard has kept entries.
 func (v *View[V]) token(k Key, s *Shard) (t Token, keeps bool) {
 	stripe := v.cache.stripe(k)
 	generation, state := stripe.Load(), s.state()
 	return Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}, state.kept != epochNone
 }
 
-// Current reports whether a value fetched since the token was taken is as good as one fetched now. It is if the key has not been invalidated and
-// the shard's epoch for fills is the same, or there has been none all the while. About once in 65,536 invalidations it denies that for an
-// invalidation of another key. A reader may join the fetch of another one only while that one's token is current.
+// Current reports whether a value fetched since the token was taken is as fresh as one fetched now. The key must not have been invalidated,
+// and the shard's epoch for fills must be unchanged, or absent throughout. About one in 65,536 invalidations of other keys also makes it false.
+// A reader may join a flight only while the flight's token is current.
 func (t Token) Current() bool {
 	if t.shard == nil || t.stripe.Load() != t.generation {
 		return false

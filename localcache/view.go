@@ -7,14 +7,13 @@ import (
 	"unsafe"
 )
 
-// A View is one typed cache on the store and the budget that it shares with the other views of its [Cache]. It lives as
-// long as the Cache, or until its Close.
+// A View is a typed cache that shares the store and the budget of its [Cache] with other views. It is usable until either is closed.
 type View[V any] struct {
 	cache    *Cache
 	hi, lo   maphash.Seed
 	id       uint32
 	closed   atomic.Bool
-	found    tally
+	found    lookupCounters
 	overhead int64 // what an entry costs besides its payload
 	name     string
 }
@@ -22,8 +21,7 @@ type View[V any] struct {
 // lastView numbers the views of the process, so that iteration can tell apart the entries of views of one type.
 var lastView atomic.Uint32
 
-// NewView returns an empty view on c. The name is for people; two views may share one and still share no entry, because
-// each hashes keys with its own random seeds.
+// NewView returns an empty view on c. The name is only a label. Views with the same name share no entries, because each has its own random hash seeds.
 func NewView[V any](c *Cache, name string) *View[V] {
 	v := &View[V]{
 		cache:    c,
@@ -37,30 +35,30 @@ func NewView[V any](c *Cache, name string) *View[V] {
 	return v
 }
 
-// bytes is what the view itself takes.
+// bytes is the memory of the view itself.
 func (v *View[V]) bytes() int64 {
 	bytes := int64(unsafe.Sizeof(*v))
 	if v.found.grown.Load() {
-		bytes += int64(len(v.found.cells)) * int64(unsafe.Sizeof(tallyCell{}))
+		bytes += int64(len(v.found.cells)) * int64(unsafe.Sizeof(counterCell{}))
 	}
 	return bytes
 }
 
-// Close drops what the view holds and ends it: afterwards Get misses, Fill is refused and Invalidate does nothing. It does not wait for the entries to leave, which they
-// do in the background. It may be called more than once. [Cache.Close] does not need it.
+// Close drops the view's entries in the background. Afterwards Get misses, Fill is refused and Invalidate does nothing.
+// It may be called more than once, and is not required before [Cache.Close].
 func (v *View[V]) Close() {
 	c := v.cache
-	c.keeping.Lock() // a fill that is under way ends first
+	c.mu.Lock() // a fill that is under way ends first
 	closed := v.closed.Swap(true)
-	c.keeping.Unlock()
+	c.mu.Unlock()
 	if closed {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
 	c.Reserve(-v.bytes())
 	c.closedViews[v.id] = struct{}{}
-	signal(c.tidyRequests)
+	signal(c.sweepRequests)
 }
 
 // Name returns the name given to [NewView].
@@ -79,8 +77,7 @@ const (
 	Miss Result = iota
 	// Hit: a value that may be served.
 	Hit
-	// Stale: a value that would be a hit if its shard's as-of instant were not earlier than notBefore. It becomes one
-	// when the shard is confirmed.
+	// Stale: a value that would be a hit, but its shard's watermark is earlier than notBefore. [Shard.Confirm] can make it a hit.
 	Stale
 
 	results = iota
@@ -103,19 +100,18 @@ func (r Result) String() string {
 //   - its shard is in the epoch in which it was fetched,
 //   - now is before its deadline,
 //   - no invalidation of k began after its token was taken and returned before Get was called, and
-//   - its shard's as-of instant, at some moment during the call, was not earlier than notBefore; if this alone fails,
+//   - its shard's watermark, at some moment during the call, was not earlier than notBefore; if this alone fails,
 //     the result is Stale.
 //
-// A reader who accepts staleness d passes now and now.Add(-d), with now read from the clock before the call. The pointer
-// is to the value inside the entry. It stays valid as long as it is held, but what it points to is shared with every
-// other reader and must not be changed.
+// To accept staleness d, read the clock before the call and pass now and now.Add(-d). The result points into the entry and stays valid while it is held.
+// The value is shared with all other readers and must not be modified.
 //
 // Get does not allocate and does not block.
 func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
 	c := v.cache
 	e, result := c.read(c.shards.Load(), v.id, k, now, notBefore)
 	if result != Hit || v.closed.Load() {
-		return v.failed(e, result)
+		return v.miss(e, result)
 	}
 	if !v.found.grown.Load() {
 		v.grow()
@@ -124,8 +120,8 @@ func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
 	return &typed[V](e).value, Hit
 }
 
-// failed is the rest of Get for what is no hit.
-func (v *View[V]) failed(e *header, result Result) (*V, Result) {
+// miss is the slow path of Get, for a miss or a stale entry.
+func (v *View[V]) miss(e *header, result Result) (*V, Result) {
 	if result != Stale || v.closed.Load() {
 		v.found.cell().found[Miss].Add(1)
 		return nil, Miss
@@ -160,18 +156,18 @@ func (c *Cache) read(table *shardTable, view uint32, k Key, now, notBefore Insta
 // grow gives the view its cells.
 func (v *View[V]) grow() {
 	c := v.cache
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
 	if !v.found.grown.Load() {
 		before := v.bytes()
 		v.found.grow()
-		if !v.closed.Load() { // else nothing is given back for them
+		if !v.closed.Load() { // a closed view would never release the reservation
 			c.Reserve(v.bytes() - before)
 		}
 	}
 }
 
-// FillResult says what became of a value.
+// FillResult is the outcome of [View.Fill].
 type FillResult uint8
 
 const (
@@ -205,12 +201,12 @@ func (r FillResult) String() string {
 	}
 }
 
-// Fill stores a value that was fetched after the token was taken, until deadline ([Never] for no bound), which the caller
-// computes from the lifetime that came with the value. Cost is what the allocator set aside behind the value's pointers, in bytes:
-// for what a string or slice refers to, say. The entry itself, with V inside, is added by the package. A negative cost counts as zero.
+// Fill stores a value that was fetched after the token was taken. The caller computes deadline from the value's TTL, or passes [Never].
+// cost is the heap in bytes behind the value's pointers, such as the contents of a string or slice. A negative cost counts as zero.
+// Fill adds the size of the entry itself, which includes V.
 //
-// A token for another key, if it can be told, counts as invalidated. Of two fills of one key that overlap either may win. Once the later of two has returned, nobody
-// is served the earlier value. Fill does not block.
+// A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may win.
+// Once the later of two fills has returned, the earlier value is no longer served. Fill does not block.
 func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) FillResult {
 	c := v.cache
 	result := v.check(k, t, cost)
@@ -221,19 +217,19 @@ func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) Fi
 		e.deadline = deadline
 		e.seen.Store(uint64(Now()) << hitBits)
 		e.view = v.id
-		e.weight = weigh(v.cost(cost))
+		e.weight = weightOf(v.cost(cost))
 		return c.put(&e.header, t, &v.closed)
 	}
 	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
-		c.overtake(k) // what is refused may be newer than what is kept
+		c.dropKept(k) // the refused value may be newer than the kept one
 	}
-	c.keeping.Lock()
-	defer c.keeping.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.fills[result]++
 	return result
 }
 
-// check saves work for what cannot be kept. What can is checked again when that is certain: the generation by put, and the epoch by reads.
+// check rejects a fill early, to save work. The authoritative checks come later: put checks the generation, and reads check the epoch.
 func (v *View[V]) check(k Key, t Token, cost int64) FillResult {
 	c := v.cache
 	switch {
@@ -243,7 +239,7 @@ func (v *View[V]) check(k Key, t Token, cost int64) FillResult {
 		return FillEpoch
 	case t.stripe != c.stripe(k) || t.stripe.Load() != t.generation:
 		return FillInvalidated
-	case v.cost(cost) > mostCost:
+	case v.cost(cost) > maxCost:
 		return FillCapacity
 	}
 	return Filled
@@ -258,13 +254,13 @@ func (v *View[V]) cost(payload int64) int64 {
 	return v.overhead + payload
 }
 
-// Cause is who asked for an invalidation.
+// Cause is the origin of an invalidation.
 type Cause uint8
 
 const (
-	// Tracking: the server announced a change.
+	// Tracking: the server pushed an invalidation.
 	Tracking Cause = iota
-	// Broadcast: another node announced one.
+	// Broadcast: another node sent one over the bus.
 	Broadcast
 	// Local: this process wrote.
 	Local
@@ -284,12 +280,12 @@ func (c Cause) String() string {
 	}
 }
 
-// Invalidate makes everything unservable that was or will be filled for k with a token taken before this call: no Get
-// that begins after Invalidate has returned serves it. It reports whether there was an entry of k to evict.
+// Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a value filled with such a token.
+// It reports whether there was an entry to evict.
 func (v *View[V]) Invalidate(k Key, cause Cause) (evicted bool) {
-	if v.closed.Load() || !v.cache.take(k, cause) {
+	if v.closed.Load() || !v.cache.invalidate(k, cause) {
 		return false
 	}
-	v.cache.recent.note(k, cause)
+	v.cache.recent.add(k, cause)
 	return true
 }

@@ -237,11 +237,11 @@ func TestLastInvalidationIsOfThatKey(t *testing.T) {
 	c, _ := open(t, Options{})
 	v := NewView[string](c, "v")
 	a, b := Key{hi: 5, lo: 1}, Key{hi: 5 + recentGroups, lo: 2}
-	c.recent.note(a, Local)
+	c.recent.add(a, Local)
 	if _, ok := v.LastInvalidation(b); ok {
 		t.Error("another key's invalidation")
 	}
-	c.recent.note(b, Tracking)
+	c.recent.add(b, Tracking)
 	if _, ok := v.LastInvalidation(a); ok {
 		t.Error("another key's invalidation")
 	}

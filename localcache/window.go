@@ -3,8 +3,7 @@ package localcache
 // A window is the LRU queue of new entries in front of the store. A fill is visible there at once, and a key has time to prove itself before
 // ristretto judges it by frequency.
 //
-// The window grows when a key is filled that the store has just rejected, and shrinks when it is one that the store has just evicted. All methods
-// need [Cache.keeping].
+// The window grows on a fill of a key that the store just rejected, and shrinks on a fill of a key that it just evicted. [Cache.mu] guards it.
 type window struct {
 	end     header // of the ring of entries
 	entries int
@@ -15,8 +14,8 @@ type window struct {
 }
 
 const (
-	// leastWindow and mostWindow bound the window, in percent of the room for entries.
-	leastWindow, mostWindow = 1, 80
+	// minWindow and maxWindow bound the window, in percent of the room for entries.
+	minWindow, maxWindow = 1, 80
 
 	// windowStep is how far a key that comes back moves the target, in sizes of its entry.
 	windowStep = 2
@@ -24,7 +23,7 @@ const (
 
 func (w *window) init() { w.end.newer, w.end.older = &w.end, &w.end }
 
-// plan sizes the ghosts for a cache of so many entries.
+// plan sizes the ghosts for the given number of entries.
 func (w *window) plan(entries int) { w.rejected, w.evicted = newGhosts(entries), newGhosts(entries) }
 
 func (w *window) oldest() *header { return w.end.newer }
@@ -38,19 +37,19 @@ func (w *window) push(e *header) {
 	w.bytes += e.cost()
 }
 
-func (w *window) pull(e *header) {
+func (w *window) remove(e *header) {
 	e.older.newer, e.newer.older = e.newer, e.older
 	e.newer, e.older = nil, nil
 	w.entries--
 	w.bytes -= e.cost()
 }
 
-// adapt moves the target for a new entry, in a cache with so much room.
+// adapt adjusts the target for a new entry. room is the cache's capacity for entries.
 func (w *window) adapt(e *header, room int64) {
-	if w.rejected.had(e.key()) {
+	if w.rejected.remove(e.key()) {
 		w.target += windowStep * e.cost()
-	} else if w.evicted.had(e.key()) {
+	} else if w.evicted.remove(e.key()) {
 		w.target -= windowStep * e.cost()
 	}
-	w.target = min(max(w.target, room*leastWindow/100), room*mostWindow/100)
+	w.target = min(max(w.target, room*minWindow/100), room*maxWindow/100)
 }
