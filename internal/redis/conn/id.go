@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
@@ -45,12 +44,6 @@ func (e *DialError) Error() string { return e.Cause.Error() }
 // Unwrap returns the cause.
 func (e *DialError) Unwrap() error { return e.Cause }
 
-// Answer returns the error reply of a server that has refused a connection, or "" for any other error.
-func Answer(err error) string {
-	refusal, _ := secret.AsType[reply.HandshakeError](err)
-	return string(refusal)
-}
-
 // NotSent reports whether an error proves that its command has reached no server. Redaction does not change the result.
 func NotSent(err error) bool {
 	_, ok := secret.AsType[*DialError](err)
@@ -61,6 +54,3 @@ func NotSent(err error) bool {
 func Misdirected(err error) bool {
 	return NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
 }
-
-// ReadOnly is reply.IsFromReplica.
-func ReadOnly(err error) bool { return reply.IsFromReplica(err) }

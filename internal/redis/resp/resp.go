@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 )
 
 // ErrSyntax is wrapped by the error for input that is not RESP or exceeds a limit. Other errors come from the connection.
@@ -63,16 +62,6 @@ func ReadCommand(from *bufio.Reader) ([]string, error) {
 		return nil, fmt.Errorf("%w: a command is an array of bulk strings", ErrSyntax)
 	}
 	return words, nil
-}
-
-// InfoField returns the value of a field in the text of an INFO reply, or "" if there is none.
-func InfoField(info, name string) string {
-	for line := range strings.Lines(strings.TrimPrefix(info, "txt:")) { // RESP3 names the format of a verbatim string
-		if value, ok := strings.CutPrefix(line, name+":"); ok {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
 }
 
 // A decoder reads one message. Its memory grows with the bytes that arrive, not with the lengths that they announce.
