@@ -90,7 +90,7 @@ func TestWriteWaitsForDeletionsUnderWay(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
 	cache := NewCache(t, client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String()})
-	arrived := nearcache.NodeOf(client).Remote.Undelivered.Depart([]string{Prefix + "k"})
+	arrived := nearcache.NodeOf(client).Remote.Undelivered.BeginDelete([]string{Prefix + "k"})
 	brief, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := cache.Set(brief, "k", "v"); !errors.Is(err, context.DeadlineExceeded) {
@@ -263,9 +263,9 @@ func TestDoubtfulValueDuringADeletion(t *testing.T) {
 		return len(proxy.Requests(func(r Request) bool { return r.Is("DEL", Prefix+"k") }))
 	}
 	proxy.Hold(DataReplies)
-	nearcache.NodeOf(client).Remote.KeepDoubtful(Prefix + "k")
+	nearcache.NodeOf(client).Remote.QueueDelete(Prefix + "k")
 	Eventually(t, "the first deletion is sent", func() bool { return deletions() == 1 })
-	nearcache.NodeOf(client).Remote.KeepDoubtful(Prefix + "k")
+	nearcache.NodeOf(client).Remote.QueueDelete(Prefix + "k")
 	proxy.Release(DataReplies)
 	Eventually(t, "nothing waits", func() bool { return client.Stats().Undelivered.Keys == 0 })
 	if n := deletions(); n != 3 {
@@ -307,7 +307,7 @@ func TestEvictionIsAskedFor(t *testing.T) {
 
 // keepDeletion queues a deletion as if Redis had not accepted it. If find is not nil, it names the key at delivery.
 func keepDeletion(c *nearcache.Client, key string, find func() string) {
-	nearcache.NodeOf(c).Remote.KeepFound(key, func(context.Context) (string, error) {
+	nearcache.NodeOf(c).Remote.QueueLookup(key, func(context.Context) (string, error) {
 		if find == nil {
 			return key, nil
 		}

@@ -85,7 +85,7 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 	}
 	reply := m.Node.Remote.Fetch(ctx, e.Key)
 	e.Refusals = refusals(s.Send.Refusals.Active())
-	e.Remote = RemoteExplanation{Present: reply.State == l2.Held, Negative: reply.State == l2.Negative, Leased: reply.State == l2.Leased, TTL: reply.Life, Err: reply.Err}
+	e.Remote = RemoteExplanation{Present: reply.State == l2.Held, Negative: reply.State == l2.Negative, Leased: reply.State == l2.Leased, TTL: reply.TTL, Err: reply.Err}
 	if e.Remote.Present {
 		e.Remote.Bytes = len(reply.Data)
 	}

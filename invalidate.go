@@ -127,7 +127,7 @@ func (c *Client) Forget(ctx context.Context, keys ...string) error {
 	defer c.node.End()
 	for _, t := range c.taggedCaches() {
 		if items, _ := itemsOf(t, keys); len(items) > 0 {
-			err = errs.Join(err, c.node.Remote.Outlast(ctx, func(ctx context.Context) error { return t.erase(ctx, items) }))
+			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error { return t.erase(ctx, items) }))
 		}
 	}
 	return err

@@ -28,8 +28,8 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 	p := c.reads
 	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result == localcache.Hit && !found.Absent && !p.Notices(q, found) {
-		return p.Own(found.Value), nil
+	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
+		return p.CopyForReader(found.Value), nil
 	}
 	answer := p.Get(ctx, readthrough.Lookup[V]{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
 	return answer.Value, answer.Err

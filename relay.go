@@ -111,7 +111,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		return fmt.Errorf("nearcache: the pattern of the keys under %q: %w", sweep.Prefix, err)
 	}
 	markEmptied := func() error {
-		return c.node.Remote.MarkEmptied(ctx, func(prefix string) bool { return overlap(prefix, sweep.Prefix) })
+		return c.node.Remote.WriteForPrefixes(ctx, func(prefix string) bool { return overlap(prefix, sweep.Prefix) })
 	}
 	if sweep.First {
 		if err := markEmptied(); err != nil {
@@ -123,7 +123,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		cursors = nil
 	}
 	cursors, done, err := c.node.Remote.UnlinkStep(ctx, sweep.Prefix, func(key string) bool {
-		return l2.UnderOneOf(key, sweep.Scopes) && !l2.IsMark(key) && pattern.MatchString(key)
+		return l2.UnderOneOf(key, sweep.Scopes) && !l2.IsTombstone(key) && pattern.MatchString(key)
 	}, cursors, deadline)
 	encoded, _ := json.Marshal(cursors) // a map of numbers
 	sweep.Cursor = string(encoded)

@@ -137,7 +137,7 @@ func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Inst
 func (m *Mirror[V]) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
 	if k.err = reply.Err; reply.State == l2.Leased {
-		k.leased, k.err, pause = true, ErrLeased, max(reply.Life, retryPause)
+		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
 		if k.asOf == unknown { // there is no previous state
 			m.replace(m.table.find(key), &entry[V]{key: key, present: true, err: m.unavailable(ErrLeased)})
 		}

@@ -205,8 +205,8 @@ func (m *Mirror[V]) decodeAll(ctx context.Context, keys []string, replies []l2.R
 		if ending := usercode.Run(func() {
 			for ; i < len(keys); i++ {
 				e, reply := &entry[V]{key: keys[i][len(m.keys.Prefix):], due: localcache.Never}, &replies[i]
-				if entries[i] = e; reply.Life != l2.NoExpiry {
-					e.due, e.expired = reply.Fetched.Add(reply.Life), arrived.Add(reply.Life)
+				if entries[i] = e; reply.TTL != l2.NoExpiry {
+					e.due, e.expired = reply.Fetched.Add(reply.TTL), arrived.Add(reply.TTL)
 				}
 				m.decode(ctx, e, reply)
 			}

@@ -204,7 +204,7 @@ func TestEveryKindOfCacheIsReached(t *testing.T) {
 				check(t, own.Close(t.Context()))
 				w.reads(users, step[1])
 			}
-			if c.marker != "" && !w.has(l2.Beside("user:1", c.marker)) {
+			if c.marker != "" && !w.has(l2.CompanionKey("user:1", c.marker)) {
 				t.Error("the deletion has left no marker")
 			}
 		})

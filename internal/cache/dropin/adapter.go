@@ -89,7 +89,7 @@ func (r *Client) Before(ctx context.Context, e *Effects) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.config.Servers.RemoteTimeout)
 		defer cancel()
-		if slices.ContainsFunc(e.Keys(), r.config.Remote.Paused) {
+		if slices.ContainsFunc(e.Keys(), r.config.Remote.CircuitOpen) {
 			cancel()
 		}
 	}

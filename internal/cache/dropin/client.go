@@ -52,7 +52,7 @@ type Client struct {
 	admission    admission
 	counts       replyCounts
 	fieldSupport fieldSupport
-	weight       send.ItemSize // of the replies
+	itemSize     send.ItemSize // of the replies
 }
 
 // New fails if this version of rueidis is not known, or if the options ask for invalidations that cannot be had.

@@ -74,8 +74,8 @@ func (r *Client) before(ctx context.Context, e *Effects) error {
 // makeWay is before for commands that may also be cached reads.
 func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 	if r.config.Remote.Undelivered.Waiting.Load() > 0 {
-		if err = reply.FirstError(r.config.Remote.MakeWay(ctx, e.written...)...); err == nil {
-			err = r.settle(ctx, e.read)
+		if err = reply.FirstError(r.config.Remote.AwaitDeletes(ctx, e.written...)...); err == nil {
+			err = r.sendPending(ctx, e.read)
 		}
 	}
 	if len(e.written) > 0 || e.traits&flushes != 0 {
@@ -85,9 +85,9 @@ func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 	return err
 }
 
-// settle delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
-func (r *Client) settle(ctx context.Context, keys []string) error {
-	if err := r.config.Remote.Settle(ctx, keys...); reply.IsNetworkError(err) {
+// sendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
+func (r *Client) sendPending(ctx context.Context, keys []string) error {
+	if err := r.config.Remote.SendPending(ctx, keys...); reply.IsNetworkError(err) {
 		return err
 	}
 	return nil
@@ -109,7 +109,7 @@ func (r *Client) evict(e *Effects) {
 		r.config.FlushLocal(servers.FlushManual)
 	}
 	for _, key := range e.written {
-		r.config.Remote.Above.Forget(key)
+		r.config.Remote.Caches.Forget(key)
 	}
 }
 

@@ -107,11 +107,11 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 		ctx = conn.FromPrimary(ctx)
 	}
 	keys := lists.Map(all, func(w wanted) string { return w.parts[w.at] })
-	unsettled := r.settle(ctx, keys)
+	pendingErrs := r.sendPending(ctx, keys)
 	_ = servers.Split(keys, r.config.Servers.Owners(keys), func(s *servers.Server, some []int, _ []string) error {
-		failure := unsettled
+		failure := pendingErrs
 		for len(some) > 0 && failure == nil {
-			part := some[:min(len(some), s.Send.Batches.Keys(&r.weight))]
+			part := some[:min(len(some), s.Send.Batches.Keys(&r.itemSize))]
 			some = some[len(part):]
 			began, bytes := localcache.Now(), int64(len(part))*send.KeyBytes
 			direct := r.send(ctx, s, all, part)
@@ -123,7 +123,7 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 				failure = cmp.Or(failure, all[i].result.NonRedisError())
 			}
 			if failure == nil {
-				s.Send.Batches.Record(&r.weight, len(part), bytes, began)
+				s.Send.Batches.Record(&r.itemSize, len(part), bytes, began)
 			}
 		}
 		for _, i := range some { // nothing more is sent after an error

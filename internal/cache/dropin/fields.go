@@ -105,7 +105,7 @@ func (r *Client) fieldTTL(m *Miss) (left time.Duration, brief bool) {
 		ttls, _ := q.Answer.([]any)
 		for _, ttl := range ttls {
 			if ms, ok := ttl.(int64); ok && ms >= 0 {
-				left = min(left, l2.Life(ms))
+				left = min(left, l2.TTL(ms))
 			}
 		}
 	}

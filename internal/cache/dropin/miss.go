@@ -223,7 +223,7 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 	}
 	expires := int64(neverExpires)
 	if pttl >= 0 {
-		left, expires = min(left, l2.Life(pttl)), int64(localcache.Now().Add(l2.Life(pttl)))
+		left, expires = min(left, l2.TTL(pttl)), int64(localcache.Now().Add(l2.TTL(pttl)))
 	} else if pttl == l2.AbsentKey {
 		expires = keyAbsent
 	}

@@ -169,7 +169,7 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*Miss,
 			r.End(m)
 		}
 	}()
-	if err := r.settle(ctx, keys); err != nil {
+	if err := r.sendPending(ctx, keys); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
 	s := r.config.Servers.Of("", keys[0])

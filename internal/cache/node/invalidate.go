@@ -123,7 +123,7 @@ func (n *Node) Flush(ctx context.Context) error {
 		return nil
 	}
 	if n.Bus != nil {
-		n.Remote.Undelivered.AnnouncePrefix("")
+		n.Remote.Undelivered.BeginPrefix("")
 		n.Remote.Undelivered.DeliverLater()
 		err = errs.Pending(err)
 	}
@@ -136,19 +136,19 @@ func (n *Node) Delete(ctx context.Context, full []string, goneTTL time.Duration)
 	n.Overwritten(full...)
 	defer n.Overwritten(full...)
 	defer n.Announce(ctx, full)
-	return n.Remote.DeleteMarked(ctx, full, goneTTL)
+	return n.Remote.DeleteWithTombstones(ctx, full, goneTTL)
 }
 
 // DeletePrefix deletes all keys under a prefix, now or once Redis is back. The caller has called Begin.
 func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 	wrote.Note(ctx)
 	queue := &n.Remote.Undelivered
-	times := queue.AnnouncePrefix(prefix) // a read of such a key now deletes it first
+	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
 	n.FlushLocal(servers.FlushManual)
-	err := n.Remote.Outlast(ctx, func(ctx context.Context) error {
+	err := n.Remote.RunDetached(ctx, func(ctx context.Context) error {
 		err := n.Remote.EmptyPrefix(ctx, prefix, nil)
 		if err == nil {
-			queue.TakenPrefix(prefix, times)
+			queue.CompletePrefix(prefix, times)
 		} else {
 			queue.DeliverLater()
 		}
@@ -162,7 +162,9 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 
 // Clear unlinks the items of the cache with this prefix. It spares nested caches and deletion markers, and calls pause between batches.
 func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.Context, keys int) error) (removed int64, err error) {
-	markEmptied := func() error { return n.Remote.MarkEmptied(ctx, func(other string) bool { return other == prefix }) }
+	markEmptied := func() error {
+		return n.Remote.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
+	}
 	all, err := n.Servers.Every()
 	if err != nil {
 		return 0, err
@@ -173,7 +175,7 @@ func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.
 	spared := n.prefixesUnder(prefix)
 	for _, s := range all {
 		if err := n.Remote.Scan(ctx, s, prefix, func(keys []string, more bool) error {
-			keys = slices.DeleteFunc(keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsMark(key) })
+			keys = slices.DeleteFunc(keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
 			n.Overwritten(keys...)
 			unlinked, err := n.Remote.Unlink(ctx, keys)
 			removed += unlinked

@@ -38,7 +38,7 @@ func (l *listener) Flushed(why servers.FlushReason) {
 
 func (l *listener) Wake() {
 	(*Node)(l).wakeAll()
-	l.Remote.Undelivered.Hurry() // a connection may have come up
+	l.Remote.Undelivered.Wake() // a connection may have come up
 }
 
 // Connected starts the refill of what L1 held before the reconnect.
@@ -63,7 +63,7 @@ func (l *listener) Connected(s *servers.Server, resumed bool) {
 	}
 }
 
-func (l *listener) Marks(key string) (lag, gone time.Duration) {
+func (l *listener) TombstoneTTLs(key string) (lag, gone time.Duration) {
 	if c := (*Node)(l).holder(key); c != nil {
 		return c.LagTTL, c.GoneTTL
 	}

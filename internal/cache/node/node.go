@@ -68,7 +68,7 @@ type Node struct {
 	Touch         *touch.Reporter
 	Rules         readpolicy.Rules
 	Origins       *expiry.Origins
-	Vacancies     inflight.Vacancies
+	MissPredictor inflight.MissPredictor
 	Refiller      refill.Refiller
 	Relays        relay.Set
 	Inputs        deps.Index            // of derived values
@@ -124,7 +124,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 	n.directory.Store(new(directory))
 	n.Work.Init(nil, errs.ErrClosed)
 	n.Servers = n.newPool(config.Servers)
-	n.Remote = l2.New(l2.Config{Servers: n.Servers, Work: &n.Work, Above: (*listener)(n), WrongType: config.WrongType})
+	n.Remote = l2.New(l2.Config{Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType})
 	if !config.BusOnly && config.Servers.Redis.ReadNodeSelector == nil {
 		n.Names = names.NewBudget(config.MaxBytes/sideShare, local.Reserve)
 	}

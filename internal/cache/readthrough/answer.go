@@ -75,7 +75,7 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 			if r.retries(s) {
 				again = true
 			} else {
-				s.settle(r.resultOf(&s.flight.Data.outcome))
+				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 			if !w.plan.shared {
 				w.end(f, outcome[V]{err: context.Cause(ctx)}) // nobody else wants the result
 			} else if !s.answered {
-				s.settle(Result[V]{Err: context.Cause(ctx)})
+				s.setAnswer(Result[V]{Err: context.Cause(ctx)})
 			}
 			return
 		}
@@ -259,7 +259,7 @@ func (w *waiter[V]) fallBack() {
 		if last.Value != nil && (w.plan.asksRedis || !w.Node.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
 			w.Counts.FailSafe.Add(1)
 			w.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
-			s.settle(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
+			s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFun
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0
 		}
-		ttl := cmp.Or(max(s.flight.Data.reply.Life, 0), p.Expiry.TTL)
+		ttl := cmp.Or(max(s.flight.Data.reply.TTL, 0), p.Expiry.TTL)
 		return min(max(min(ttl, p.Expiry.RefreshWindow(ttl))/4, time.Millisecond), p.LeaseTTL())
 	})
 }

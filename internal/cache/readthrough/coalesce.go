@@ -35,7 +35,7 @@ type job[V any] struct {
 	lastGood uint64        // the token of fail-safe
 	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
 	reply    l2.Reply      // what Redis held at the last fetch
-	presumed bool          // Redis was not asked, and the reply is a guess: see presumeMissing
+	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	previous *V            // the value that a refresh replaces
 
 	awaited      *claim[V]          // the last load of this process that it waited for
@@ -75,7 +75,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		case s.answered:
 			continue
 		case sent && len(led) == 0 && send.Expired(r.ctx):
-			s.settle(Result[V]{Err: expired(r.ctx)})
+			s.setAnswer(Result[V]{Err: expired(r.ctx)})
 			continue
 		}
 		if r.coalesce(s); !s.leads {
@@ -83,7 +83,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		}
 		if len(led) == 0 {
 			if limit = len(batch) - i; r.plan.shared && limit > 1 {
-				limit = min(limit, r.owner(s.Key).Send.Batches.Keys(&r.weight))
+				limit = min(limit, r.owner(s.Key).Send.Batches.Keys(&r.itemSize))
 			}
 			led = make([]*flight[V], 0, limit)
 		}

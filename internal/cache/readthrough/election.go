@@ -43,7 +43,7 @@ func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []
 	r.ask(ctx, flightsOf(elected), len(elected) == 1)
 	for _, a := range elected {
 		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips.
-		late := a.Data.reply.Life/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)
+		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)
 		if _, final := r.interpret(ctx, &a.Data); final || late || a.refusal != nil {
 			r.release(ctx, []*attempt[V]{a})
 			r.end(a.flight, outcome[V]{})
@@ -60,7 +60,7 @@ func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []
 func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, leaseTTL time.Duration) {
 	e.key, e.old, e.seen = key, old, localcache.Now()
 	lease := l2.NewLease(n.Telemetry.TraceParent(ctx))
-	at := old.Fetched.Add(old.Life - min(leaseMargin, old.Life/4))
+	at := old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
 	e.stop = background.AfterFunc(at.Sub(e.seen), func() {
 		n.Survive(func() {
 			if e.replaceOld(context.WithoutCancel(ctx), n.Remote, []byte(lease), leaseTTL) {
@@ -73,7 +73,7 @@ func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Re
 // replaceOld compares the TTL as well as the bytes. A value that was changed and changed back during the load has a longer
 // TTL, and the loader may have seen the state in between.
 func (e *election) replaceOld(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
-	left := e.old.Life - localcache.Now().Sub(e.seen)
+	left := e.old.TTL - localcache.Now().Sub(e.seen)
 	replaced, _ := remote.ReplaceDue(ctx, e.key, rueidis.BinaryString(e.old.Data), data, ttl, left)
 	return replaced
 }

@@ -18,15 +18,15 @@ import (
 
 // fetch asks Redis and settles the flights. Almost every miss ends here, on the caller's goroutine.
 func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
-	if !r.plan.batch && r.mayPresume(flights[0]) && r.Node.Vacancies.Take(flights[0].Key) {
-		r.presumeMissing(flights[0])
+	if !r.plan.batch && r.mayPresume(flights[0]) && r.Node.MissPredictor.Take(flights[0].Key) {
+		r.leaseWithoutFetch(flights[0])
 		return
 	}
-	r.settle(ctx, flights, r.ask(ctx, flights, !r.plan.batch))
+	r.resolve(ctx, flights, r.ask(ctx, flights, !r.plan.batch))
 }
 
-// presumeMissing skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
-func (r *read[V]) presumeMissing(f *flight[V]) {
+// leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
+func (r *read[V]) leaseWithoutFetch(f *flight[V]) {
 	f.Data.reply, f.Data.presumed = l2.Reply{State: l2.Missing}, true
 	r.enqueue([]*flight[V]{f})
 }
@@ -35,7 +35,7 @@ func (r *read[V]) presumeMissing(f *flight[V]) {
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
 func (r *read[V]) mayPresume(f *flight[V]) bool {
 	j := &f.Data
-	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Untroubled(j.from) &&
+	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Healthy(j.from) &&
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
 
@@ -79,7 +79,7 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 		return true
 	}
 	keys, from := r.addresses(flights)
-	replies := remote.FetchWeighed(asking, keys, from, &r.weight, &r.silent)
+	replies := remote.FetchManyFrom(asking, keys, from, &r.itemSize, &r.timeouts)
 	if r.plan.foreground && !r.plan.loads() {
 		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
 		if remote.RefuseOtherTypes(ctx, keys, replies) != nil {
@@ -103,7 +103,7 @@ var errUnfindable = errors.New("the generations of the item's tags are unknown")
 func (r *read[V]) withoutRedis(f *flight[V]) bool {
 	switch {
 	case !r.plan.asksRedis:
-		f.Data.reply = l2.Reply{State: l2.Nowhere}
+		f.Data.reply = l2.Reply{State: l2.NoRedis}
 	case r.Registry != nil && !r.Registry.Findable(f.Data.key):
 		f.Data.reply = l2.Reply{State: l2.Unavailable, Err: errUnfindable}
 	default:
@@ -123,7 +123,7 @@ func (r *read[V]) askTTLs(ctx context.Context, flights []*flight[V]) {
 	}
 	keys, from := r.addresses(flights)
 	replies := lists.Map(flights, func(f *flight[V]) l2.Reply { return f.Data.reply })
-	r.Node.Remote.Lives(ctx, keys, from, replies)
+	r.Node.Remote.FetchTTLs(ctx, keys, from, replies)
 	for i, f := range flights {
 		f.Data.reply = replies[i]
 	}
@@ -137,8 +137,8 @@ func (r *read[V]) addresses(flights []*flight[V]) (keys []string, from []*server
 	return keys, from
 }
 
-// settle ends the flights whose reply is an answer, and queues the others.
-func (r *read[V]) settle(ctx context.Context, flights []*flight[V], withTTLs bool) {
+// resolve ends the flights whose reply is an answer, and queues the others.
+func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bool) {
 	var published, cutOff, open []*flight[V]
 	for _, f := range flights {
 		switch o, final := r.interpret(ctx, &f.Data); {
@@ -169,7 +169,7 @@ func (r *read[V]) settle(ctx context.Context, flights []*flight[V], withTTLs boo
 
 // fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
 func (r *read[V]) fetchLater(flights []*flight[V]) {
-	r.detach(flights, func(ctx context.Context) { r.settle(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
+	r.detach(flights, func(ctx context.Context) { r.resolve(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
 }
 
 // keepLater reads the TTLs of published flights and stores their values, while the reader goes on.
@@ -224,7 +224,7 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 			return o, false
 		}
 		o.err = r.Node.Unavailable(r.Keys.Cache, j.reply.Err)
-	case l2.Leased, l2.Nowhere:
+	case l2.Leased, l2.NoRedis:
 		if loads || j.reply.State == l2.Leased && r.plan.waits() {
 			return o, false
 		}
@@ -248,12 +248,12 @@ func (p *Pipeline[V]) due(key string, reply *l2.Reply) bool {
 
 // refreshAt returns when the refresh window of the value in a reply opens, or 0 for never.
 func (p *Pipeline[V]) refreshAt(key string, reply *l2.Reply) localcache.Instant {
-	if p.Refresher == nil || reply.State != l2.Held || reply.Life <= 0 { // it does not expire, or its TTL is unknown
+	if p.Refresher == nil || reply.State != l2.Held || reply.TTL <= 0 { // it does not expire, or its TTL is unknown
 		return 0
 	}
 	original := p.Expiry.TTL
 	if p.Origins != nil {
-		original = p.Origins.TTL(p.View.Key(key), reply.Fetched, reply.Life)
+		original = p.Origins.TTL(p.View.Key(key), reply.Fetched, reply.TTL)
 	}
-	return reply.Fetched.Add(reply.Life - p.Expiry.RefreshWindow(original))
+	return reply.Fetched.Add(reply.TTL - p.Expiry.RefreshWindow(original))
 }

@@ -12,7 +12,7 @@ func (p *Pipeline[V]) Invalidate(k localcache.Key, cause localcache.Cause) (evic
 	p.lag.Mark(k)
 	p.Counts.Changes.Add(1)
 	evicted = p.View.Invalidate(k, cause)
-	p.Node.Vacancies.Invalidated(k, cause, evicted)
+	p.Node.MissPredictor.Invalidated(k, cause, evicted)
 	if cause == localcache.Tracking {
 		p.countPush(evicted)
 	}

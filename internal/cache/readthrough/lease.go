@@ -106,7 +106,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		return attempts
 	}
 	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
-	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight[V]) bool { return f.Data.reply.State == l2.Held && f.Data.reply.Life == 0 }))
+	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight[V]) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }))
 	var wanted []*attempt[V]
 	for _, a := range attempts {
 		switch state := a.Data.reply.State; {
@@ -129,7 +129,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		case a.Data.presumed: // the guess was wrong, and the reply is what the key holds
 			a.Data.presumed = false
 			r.loads.Release(a.claim)
-			r.settle(ctx, []*flight[V]{a.flight}, true)
+			r.resolve(ctx, []*flight[V]{a.flight}, true)
 		case a.refusal == nil || ctx.Err() != nil: // the key holds something else by now
 			r.loads.Release(a.claim)
 			r.await(a.flight, nil)
@@ -181,7 +181,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 				r.count(&r.Counts.RemoteMisses)
 			}
 			if a.marker = l.Marker; unregistered != nil {
-				r.Node.Remote.KeepDoubtful(l.Key) // a writer could not find the value, so it must not stay
+				r.Node.Remote.QueueDelete(l.Key) // a writer could not find the value, so it must not stay
 			}
 		}
 	}
@@ -223,7 +223,7 @@ func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
 		if a := held[i]; a.election != nil {
 			a.election.end(ctx, r.Node.Remote)
 		} else {
-			r.Node.Remote.GiveBack(ctx, r.Keys.Full(a.Data.key), a.marker)
+			r.Node.Remote.Release(ctx, r.Keys.Full(a.Data.key), a.marker)
 		}
 		held[i].marker, held[i].election = "", nil
 	})

@@ -160,7 +160,7 @@ func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Conte
 	}
 	switch {
 	case previous != nil && r.plan.seesPrevious && r.plan.load != nil:
-		return context.WithValue(ctx, previousKey{}, func() V { return r.Own(*previous) })
+		return context.WithValue(ctx, previousKey{}, func() V { return r.CopyForReader(*previous) })
 	case ctx.Value(previousKey{}) != nil:
 		return context.WithValue(ctx, previousKey{}, nil)
 	}

@@ -42,8 +42,8 @@ type Hit[V any] struct {
 	Caller LoadFunc[V] // the reader's own loader, or nil
 }
 
-// Notices reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
-func (p *Pipeline[V]) Notices(q Query, found *Record[V]) bool {
+// NeedsHooks reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
+func (p *Pipeline[V]) NeedsHooks(q Query, found *Record[V]) bool {
 	return found.due(q.Began) || q.flags&observed != 0 || p.touch.Wants(&found.lastTouch)
 }
 
@@ -79,7 +79,7 @@ func (p *Pipeline[V]) serve(ctx context.Context, s *slot[V], q Query, caller Loa
 	p.Served(ctx, s.Lookup, q, caller)
 	if s.Found.Absent {
 		p.Counts.LocalNegatives.Add(1)
-		s.settle(Result[V]{Err: errs.ErrNotFound})
+		s.setAnswer(Result[V]{Err: errs.ErrNotFound})
 		return
 	}
 	s.answered, s.answer.Value = true, s.Found.Value
@@ -94,11 +94,11 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 		s := &batch[i]
 		switch err := p.lookAgain(ctx, pl, s, fences); {
 		case err != nil:
-			s.settle(Result[V]{Err: err})
+			s.setAnswer(Result[V]{Err: err})
 		case s.Result == localcache.Hit:
 			p.serve(ctx, s, q, pl.caller)
 		case ctx.Err() != nil:
-			s.settle(Result[V]{Err: context.Cause(ctx)})
+			s.setAnswer(Result[V]{Err: context.Cause(ctx)})
 		default:
 			p.Events.Miss(s.Key)
 			missing++

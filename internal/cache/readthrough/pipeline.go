@@ -112,16 +112,16 @@ type Pipeline[V any] struct {
 	Rejections Rejections
 	Limiter    inflight.Limiter
 
-	reader  readpolicy.Reader[Record[V]]
-	flights inflight.Table[job[V]]
-	loads   inflight.Loads[sharedResult[V]]
-	clock   atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
-	waiters inflight.Waiters
-	weight  send.ItemSize // of the values in Redis
-	sizes   heapsize.Sizer[V]
-	names   *names.List // of the keys in L1, for refills; may be nil
-	lag     *LagMarks   // may be nil
-	noise   noise
+	reader   readpolicy.Reader[Record[V]]
+	flights  inflight.Table[job[V]]
+	loads    inflight.Loads[sharedResult[V]]
+	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
+	waiters  inflight.Waiters
+	itemSize send.ItemSize // of the values in Redis
+	sizes    heapsize.Sizer[V]
+	names    *names.List // of the keys in L1, for refills; may be nil
+	lag      *LagMarks   // may be nil
+	noise    noise
 
 	spellingLog, stuckLog ratelimit.Limit
 }
@@ -167,14 +167,14 @@ func (p *Pipeline[V]) Storing(key string, ttl time.Duration) {
 		return
 	}
 	k := p.View.Key(key)
-	p.Node.Vacancies.Storing(k)
+	p.Node.MissPredictor.Storing(k)
 	if p.Origins != nil {
 		p.Origins.Stored(k, ttl)
 	}
 }
 
-// Own returns the reader's copy of a shared value.
-func (p *Pipeline[V]) Own(value V) V {
+// CopyForReader returns the reader's copy of a shared value.
+func (p *Pipeline[V]) CopyForReader(value V) V {
 	if p.Clone == nil {
 		return value
 	}

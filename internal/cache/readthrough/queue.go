@@ -31,7 +31,7 @@ type queue[V any] struct {
 	waits    atomic.Int32 // how often a flight has waited aside
 }
 
-// enqueue takes over flights that Redis did not settle.
+// enqueue takes over flights that Redis did not resolve.
 func (r *read[V]) enqueue(flights []*flight[V]) {
 	var ready []*flight[V]
 	for _, f := range flights {
@@ -147,12 +147,12 @@ func (r *read[V]) await(f *flight[V], running *claim[V]) {
 		case r.skipLoad(ctx, f):
 			return
 		case !r.awaitLease(ctx, f):
-			r.settle(ctx, one, true)
+			r.resolve(ctx, one, true)
 			return
 		}
 		if !r.takeShared(f) {
 			r.refetch(ctx, f)
-			r.settle(ctx, one, true)
+			r.resolve(ctx, one, true)
 		}
 	})
 }
@@ -174,7 +174,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	pushed, release := r.waiters.Add(f.Key)
 	defer release()
 	running := r.loads.Running(f.Key)
-	if j := &f.Data; j.reply.State != l2.Leased || j.reply.Life == 0 || j.from.Primary != nil || !f.Token.Current() {
+	if j := &f.Data; j.reply.State != l2.Leased || j.reply.TTL == 0 || j.from.Primary != nil || !f.Token.Current() {
 		r.refetch(ctx, f)
 	}
 	full, reply := r.Keys.Full(f.Data.key), f.Data.reply
@@ -191,8 +191,8 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, scope, leader)
 	defer func() { span.End(context.Cause(ctx)) }()
 	limit := r.LeaseTTL()
-	if reply.Life != l2.NoExpiry {
-		limit = min(limit, reply.Life+time.Millisecond)
+	if reply.TTL != l2.NoExpiry {
+		limit = min(limit, reply.TTL+time.Millisecond)
 	}
 	select {
 	case <-pushed:
@@ -202,7 +202,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	case <-done:
 	case <-ctx.Done():
 	case <-time.After(r.Node.PollInterval(full, limit)):
-		if reply.Life == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
+		if reply.TTL == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
 			_, _ = r.Node.Remote.Replace(ctx, full, string(reply.Data), nil, 0)
 		}
 	}

@@ -45,16 +45,16 @@ type slot[V any] struct {
 	leads    bool
 }
 
-func (s *slot[V]) settle(answer Result[V]) { s.answer, s.answered = answer, true }
+func (s *slot[V]) setAnswer(answer Result[V]) { s.answer, s.answered = answer, true }
 
 // A read is a batch on its way through the stages after local. Its flights may outlive its caller.
 type read[V any] struct {
 	*Pipeline[V]
-	plan   plan[V]
-	ctx    context.Context   // the caller's
-	span   trace.SpanContext // the caller's
-	silent send.Timeouts
-	queue  queue[V]
+	plan     plan[V]
+	ctx      context.Context   // the caller's
+	span     trace.SpanContext // the caller's
+	timeouts send.Timeouts
+	queue    queue[V]
 
 	spawning   sync.Mutex
 	goroutines int // of this read, besides the caller's
@@ -82,7 +82,7 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 		span.End(errs.Failure(s.answer.Err))
 	}
 	if s.answer.Err == nil {
-		s.answer.Value = p.Own(s.answer.Value)
+		s.answer.Value = p.CopyForReader(s.answer.Value)
 	}
 	return s.answer
 }
@@ -95,7 +95,7 @@ func (p *Pipeline[V]) Cached(ctx context.Context, key string, o Options) (value 
 		p.Counts.LookedBefore.Add(1)
 		return value, false
 	}
-	if p.Notices(q, l.Found) {
+	if p.NeedsHooks(q, l.Found) {
 		p.Served(ctx, l, q, nil)
 	}
 	return l.Found.Value, true
@@ -110,10 +110,10 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 		hash := p.View.Key(key)
 		found, result := p.View.Get(hash, q.Began, q.NotBefore)
 		if result == localcache.Hit && !found.Absent {
-			if p.Notices(q, found) {
+			if p.NeedsHooks(q, found) {
 				p.Served(ctx, Lookup[V]{key, hash, found, result}, q, nil)
 			}
-			items[key] = p.Own(found.Value)
+			items[key] = p.CopyForReader(found.Value)
 		} else if _, duplicate := items[key]; !duplicate {
 			items[key] = *new(V) // a placeholder, to find duplicates
 			if batch == nil {
@@ -135,7 +135,7 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	for i := range batch {
 		s := &batch[i]
 		if s.answer.Err == nil {
-			items[s.Key] = p.Own(s.answer.Value)
+			items[s.Key] = p.CopyForReader(s.answer.Value)
 			continue
 		}
 		delete(items, s.Key)

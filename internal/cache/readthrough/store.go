@@ -51,7 +51,7 @@ func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began local
 		case a.refusal != nil:
 			r.keepUnstored(a, a.result.entry, began)
 		case !r.lag.Within(a.Key, began): // there is no Redis
-			r.fill(a.flight, a.outcome, a.result.entry, &l2.Reply{Life: l2.NoExpiry, Fetched: began, Shard: a.Data.from.Shard})
+			r.fill(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began, Shard: a.Data.from.Shard})
 		}
 		r.dropOutdated(a)
 	}
@@ -66,7 +66,7 @@ func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began local
 	}
 	for _, a := range attempts {
 		if a.stale == nil && (a.result.ok || a.err != nil || r.Node.Bus == nil) {
-			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{Life: l2.NoExpiry, Fetched: began}, true)
+			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 		}
 		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
 			a.claim.Result = sharedResult[V]{outcome: a.outcome, validAt: validAt, leaseless: a.refusal != nil}
@@ -123,7 +123,7 @@ func (r *read[V]) registerLonger(ctx context.Context, attempts []*attempt[V]) {
 	longer := lists.Filter(attempts, func(a *attempt[V]) bool { return a.leased() && ttl(a) > r.registeredTTL() })
 	if r.register(ctx, longer, ttl)() != nil {
 		for _, a := range longer {
-			r.Node.Remote.KeepDoubtful(r.Keys.Full(a.Data.key))
+			r.Node.Remote.QueueDelete(r.Keys.Full(a.Data.key))
 		}
 	}
 }
@@ -137,13 +137,13 @@ func (r *read[V]) remoteForm(a *attempt[V], old *l2.Reply) (data []byte, ttl tim
 		return []byte(l2.AbsentMarker), r.Expiry.RemoteAbsent()
 	}
 	var others []byte
-	if old.State == l2.Held && old.Life != 0 {
+	if old.State == l2.Held && old.TTL != 0 {
 		others = old.Data
 	}
 	ttl = r.Expiry.Remote(a.result.entry, 0)
 	data, shared := r.Codec.Merge(others, a.result.data)
-	if shared && old.Life > 0 {
-		ttl = min(ttl, old.Life) // the other versions must not live longer for it
+	if shared && old.TTL > 0 {
+		ttl = min(ttl, old.TTL) // the other versions must not live longer for it
 	}
 	r.Storing(a.Data.key, ttl)
 	return data, ttl
@@ -234,7 +234,7 @@ func (r *read[V]) keepFetched(ctx context.Context, f *flight[V], o outcome[V]) {
 	}
 	if f.Data.reply.State == l2.Missing && r.plan.shared && r.Expiry.NegativeTTL > 0 {
 		// There is no loader, so Redis is the source. Any write of the key invalidates this entry.
-		r.fill(f, outcome[V]{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, Life: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
+		r.fill(f, outcome[V]{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, TTL: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
 	}
 	if o.err != nil && !o.absent || !r.plan.fillsL1 {
 		return
@@ -253,7 +253,7 @@ func (r *read[V]) keepFetched(ctx context.Context, f *flight[V], o outcome[V]) {
 
 // dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.
 func (r *read[V]) dropReplaced(f *flight[V]) {
-	if j := &f.Data; j.replaces && j.reply.State != l2.Unavailable && j.reply.State != l2.Nowhere {
+	if j := &f.Data; j.replaces && j.reply.State != l2.Unavailable && j.reply.State != l2.NoRedis {
 		j.replaces = false
 		r.View.Invalidate(f.Key, localcache.Local)
 	}
@@ -261,7 +261,7 @@ func (r *read[V]) dropReplaced(f *flight[V]) {
 
 // dropOutdated is dropReplaced for a client without Redis, where the loader gives the newer answer. L1 may not have stored it: an absence, for example.
 func (r *read[V]) dropOutdated(a *attempt[V]) {
-	if j := &a.Data; j.replaces && j.reply.State == l2.Nowhere && a.stale == nil && errs.Failure(a.err) == nil {
+	if j := &a.Data; j.replaces && j.reply.State == l2.NoRedis && a.stale == nil && errs.Failure(a.err) == nil {
 		if _, held := r.View.FilledAt(a.Key); held { // an invalidation would also void the fill of a later flight
 			r.View.Invalidate(a.Key, localcache.Local)
 		}
@@ -282,8 +282,8 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 	if !o.absent {
 		ttl, record.at = r.Expiry.Local(entry), r.refreshAt(f.Data.key, reply)
 	}
-	if reply.Life != l2.NoExpiry {
-		ttl = min(ttl, reply.Life)
+	if reply.TTL != l2.NoExpiry {
+		ttl = min(ttl, reply.TTL)
 	}
 	var reason string
 	switch {
@@ -323,8 +323,8 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 		return
 	}
 	ttl := max(r.Expiry.Local(entry), 0)
-	if reply.Life != l2.NoExpiry {
-		ttl = min(ttl, reply.Life)
+	if reply.TTL != l2.NoExpiry {
+		ttl = min(ttl, reply.TTL)
 	}
 	asOf := reply.Fetched
 	if !loaded && f.Data.from.Primary != nil {

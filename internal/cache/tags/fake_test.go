@@ -102,7 +102,7 @@ func (f *fake) AddNotes(_ context.Context, notes []l2.Note) error {
 		return f.down
 	}
 	for _, note := range notes {
-		f.set(note.Key, fmt.Sprintf("%s %s=%d", f.get(note.Key).Data, note.Text, note.Life))
+		f.set(note.Key, fmt.Sprintf("%s %s=%d", f.get(note.Key).Data, note.Text, note.TTL))
 	}
 	return nil
 }
@@ -114,11 +114,11 @@ func (f *fake) DeleteEach(_ context.Context, keys []string) []error {
 	return make([]error, len(keys))
 }
 
-func (f *fake) KeepFound(_ string, find func(context.Context) (string, error)) {
+func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error)) {
 	f.pending = append(f.pending, find)
 }
 
-func (f *fake) SettleNamed(ctx context.Context, _ []string, _ func(string) string, deliver bool) []error {
+func (f *fake) SendPendingNamed(ctx context.Context, _ []string, _ func(string) string, deliver bool) []error {
 	for ; len(f.pending) > 0; f.pending = f.pending[1:] {
 		if !deliver {
 			return []error{errs.ErrPending}
@@ -137,7 +137,7 @@ func (f *fake) Invalidate(key string, _ localcache.Cause) {
 	delete(f.held, key)
 }
 
-func (f *fake) Paused(string) bool                    { return false }
+func (f *fake) CircuitOpen(string) bool               { return false }
 func (f *fake) EvictIf(string, func(Generation) bool) {}
 func (f *fake) Changes() uint64                       { return 0 }
 func (f *fake) Announce(context.Context, []string)    {}

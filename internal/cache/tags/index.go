@@ -41,9 +41,9 @@ type Redis interface {
 	CreateMany(ctx context.Context, values []l2.Lease, ttl time.Duration)
 	AddNotes(ctx context.Context, notes []l2.Note) error
 	DeleteEach(ctx context.Context, keys []string) []error
-	KeepFound(name string, find func(context.Context) (string, error))
-	SettleNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
-	Paused(key string) bool
+	QueueLookup(name string, find func(context.Context) (string, error))
+	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
+	CircuitOpen(key string) bool
 }
 
 // Node is the part of node.Node that an Index uses.

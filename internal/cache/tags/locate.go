@@ -25,7 +25,7 @@ func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedi
 // Locate returns where an item is stored now, within the reader's freshness bound.
 // It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
-	if err = cmp.Or(x.settle(ctx, []string{key}, r.asksRedis())...); err == nil {
+	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
 		location, err = x.locate(ctx, key, tagOptions(r.Options))
 	}
 	if err != nil && r.Loads && errors.Is(err, errs.ErrUnavailable) {
@@ -36,9 +36,9 @@ func (x *Index) Locate(ctx context.Context, key string, r Reader) (location stri
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
 func (x *Index) LocateMany(ctx context.Context, keys []string, r Reader) (locations []string, failures []error) {
-	unsettled := x.settle(ctx, keys, r.asksRedis())
+	pendingErrs := x.sendPending(ctx, keys, r.asksRedis())
 	locations, failures = x.locateMany(ctx, keys, tagOptions(r.Options))
-	for i, err := range unsettled {
+	for i, err := range pendingErrs {
 		failures[i] = cmp.Or(err, failures[i])
 	}
 	throwaway := x.throwaway()

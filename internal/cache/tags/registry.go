@@ -47,7 +47,7 @@ func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Du
 	var keys, taggings []string
 	var wanted []time.Duration
 	for i, location := range locations {
-		if key := KeyOf(location); !x.Redis.Paused(x.registryKey(key)) {
+		if key := KeyOf(location); !x.Redis.CircuitOpen(x.registryKey(key)) {
 			tagging, err := x.taggingOf(key)
 			if err != nil {
 				return err
@@ -65,7 +65,7 @@ func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []ti
 	}
 	notes := make([]l2.Note, len(keys))
 	for i, key := range keys {
-		notes[i] = l2.Note{Key: x.registryKey(key), Text: taggings[i], Life: ttls[i] + x.LeaseTTL} // a load may store until its lease ends
+		notes[i] = l2.Note{Key: x.registryKey(key), Text: taggings[i], TTL: ttls[i] + x.LeaseTTL} // a load may store until its lease ends
 	}
 	return x.Redis.AddNotes(ctx, notes)
 }

@@ -56,7 +56,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	}
 	locations, failures := x.locateMany(ctx, keys, writerOptions)
 	if change == Set || change == Update { // a pending deletion would remove the new value
-		for i, err := range x.settle(ctx, keys, true) {
+		for i, err := range x.sendPending(ctx, keys, true) {
 			failures[i] = cmp.Or(failures[i], err)
 		}
 	}
@@ -92,7 +92,7 @@ func (x *Index) deleteLater(change Change, key string, cause error) error {
 		return cause
 	}
 	x.changes.Add(1) // readers may be sharing a throwaway location
-	x.Redis.KeepFound(x.pendingName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
+	x.Redis.QueueLookup(x.pendingName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
 	x.evictGenerations(key)
 	return errs.Pending(cause)
 }
@@ -126,13 +126,13 @@ func (x *Index) pendingName(key string) string {
 	return x.Items.Full(l2.ReservedPrefix + "item\x00" + key)
 }
 
-// settle delivers the queued deletions of items before they are read or written. It returns nil, or one result per item.
+// sendPending delivers the queued deletions of items before they are read or written. It returns nil, or one result per item.
 // Without deliver, it fails for each item that has one.
-func (x *Index) settle(ctx context.Context, keys []string, deliver bool) []error {
+func (x *Index) sendPending(ctx context.Context, keys []string, deliver bool) []error {
 	if x.Redis == nil {
 		return nil
 	}
-	failures := x.Redis.SettleNamed(ctx, keys, x.pendingName, deliver)
+	failures := x.Redis.SendPendingNamed(ctx, keys, x.pendingName, deliver)
 	for i, err := range failures {
 		if err != nil {
 			failures[i] = x.Node.Unavailable(x.Items.Cache, err)

@@ -57,7 +57,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 		if leased {
 			lasting, cancel := untilDeadline(ctx)
 			defer cancel()
-			w.Redis.GiveBack(lasting, w.Keys.Full(key), string(old.Data))
+			w.Redis.Release(lasting, w.Keys.Full(key), string(old.Data))
 		}
 	}()
 	if value, err = change(current, exists); err != nil {
@@ -67,12 +67,12 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	if err != nil {
 		return value, false, nil, err
 	}
-	failures, err = w.surround(ctx, []string{key}, func(full []string) Failures {
+	failures, err = w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		var err error
 		swapped, err = w.swap(ctx, key, old, value, s)
 		leased = leased && reply.IsError(err) // otherwise the lease is gone, or l2 removes it
 		if reply.IsNetworkError(err) && w.Reloads {
-			w.Redis.KeepDoubtful(full[0])
+			w.Redis.QueueDelete(full[0])
 		}
 		return one(err)
 	})

@@ -28,14 +28,14 @@ type Redis interface {
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
 	SetManyAfter(ctx context.Context, keys []string, values []l2.Setting) []error
 	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
-	DeleteMarked(ctx context.Context, keys []string, goneTTL time.Duration) []error
-	KeepDoubtful(key string)
-	Outlast(ctx context.Context, do func(context.Context) error, deleted ...string) error
+	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
+	QueueDelete(key string)
+	RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error
 
 	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
 	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
 	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
-	GiveBack(ctx context.Context, key, lease string)
+	Release(ctx context.Context, key, lease string)
 }
 
 // Node is the part of node.Node that a Writer uses.
@@ -85,8 +85,8 @@ func one(err error) Failures {
 	return Failures{err}
 }
 
-// surround makes this node read its own write. It evicts the keys before do and again afterwards, because the reply can overtake the push.
-func (w *Writer[V]) surround(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
+// withLocalEviction makes this node read its own write. It evicts the keys before do and again afterwards, because the reply can overtake the push.
+func (w *Writer[V]) withLocalEviction(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
 	if !w.Node.Begin() {
 		return nil, errs.ErrClosed
 	}
@@ -125,7 +125,7 @@ func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.
 	if err != nil {
 		return nil, err
 	}
-	return w.surround(ctx, []string{key}, func(full []string) Failures {
+	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		switch {
 		case w.Store != nil && w.BusOnly:
 			return one(errs.Join(w.Store(ctx, key, value), w.delete(ctx, full[0])))
@@ -146,9 +146,9 @@ func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, over
 			return nil, err
 		}
 	}
-	return w.surround(ctx, keys, func(full []string) Failures {
+	return w.withLocalEviction(ctx, keys, func(full []string) Failures {
 		if w.BusOnly {
-			return w.Redis.DeleteMarked(ctx, full, 0)
+			return w.Redis.DeleteWithTombstones(ctx, full, 0)
 		}
 		return w.putMany(ctx, full, settings)
 	})
@@ -159,7 +159,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
 		if w.Reloads && (err != nil || localcache.Now().Sub(began) > w.RemoteTimeout) {
-			w.Redis.KeepDoubtful(full) // a late value might replace a newer one
+			w.Redis.QueueDelete(full) // a late value might replace a newer one
 		}
 	})
 	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
@@ -170,7 +170,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 
 func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	var failures Failures
-	if err := w.Redis.Outlast(ctx, func(lasting context.Context) error {
+	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.SetManyAfter(lasting, full, settings)
 		for i, err := range failures {
 			failures[i] = w.dropUnwritten(lasting, full[i], err)
@@ -193,13 +193,13 @@ func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error)
 	case !reply.IsNetworkError(cause):
 		return errs.Join(cause, w.delete(ctx, full))
 	case !errors.Is(cause, errs.ErrClosed):
-		w.Redis.KeepDoubtful(full)
+		w.Redis.QueueDelete(full)
 	}
 	return errs.Pending(cause)
 }
 
 func (w *Writer[V]) delete(ctx context.Context, full string) error {
-	return cmp.Or(w.Redis.DeleteMarked(ctx, []string{full}, 0)...)
+	return cmp.Or(w.Redis.DeleteWithTombstones(ctx, []string{full}, 0)...)
 }
 
 // Delete deletes items, with fromSource in the source first. It deletes them in Redis even if that fails.
@@ -216,13 +216,13 @@ func (w *Writer[V]) Delete(ctx context.Context, keys []string, fromSource bool) 
 	if w.BusOnly {
 		goneTTL = w.GoneTTL
 	}
-	return w.surround(ctx, keys, func(full []string) Failures {
+	return w.withLocalEviction(ctx, keys, func(full []string) Failures {
 		if !fromSource || w.Remove == nil {
-			return w.Redis.DeleteMarked(ctx, full, goneTTL)
+			return w.Redis.DeleteWithTombstones(ctx, full, goneTTL)
 		}
 		failures := make(Failures, len(keys))
 		background.ForEach(len(keys), func(i int) { failures[i] = w.Remove(ctx, keys[i]) })
-		for i, err := range w.Redis.DeleteMarked(ctx, full, goneTTL) {
+		for i, err := range w.Redis.DeleteWithTombstones(ctx, full, goneTTL) {
 			failures[i] = errs.Join(failures[i], err)
 		}
 		return failures
@@ -237,7 +237,7 @@ func (w *Writer[V]) Touch(ctx context.Context, key string, override time.Duratio
 	if w.BusOnly {
 		return nil, fmt.Errorf("nearcache: cache %q: Touch needs Redis, because it sets the TTL there", w.Keys.Cache)
 	}
-	return w.surround(ctx, []string{key}, func(full []string) Failures {
+	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		touched, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override))
 		if err == nil && !touched {
 			err = errs.ErrNotFound

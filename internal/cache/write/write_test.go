@@ -49,12 +49,12 @@ func (f *fake) swap(name string) (bool, error) {
 	return err == nil && f.conflicts < 0, err
 }
 
-func (f *fake) Begin() bool                              { return !f.closed }
-func (f *fake) End()                                     {}
-func (f *fake) Overwritten(...string)                    { _ = f.step("evict") }
-func (f *fake) Announce(context.Context, []string)       { _ = f.step("announce") }
-func (f *fake) KeepDoubtful(string)                      { _ = f.step("delete-later") }
-func (f *fake) GiveBack(context.Context, string, string) { _ = f.step("release") }
+func (f *fake) Begin() bool                             { return !f.closed }
+func (f *fake) End()                                    {}
+func (f *fake) Overwritten(...string)                   { _ = f.step("evict") }
+func (f *fake) Announce(context.Context, []string)      { _ = f.step("announce") }
+func (f *fake) QueueDelete(string)                      { _ = f.step("delete-later") }
+func (f *fake) Release(context.Context, string, string) { _ = f.step("release") }
 
 func (f *fake) Mark(context.Context, string, string, time.Duration) error { return f.step("mark") }
 
@@ -63,7 +63,7 @@ func (f *fake) Put(_ context.Context, _ string, _ []byte, _ time.Duration, late 
 	return f.step("put")
 }
 
-func (f *fake) DeleteMarked(context.Context, []string, time.Duration) []error {
+func (f *fake) DeleteWithTombstones(context.Context, []string, time.Duration) []error {
 	return one(f.step("delete"))
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// Outlast runs do to its end, but returns as soon as ctx ends. deleted lists the keys that do deletes.
-func (r *Store) Outlast(ctx context.Context, do func(context.Context) error, deleted ...string) error {
+// RunDetached runs do to completion, but returns as soon as ctx ends. deleted lists the keys that do deletes.
+func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error {
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -35,41 +35,41 @@ func (r *Store) Outlast(ctx context.Context, do func(context.Context) error, del
 	case <-ctx.Done():
 	}
 	if len(deleted) > 0 {
-		arrived := r.Undelivered.Depart(deleted)
+		end := r.Undelivered.BeginDelete(deleted)
 		r.Work.More()
 		go func() {
 			defer r.Work.End()
-			defer arrived()
+			defer end()
 			if err := <-ended; err != nil {
 				_ = r.retryLater(err, deleted...) // the caller has left
 			}
 		}()
 	}
-	return &leftError{context.Cause(ctx)}
+	return &detachedError{context.Cause(ctx)}
 }
 
-// A leftError means that the caller's context ended while the operation goes on.
-type leftError struct{ cause error }
+// A detachedError means that the caller's context ended while the operation goes on.
+type detachedError struct{ cause error }
 
-func (e *leftError) Error() string { return e.cause.Error() }
-func (e *leftError) Unwrap() error { return e.cause }
+func (e *detachedError) Error() string { return e.cause.Error() }
+func (e *detachedError) Unwrap() error { return e.cause }
 
-// DeleteMarked deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. Their gone marks live for at
-// least gone. It returns nil, or one result per key.
-func (r *Store) DeleteMarked(ctx context.Context, keys []string, gone time.Duration) []error {
+// DeleteWithTombstones deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. Their gone tombstones get a TTL
+// of at least gone. It returns nil, or one result per key.
+func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone time.Duration) []error {
 	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 && r.deleteInline(ctx, keys[0]) {
 		return nil
 	}
 	var each []error
-	err := r.Outlast(ctx, func(ctx context.Context) error {
+	err := r.RunDetached(ctx, func(ctx context.Context) error {
 		if r.Bus != nil {
 			all := keys
 			if gone > 0 {
-				all = slices.Concat(keys, lists.Map(keys, func(key string) string { return Beside(key, NoteSuffix) }))
+				all = slices.Concat(keys, lists.Map(keys, func(key string) string { return CompanionKey(key, NoteSuffix) }))
 			}
 			return r.Bus.Announce(ctx, all)
 		}
-		all, err := r.markDeleted(ctx, keys, gone)
+		all, err := r.writeForKeys(ctx, keys, gone)
 		switch {
 		case err != nil:
 			return err
@@ -90,12 +90,12 @@ func (r *Store) DeleteMarked(ctx context.Context, keys []string, gone time.Durat
 	return each
 }
 
-// deleteInline deletes a key on the caller's goroutine, if the server is near, the key needs no marks and nothing is pending. After false the key may still exist.
+// deleteInline deletes a key on the caller's goroutine, if the server is near, the key needs no tombstones and nothing is pending. After false the key may still exist.
 func (r *Store) deleteInline(ctx context.Context, key string) bool {
 	if r.Bus != nil || r.Undelivered.Waiting.Load() > 0 {
 		return false
 	}
-	if lag, gone := r.Above.Marks(key); lag > 0 || gone > 0 {
+	if lag, gone := r.Caches.TombstoneTTLs(key); lag > 0 || gone > 0 {
 		return false
 	}
 	s := r.Servers.Of("", key)
@@ -112,7 +112,7 @@ func (r *Store) retryLater(cause error, keys ...string) error {
 	if reply.IsDenied(cause) {
 		pending.denied = time.Now()
 	}
-	_, pending.inFlight = errors.AsType[*leftError](cause)
+	_, pending.inFlight = errors.AsType[*detachedError](cause)
 	r.Undelivered.enqueue(pending, keys...)
 	return errs.Pending(cause)
 }
@@ -146,7 +146,7 @@ func (r *Store) Unlink(ctx context.Context, keys []string) (removed int64, err e
 	}) {
 		n, failure := result.AsInt64()
 		removed, err = removed+n, cmp.Or(err, failure)
-		r.Above.Forget(keys[i])
+		r.Caches.Forget(keys[i])
 	}
 	return removed, err
 }
@@ -159,13 +159,13 @@ func (r *Store) EmptyPrefix(ctx context.Context, prefix string, spared []string)
 	emptied := func(p string) bool {
 		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
 	}
-	if err := r.MarkEmptied(ctx, emptied); err != nil {
+	if err := r.WriteForPrefixes(ctx, emptied); err != nil {
 		return err
 	}
-	if err := r.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsMark(key) }); err != nil {
+	if err := r.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) }); err != nil {
 		return err
 	}
-	return r.MarkEmptied(ctx, emptied)
+	return r.WriteForPrefixes(ctx, emptied)
 }
 
 // UnlinkUnder deletes the chosen keys under a prefix, on all servers.
@@ -177,7 +177,7 @@ func (r *Store) UnlinkUnder(ctx context.Context, prefix string, chosen func(key 
 	return servers.InParallel(all, func(s *servers.Server) error {
 		return r.Scan(ctx, s, prefix, func(keys []string, _ bool) error {
 			keys = lists.Filter(keys, chosen)
-			defer r.Undelivered.Depart(keys)()
+			defer r.Undelivered.BeginDelete(keys)()
 			_, err := r.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), r.Undelivered.isDone))
 			return err
 		})

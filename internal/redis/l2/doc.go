@@ -1,12 +1,12 @@
-// Package l2 is Redis as the caches use it. It knows what a key can hold: a value, the lease of a load that is running, or an absence marker. It has
-// every Lua script, and the deletions that Redis has not taken yet. It knows nothing of what a value means.
+// Package l2 is Redis as the caches use it. A key holds a value, the lease of a running load, or an absence marker. Values are opaque here.
 //
-// Reads and writes go down to package servers. What l2 asks of the caches above it, and tells them, is the interface [Caches].
+// [Store] reads, writes and deletes keys. Its parts are [Leases], [Tombstones], [Scanner], [Undelivered] and [Pending]. Package servers
+// picks the server, package send sends the commands, and package lua has the scripts. Calls to the layer above go through [Caches].
 //
-// What the code relies on:
+// Invariants:
 //
-//   - A marker is used once. Every write to the key, by any program, removes it.
-//   - A value that was loaded takes the place of its own lease and of nothing else. So a load never overwrites a newer value.
-//   - A write is not tried again: nobody knows whether the first attempt was carried out, and a second one might undo a later write.
-//   - A deletion that Redis did not take comes before the next read and the next write of the key: see Settle and MakeWay.
+//   - A lease is used once. Any write to the key, by any program, removes it.
+//   - A loaded value replaces only its own lease, so a load never overwrites a newer value.
+//   - A write is not retried. The first attempt may have succeeded, and a second might undo a later write.
+//   - A pending deletion is sent before the key's next read or write: see SendPending and AwaitDeletes.
 package l2

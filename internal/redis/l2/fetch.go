@@ -19,34 +19,33 @@ import (
 type Store struct {
 	Config
 	Undelivered Undelivered
-	marksLog    ratelimit.Limit
+	refusalLog  ratelimit.Limit
 }
 
-// A Config is what a Store rests on, and what is above it. Every field is required, unless it says otherwise.
+// A Config holds the dependencies of a Store. Every field except Bus is required.
 type Config struct {
 	Servers *servers.Pool
-	Work    *background.Work // holds what goes on after its caller has left
-	Above   Caches
-	Bus     Nodes // nil with Redis: else a deletion is its announcement
+	Work    *background.Work // tracks operations that outlive their callers
+	Caches  Caches
+	Bus     Nodes // set only without Redis; a deletion is then just announced
 
 	WrongType func(key, kind string) error // returns the error for a key that holds no string
 }
 
-// Caches is all that a Store asks the caches above it, and tells them.
+// Caches is the layer above a Store.
 type Caches interface {
-	// Forget makes this node forget a key that was deleted.
+	// Forget evicts a deleted key from this node.
 	Forget(key string)
-	// Deleted says that keys were deleted. It is for nodes that Redis does not tell.
+	// Deleted announces deleted keys to the nodes that Redis does not notify.
 	Deleted(ctx context.Context, keys []string)
-	// Marks returns how long the marks of a deletion have to live: see markDeleted. 0 stands for no mark.
-	Marks(key string) (lag, gone time.Duration)
-	// Emptied tells the caches whose prefixes chosen picks that all their items may have been deleted, and returns these caches.
+	// TombstoneTTLs returns the TTLs of a key's tombstones. 0 means no tombstone.
+	TombstoneTTLs(key string) (lag, gone time.Duration)
+	// Emptied tells the caches with the chosen prefixes that all their items may have been deleted, and returns those caches.
 	Emptied(chosen func(prefix string) bool) []Emptied
-	// PrefixOf returns the prefix of the cache that a key belongs to, or nothing.
+	// PrefixOf returns the prefix of a key's cache, or "".
 	PrefixOf(key string) string
-	// CacheOf returns the prefix of the cache that a key belongs to, and the prefixes of other caches under that one. refilled says that a deleted item of the
-	// cache is loaded again.
-	CacheOf(key string) (prefix string, others []string, refilled bool)
+	// CacheOf returns the prefix of a key's cache, the prefixes of the caches nested in it, and whether the cache reloads deleted items.
+	CacheOf(key string) (prefix string, nested []string, reloads bool)
 }
 
 // Nodes are the nodes of a fleet without Redis.
@@ -55,7 +54,7 @@ type Nodes interface {
 	AnnounceEverything(ctx context.Context) error
 }
 
-// New makes the Store of a client.
+// New returns the Store of a client.
 func New(config Config) *Store {
 	r := &Store{Config: config}
 	u := &r.Undelivered
@@ -68,12 +67,12 @@ func New(config Config) *Store {
 // A Reply is what Redis holds under a key.
 type Reply struct {
 	State   State
-	Data    []byte        // held: the value; leased: the marker
-	Life    time.Duration // what is left of its life; NoExpiry if it has no end
+	Data    []byte        // the value if Held, the marker if Leased
+	TTL     time.Duration // remaining, or NoExpiry
 	Fetched localcache.Instant
-	Err     error             // unavailable, refused
-	LifeErr error             // why Lives could not read the life
-	Shard   *localcache.Shard // of the server that answered, if it owns the key; nil otherwise: what it says must not be kept
+	Err     error             // set if Unavailable or Refused
+	TTLErr  error             // why FetchTTLs could not read the TTL
+	Shard   *localcache.Shard // of the server that answered, if it owns the key; if nil, the reply must not be cached
 }
 
 // Content returns the value or the absence marker that the key holds, or "".
@@ -90,48 +89,47 @@ type State int
 // The states of a key.
 const (
 	Held        State = iota // a value
-	Negative                 // the source has nothing under the key, as a loader found out
+	Negative                 // an absence marker: a loader found nothing in the source
 	Missing                  // nothing
 	Leased                   // another load of the key is running
-	Refused                  // not a string: err says what
-	Unavailable              // Redis did not answer: err says why
-	Nowhere                  // there is no Redis
+	Refused                  // not a string: Err says what
+	Unavailable              // Redis did not answer: Err says why
+	NoRedis                  // there is no Redis
 )
 
-// NoExpiry is the life of a key without an end.
+// NoExpiry is the TTL of a key that does not expire.
 const NoExpiry = time.Duration(-1)
 
-// Fetch reads a value and what is left of its life in one round trip. The life is counted from before the request, so it ends no later here than in Redis.
+// Fetch reads a value and its TTL in one round trip. The TTL counts from before the request, so it ends no later here than in Redis.
 func (r *Store) Fetch(ctx context.Context, key string) Reply {
 	answer := r.fetchAt(ctx, r.Servers.Of("", key), key)
 	r.Servers.Floors.Raise(key)
 	return answer
 }
 
-// FetchFor is Fetch at the server that was chosen for a reader. If that is a replica that cannot answer, its primary is asked.
+// FetchFor is Fetch from a chosen server. If that is a replica that cannot answer, FetchFor asks the primary.
 func (r *Store) FetchFor(ctx context.Context, s *servers.Server, key string) Reply {
 	if s.Primary != nil {
-		if answer := r.fetchAt(ctx, s, key); r.knows(answer) || ctx.Err() != nil {
+		if answer := r.fetchAt(ctx, s, key); r.conclusive(answer) || ctx.Err() != nil {
 			return answer
 		}
 	}
 	return r.Fetch(ctx, key)
 }
 
-// knows reports whether the answer of a replica counts. In a cluster a replica does not say that a key is on its way to another server, as a primary does, but
-// that there is no such key.
-func (r *Store) knows(answer Reply) bool {
+// conclusive reports whether a replica's reply can be used. A cluster replica reports a migrating key as missing, where a primary redirects.
+func (r *Store) conclusive(answer Reply) bool {
 	return answer.State != Unavailable && (answer.State != Missing || !r.Servers.Slotted())
 }
 
 func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Reply {
 	if s.Send.Redis == nil {
-		return Reply{State: Nowhere}
+		return Reply{State: NoRedis}
 	}
 	if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
-	if err := reply.FirstError(r.settle(ctx, s.Primary != nil, key)...); err != nil {
+	if err := reply.FirstError(r.sendPending(ctx, s.Primary != nil, key)...); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
 	f := s.Send.Fetch(ctx, key)
@@ -144,7 +142,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 		answer := classify(f.Value, f.PTTL, f.Began)
 		answer.Shard = s.ShardFor(key, !f.Redirected)
 		return answer
-	case f.PTTL != AbsentKey: // it came in between, or is no string
+	case f.PTTL != AbsentKey: // the key was created between the two commands, or is not a string
 		replies := []Reply{{State: Missing, Fetched: f.Began}}
 		if err := r.RefuseOtherTypes(ctx, []string{key}, replies); reply.IsNetworkError(err) {
 			return Reply{State: Unavailable, Err: err}
@@ -154,30 +152,30 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, !f.Redirected)}
 }
 
-// What PTTL answers for a key that does not exist, and for a key without an end. unknownKey stands for a key of which PTTL was not asked.
+// Special results of PTTL. unknownKey means that PTTL was not sent.
 const (
-	AbsentKey  = -2
-	endlessKey = -1
-	unknownKey = -3
+	AbsentKey     = -2
+	persistentKey = -1
+	unknownKey    = -3
 )
 
-// Life returns the life that an answer of PTTL stands for.
-func Life(pttl int64) time.Duration {
+// TTL converts a result of PTTL to a duration.
+func TTL(pttl int64) time.Duration {
 	switch pttl {
-	case endlessKey:
+	case persistentKey:
 		return NoExpiry
 	case AbsentKey, unknownKey:
-		return 0 // expired between the two commands, or not known: good to return, not to keep
+		return 0 // expired between the two commands, or unknown: the value may be returned but not cached
 	}
-	return time.Duration(min(pttl, longestLife)) * time.Millisecond
+	return time.Duration(min(pttl, maxTTLMillis)) * time.Millisecond
 }
 
-// longestLife is a hundred years. A time.Duration cannot hold what is left until the year 9999.
-const longestLife = int64(100 * 365 * 24 * time.Hour / time.Millisecond)
+// maxTTLMillis is a hundred years. A time.Duration cannot hold a TTL that ends in the year 9999.
+const maxTTLMillis = int64(100 * 365 * 24 * time.Hour / time.Millisecond)
 
 func classify(message rueidis.RedisMessage, pttl int64, began localcache.Instant) Reply {
 	data, _ := message.AsBytes()
-	answer := Reply{State: Held, Data: data, Life: Life(pttl), Fetched: began}
+	answer := Reply{State: Held, Data: data, TTL: TTL(pttl), Fetched: began}
 	switch {
 	case isLease(data):
 		answer.State = Leased
@@ -187,7 +185,7 @@ func classify(message rueidis.RedisMessage, pttl int64, began localcache.Instant
 	return answer
 }
 
-// failure turns an error of a read into what the reader does about it.
+// failure converts a read's error to a Reply.
 func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err error) Reply {
 	s.Send.Refusals.Record(ctx, send.Reads, key, err)
 	if !reply.Is(err, reply.WrongType) {
@@ -201,7 +199,7 @@ func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err 
 	switch {
 	case err != nil:
 		kind = "value of another type"
-	case kind == "none", kind == "string": // it has become that since
+	case kind == "none", kind == "string": // the key has changed since the read
 		return r.fetchFrom(ctx, s, []string{key}, new(send.ItemSize), new(send.Timeouts))[0]
 	}
 	return Reply{State: Refused, Err: r.WrongType(key, kind)}

@@ -15,27 +15,27 @@ import (
 )
 
 // FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
-// would cost more than the values. Lives reads them afterwards.
+// would cost more than the values. FetchTTLs reads them afterwards.
 func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
-	return r.FetchWeighed(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
+	return r.FetchManyFrom(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
 }
 
-// FetchWeighed is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. The weight estimates
-// the size of a value, and silent lists the servers on which this read has timed out.
-func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers.Server, w *send.ItemSize, silent *send.Timeouts) []Reply {
+// FetchManyFrom is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. size estimates
+// the size of a value, and timeouts lists the servers on which this read has timed out.
+func (r *Store) FetchManyFrom(ctx context.Context, keys []string, from []*servers.Server, size *send.ItemSize, timeouts *send.Timeouts) []Reply {
 	replies := make([]Reply, len(keys))
 	fetch := func(from []*servers.Server) {
-		_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
-			for n, answer := range r.fetchFrom(ctx, s, part, w, silent) {
-				replies[mine[n]] = answer
+		_ = servers.Split(keys, from, func(s *servers.Server, indexes []int, part []string) error {
+			for n, answer := range r.fetchFrom(ctx, s, part, size, timeouts) {
+				replies[indexes[n]] = answer
 			}
 			return nil
 		})
 	}
 	fetch(from)
-	var again []*servers.Server // none for most
+	var again []*servers.Server // nil unless a replica could not answer
 	for i, s := range from {
-		if s.Primary != nil && !r.knows(replies[i]) && !send.Expired(ctx) {
+		if s.Primary != nil && !r.conclusive(replies[i]) && !send.Expired(ctx) {
 			if again == nil {
 				again = make([]*servers.Server, len(keys))
 			}
@@ -49,9 +49,9 @@ func (r *Store) FetchWeighed(ctx context.Context, keys []string, from []*servers
 }
 
 // fetchFrom reads the values of keys that one server owns.
-func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string, w *send.ItemSize, silent *send.Timeouts) []Reply {
+func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string, size *send.ItemSize, timeouts *send.Timeouts) []Reply {
 	if s.Send.Redis == nil {
-		return slices.Repeat([]Reply{{State: Nowhere}}, len(keys))
+		return slices.Repeat([]Reply{{State: NoRedis}}, len(keys))
 	}
 	replies := make([]Reply, len(keys))
 	fail := func(first, last int, err error) {
@@ -59,30 +59,30 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			replies[i] = r.failure(ctx, s, keys[i], err)
 		}
 	}
-	if err := silent.Allow(s.Send); err != nil {
+	if err := timeouts.Allow(s.Send); err != nil {
 		fail(0, len(keys), err)
 		return replies
 	}
-	s.Send.Batches.Run(ctx, len(keys), w, true, func(first, last int, apart bool) (sent int, bytes int64, err error) {
+	s.Send.Batches.Run(ctx, len(keys), size, true, func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
 		if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
 			return last - first, 0, err
 		}
 		part := keys[first:last]
-		unsettled := r.settle(ctx, s.Primary != nil, part...)
-		if err := firstNetworkError(unsettled); err != nil {
+		pendingErrs := r.sendPending(ctx, s.Primary != nil, part...)
+		if err := firstNetworkError(pendingErrs); err != nil {
 			return len(part), 0, err
 		}
 		defer func() {
-			for n, err := range unsettled {
-				if err != nil { // Redis refuses to delete what it holds, and the other keys do not pay for that
+			for n, err := range pendingErrs {
+				if err != nil { // Redis refuses this key's pending deletion, which must not fail the other keys
 					replies[first+n] = Reply{State: Unavailable, Err: err}
 				}
 			}
 		}()
 		began := localcache.Now()
-		values, direct, err := s.Send.Values(ctx, part, apart)
+		values, direct, err := s.Send.Values(ctx, part, exclusive)
 		if !send.Expired(ctx) {
-			silent.Record(s.Send, err)
+			timeouts.Record(s.Send, err)
 		}
 		if err != nil {
 			if reply.IsDenied(err) && len(part) > 1 {
@@ -110,7 +110,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 	return replies
 }
 
-// fetchEach reads several values by a command for each, since the user may lack the right to one of the keys alone.
+// fetchEach sends one GET per key, because the ACL may deny only some of the keys.
 func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string, replies []Reply) {
 	began := localcache.Now()
 	results, direct := s.Send.Each(ctx, s.Send.Redis, "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
@@ -123,7 +123,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 		case err == nil:
 			replies[n] = classify(message, unknownKey, began)
 			replies[n].Shard = s.ShardFor(key, direct[n])
-		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // as MGET has it
+		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // MGET returns nil for both
 		default:
 			replies[n] = r.failure(ctx, s, key, err)
 			continue
@@ -134,21 +134,21 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 	}
 }
 
-// Lives completes the answers of FetchMany for keys that hold something. A change in between does no harm: its push ends the token. Where Redis does not
-// answer, the life stays 0.
-func (r *Store) Lives(ctx context.Context, keys []string, from []*servers.Server, replies []Reply) {
-	_ = servers.Split(keys, from, func(s *servers.Server, mine []int, part []string) error {
+// FetchTTLs adds TTLs to the replies of FetchMany. If Redis does not answer, a TTL stays 0. A write in between is harmless,
+// because its invalidation cancels the fill.
+func (r *Store) FetchTTLs(ctx context.Context, keys []string, from []*servers.Server, replies []Reply) {
+	_ = servers.Split(keys, from, func(s *servers.Server, indexes []int, part []string) error {
 		began := localcache.Now()
 		results, direct := s.Send.Each(ctx, s.Send.Redis, "PIPELINE PTTL", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
 			return redis.B().Pttl().Key(part[n]).Build()
 		})
-		for n, i := range mine {
+		for n, i := range indexes {
 			pttl, err := results[n].AsInt64()
 			if err != nil {
-				replies[i].LifeErr = err
+				replies[i].TTLErr = err
 				continue
 			}
-			replies[i].Life, replies[i].Fetched = Life(pttl), began
+			replies[i].TTL, replies[i].Fetched = TTL(pttl), began
 			if !direct[n] {
 				replies[i].Shard = nil
 			}
@@ -157,7 +157,7 @@ func (r *Store) Lives(ctx context.Context, keys []string, from []*servers.Server
 	})
 }
 
-// RefuseOtherTypes finds keys that exist and hold no string, among those for which Redis answered nil. Keys that have become strings since are read again.
+// RefuseOtherTypes marks the Missing keys that exist with another type as Refused. It rereads keys that have since become strings.
 func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []Reply) error {
 	if !slices.ContainsFunc(replies, func(answer Reply) bool { return answer.State == Missing }) {
 		return nil
@@ -168,25 +168,25 @@ func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []R
 			asked[i] = nil
 		}
 	}
-	return servers.Split(keys, asked, func(s *servers.Server, mine []int, part []string) error {
+	return servers.Split(keys, asked, func(s *servers.Server, indexes []int, part []string) error {
 		results, _ := s.Send.Each(ctx, s.Send.Redis, "PIPELINE TYPE", len(part), func(redis rueidis.Client, n int) rueidis.Completed {
 			return redis.B().Type().Key(part[n]).Build()
 		})
-		var texts []int
-		for n, i := range mine {
+		var stringKeys []int
+		for n, i := range indexes {
 			kind, err := results[n].ToString()
 			switch {
 			case err != nil:
 				return err
 			case kind == "string":
-				texts = append(texts, i)
+				stringKeys = append(stringKeys, i)
 			case kind != "none":
 				replies[i] = Reply{State: Refused, Err: r.WrongType(keys[i], kind)}
 			}
 		}
-		if len(texts) > 0 {
-			for n, answer := range r.fetchFrom(ctx, s, lists.Pick(keys, texts), new(send.ItemSize), new(send.Timeouts)) {
-				replies[texts[n]] = answer
+		if len(stringKeys) > 0 {
+			for n, answer := range r.fetchFrom(ctx, s, lists.Pick(keys, stringKeys), new(send.ItemSize), new(send.Timeouts)) {
+				replies[stringKeys[n]] = answer
 			}
 		}
 		return nil

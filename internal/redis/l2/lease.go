@@ -19,18 +19,14 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A lease is the right to load one key, for the whole fleet. It is a marker in the key itself, so any write to the key, by any program, ends it. What was
-// loaded is stored only in place of the marker. So a load never overwrites what was written while it ran.
-//
-// No value may start with ReservedPrefix. Set refuses such a value.
+// Markers start with ReservedPrefix, so Set refuses values that do.
 const (
 	ReservedPrefix = "\x00nearcache\x00"
 	leasePrefix    = ReservedPrefix + "lease\x00"
 	AbsentMarker   = ReservedPrefix + "absent"
 )
 
-// NewLease returns a marker that no other load has. After a zero byte the marker holds the traceparent of the load, unless that is empty. So the trace of a
-// node that waits for the load leads to the load.
+// NewLease returns a unique marker. It ends with a zero byte and the load's traceparent, if any, so that waiting nodes can link to the load.
 func NewLease(traceParent string) string { return newMarker(leasePrefix, traceParent) }
 
 // NewWriteMarker is NewLease for a write to the source. The value of such a write is new, even if the source that loaders read lags.
@@ -44,7 +40,7 @@ func newMarker(prefix, traceParent string) string {
 	return lease
 }
 
-// LeaseTrace returns the traceparent of a marker, or nothing.
+// LeaseTrace returns the traceparent of a marker, or "".
 func LeaseTrace(lease []byte) string {
 	_, traceParent, _ := bytes.Cut(bytes.TrimPrefix(lease, []byte(leasePrefix)), []byte{0})
 	return string(traceParent)
@@ -55,7 +51,7 @@ func isLease(data []byte) bool { return bytes.HasPrefix(data, []byte(leasePrefix
 // IsWriteMarker reports whether a lease comes from NewWriteMarker.
 func IsWriteMarker(data []byte) bool { return bytes.HasPrefix(data, []byte(leasePrefix+"w")) }
 
-// IsReserved reports whether data begins as markers do.
+// IsReserved reports whether data starts with ReservedPrefix.
 func IsReserved(data []byte) bool { return bytes.HasPrefix(data, []byte(ReservedPrefix)) }
 
 // Acquire takes the lease on an empty key. It returns false if the key is no longer empty.
@@ -70,8 +66,8 @@ func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) ru
 	return redis.B().Set().Key(key).Value(lease).Nx().Px(ttl).Build()
 }
 
-// Untroubled reports whether a server is a tracked primary that has lately answered and refused nothing, and no deletion is pending.
-func (r *Store) Untroubled(s *servers.Server) bool {
+// Healthy reports whether a server is a tracked primary without recent timeouts or refusals, and no deletion is pending.
+func (r *Store) Healthy(s *servers.Server) bool {
 	return r.Undelivered.Waiting.Load() == 0 && s.Healthy()
 }
 
@@ -95,7 +91,7 @@ func (r *Store) acquireOrFetch(ctx context.Context, key, lease string, ttl time.
 		return Reply{State: Missing}, true
 	case errors.Is(err, context.DeadlineExceeded):
 		return Reply{State: Unavailable, Err: err}, false
-	case err != nil || read.State == Unavailable: // Fetch knows what each failure means, and repeats a read on a broken connection
+	case err != nil || read.State == Unavailable: // Fetch conclusive what each failure means, and repeats a read on a broken connection
 		return r.Fetch(ctx, key), false
 	}
 	r.Servers.Floors.Raise(key)
@@ -113,9 +109,9 @@ func (r *Store) acquire(ctx context.Context, operation, key, lease string, set c
 	return acquired, err
 }
 
-// Mark puts a marker into a key, whatever the key held. If that fails, the marker is taken away, as in Acquire.
-func (r *Store) Mark(ctx context.Context, key, marker string, life time.Duration) error {
-	err := r.Put(ctx, key, []byte(marker), life, func(err error) { r.dropMarker(err, key, marker) })
+// Mark overwrites a key with a marker. If that fails, the marker is removed, as in Acquire.
+func (r *Store) Mark(ctx context.Context, key, marker string, ttl time.Duration) error {
+	err := r.Put(ctx, key, []byte(marker), ttl, func(err error) { r.dropMarker(err, key, marker) })
 	if err != nil {
 		r.dropMarker(err, key, marker)
 	}
@@ -146,9 +142,9 @@ func (r *Store) Replace(ctx context.Context, key, expected string, data []byte, 
 	return replaced, err
 }
 
-// GiveBack releases a lease without storing anything. If Redis refuses the script, GiveBack deletes the key or lets it expire, so that
+// Release releases a lease without storing anything. If Redis refuses the script, Release deletes the key or lets it expire, so that
 // other nodes need not wait for the lease. That may delete a value written a moment ago, which costs a load.
-func (r *Store) GiveBack(ctx context.Context, key, lease string) {
+func (r *Store) Release(ctx context.Context, key, lease string) {
 	_, err := r.Replace(ctx, key, lease, nil, 0)
 	if !send.IsRefusal(err) {
 		return
@@ -226,7 +222,7 @@ func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Durati
 // CreateMany stores values under keys that hold nothing, after their pending deletions. It skips servers that refuse writes.
 func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duration) {
 	waiting := make([]error, len(values))
-	copy(waiting, r.MakeWay(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
+	copy(waiting, r.AwaitDeletes(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
 	var ready []int
 	for i := range values {
 		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Send.Refusals.Allow(send.Writes)); values[i].Err == nil {
@@ -240,7 +236,7 @@ func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duratio
 	}
 }
 
-// A Replacement is data to be stored in place of what the key is known to hold: see Replace.
+// A Replacement holds the arguments and the result of one Replace.
 type Replacement struct {
 	Key, Expected string
 	Data          []byte

@@ -16,68 +16,66 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Some caches have to know that a key was deleted. For them Redis holds marks beside the key for a while:
+// A tombstone is a companion key that records a deletion for a while:
 //
-//   - The lag mark is for Config.SourceLag; lua.Replace looks for it. The mark lives SourceLag longer than a lease that is taken at the same time. So if a
-//     load began less than SourceLag after the deletion, the mark has more of its life left than the lease of the load. Then the result of the load is not
-//     kept.
-//   - The gone mark is for Config.FailSafe. A node that was cut off when the key was deleted looks for this mark before it returns a last good value: see
-//     DeletedUntil.
+//   - The lag tombstone serves Config.SourceLag. Its TTL is SourceLag plus the TTL of a lease. It therefore outlives the lease of any load
+//     that began within SourceLag of the deletion, and lua.Replace does not store the result of such a load.
+//   - The gone tombstone serves Config.FailSafe. A node that was disconnected during the deletion checks it before serving a last good
+//     value: see DeletedUntil.
 //
-// All other nodes forget their last good values at once. For that, a note is deleted together with the key, and Redis announces the deletion of the note. A
-// mark would not do: Redis announces its end, too.
+// Connected nodes drop their last good values at once, because Redis pushes the deletion of a note that is deleted with the key.
+// A tombstone cannot do that job, because Redis also pushes its expiry.
 const (
 	lagSuffix  = ReservedPrefix + "lag"
 	GoneSuffix = ReservedPrefix + "gone"
 	NoteSuffix = ReservedPrefix + "forget"
 )
 
-// EveryKey stands after a suffix in the marks of a whole cache, which begin with the prefix of the cache. They say that everything under the prefix was
-// deleted.
+// EveryKey ends the name of a whole cache's tombstone or note: prefix, suffix, EveryKey. It means that all keys under the prefix were deleted.
 const EveryKey = "*"
 
-// IsMark is for whoever deletes all keys under a prefix: marks have to outlive that.
-func IsMark(key string) bool {
+// IsTombstone reports whether a key is a tombstone, which must survive the deletion of its prefix.
+func IsTombstone(key string) bool {
 	return strings.Contains(key, lagSuffix) || strings.Contains(key, GoneSuffix)
 }
 
-// noteLife is how long a note stays that was not deleted.
-const noteLife = time.Minute
+// noteTTL is the TTL of a note, in case its deletion fails.
+const noteTTL = time.Minute
 
-// Beside returns the name of a mark. The name has the prefix of the key, so the same rights and links are good for it, and it is in the slot of the key. The
-// script lua.Replace does the same.
-func Beside(key, suffix string) string {
+// CompanionKey returns the name of a key's tombstone or note, as lua.Replace computes it. The name shares the key's cluster slot
+// and prefix, so the same ACL rules and tracking connections cover it.
+func CompanionKey(key, suffix string) string {
 	if _, rest, open := strings.Cut(key, "{"); open && strings.Index(rest, "}") > 0 {
 		return key + suffix
 	}
 	return key + suffix + "{" + key + "}"
 }
 
-// marks are to be set: each says how long it lives.
-type marks struct {
+// A tombstoneBatch holds tombstones and notes to set. The value of each is its TTL in milliseconds.
+type tombstoneBatch struct {
 	names  []string
 	values []Setting
 }
 
-func (m *marks) add(name string, life time.Duration) {
+func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 	m.names = append(m.names, name)
-	m.values = append(m.values, Setting{Data: strconv.AppendInt(nil, life.Milliseconds(), 10), TTL: life})
+	m.values = append(m.values, Setting{Data: strconv.AppendInt(nil, ttl.Milliseconds(), 10), TTL: ttl})
 }
 
-// markDeleted sets the marks of keys that are about to be deleted. It returns the keys, followed by the notes to delete with them. A gone mark lives at least
-// as long as gone, whatever the caches here want.
-func (r *Store) markDeleted(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
-	var m marks
+// writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to delete with them.
+// gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
+func (r *Store) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
+	var m tombstoneBatch
 	withNotes = keys
 	for _, key := range keys {
-		lag, wanted := r.Above.Marks(key)
+		lag, wanted := r.Caches.TombstoneTTLs(key)
 		if lag > 0 {
-			m.add(Beside(key, lagSuffix), lag)
+			m.add(CompanionKey(key, lagSuffix), lag)
 		}
-		if life := max(wanted, gone); life > 0 {
-			note := Beside(key, NoteSuffix)
-			m.add(Beside(key, GoneSuffix), life)
-			m.add(note, noteLife)
+		if ttl := max(wanted, gone); ttl > 0 {
+			note := CompanionKey(key, NoteSuffix)
+			m.add(CompanionKey(key, GoneSuffix), ttl)
+			m.add(note, noteTTL)
 			withNotes = append(slices.Clip(withNotes), note)
 		}
 	}
@@ -86,7 +84,7 @@ func (r *Store) markDeleted(ctx context.Context, keys []string, gone time.Durati
 	}
 	for _, err := range r.setMany(ctx, m.names, m.values) {
 		if _, refused := rueidis.IsRedisErr(err); refused && gone == 0 {
-			r.markRefused(err)
+			r.warnRefused(err)
 		} else if err != nil {
 			return nil, err
 		}
@@ -94,51 +92,51 @@ func (r *Store) markDeleted(ctx context.Context, keys []string, gone time.Durati
 	return withNotes, nil
 }
 
-// DeletedUntil reads the deletion markers of the keys under a prefix, and of the prefix itself. For each key it returns the latest
+// DeletedUntil reads the gone tombstones of the keys under a prefix, and of the prefix itself. For each key it returns the latest
 // instant at which the key may have been deleted.
 func (r *Store) DeletedUntil(ctx context.Context, prefix string, keys []string) []localcache.Instant {
-	names := append(lists.Map(keys, func(key string) string { return Beside(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
-	markers := r.FetchMany(ctx, names)
-	if slices.ContainsFunc(markers, func(marker Reply) bool { return marker.State == Held }) {
-		r.Lives(ctx, names, r.Servers.Owners(names), markers)
+	names := append(lists.Map(keys, func(key string) string { return CompanionKey(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
+	replies := r.FetchMany(ctx, names)
+	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
+		r.FetchTTLs(ctx, names, r.Servers.Owners(names), replies)
 	}
-	until := lists.Map(markers, func(marker Reply) localcache.Instant {
-		if marker.State != Held {
+	until := lists.Map(replies, func(tombstone Reply) localcache.Instant {
+		if tombstone.State != Held {
 			return math.MinInt64
 		}
-		ttl, err := strconv.ParseInt(string(marker.Data), 10, 64)
+		ttl, err := strconv.ParseInt(string(tombstone.Data), 10, 64)
 		if err != nil {
 			return localcache.Never
 		}
-		marked := localcache.Now().Add(marker.Life - time.Duration(ttl)*time.Millisecond)
-		return marked.Add(r.Servers.RemoteTimeout) // the deletion follows its marker within this time
+		marked := localcache.Now().Add(tombstone.TTL - time.Duration(ttl)*time.Millisecond)
+		return marked.Add(r.Servers.RemoteTimeout) // the deletion follows its tombstone within this time
 	})
 	return lists.Map(until[:len(keys)], func(own localcache.Instant) localcache.Instant { return max(own, until[len(keys)]) })
 }
 
-// Emptied is a cache whose items may all have been deleted, and how long its marks have to live: see markDeleted.
+// Emptied is a cache whose items may all have been deleted, with the TTLs of its tombstones.
 type Emptied struct {
 	Prefix    string
 	Lag, Gone time.Duration
 }
 
-// MarkEmptied is markDeleted for everything under the prefixes that chosen picks, of those caches here that have to know it. It comes before the deletions, and
-// again after them: in between, nodes may have read what was about to be deleted.
-func (r *Store) MarkEmptied(ctx context.Context, chosen func(prefix string) bool) error {
-	var m marks
+// WriteForPrefixes is writeForKeys for this node's caches with the chosen prefixes. Call it before and after deleting their keys,
+// because nodes may read the old values in between.
+func (r *Store) WriteForPrefixes(ctx context.Context, chosen func(prefix string) bool) error {
+	var m tombstoneBatch
 	var notes []string
-	for _, cache := range r.Above.Emptied(chosen) {
+	for _, cache := range r.Caches.Emptied(chosen) {
 		if cache.Gone > 0 {
 			m.add(cache.Prefix+GoneSuffix+EveryKey, cache.Gone)
 		}
 		if cache.Gone > 0 || cache.Lag > 0 {
 			notes = append(notes, cache.Prefix+NoteSuffix+EveryKey)
-			m.add(notes[len(notes)-1], noteLife)
+			m.add(notes[len(notes)-1], noteTTL)
 		}
 	}
 	for _, err := range r.setMany(ctx, m.names, m.values) {
 		if reply.IsError(err) {
-			r.markRefused(err)
+			r.warnRefused(err)
 		} else if err != nil {
 			return err
 		}
@@ -155,25 +153,24 @@ func firstNetworkError(errs []error) error {
 	return nil
 }
 
-// markRefused warns that Redis does not take a mark, because Redis is full or the user lacks a right. That must not keep anybody from deleting.
-func (r *Store) markRefused(err error) {
-	if r.marksLog.Allow(time.Second) {
+// warnRefused logs that Redis refuses a tombstone, because of maxmemory or the ACL. That must not prevent the deletion.
+func (r *Store) warnRefused(err error) {
+	if r.refusalLog.Allow(time.Second) {
 		r.Servers.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)
 	}
 }
 
-// A Note is a text that stands under a key for a while, among the texts of others.
+// A Note is a text with its own TTL. One key holds the notes of several writers.
 type Note struct {
 	Key, Text string
-	Life      time.Duration
+	TTL       time.Duration
 }
 
-// AddNotes adds notes to what their keys hold. It returns the first error that came from the way to a server: who lacks the right to scripts, which no other
-// write needs, writes all the same.
+// AddNotes adds notes to their keys. It returns only the first network error, so that a user whose ACL denies scripts can still write.
 func (r *Store) AddNotes(ctx context.Context, notes []Note) error {
 	keys := lists.Map(notes, func(n Note) string { return n.Key })
 	now := strconv.FormatInt(time.Now().Unix(), 10)
 	return firstNetworkError(lists.Map(r.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
-		return redis.B().Eval().Script(lua.Note).Numkeys(1).Key(keys[i]).Arg(notes[i].Text, milliseconds(notes[i].Life), now).Build()
+		return redis.B().Eval().Script(lua.Note).Numkeys(1).Key(keys[i]).Arg(notes[i].Text, milliseconds(notes[i].TTL), now).Build()
 	}), rueidis.RedisResult.Error))
 }

@@ -19,7 +19,7 @@ import (
 // A command writes one key, and reports whether its condition held. It must not use memory that the caller may change.
 type command func(context.Context, rueidis.Client) (ok bool, err error)
 
-// write sends a command after the key's pending deletions; for overwrites see makeWayFor. When ctx or RemoteTimeout ends, write returns
+// write sends a command after the key's pending deletions; for overwrites see awaitDeletesFor. When ctx or RemoteTimeout ends, write returns
 // an error and the command goes on. Its outcome is then passed to late. A nil reply is not an error.
 func (r *Store) write(ctx context.Context, overwrites bool, key, operation string, do command, late func(error)) (ok bool, err error) {
 	type outcome struct {
@@ -33,10 +33,10 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 		background.Go(func() {
 			defer r.Work.End()
 			var o outcome
-			lasting := context.WithoutCancel(ctx)
-			failures, done := r.makeWayFor(lasting, overwrites, key)
+			detached := context.WithoutCancel(ctx)
+			failures, done := r.awaitDeletesFor(detached, overwrites, key)
 			if o.err = reply.FirstError(failures...); o.err == nil {
-				o.ok, o.err = do(lasting, s.Send.Batched(redis)) // rueidis bounds it by ConnWriteTimeout
+				o.ok, o.err = do(detached, s.Send.Batched(redis)) // rueidis bounds it by ConnWriteTimeout
 				done(key, o.err)
 			}
 			select {
@@ -104,7 +104,7 @@ func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []
 
 // SetManyAfter is setMany after the pending deletions of the keys.
 func (r *Store) SetManyAfter(ctx context.Context, keys []string, values []Setting) []error {
-	failures, done := r.makeWayFor(ctx, true, keys...)
+	failures, done := r.awaitDeletesFor(ctx, true, keys...)
 	if failures == nil {
 		return r.setMany(ctx, keys, values)
 	}
@@ -123,28 +123,28 @@ func (r *Store) SetManyAfter(ctx context.Context, keys []string, values []Settin
 
 var touchScript = rueidis.NewLuaScript(lua.Touch)
 
-// Touch gives a value a new TTL. It returns false if the key holds nothing, or a marker.
+// Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
 func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
 	return r.write(ctx, false, key, "EVALSHA", script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl)), func(error) {})
 }
 
-// each sends a command for each key, in as few round trips to each server as their size allows, and returns the results in the order of the keys. command gets
-// the place of the key. A patient write waits while a name leads to no primary. Markers are not patient: who cannot have one goes on without.
-func (r *Store) each(ctx context.Context, patient bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
+// each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets the key's index.
+// With waitForPrimary, it waits while the address leads to no primary. Leases do not wait, because a load can go on without one.
+func (r *Store) each(ctx context.Context, waitForPrimary bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
 	results := make([]rueidis.RedisResult, len(keys))
-	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, places []int, _ []string) error {
+	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, indexes []int, _ []string) error {
 		redis := s.Send.Redis
-		if patient {
+		if waitForPrimary {
 			redis = s.Send.WaitForPrimary(redis)
 		}
-		theirs, _ := s.Send.Each(ctx, redis, operation, len(places), func(redis rueidis.Client, n int) rueidis.Completed {
-			return command(redis, places[n])
+		replies, _ := s.Send.Each(ctx, redis, operation, len(indexes), func(redis rueidis.Client, n int) rueidis.Completed {
+			return command(redis, indexes[n])
 		})
-		for n, i := range places {
-			if err := theirs[n].Error(); err != nil && !rueidis.IsRedisNil(err) {
+		for n, i := range indexes {
+			if err := replies[n].Error(); err != nil && !rueidis.IsRedisNil(err) {
 				s.Send.Refusals.Record(ctx, send.Writes, keys[i], err)
 			}
-			results[i] = theirs[n]
+			results[i] = replies[n]
 		}
 		return nil
 	})

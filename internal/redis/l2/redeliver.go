@@ -38,8 +38,8 @@ func (u *Undelivered) start() {
 	go u.run(ctx, u.wake, u.ended)
 }
 
-// Hurry ends the pause before the next pass. Call it when a server is reachable again.
-func (u *Undelivered) Hurry() {
+// Wake ends the pause before the next pass. Call it when a server is reachable again.
+func (u *Undelivered) Wake() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.wake.Give()
@@ -90,7 +90,7 @@ func (u *Undelivered) ready() (keys []deletion, prefixes map[string]pendingPrefi
 	tried := make(map[string]bool)
 	for name, p := range u.keys {
 		if recent(p.denied) {
-			cache := u.store.Above.PrefixOf(name)
+			cache := u.store.Caches.PrefixOf(name)
 			if tried[cache] {
 				continue
 			}
@@ -129,7 +129,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		}
 	}
 	if progress = len(deleted) > 0; progress {
-		r.Above.Deleted(ctx, deleted)
+		r.Caches.Deleted(ctx, deleted)
 	}
 	if len(down) > 0 {
 		return progress, nil, failure
@@ -137,7 +137,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 	for prefix, p := range prefixes {
 		switch err := r.EmptyPrefix(ctx, prefix, p.spared); {
 		case err == nil:
-			u.TakenPrefix(prefix, p.version)
+			u.CompletePrefix(prefix, p.version)
 			progress = true
 		case reply.IsDenied(err):
 			blocked, failure = err, err
@@ -165,7 +165,7 @@ func (u *Undelivered) publishPending(ctx context.Context) (progress bool, blocke
 	if len(prefixes) > 0 {
 		if err = u.store.Bus.AnnounceEverything(ctx); err == nil {
 			for prefix, p := range prefixes {
-				u.TakenPrefix(prefix, p.version)
+				u.CompletePrefix(prefix, p.version)
 			}
 			progress = true
 		}
@@ -221,7 +221,7 @@ func (u *Undelivered) logLost() {
 	}
 }
 
-// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer knows it.
+// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer conclusive it.
 func (u *Undelivered) stopIfEmpty() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -15,20 +15,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// Settle delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
-func (r *Store) Settle(ctx context.Context, keys ...string) error {
-	return reply.FirstError(r.settle(ctx, false, keys...)...)
+// SendPending delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
+func (r *Store) SendPending(ctx context.Context, keys ...string) error {
+	return reply.FirstError(r.sendPending(ctx, false, keys...)...)
 }
 
-// SettleNamed delivers the deletions that KeepFound holds under the names of keys. It returns nil, or one result per key.
+// SendPendingNamed delivers the deletions that QueueLookup has queued under the names of keys. It returns nil, or one result per key.
 // Without deliver, it fails for each key that has one. While nothing is pending, it does not call name.
-func (r *Store) SettleNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error {
+func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error {
 	if r.Undelivered.Waiting.Load() == 0 {
 		return nil
 	}
 	names := lists.Map(keys, name)
 	if deliver {
-		return r.settle(ctx, false, names...)
+		return r.sendPending(ctx, false, names...)
 	}
 	return lists.Map(names, func(name string) error {
 		if len(r.Undelivered.due(name)) > 0 {
@@ -40,12 +40,14 @@ func (r *Store) SettleNamed(ctx context.Context, keys []string, name func(string
 
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
-// Paused reports whether the server of a key failed a moment ago and is not being asked.
-func (r *Store) Paused(key string) bool { return r.Servers.Of("", key).Send.Circuit.Allow() != nil }
+// CircuitOpen reports whether the circuit breaker of a key's server is open.
+func (r *Store) CircuitOpen(key string) bool {
+	return r.Servers.Of("", key).Send.Circuit.Allow() != nil
+}
 
-// settle returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
+// sendPending returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
 // the primary has that deletion.
-func (r *Store) settle(ctx context.Context, fromReplica bool, keys ...string) []error {
+func (r *Store) sendPending(ctx context.Context, fromReplica bool, keys ...string) []error {
 	if r.Undelivered.Waiting.Load() == 0 {
 		return nil
 	}
@@ -64,12 +66,12 @@ func (r *Store) settle(ctx context.Context, fromReplica bool, keys ...string) []
 	return lists.Map(keys, func(key string) error { return byName[key] })
 }
 
-// MakeWay completes the pending and in-flight deletions of keys before they are written. A late deletion would remove the new value.
+// AwaitDeletes completes the pending and in-flight deletions of keys before they are written. A late deletion would remove the new value.
 // It returns nil, or one result per key.
-func (r *Store) MakeWay(ctx context.Context, keys ...string) []error {
+func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
 	for r.Undelivered.Waiting.Load() > 0 {
-		for range doubtfulDeletions {
-			if failures := r.settle(ctx, false, keys...); failures != nil {
+		for range deletionsAfterWrite {
+			if failures := r.sendPending(ctx, false, keys...); failures != nil {
 				return failures
 			}
 		}
@@ -84,10 +86,10 @@ func (r *Store) MakeWay(ctx context.Context, keys ...string) []error {
 	return nil
 }
 
-// makeWayFor is MakeWay for one kind of command. If the ACL denies a deletion, a command that overwrites the key takes its place.
+// awaitDeletesFor is AwaitDeletes for one kind of command. If the ACL denies a deletion, a command that overwrites the key takes its place.
 // The caller passes each key's outcome to done.
-func (r *Store) makeWayFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
-	if failures = r.MakeWay(ctx, keys...); failures == nil || !overwrites {
+func (r *Store) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
+	if failures = r.AwaitDeletes(ctx, keys...); failures == nil || !overwrites {
 		return failures, func(string, error) {}
 	}
 	denied := make(map[string]deletion)
@@ -134,7 +136,7 @@ func (r *Store) deliver(ctx context.Context, due []deletion) []error {
 		})
 	}
 	finding.Wait()
-	defer u.Depart(found)()
+	defer u.BeginDelete(found)()
 	keys := make([]string, 0, len(due))
 	indexes := make(map[string][]int, len(due))
 	for i, key := range found {
@@ -146,13 +148,13 @@ func (r *Store) deliver(ctx context.Context, due []deletion) []error {
 		}
 		indexes[key] = append(indexes[key], i)
 	}
-	all, err := r.markDeleted(ctx, keys, 0)
+	all, err := r.writeForKeys(ctx, keys, 0)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(due))
 	}
 	for n, err := range r.DeleteEach(ctx, all)[:len(keys)] {
 		if err == nil {
-			r.Above.Forget(keys[n])
+			r.Caches.Forget(keys[n])
 		}
 		for _, i := range indexes[keys[n]] {
 			if failures[i] = err; err == nil {

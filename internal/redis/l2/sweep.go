@@ -68,7 +68,7 @@ func (r *Store) unlinkStep(ctx context.Context, s *servers.Server, prefix string
 			if _, err := r.Unlink(ctx, keys); err != nil {
 				return at, err
 			}
-			r.Above.Deleted(ctx, keys)
+			r.Caches.Deleted(ctx, keys)
 		}
 		if at = (Cursor{Next: batch.Cursor, Done: batch.Cursor == 0}); !time.Now().Before(deadline) {
 			break
@@ -79,7 +79,7 @@ func (r *Store) unlinkStep(ctx context.Context, s *servers.Server, prefix string
 
 var processID = rand.Text()
 
-// runID identifies a server's process. If the server does not tell, the result holds only in this process and until the next reconnect.
+// runID identifies a server's process. If INFO has no run ID, the result is valid only in this process and until the next reconnect.
 func runID(ctx context.Context, s *servers.Server) (string, error) {
 	var info string
 	err := s.Send.RoundTrip(ctx, "INFO", 1, func(ctx context.Context) (err error) {

@@ -50,7 +50,7 @@ type Undelivered struct {
 // A pendingKey is a key to delete.
 type pendingKey struct {
 	version   int       // counts failed writes, because another may fail while the deletion is in flight
-	remaining int       // deletions still to send: see KeepDoubtful
+	remaining int       // deletions still to send: see QueueDelete
 	denied    time.Time // of the last ACL error
 
 	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue loses nothing.
@@ -92,18 +92,18 @@ const (
 	maxPending      = 10_000
 	maxPendingBytes = 4 << 20
 
-	maxDone           = 1 << 20 // bounds pendingPrefix.done; other keys are deleted again before each read or write
-	doubtfulDeletions = 2       // see KeepDoubtful
-	markerAttempts    = 3       // for a marker that no attempt finds
+	maxDone             = 1 << 20 // bounds pendingPrefix.done; other keys are deleted again before each read or write
+	deletionsAfterWrite = 2       // see QueueDelete
+	markerAttempts      = 3       // for a marker that no attempt finds
 )
 
-// KeepDoubtful queues a key whose failed write may still reach Redis. The first deletion may overtake that write, so a second follows.
-func (r *Store) KeepDoubtful(key string) {
-	r.Undelivered.enqueue(pendingKey{remaining: doubtfulDeletions}, key)
+// QueueDelete queues a key whose failed write may still reach Redis. The first deletion may overtake that write, so a second follows.
+func (r *Store) QueueDelete(key string) {
+	r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
 }
 
-// KeepFound queues, under a name, the deletion of the key that find will return.
-func (r *Store) KeepFound(name string, find func(context.Context) (string, error)) {
+// QueueLookup queues, under a name, the deletion of the key that find will return.
+func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) {
 	r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 
@@ -129,16 +129,16 @@ func (u *Undelivered) enqueueMarker(key, marker string) {
 	}
 }
 
-// AnnouncePrefix queues a prefix that the caller is about to delete. The caller then calls TakenPrefix or DeliverLater.
-func (u *Undelivered) AnnouncePrefix(prefix string) (version int) {
+// BeginPrefix queues a prefix that the caller is about to delete. The caller then calls CompletePrefix or DeliverLater.
+func (u *Undelivered) BeginPrefix(prefix string) (version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.addPrefix(prefix, nil)
 	return u.prefixes[prefix].version
 }
 
-// TakenPrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version stays pending.
-func (u *Undelivered) TakenPrefix(prefix string, version int) {
+// CompletePrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version stays pending.
+func (u *Undelivered) CompletePrefix(prefix string, version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if p := u.prefixes[prefix]; p != nil && p.version == version {
@@ -170,7 +170,7 @@ func (u *Undelivered) add(key string, pending pendingKey) {
 
 // overflow queues the whole cache of a key that does not fit, if that cache can reload its items. The caller holds the lock.
 func (u *Undelivered) overflow(key string) {
-	if prefix, nested, reloads := u.store.Above.CacheOf(key); reloads {
+	if prefix, nested, reloads := u.store.Caches.CacheOf(key); reloads {
 		u.addPrefix(prefix, nested)
 	} else {
 		u.lost.Add(1)
@@ -280,8 +280,8 @@ func (u *Undelivered) isDone(key string) bool {
 	return p != nil && p.done[key]
 }
 
-// Depart records that deletions of keys are in flight until arrived is called. Writes wait for them, or their values might be deleted.
-func (u *Undelivered) Depart(keys []string) (arrived func()) {
+// BeginDelete records that deletions of keys are in flight until end is called. Writes wait for them, or their values might be deleted.
+func (u *Undelivered) BeginDelete(keys []string) (end func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, key := range keys {

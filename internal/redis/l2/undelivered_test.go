@@ -7,10 +7,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// What was written under a prefix after its old value was deleted is not deleted with it, however many keys there are.
+// A key that is written after its old value was deleted survives the deletion of its prefix, however many keys there are.
 func TestDeletedUnderAPrefix(t *testing.T) {
 	u := &Undelivered{keys: make(map[string]*pendingKey), prefixes: make(map[string]*pendingPrefix)}
-	version := u.AnnouncePrefix("p:")
+	version := u.BeginPrefix("p:")
 	keys := make([]string, 3*maxPending)
 	for i := range keys {
 		keys[i] = fmt.Sprint("p:", i)
@@ -21,7 +21,7 @@ func TestDeletedUnderAPrefix(t *testing.T) {
 	}
 }
 
-// A marker that is looked for already does not end the pause before the next look.
+// Queueing a marker again does not end the pause before the next attempt.
 func TestMarkerIsNotedOnce(t *testing.T) {
 	u := new(Undelivered)
 	u.markers, u.ended, u.wake = make(map[string]*pendingMarker), make(chan struct{}), background.NewSignal()
@@ -31,10 +31,10 @@ func TestMarkerIsNotedOnce(t *testing.T) {
 	u.enqueueMarker("k", "marker")
 	select {
 	case <-u.wake:
-		t.Error("the next look comes at once")
+		t.Error("the next attempt comes at once")
 	default:
 	}
-	if waiting, looks := u.Waiting.Load(), u.markers["marker"].remaining; waiting != 1 || looks != markerAttempts {
-		t.Errorf("%d wait, with %d looks", waiting, looks)
+	if waiting, attempts := u.Waiting.Load(), u.markers["marker"].remaining; waiting != 1 || attempts != markerAttempts {
+		t.Errorf("%d wait, with %d attempts", waiting, attempts)
 	}
 }

@@ -45,7 +45,7 @@ func TestScriptsInMemory(t *testing.T) {
 		replies := map[any]bool{}
 		for i := range 300 {
 			key, held := pick("p:plain", "p:{a}b", "p:}{}c", "p:{}{d}"), value()
-			mark := l2.Beside(key, l2.ReservedPrefix+"lag")
+			mark := l2.CompanionKey(key, l2.ReservedPrefix+"lag")
 			_, _ = p.do(t, [][]string{{"SET", key, held, "PX", ttl()}, {"SET", key, held}, {"DEL", key}}[rng.IntN(3)]...)
 			_, _ = p.do(t, [][]string{{"SET", mark, "", "PX", pick("500000", "2000000")}, {"DEL", mark}}[rng.IntN(2)]...)
 			call := [][]string{{"EVAL", script}, {"EVALSHA", sha}}[i%2]
