@@ -27,7 +27,7 @@ func TestOnlyMonotonicTime(t *testing.T) {
 		"node/switches.go":      "UnixNano", // of two bypass settings from two nodes, the later one holds
 		"valuecodec/compare.go": "Equal",    // times in users' values
 		"valuecodec/foreign.go": "UnmarshalJSON Parse Format",
-		"l2/marks.go":           "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
+		"l2/tombstones.go":      "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
 		"conn/ask.go":           "Unix",     // a constant in the past
 		"localcache/instant.go": "UnixNano", // picks the base of Instants once
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -15,7 +14,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // RunDetached runs do to completion, but returns as soon as ctx ends. deleted lists the keys that do deletes.
@@ -137,76 +135,4 @@ func (r *Store) DeleteEach(ctx context.Context, keys []string) []error {
 	return lists.Map(r.each(ctx, true, "PIPELINE DEL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Del().Key(keys[i]).Build()
 	}), rueidis.RedisResult.Error)
-}
-
-// Unlink deletes keys and evicts them from this node. It returns how many existed, and the first error.
-func (r *Store) Unlink(ctx context.Context, keys []string) (removed int64, err error) {
-	for i, result := range r.each(ctx, true, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
-		return redis.B().Unlink().Key(keys[i]).Build()
-	}) {
-		n, failure := result.AsInt64()
-		removed, err = removed+n, cmp.Or(err, failure)
-		r.Caches.Forget(keys[i])
-	}
-	return removed, err
-}
-
-// EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. Without Redis it flushes all nodes.
-func (r *Store) EmptyPrefix(ctx context.Context, prefix string, spared []string) error {
-	if r.Bus != nil {
-		return r.Bus.AnnounceEverything(ctx)
-	}
-	emptied := func(p string) bool {
-		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
-	}
-	if err := r.WriteForPrefixes(ctx, emptied); err != nil {
-		return err
-	}
-	if err := r.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) }); err != nil {
-		return err
-	}
-	return r.WriteForPrefixes(ctx, emptied)
-}
-
-// UnlinkUnder deletes the chosen keys under a prefix, on all servers.
-func (r *Store) UnlinkUnder(ctx context.Context, prefix string, chosen func(key string) bool) error {
-	all, err := r.Servers.Every()
-	if err != nil {
-		return err
-	}
-	return servers.InParallel(all, func(s *servers.Server) error {
-		return r.Scan(ctx, s, prefix, func(keys []string, _ bool) error {
-			keys = lists.Filter(keys, chosen)
-			defer r.Undelivered.BeginDelete(keys)()
-			_, err := r.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), r.Undelivered.isDone))
-			return err
-		})
-	})
-}
-
-// batchKeys is the size of a SCAN batch and of a batch of pending deletions.
-const batchKeys = 500
-
-var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
-
-// Scan calls do for each batch of a server's keys under a prefix, until do returns an error. more is false for the last batch.
-func (r *Store) Scan(ctx context.Context, s *servers.Server, prefix string, do func(keys []string, more bool) error) error {
-	for cursor := uint64(0); ; {
-		scan, err := scanBatch(ctx, s, prefix, cursor)
-		if err == nil {
-			err = do(scan.Elements, scan.Cursor != 0)
-		}
-		if cursor = scan.Cursor; err != nil || cursor == 0 {
-			return err
-		}
-	}
-}
-
-func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64) (scan rueidis.ScanEntry, err error) {
-	pattern := globEscapes.Replace(prefix) + "*"
-	err = s.Send.RoundTrip(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
-		scan, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(batchKeys).Build()).AsScanEntry()
-		return err
-	})
-	return scan, err
 }

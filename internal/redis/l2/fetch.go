@@ -204,3 +204,13 @@ func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err 
 	}
 	return Reply{State: Refused, Err: r.WrongType(key, kind)}
 }
+
+// Healthy reports whether a server is a tracked primary without recent timeouts or refusals, and no deletion is pending.
+func (r *Store) Healthy(s *servers.Server) bool {
+	return r.Undelivered.Waiting.Load() == 0 && s.Healthy()
+}
+
+// CircuitOpen reports whether the circuit breaker of a key's server is open.
+func (r *Store) CircuitOpen(key string) bool {
+	return r.Servers.Of("", key).Send.Circuit.Allow() != nil
+}

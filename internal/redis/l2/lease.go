@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -64,11 +63,6 @@ func (r *Store) Acquire(ctx context.Context, key, lease string, ttl time.Duratio
 
 func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) rueidis.Completed {
 	return redis.B().Set().Key(key).Value(lease).Nx().Px(ttl).Build()
-}
-
-// Healthy reports whether a server is a tracked primary without recent timeouts or refusals, and no deletion is pending.
-func (r *Store) Healthy(s *servers.Server) bool {
-	return r.Undelivered.Waiting.Load() == 0 && s.Healthy()
 }
 
 // acquireOrFetch is Acquire for a key that has not been read. If it does not get the lease, it returns what Fetch would, usually from the same round trip.

@@ -40,11 +40,6 @@ func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(s
 
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
-// CircuitOpen reports whether the circuit breaker of a key's server is open.
-func (r *Store) CircuitOpen(key string) bool {
-	return r.Servers.Of("", key).Send.Circuit.Allow() != nil
-}
-
 // sendPending returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
 // the primary has that deletion.
 func (r *Store) sendPending(ctx context.Context, fromReplica bool, keys ...string) []error {
