@@ -104,14 +104,14 @@ func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline tim
 	return c.unlink(ctx, sweep, deadline)
 }
 
-// unlink is one step of l2.Store.EmptyPrefix, for the keys that a sweep names.
+// unlink is one step of l2.Scanner.EmptyPrefix, for the keys that a sweep names.
 func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline time.Time) error {
 	pattern, err := regexp.Compile(sweep.Pattern)
 	if err != nil {
 		return fmt.Errorf("nearcache: the pattern of the keys under %q: %w", sweep.Prefix, err)
 	}
 	markEmptied := func() error {
-		return c.node.Remote.WriteForPrefixes(ctx, func(prefix string) bool { return overlap(prefix, sweep.Prefix) })
+		return c.node.Remote.Tombstones.WriteForPrefixes(ctx, func(prefix string) bool { return overlap(prefix, sweep.Prefix) })
 	}
 	if sweep.First {
 		if err := markEmptied(); err != nil {
@@ -122,7 +122,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 	if json.Unmarshal([]byte(sweep.Cursor), &cursors) != nil {
 		cursors = nil
 	}
-	cursors, done, err := c.node.Remote.UnlinkStep(ctx, sweep.Prefix, func(key string) bool {
+	cursors, done, err := c.node.Remote.Scanner.UnlinkStep(ctx, sweep.Prefix, func(key string) bool {
 		return l2.UnderOneOf(key, sweep.Scopes) && !l2.IsTombstone(key) && pattern.MatchString(key)
 	}, cursors, deadline)
 	encoded, _ := json.Marshal(cursors) // a map of numbers

@@ -390,7 +390,7 @@ func (t *Tagged[V]) delete(ctx context.Context, keys []string) ([]error, error) 
 // erase deletes items under every generation of their tags.
 func (t *Tagged[V]) erase(ctx context.Context, keys []string) error {
 	prefix := t.index.Items.Prefix
-	err := t.items.reads.Node.Remote.UnlinkUnder(ctx, prefix, func(full string) bool {
+	err := t.items.reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
 		location := strings.TrimPrefix(full, prefix)
 		return len(location) > tags.LocationBytes && slices.Contains(keys, tags.KeyOf(location))
 	})

@@ -74,7 +74,7 @@ func (r *Client) before(ctx context.Context, e *Effects) error {
 // makeWay is before for commands that may also be cached reads.
 func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 	if r.config.Remote.Undelivered.Waiting.Load() > 0 {
-		if err = reply.FirstError(r.config.Remote.AwaitDeletes(ctx, e.written...)...); err == nil {
+		if err = reply.FirstError(r.config.Remote.Pending.AwaitDeletes(ctx, e.written...)...); err == nil {
 			err = r.sendPending(ctx, e.read)
 		}
 	}
@@ -87,7 +87,7 @@ func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 
 // sendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
 func (r *Client) sendPending(ctx context.Context, keys []string) error {
-	if err := r.config.Remote.SendPending(ctx, keys...); reply.IsNetworkError(err) {
+	if err := r.config.Remote.Pending.SendPending(ctx, keys...); reply.IsNetworkError(err) {
 		return err
 	}
 	return nil

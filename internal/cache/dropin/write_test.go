@@ -35,7 +35,7 @@ func (b *breaking) DoMulti(_ context.Context, commands ...rueidis.Completed) []r
 func TestRueidisSendsAgainWhatWasNotAnswered(t *testing.T) {
 	var builder rueidis.Builder
 	redis := &breaking{}
-	results := writeThrough{Client: redis, cache: &Client{config: Config{Remote: new(l2.Store), Servers: new(servers.Pool)}}}.DoMulti(t.Context(),
+	results := writeThrough{Client: redis, cache: &Client{config: Config{Remote: l2.New(l2.Config{}), Servers: new(servers.Pool)}}}.DoMulti(t.Context(),
 		builder.Arbitrary("GET", "a").ReadOnly(), builder.Arbitrary("GET", "b").ReadOnly(), builder.Arbitrary("GET", "c").ReadOnly())
 	for i, result := range results {
 		if !rueidis.IsRedisNil(result.Error()) {

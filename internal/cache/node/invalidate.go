@@ -146,7 +146,7 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
 	n.FlushLocal(servers.FlushManual)
 	err := n.Remote.RunDetached(ctx, func(ctx context.Context) error {
-		err := n.Remote.EmptyPrefix(ctx, prefix, nil)
+		err := n.Remote.Scanner.EmptyPrefix(ctx, prefix, nil)
 		if err == nil {
 			queue.CompletePrefix(prefix, times)
 		} else {
@@ -163,7 +163,7 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 // Clear unlinks the items of the cache with this prefix. It spares nested caches and deletion markers, and calls pause between batches.
 func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.Context, keys int) error) (removed int64, err error) {
 	markEmptied := func() error {
-		return n.Remote.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
+		return n.Remote.Tombstones.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
 	}
 	all, err := n.Servers.Every()
 	if err != nil {
@@ -174,10 +174,10 @@ func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.
 	}
 	spared := n.prefixesUnder(prefix)
 	for _, s := range all {
-		if err := n.Remote.Scan(ctx, s, prefix, func(keys []string, more bool) error {
+		if err := n.Remote.Scanner.Scan(ctx, s, prefix, func(keys []string, more bool) error {
 			keys = slices.DeleteFunc(keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
 			n.Overwritten(keys...)
-			unlinked, err := n.Remote.Unlink(ctx, keys)
+			unlinked, err := n.Remote.Scanner.Unlink(ctx, keys)
 			removed += unlinked
 			n.Announce(ctx, keys)
 			if err == nil && more {
@@ -202,7 +202,7 @@ func (n *Node) DeletedSince(ctx context.Context, prefix string, keys []string, s
 		}
 	}
 	if len(unsure) > 0 {
-		for j, until := range n.Remote.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
+		for j, until := range n.Remote.Tombstones.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
 			deleted[unsure[j]] = until >= since[unsure[j]]
 		}
 	}

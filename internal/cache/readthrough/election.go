@@ -74,7 +74,7 @@ func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Re
 // TTL, and the loader may have seen the state in between.
 func (e *election) replaceOld(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
 	left := e.old.TTL - localcache.Now().Sub(e.seen)
-	replaced, _ := remote.ReplaceDue(ctx, e.key, rueidis.BinaryString(e.old.Data), data, ttl, left)
+	replaced, _ := remote.Leases.ReplaceDue(ctx, e.key, rueidis.BinaryString(e.old.Data), data, ttl, left)
 	return replaced
 }
 
@@ -83,7 +83,7 @@ func (e *election) replace(ctx context.Context, remote *l2.Store, data []byte, t
 	if e.stop(); e.lease == "" {
 		return e.replaceOld(ctx, remote, data, ttl)
 	}
-	replaced, err := remote.Replace(ctx, e.key, e.lease, data, ttl)
+	replaced, err := remote.Leases.Replace(ctx, e.key, e.lease, data, ttl)
 	if err == nil {
 		e.lease = ""
 	}
@@ -96,9 +96,9 @@ func (e *election) end(ctx context.Context, remote *l2.Store) {
 		e.stop()
 	}
 	if e.lease != "" {
-		_, _ = remote.Replace(ctx, e.key, e.lease, nil, 0)
+		_, _ = remote.Leases.Replace(ctx, e.key, e.lease, nil, 0)
 	}
 	if !e.keep {
-		_, _ = remote.Replace(ctx, e.right.Key, e.right.Marker, nil, 0)
+		_, _ = remote.Leases.Replace(ctx, e.right.Key, e.right.Marker, nil, 0)
 	}
 }

@@ -168,7 +168,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 		return l
 	})
 	registered := r.register(ctx, attempts, func(*attempt[V]) time.Duration { return r.registeredTTL() })
-	r.Node.Remote.TakeLeases(ctx, leases, r.LeaseTTL())
+	r.Node.Remote.Leases.TakeLeases(ctx, leases, r.LeaseTTL())
 	unregistered := registered()
 	for i, a := range attempts {
 		switch l := leases[i]; {
@@ -223,7 +223,7 @@ func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
 		if a := held[i]; a.election != nil {
 			a.election.end(ctx, r.Node.Remote)
 		} else {
-			r.Node.Remote.Release(ctx, r.Keys.Full(a.Data.key), a.marker)
+			r.Node.Remote.Leases.Release(ctx, r.Keys.Full(a.Data.key), a.marker)
 		}
 		held[i].marker, held[i].election = "", nil
 	})

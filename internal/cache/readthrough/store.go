@@ -154,12 +154,12 @@ func (r *read[V]) replaceLeases(ctx context.Context, attempts []*attempt[V], rep
 	if len(replacements) == 1 { // a single script is sent by its hash
 		p := &replacements[0]
 		pushed, release := r.waiters.Add(attempts[0].Key)
-		if p.Replaced, p.Err = r.Node.Remote.Replace(ctx, p.Key, p.Expected, p.Data, p.TTL); p.Replaced && p.TTL > 0 {
+		if p.Replaced, p.Err = r.Node.Remote.Leases.Replace(ctx, p.Key, p.Expected, p.Data, p.TTL); p.Replaced && p.TTL > 0 {
 			r.awaitOwnPush(p.Key, pushed)
 		}
 		release()
 	} else if len(replacements) > 1 {
-		r.Node.Remote.ReplaceMany(ctx, replacements)
+		r.Node.Remote.Leases.ReplaceMany(ctx, replacements)
 	}
 	for i, a := range attempts {
 		err := replacements[i].Err

@@ -12,7 +12,7 @@ import (
 // setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
 func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s l2.Setting) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	if err := w.Redis.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
+	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
 			return err
 		}
@@ -31,7 +31,7 @@ func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V,
 	defer cancel()
 	err := w.Store(ctx, key, value)
 	if err == nil && marker != "" {
-		replaced, redisErr := w.Redis.Replace(lasting, full, marker, s.Data, s.TTL)
+		replaced, redisErr := w.Leases.Replace(lasting, full, marker, s.Data, s.TTL)
 		if replaced {
 			return nil
 		}

@@ -57,7 +57,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 		if leased {
 			lasting, cancel := untilDeadline(ctx)
 			defer cancel()
-			w.Redis.Release(lasting, w.Keys.Full(key), string(old.Data))
+			w.Leases.Release(lasting, w.Keys.Full(key), string(old.Data))
 		}
 	}()
 	if value, err = change(current, exists); err != nil {
@@ -97,11 +97,11 @@ func (w *Writer[V]) swap(ctx context.Context, key string, old l2.Reply, value V,
 func (w *Writer[V]) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
 	switch {
 	case old.State != l2.Missing:
-		return w.Redis.Replace(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL)
+		return w.Leases.Replace(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL)
 	case s.TTL == 0:
 		return true, nil
 	}
-	return w.Redis.Acquire(ctx, w.Keys.Full(key), rueidis.BinaryString(s.Data), s.TTL)
+	return w.Leases.Acquire(ctx, w.Keys.Full(key), rueidis.BinaryString(s.Data), s.TTL)
 }
 
 // A keyedMutex queues the updates of one key in this process. It only saves retries, so correctness does not depend on it.

@@ -31,7 +31,10 @@ type Redis interface {
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
 	QueueDelete(key string)
 	RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error
+}
 
+// Leases is the part of l2.Leases that a Writer uses.
+type Leases interface {
 	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
 	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
 	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
@@ -55,6 +58,7 @@ type Writer[V any] struct {
 	Codec  *valuecodec.Codec[V]
 	Expiry *expiry.Policy[V]
 	Redis  Redis
+	Leases Leases
 	Node   Node
 
 	Check       func(key string) error                                                                 // whether the cache is open and can hold the key

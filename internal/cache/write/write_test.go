@@ -82,7 +82,7 @@ func (f *fake) writer() *Writer[string] {
 			Marshal:   func(value string) ([]byte, error) { return []byte(value), nil },
 			Unmarshal: func(data []byte) (string, error) { return string(data), nil },
 		},
-		Redis: f, Node: f, Reloads: true, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
+		Redis: f, Leases: f, Node: f, Reloads: true, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
 		Check: keycodec.Space{}.Check, TraceParent: func(context.Context) string { return "" }, Storing: func(string, time.Duration) {},
 		Read: func(context.Context, string) (string, bool, l2.Reply, error) {
 			return "old", true, l2.Reply{State: f.held}, f.step("read")

@@ -39,7 +39,7 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 			defer r.Work.End()
 			defer end()
 			if err := <-ended; err != nil {
-				_ = r.retryLater(err, deleted...) // the caller has left
+				_ = r.Undelivered.retryLater(err, deleted...) // the caller has left
 			}
 		}()
 	}
@@ -67,7 +67,7 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 			}
 			return r.Bus.Announce(ctx, all)
 		}
-		all, err := r.writeForKeys(ctx, keys, gone)
+		all, err := r.Tombstones.writeForKeys(ctx, keys, gone)
 		switch {
 		case err != nil:
 			return err
@@ -76,14 +76,14 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 		}
 		if results := r.DeleteEach(ctx, all)[:len(keys)]; cmp.Or(results...) != nil {
 			for i, err := range results {
-				results[i] = r.retryLater(err, keys[i])
+				results[i] = r.Undelivered.retryLater(err, keys[i])
 			}
 			each = results
 		}
 		return nil
 	}, keys...)
 	if err != nil { // each must not be read: the deletions may still be running
-		return slices.Repeat([]error{r.retryLater(err, keys...)}, len(keys))
+		return slices.Repeat([]error{r.Undelivered.retryLater(err, keys...)}, len(keys))
 	}
 	return each
 }
@@ -102,7 +102,7 @@ func (r *Store) deleteInline(ctx context.Context, key string) bool {
 }
 
 // retryLater queues keys if their deletion has failed, and returns the error for the caller.
-func (r *Store) retryLater(cause error, keys ...string) error {
+func (u *Undelivered) retryLater(cause error, keys ...string) error {
 	if cause == nil || errors.Is(cause, errs.ErrClosed) {
 		return cause
 	}
@@ -111,7 +111,7 @@ func (r *Store) retryLater(cause error, keys ...string) error {
 		pending.denied = time.Now()
 	}
 	_, pending.inFlight = errors.AsType[*detachedError](cause)
-	r.Undelivered.enqueue(pending, keys...)
+	u.enqueue(pending, keys...)
 	return errs.Pending(cause)
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -18,8 +17,11 @@ import (
 // A Store is L2: Redis, as the caches use it.
 type Store struct {
 	Config
+	Leases      Leases
+	Tombstones  Tombstones
+	Scanner     Scanner
 	Undelivered Undelivered
-	refusalLog  ratelimit.Limit
+	Pending     Pending
 }
 
 // A Config holds the dependencies of a Store. Every field except Bus is required.
@@ -58,7 +60,7 @@ type Nodes interface {
 func New(config Config) *Store {
 	r := &Store{Config: config}
 	u := &r.Undelivered
-	u.store = r
+	u.store, r.Leases.store, r.Tombstones.store, r.Scanner.store, r.Pending.store = r, r, r, r, r
 	u.keys, u.prefixes = make(map[string]*pendingKey), make(map[string]*pendingPrefix)
 	u.markers, u.inFlight = make(map[string]*pendingMarker), make(map[string]*inFlightKey)
 	return r
@@ -129,7 +131,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
-	if err := reply.FirstError(r.sendPending(ctx, s.Primary != nil, key)...); err != nil {
+	if err := reply.FirstError(r.Pending.sendPending(ctx, s.Primary != nil, key)...); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
 	f := s.Send.Fetch(ctx, key)

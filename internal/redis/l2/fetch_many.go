@@ -68,7 +68,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			return last - first, 0, err
 		}
 		part := keys[first:last]
-		pendingErrs := r.sendPending(ctx, s.Primary != nil, part...)
+		pendingErrs := r.Pending.sendPending(ctx, s.Primary != nil, part...)
 		if err := firstNetworkError(pendingErrs); err != nil {
 			return len(part), 0, err
 		}

@@ -18,6 +18,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
+// Leases sets and replaces leases. A lease gives one node of the fleet the right to load a key. It is a marker in the key itself, so any
+// write ends it. A loaded value replaces only that marker, so it never overwrites a value written during the load.
+type Leases struct{ store *Store }
+
 // Markers start with ReservedPrefix, so Set refuses values that do.
 const (
 	ReservedPrefix = "\x00nearcache\x00"
@@ -54,8 +58,8 @@ func IsWriteMarker(data []byte) bool { return bytes.HasPrefix(data, []byte(lease
 func IsReserved(data []byte) bool { return bytes.HasPrefix(data, []byte(ReservedPrefix)) }
 
 // Acquire takes the lease on an empty key. It returns false if the key is no longer empty.
-func (r *Store) Acquire(ctx context.Context, key, lease string, ttl time.Duration) (acquired bool, err error) {
-	return r.acquire(ctx, "SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
+func (ls *Leases) Acquire(ctx context.Context, key, lease string, ttl time.Duration) (acquired bool, err error) {
+	return ls.acquire(ctx, "SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		err := redis.Do(ctx, leaseCommand(redis, key, lease, ttl)).Error()
 		return err == nil, err
 	})
@@ -66,9 +70,9 @@ func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) ru
 }
 
 // acquireOrFetch is Acquire for a key that has not been read. If it does not get the lease, it returns what Fetch would, usually from the same round trip.
-func (r *Store) acquireOrFetch(ctx context.Context, key, lease string, ttl time.Duration) (found Reply, acquired bool) {
-	s, read, attempts := r.Servers.Of("", key), new(Reply), 0 // after an error, the command may still write to read
-	acquired, err := r.acquire(ctx, "PIPELINE SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
+func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl time.Duration) (found Reply, acquired bool) {
+	s, read, attempts := ls.store.Servers.Of("", key), new(Reply), 0 // after an error, the command may still write to read
+	acquired, err := ls.acquire(ctx, "PIPELINE SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		attempts++ // a second one follows a redirection
 		began := localcache.Now()
 		results := redis.DoMulti(ctx, leaseCommand(redis, key, lease, ttl), redis.B().Get().Key(key).Build(), redis.B().Pttl().Key(key).Build())
@@ -86,36 +90,36 @@ func (r *Store) acquireOrFetch(ctx context.Context, key, lease string, ttl time.
 	case errors.Is(err, context.DeadlineExceeded):
 		return Reply{State: Unavailable, Err: err}, false
 	case err != nil || read.State == Unavailable: // Fetch conclusive what each failure means, and repeats a read on a broken connection
-		return r.Fetch(ctx, key), false
+		return ls.store.Fetch(ctx, key), false
 	}
-	r.Servers.Floors.Raise(key)
+	ls.store.Servers.Floors.Raise(key)
 	return *read, false
 }
 
 // acquire sends a command that sets a lease. If the outcome is unknown, the marker is removed, because nobody loads under it.
-func (r *Store) acquire(ctx context.Context, operation, key, lease string, set command) (acquired bool, err error) {
-	acquired, err = r.write(ctx, false, key, operation, set, func(err error) { r.dropMarker(err, key, lease) })
+func (ls *Leases) acquire(ctx context.Context, operation, key, lease string, set command) (acquired bool, err error) {
+	acquired, err = ls.store.write(ctx, false, key, operation, set, func(err error) { ls.dropMarker(err, key, lease) })
 	if err != nil {
-		r.dropMarker(err, key, lease)
+		ls.dropMarker(err, key, lease)
 	} else if acquired {
-		r.Servers.Of("", key).Send.Refusals.RecordSuccess(send.Writes)
+		ls.store.Servers.Of("", key).Send.Refusals.RecordSuccess(send.Writes)
 	}
 	return acquired, err
 }
 
 // Mark overwrites a key with a marker. If that fails, the marker is removed, as in Acquire.
-func (r *Store) Mark(ctx context.Context, key, marker string, ttl time.Duration) error {
-	err := r.Put(ctx, key, []byte(marker), ttl, func(err error) { r.dropMarker(err, key, marker) })
+func (ls *Leases) Mark(ctx context.Context, key, marker string, ttl time.Duration) error {
+	err := ls.store.Put(ctx, key, []byte(marker), ttl, func(err error) { ls.dropMarker(err, key, marker) })
 	if err != nil {
-		r.dropMarker(err, key, marker)
+		ls.dropMarker(err, key, marker)
 	}
 	return err
 }
 
 // dropMarker queues the removal of a marker, unless err is Redis's reply that it did not set the marker. It ignores ordinary values.
-func (r *Store) dropMarker(err error, key, marker string) {
+func (ls *Leases) dropMarker(err error, key, marker string) {
 	if !reply.IsError(err) && isLease([]byte(marker)) {
-		r.Undelivered.enqueueMarker(key, marker)
+		ls.store.Undelivered.enqueueMarker(key, marker)
 	}
 }
 
@@ -123,13 +127,13 @@ var replaceScript = rueidis.NewLuaScript(lua.Replace)
 
 // Replace stores data if the key still holds expected, and reports whether it did. A ttl of 0 deletes the key. If Replace fails, it
 // removes both the old and the new marker.
-func (r *Store) Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (replaced bool, err error) {
+func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (replaced bool, err error) {
 	value := rueidis.BinaryString(data)
 	dropMarkers := func(err error) {
-		r.dropMarker(err, key, value)
-		r.dropMarker(nil, key, expected)
+		ls.dropMarker(err, key, value)
+		ls.dropMarker(nil, key, expected)
 	}
-	replaced, err = r.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, expected, value, milliseconds(ttl)), dropMarkers)
+	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, expected, value, milliseconds(ttl)), dropMarkers)
 	if err != nil {
 		dropMarkers(err)
 	}
@@ -138,32 +142,32 @@ func (r *Store) Replace(ctx context.Context, key, expected string, data []byte, 
 
 // Release releases a lease without storing anything. If Redis refuses the script, Release deletes the key or lets it expire, so that
 // other nodes need not wait for the lease. That may delete a value written a moment ago, which costs a load.
-func (r *Store) Release(ctx context.Context, key, lease string) {
-	_, err := r.Replace(ctx, key, lease, nil, 0)
+func (ls *Leases) Release(ctx context.Context, key, lease string) {
+	_, err := ls.Replace(ctx, key, lease, nil, 0)
 	if !send.IsRefusal(err) {
 		return
 	}
-	if held := r.Fetch(ctx, key); held.State != Leased || string(held.Data) != lease {
+	if held := ls.store.Fetch(ctx, key); held.State != Leased || string(held.Data) != lease {
 		return
 	}
-	if send.IsRefusal(r.delete(ctx, []string{key})) {
-		_, _ = r.Servers.Of("", key).Send.Set(ctx, key, []byte(lease), time.Millisecond)
+	if send.IsRefusal(ls.store.delete(ctx, []string{key})) {
+		_, _ = ls.store.Servers.Of("", key).Send.Set(ctx, key, []byte(lease), time.Millisecond)
 	}
 }
 
 var replaceDueScript = rueidis.NewLuaScript(lua.ReplaceDue)
 
 // ReplaceDue is Replace for a value whose TTL is at most left, plus rounding. A value with a longer TTL was written again.
-func (r *Store) ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (replaced bool, err error) {
+func (ls *Leases) ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (replaced bool, err error) {
 	const rounding = 5 // milliseconds
 	value := rueidis.BinaryString(data)
 	replace := script(replaceDueScript, "+get +pttl +set +del", key, expected, value, milliseconds(ttl), strconv.FormatInt(left.Milliseconds()+rounding, 10))
-	_, err = r.Servers.Of("", key).Send.Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
+	_, err = ls.store.Servers.Of("", key).Send.Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
 		replaced, err = replace(ctx, redis)
 		return err
 	})
 	if err != nil {
-		r.dropMarker(err, key, value)
+		ls.dropMarker(err, key, value)
 	}
 	return replaced, err
 }
@@ -178,22 +182,22 @@ type Lease struct {
 }
 
 // TakeLeases sets markers, in as few round trips as their size allows. The caller has begun Work.
-func (r *Store) TakeLeases(ctx context.Context, leases []Lease, ttl time.Duration) {
+func (ls *Leases) TakeLeases(ctx context.Context, leases []Lease, ttl time.Duration) {
 	switch l := &leases[0]; {
 	case len(leases) > 1:
-		r.acquireMany(ctx, leases, ttl)
+		ls.acquireMany(ctx, leases, ttl)
 	case l.Found != nil:
-		*l.Found, l.Acquired = r.acquireOrFetch(ctx, l.Key, l.Marker, ttl)
+		*l.Found, l.Acquired = ls.acquireOrFetch(ctx, l.Key, l.Marker, ttl)
 	case l.Over != nil:
-		l.Acquired, l.Err = r.Replace(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl)
+		l.Acquired, l.Err = ls.Replace(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl)
 	default:
-		l.Acquired, l.Err = r.Acquire(ctx, l.Key, l.Marker, ttl)
+		l.Acquired, l.Err = ls.Acquire(ctx, l.Key, l.Marker, ttl)
 	}
 }
 
-func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Duration) {
+func (ls *Leases) acquireMany(ctx context.Context, leases []Lease, ttl time.Duration) {
 	keys := lists.Map(leases, func(l Lease) string { return l.Key })
-	for i, result := range r.each(ctx, false, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	for i, result := range ls.store.each(ctx, false, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		if l := leases[i]; l.Over != nil {
 			return replaceCommand(redis, Replacement{Key: l.Key, Expected: rueidis.BinaryString(l.Over.Data), Data: []byte(l.Marker), TTL: ttl})
 		}
@@ -205,10 +209,10 @@ func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Durati
 			l.Acquired = n == 1
 		}
 		if l.Acquired {
-			r.Servers.Of("", l.Key).Send.Refusals.RecordSuccess(send.Writes)
+			ls.store.Servers.Of("", l.Key).Send.Refusals.RecordSuccess(send.Writes)
 		} else if err != nil && !rueidis.IsRedisNil(err) {
 			l.Err = err
-			r.dropMarker(err, l.Key, l.Marker)
+			ls.dropMarker(err, l.Key, l.Marker)
 		}
 	}
 }
@@ -216,7 +220,7 @@ func (r *Store) acquireMany(ctx context.Context, leases []Lease, ttl time.Durati
 // CreateMany stores values under keys that hold nothing, after their pending deletions. It skips servers that refuse writes.
 func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duration) {
 	waiting := make([]error, len(values))
-	copy(waiting, r.AwaitDeletes(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
+	copy(waiting, r.Pending.AwaitDeletes(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
 	var ready []int
 	for i := range values {
 		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Send.Refusals.Allow(send.Writes)); values[i].Err == nil {
@@ -224,7 +228,7 @@ func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duratio
 		}
 	}
 	sent := lists.Pick(values, ready)
-	r.acquireMany(ctx, sent, ttl)
+	r.Leases.acquireMany(ctx, sent, ttl)
 	for n, i := range ready {
 		values[i] = sent[n]
 	}
@@ -240,16 +244,16 @@ type Replacement struct {
 }
 
 // ReplaceMany is Replace for several keys, in as few round trips as their size allows.
-func (r *Store) ReplaceMany(ctx context.Context, replacements []Replacement) {
+func (ls *Leases) ReplaceMany(ctx context.Context, replacements []Replacement) {
 	keys := lists.Map(replacements, func(p Replacement) string { return p.Key })
-	for i, result := range r.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	for i, result := range ls.store.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return replaceCommand(redis, replacements[i])
 	}) {
 		p := &replacements[i]
 		n, err := result.AsInt64()
 		p.Replaced, p.Err = n == 1, err
 		if err != nil {
-			r.dropMarker(err, p.Key, p.Expected)
+			ls.dropMarker(err, p.Key, p.Expected)
 		}
 	}
 }

@@ -15,9 +15,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
+// Pending orders the deletions queued in Undelivered before the reads and writes of their keys.
+type Pending struct{ store *Store }
+
 // SendPending delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
-func (r *Store) SendPending(ctx context.Context, keys ...string) error {
-	return reply.FirstError(r.sendPending(ctx, false, keys...)...)
+func (p *Pending) SendPending(ctx context.Context, keys ...string) error {
+	return reply.FirstError(p.sendPending(ctx, false, keys...)...)
 }
 
 // SendPendingNamed delivers the deletions that QueueLookup has queued under the names of keys. It returns nil, or one result per key.
@@ -28,7 +31,7 @@ func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(s
 	}
 	names := lists.Map(keys, name)
 	if deliver {
-		return r.sendPending(ctx, false, names...)
+		return r.Pending.sendPending(ctx, false, names...)
 	}
 	return lists.Map(names, func(name string) error {
 		if len(r.Undelivered.due(name)) > 0 {
@@ -42,14 +45,14 @@ var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
 // sendPending returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
 // the primary has that deletion.
-func (r *Store) sendPending(ctx context.Context, fromReplica bool, keys ...string) []error {
-	if r.Undelivered.Waiting.Load() == 0 {
+func (p *Pending) sendPending(ctx context.Context, fromReplica bool, keys ...string) []error {
+	if p.store.Undelivered.Waiting.Load() == 0 {
 		return nil
 	}
-	due := r.Undelivered.due(keys...)
+	due := p.store.Undelivered.due(keys...)
 	failures := slices.Repeat([]error{replica.ErrBehind}, len(due))
 	if !fromReplica {
-		failures = r.deliver(ctx, due)
+		failures = p.deliver(ctx, due)
 	}
 	if cmp.Or(failures...) == nil {
 		return nil
@@ -63,14 +66,14 @@ func (r *Store) sendPending(ctx context.Context, fromReplica bool, keys ...strin
 
 // AwaitDeletes completes the pending and in-flight deletions of keys before they are written. A late deletion would remove the new value.
 // It returns nil, or one result per key.
-func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
-	for r.Undelivered.Waiting.Load() > 0 {
+func (p *Pending) AwaitDeletes(ctx context.Context, keys ...string) []error {
+	for p.store.Undelivered.Waiting.Load() > 0 {
 		for range deletionsAfterWrite {
-			if failures := r.sendPending(ctx, false, keys...); failures != nil {
+			if failures := p.sendPending(ctx, false, keys...); failures != nil {
 				return failures
 			}
 		}
-		done := r.Undelivered.firstInFlight(keys)
+		done := p.store.Undelivered.firstInFlight(keys)
 		if done == nil {
 			break
 		}
@@ -83,22 +86,22 @@ func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
 
 // awaitDeletesFor is AwaitDeletes for one kind of command. If the ACL denies a deletion, a command that overwrites the key takes its place.
 // The caller passes each key's outcome to done.
-func (r *Store) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
-	if failures = r.AwaitDeletes(ctx, keys...); failures == nil || !overwrites {
+func (p *Pending) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
+	if failures = p.AwaitDeletes(ctx, keys...); failures == nil || !overwrites {
 		return failures, func(string, error) {}
 	}
 	denied := make(map[string]deletion)
 	for i, err := range failures {
 		if reply.IsDenied(err) {
 			failures[i] = nil
-			for _, d := range r.Undelivered.due(keys[i]) {
+			for _, d := range p.store.Undelivered.due(keys[i]) {
 				denied[d.name] = d
 			}
 		}
 	}
 	return failures, func(key string, err error) {
 		if d, ok := denied[key]; ok && err == nil {
-			r.Undelivered.complete(d, true)
+			p.store.Undelivered.complete(d, true)
 		}
 	}
 }
@@ -110,11 +113,11 @@ const maxFinds = 64
 var errNoTags = errors.New("nearcache: the tags function did not return")
 
 // deliver sends pending deletions, and returns one result for each.
-func (r *Store) deliver(ctx context.Context, due []deletion) []error {
+func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	if len(due) == 0 {
 		return nil
 	}
-	u := &r.Undelivered
+	u := &p.store.Undelivered
 	failures, found := make([]error, len(due)), make([]string, len(due))
 	var finding sync.WaitGroup
 	slots := make(chan struct{}, maxFinds)
@@ -143,13 +146,13 @@ func (r *Store) deliver(ctx context.Context, due []deletion) []error {
 		}
 		indexes[key] = append(indexes[key], i)
 	}
-	all, err := r.writeForKeys(ctx, keys, 0)
+	all, err := p.store.Tombstones.writeForKeys(ctx, keys, 0)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(due))
 	}
-	for n, err := range r.DeleteEach(ctx, all)[:len(keys)] {
+	for n, err := range p.store.DeleteEach(ctx, all)[:len(keys)] {
 		if err == nil {
-			r.Caches.Forget(keys[n])
+			p.store.Caches.Forget(keys[n])
 		}
 		for _, i := range indexes[keys[n]] {
 			if failures[i] = err; err == nil {

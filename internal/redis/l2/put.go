@@ -34,7 +34,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			defer r.Work.End()
 			var o outcome
 			detached := context.WithoutCancel(ctx)
-			failures, done := r.awaitDeletesFor(detached, overwrites, key)
+			failures, done := r.Pending.awaitDeletesFor(detached, overwrites, key)
 			if o.err = reply.FirstError(failures...); o.err == nil {
 				o.ok, o.err = do(detached, s.Send.Batched(redis)) // rueidis bounds it by ConnWriteTimeout
 				done(key, o.err)
@@ -104,7 +104,7 @@ func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []
 
 // SetManyAfter is setMany after the pending deletions of the keys.
 func (r *Store) SetManyAfter(ctx context.Context, keys []string, values []Setting) []error {
-	failures, done := r.awaitDeletesFor(ctx, true, keys...)
+	failures, done := r.Pending.awaitDeletesFor(ctx, true, keys...)
 	if failures == nil {
 		return r.setMany(ctx, keys, values)
 	}

@@ -116,7 +116,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 	var deleted []string
 	for batch := range slices.Chunk(keys, batchKeys) {
 		batch = slices.DeleteFunc(batch, func(d deletion) bool { return down[r.Servers.Of("", d.name)] })
-		for i, err := range r.deliver(ctx, batch) {
+		for i, err := range r.Pending.deliver(ctx, batch) {
 			switch name := batch[i].name; {
 			case err == nil:
 				deleted = append(deleted, name)
@@ -135,7 +135,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		return progress, nil, failure
 	}
 	for prefix, p := range prefixes {
-		switch err := r.EmptyPrefix(ctx, prefix, p.spared); {
+		switch err := r.Scanner.EmptyPrefix(ctx, prefix, p.spared); {
 		case err == nil:
 			u.CompletePrefix(prefix, p.version)
 			progress = true
@@ -184,7 +184,7 @@ func (u *Undelivered) removeMarkers(ctx context.Context) (progress bool) {
 		removals = append(removals, Replacement{Key: p.key, Expected: marker})
 	}
 	u.mu.Unlock()
-	u.store.ReplaceMany(ctx, removals)
+	u.store.Leases.ReplaceMany(ctx, removals)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, r := range removals {

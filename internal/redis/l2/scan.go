@@ -17,46 +17,49 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
+// A Scanner lists and deletes the keys under a prefix.
+type Scanner struct{ store *Store }
+
 // Unlink deletes keys and evicts them from this node. It returns how many existed, and the first error.
-func (r *Store) Unlink(ctx context.Context, keys []string) (removed int64, err error) {
-	for i, result := range r.each(ctx, true, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+func (sc *Scanner) Unlink(ctx context.Context, keys []string) (removed int64, err error) {
+	for i, result := range sc.store.each(ctx, true, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Unlink().Key(keys[i]).Build()
 	}) {
 		n, failure := result.AsInt64()
 		removed, err = removed+n, cmp.Or(err, failure)
-		r.Caches.Forget(keys[i])
+		sc.store.Caches.Forget(keys[i])
 	}
 	return removed, err
 }
 
 // EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. Without Redis it flushes all nodes.
-func (r *Store) EmptyPrefix(ctx context.Context, prefix string, spared []string) error {
-	if r.Bus != nil {
-		return r.Bus.AnnounceEverything(ctx)
+func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, spared []string) error {
+	if sc.store.Bus != nil {
+		return sc.store.Bus.AnnounceEverything(ctx)
 	}
 	emptied := func(p string) bool {
 		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
 	}
-	if err := r.WriteForPrefixes(ctx, emptied); err != nil {
+	if err := sc.store.Tombstones.WriteForPrefixes(ctx, emptied); err != nil {
 		return err
 	}
-	if err := r.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) }); err != nil {
+	if err := sc.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) }); err != nil {
 		return err
 	}
-	return r.WriteForPrefixes(ctx, emptied)
+	return sc.store.Tombstones.WriteForPrefixes(ctx, emptied)
 }
 
 // UnlinkUnder deletes the chosen keys under a prefix, on all servers.
-func (r *Store) UnlinkUnder(ctx context.Context, prefix string, chosen func(key string) bool) error {
-	all, err := r.Servers.Every()
+func (sc *Scanner) UnlinkUnder(ctx context.Context, prefix string, chosen func(key string) bool) error {
+	all, err := sc.store.Servers.Every()
 	if err != nil {
 		return err
 	}
 	return servers.InParallel(all, func(s *servers.Server) error {
-		return r.Scan(ctx, s, prefix, func(keys []string, _ bool) error {
+		return sc.Scan(ctx, s, prefix, func(keys []string, _ bool) error {
 			keys = lists.Filter(keys, chosen)
-			defer r.Undelivered.BeginDelete(keys)()
-			_, err := r.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), r.Undelivered.isDone))
+			defer sc.store.Undelivered.BeginDelete(keys)()
+			_, err := sc.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), sc.store.Undelivered.isDone))
 			return err
 		})
 	})
@@ -68,7 +71,7 @@ const batchKeys = 500
 var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
 
 // Scan calls do for each batch of a server's keys under a prefix, until do returns an error. more is false for the last batch.
-func (r *Store) Scan(ctx context.Context, s *servers.Server, prefix string, do func(keys []string, more bool) error) error {
+func (sc *Scanner) Scan(ctx context.Context, s *servers.Server, prefix string, do func(keys []string, more bool) error) error {
 	for cursor := uint64(0); ; {
 		scan, err := scanBatch(ctx, s, prefix, cursor)
 		if err == nil {
@@ -101,8 +104,8 @@ type Cursor struct {
 
 // UnlinkStep is UnlinkUnder in steps. It scans at least one batch of each unfinished server, and stops at the deadline.
 // It returns the new cursors, also with an error.
-func (r *Store) UnlinkStep(ctx context.Context, prefix string, chosen func(key string) bool, from Cursors, deadline time.Time) (to Cursors, done bool, err error) {
-	all, err := r.Servers.Every()
+func (sc *Scanner) UnlinkStep(ctx context.Context, prefix string, chosen func(key string) bool, from Cursors, deadline time.Time) (to Cursors, done bool, err error) {
+	all, err := sc.store.Servers.Every()
 	if err != nil {
 		return from, false, err
 	}
@@ -113,7 +116,7 @@ func (r *Store) UnlinkStep(ctx context.Context, prefix string, chosen func(key s
 		if err != nil {
 			return err
 		}
-		cursor, err := r.unlinkStep(ctx, s, prefix, chosen, from[id], deadline)
+		cursor, err := sc.unlinkStep(ctx, s, prefix, chosen, from[id], deadline)
 		finished := false
 		if err == nil && cursor.Done { // unless another process has answered a part of the scan
 			var now string
@@ -135,17 +138,17 @@ func (r *Store) UnlinkStep(ctx context.Context, prefix string, chosen func(key s
 	return to, done && err == nil, err
 }
 
-func (r *Store) unlinkStep(ctx context.Context, s *servers.Server, prefix string, chosen func(key string) bool, at Cursor, deadline time.Time) (Cursor, error) {
+func (sc *Scanner) unlinkStep(ctx context.Context, s *servers.Server, prefix string, chosen func(key string) bool, at Cursor, deadline time.Time) (Cursor, error) {
 	for !at.Done {
 		batch, err := scanBatch(ctx, s, prefix, at.Next)
 		if err != nil {
 			return at, err
 		}
 		if keys := lists.Filter(batch.Elements, chosen); len(keys) > 0 {
-			if _, err := r.Unlink(ctx, keys); err != nil {
+			if _, err := sc.Unlink(ctx, keys); err != nil {
 				return at, err
 			}
-			r.Caches.Deleted(ctx, keys)
+			sc.store.Caches.Deleted(ctx, keys)
 		}
 		if at = (Cursor{Next: batch.Cursor, Done: batch.Cursor == 0}); !time.Now().Before(deadline) {
 			break

@@ -11,12 +11,13 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A tombstone is a companion key that records a deletion for a while:
+// Tombstones writes and reads tombstones, the companion keys that record a deletion for a while:
 //
 //   - The lag tombstone serves Config.SourceLag. Its TTL is SourceLag plus the TTL of a lease. It therefore outlives the lease of any load
 //     that began within SourceLag of the deletion, and lua.Replace does not store the result of such a load.
@@ -25,6 +26,12 @@ import (
 //
 // Connected nodes drop their last good values at once, because Redis pushes the deletion of a note that is deleted with the key.
 // A tombstone cannot do that job, because Redis also pushes its expiry.
+type Tombstones struct {
+	store      *Store
+	refusalLog ratelimit.Limit
+}
+
+// The suffixes of companion keys.
 const (
 	lagSuffix  = ReservedPrefix + "lag"
 	GoneSuffix = ReservedPrefix + "gone"
@@ -64,11 +71,11 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 
 // writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to delete with them.
 // gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
-func (r *Store) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
+func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
 	var m tombstoneBatch
 	withNotes = keys
 	for _, key := range keys {
-		lag, wanted := r.Caches.TombstoneTTLs(key)
+		lag, wanted := t.store.Caches.TombstoneTTLs(key)
 		if lag > 0 {
 			m.add(CompanionKey(key, lagSuffix), lag)
 		}
@@ -82,9 +89,9 @@ func (r *Store) writeForKeys(ctx context.Context, keys []string, gone time.Durat
 	if len(m.names) == 0 {
 		return keys, nil
 	}
-	for _, err := range r.setMany(ctx, m.names, m.values) {
+	for _, err := range t.store.setMany(ctx, m.names, m.values) {
 		if _, refused := rueidis.IsRedisErr(err); refused && gone == 0 {
-			r.warnRefused(err)
+			t.warnRefused(err)
 		} else if err != nil {
 			return nil, err
 		}
@@ -94,11 +101,11 @@ func (r *Store) writeForKeys(ctx context.Context, keys []string, gone time.Durat
 
 // DeletedUntil reads the gone tombstones of the keys under a prefix, and of the prefix itself. For each key it returns the latest
 // instant at which the key may have been deleted.
-func (r *Store) DeletedUntil(ctx context.Context, prefix string, keys []string) []localcache.Instant {
+func (t *Tombstones) DeletedUntil(ctx context.Context, prefix string, keys []string) []localcache.Instant {
 	names := append(lists.Map(keys, func(key string) string { return CompanionKey(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
-	replies := r.FetchMany(ctx, names)
+	replies := t.store.FetchMany(ctx, names)
 	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
-		r.FetchTTLs(ctx, names, r.Servers.Owners(names), replies)
+		t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)
 	}
 	until := lists.Map(replies, func(tombstone Reply) localcache.Instant {
 		if tombstone.State != Held {
@@ -109,7 +116,7 @@ func (r *Store) DeletedUntil(ctx context.Context, prefix string, keys []string) 
 			return localcache.Never
 		}
 		marked := localcache.Now().Add(tombstone.TTL - time.Duration(ttl)*time.Millisecond)
-		return marked.Add(r.Servers.RemoteTimeout) // the deletion follows its tombstone within this time
+		return marked.Add(t.store.Servers.RemoteTimeout) // the deletion follows its tombstone within this time
 	})
 	return lists.Map(until[:len(keys)], func(own localcache.Instant) localcache.Instant { return max(own, until[len(keys)]) })
 }
@@ -122,10 +129,10 @@ type Emptied struct {
 
 // WriteForPrefixes is writeForKeys for this node's caches with the chosen prefixes. Call it before and after deleting their keys,
 // because nodes may read the old values in between.
-func (r *Store) WriteForPrefixes(ctx context.Context, chosen func(prefix string) bool) error {
+func (t *Tombstones) WriteForPrefixes(ctx context.Context, chosen func(prefix string) bool) error {
 	var m tombstoneBatch
 	var notes []string
-	for _, cache := range r.Caches.Emptied(chosen) {
+	for _, cache := range t.store.Caches.Emptied(chosen) {
 		if cache.Gone > 0 {
 			m.add(cache.Prefix+GoneSuffix+EveryKey, cache.Gone)
 		}
@@ -134,14 +141,14 @@ func (r *Store) WriteForPrefixes(ctx context.Context, chosen func(prefix string)
 			m.add(notes[len(notes)-1], noteTTL)
 		}
 	}
-	for _, err := range r.setMany(ctx, m.names, m.values) {
+	for _, err := range t.store.setMany(ctx, m.names, m.values) {
 		if reply.IsError(err) {
-			r.warnRefused(err)
+			t.warnRefused(err)
 		} else if err != nil {
 			return err
 		}
 	}
-	return firstNetworkError(r.DeleteEach(ctx, notes))
+	return firstNetworkError(t.store.DeleteEach(ctx, notes))
 }
 
 func firstNetworkError(errs []error) error {
@@ -154,9 +161,9 @@ func firstNetworkError(errs []error) error {
 }
 
 // warnRefused logs that Redis refuses a tombstone, because of maxmemory or the ACL. That must not prevent the deletion.
-func (r *Store) warnRefused(err error) {
-	if r.refusalLog.Allow(time.Second) {
-		r.Servers.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)
+func (t *Tombstones) warnRefused(err error) {
+	if t.refusalLog.Allow(time.Second) {
+		t.store.Servers.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)
 	}
 }
 
