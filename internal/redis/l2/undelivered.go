@@ -330,10 +330,5 @@ func (u *Undelivered) Stats() Waiting {
 
 // UnderOneOf reports whether a key begins with one of the prefixes.
 func UnderOneOf(key string, prefixes []string) bool {
-	for _, prefix := range prefixes {
-		if strings.HasPrefix(key, prefix) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
