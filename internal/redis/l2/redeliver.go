@@ -221,7 +221,7 @@ func (u *Undelivered) logLost() {
 	}
 }
 
-// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer conclusive it.
+// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer tracks it.
 func (u *Undelivered) stopIfEmpty() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
