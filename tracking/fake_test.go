@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // silence is an answer that is not given.
@@ -121,7 +122,7 @@ func (f *fakeServer) serve(c *fakeConnection) {
 	defer c.Close()
 	r := bufio.NewReader(c)
 	for {
-		command, err := resp.ReadCommand(r)
+		command, err := memoryredis.ReadCommand(r)
 		if err != nil {
 			return
 		}

@@ -13,10 +13,7 @@ import (
 // ErrSyntax is wrapped by the error for input that is not RESP or exceeds a limit. Other errors come from the connection.
 var ErrSyntax = errors.New("does not speak the protocol of Redis")
 
-const (
-	maxDepth    = 1024
-	maxArgument = 512 << 20 // the limit of Redis
-)
+const maxDepth = 1024
 
 // A Value is a decoded message. A null has the Kind '_' in both protocol versions.
 type Value struct {
@@ -45,23 +42,6 @@ func ReadFrame(from *bufio.Reader) ([]byte, error) {
 	d := decoder{from: from, limit: math.MaxInt / 4}
 	_, err := d.value(0)
 	return d.raw.Bytes(), err
-}
-
-// ReadCommand reads an array of bulk strings, which is how clients send commands.
-func ReadCommand(from *bufio.Reader) ([]string, error) {
-	v, err := Read(from, maxArgument)
-	if err != nil {
-		return nil, err
-	}
-	valid := v.Kind == '*'
-	words := make([]string, len(v.Elements))
-	for i, element := range v.Elements {
-		words[i], valid = element.Text, valid && element.Kind == '$'
-	}
-	if !valid {
-		return nil, fmt.Errorf("%w: a command is an array of bulk strings", ErrSyntax)
-	}
-	return words, nil
 }
 
 // A decoder reads one message. Its memory grows with the bytes that arrive, not with the lengths that they announce.

@@ -2,11 +2,9 @@ package resp
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"io"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -54,18 +52,6 @@ func TestReadRejectsInvalidInput(t *testing.T) {
 	} {
 		if _, err := Read(trickle(message), 8); !errors.Is(err, ErrSyntax) {
 			t.Errorf("Read(%.20q): %v, want ErrSyntax", message, err)
-		}
-	}
-}
-
-func TestCommand(t *testing.T) {
-	want := []string{"SET", "", "a\r\nb", strings.Repeat("x", 10_000)}
-	if got, err := ReadCommand(bufio.NewReader(bytes.NewReader(AppendCommand(nil, want...)))); err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %.20q, %v", got, err)
-	}
-	for _, message := range []string{"PING\r\n", "+PING\r\n", "*-1\r\n", "*1\r\n:1\r\n", "*1\r\n$-1\r\n"} {
-		if _, err := ReadCommand(trickle(message)); !errors.Is(err, ErrSyntax) {
-			t.Errorf("ReadCommand(%q): %v, want ErrSyntax", message, err)
 		}
 	}
 }

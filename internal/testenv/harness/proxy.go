@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A Proxy is a network between nodes and a server that a test can disturb. It recognizes invalidation links by the CLIENT TRACKING that they
@@ -247,7 +248,7 @@ func (c *proxied) forwardRequests() {
 	defer c.forget()
 	from := bufio.NewReader(c.Client)
 	for {
-		args, err := resp.ReadCommand(from)
+		args, err := memoryredis.ReadCommand(from)
 		if err != nil {
 			return
 		}

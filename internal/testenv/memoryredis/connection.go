@@ -34,7 +34,7 @@ func (s *Server) accept(w *wire) {
 func (c *connection) serve() {
 	defer c.close()
 	for from := bufio.NewReader(&c.wire.toServer); !c.quitting; {
-		command, err := resp.ReadCommand(from)
+		command, err := ReadCommand(from)
 		if errors.Is(err, resp.ErrSyntax) {
 			c.send(failure("ERR Protocol error: this server takes commands as arrays of bulk strings"))
 		}
