@@ -124,12 +124,8 @@ type refusal struct {
 	logged      bool
 }
 
-// Record takes the result of a request for a key.
+// Record takes the error of a request for a key. It ignores nil, and errors that are no refusal.
 func (r *Refusals) Record(ctx context.Context, what Operation, key string, err error) {
-	if err == nil {
-		r.RecordSuccess(what)
-		return
-	}
 	kind := refusalKind{what: what, reason: reasonOf(err)}
 	if kind.reason == "" {
 		return

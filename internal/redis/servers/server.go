@@ -115,9 +115,7 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
 			continue
 		}
-		if failure != nil {
-			s.Send.Refusals.Record(ctx, send.Connections, "", failure)
-		}
+		s.Send.Refusals.Record(ctx, send.Connections, "", failure)
 		attempt, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
 			s.Send.Circuit.Close()

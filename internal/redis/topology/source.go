@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -62,11 +63,8 @@ func withoutReplicas(option rueidis.ClientOption) rueidis.ClientOption {
 }
 
 // NamedReplicas returns the replicas that the option names for a single server.
-func NamedReplicas(option rueidis.ClientOption) (nodes []tracking.Node) {
-	for _, address := range option.Standalone.ReplicaAddress {
-		nodes = append(nodes, tracking.Node{Address: address})
-	}
-	return nodes
+func NamedReplicas(option rueidis.ClientOption) []tracking.Node {
+	return lists.Map(option.Standalone.ReplicaAddress, func(address string) tracking.Node { return tracking.Node{Address: address} })
 }
 
 // Primaries returns the nodes that own slots and whose addresses are known.
