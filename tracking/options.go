@@ -82,7 +82,7 @@ type Options struct {
 	// Resumed is called instead of Handler.Live if the server has changed no data since the last Confirm, and the previous
 	// connection had the same prefixes. No write was missed then, so the handler may again serve what that connection covered.
 	// Every write acknowledged before asOf has been passed to the handler. Resumed is called like the methods of Handler. With it,
-	// the tracker also sends INFO periodically. Resuming needs Redis 7.0 or later, and the ACL permission for INFO. Resumed
+	// the tracker also sends INFO periodically. Resuming works from Redis 7.0, with the ACL permission for INFO. Resumed
 	// excludes Replica. Default: none, and every connection begins with Handler.Live.
 	Resumed func(asOf time.Time)
 

@@ -73,7 +73,7 @@ func TestError(t *testing.T) {
 		t.Errorf("a sound error became %v", err)
 	}
 	err := usercode.Error((*missing)(nil), nil)
-	if err == nil || !strings.Contains(err.Error(), "*guard_test.missing") || errors.Is(err, fs.ErrNotExist) {
+	if err == nil || !strings.Contains(err.Error(), "*usercode_test.missing") || errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a nil pointer: %v", err)
 	}
 	err = usercode.Error(errors.Join((*missing)(nil), fs.ErrExist), nil)
