@@ -280,6 +280,21 @@ func TestUnixSocket(t *testing.T) {
 	check(t, Probe(t.Context(), option, "k:"))
 }
 
+func TestProbeWritesInTheSelectedDatabase(t *testing.T) {
+	s := redistest.Start(t, redistest.Config{Users: []string{"app on >secret ~* +@all -del"}}) // so the key outlives the script
+	s.Do(t, "DEBUG", "SET-ACTIVE-EXPIRE", "0")
+	option := s.ClientOption()
+	option.Username, option.Password, option.SelectDB = "app", "secret", 2
+	check(t, Probe(t.Context(), option, "k:"))
+	if reply := s.Do(t, "INFO", "keyspace"); !strings.Contains(reply.String(), "db2:keys=1") || strings.Contains(reply.String(), "db0:") {
+		t.Errorf("the probe is not in database 2: %s", reply.String())
+	}
+	option.SelectDB = 99
+	if err := Probe(t.Context(), option, "k:"); !errors.Is(err, ErrProbeRefused) || !strings.Contains(err.Error(), "SelectDB") {
+		t.Errorf("probe of a database that does not exist: %v", err)
+	}
+}
+
 func TestProbe(t *testing.T) {
 	s := redistest.Start(t, redistest.Config{})
 	check(t, Probe(t.Context(), s.ClientOption(), "k:"))

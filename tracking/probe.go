@@ -19,8 +19,8 @@ import (
 )
 
 // Probe verifies that writes under prefix cause invalidations. It opens its own tracking connection, sets and deletes a key on
-// another connection, and fences. Every client that tracks the prefix receives a push for "<prefix>nearcache:probe:<random>". In a
-// cluster, the server must own the slot of some such key.
+// another connection, in the database SelectDB, and fences. Every client that tracks the prefix receives a push for
+// "<prefix>nearcache:probe:<random>". In a cluster, the server must own the slot of some such key.
 //
 // No other client sees the key if the user may run DEL, and EVAL or MULTI. Otherwise the key has a TTL of one millisecond.
 //
@@ -98,6 +98,11 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 	if c.failure != nil {
 		return c.failure
 	}
+	if database := t.options.Redis.SelectDB; database != 0 {
+		if _, err := c.do(ctx, "SELECT", strconv.Itoa(database)); err != nil {
+			return t.probeError(ctx, c, "SELECT "+strconv.Itoa(database), err, "correct Redis.SelectDB", "grant the user +select and the database")
+		}
+	}
 	err := probe.Write(key, func(commands ...[]string) []error {
 		requests := lists.Map(commands, func(command []string) request { return request{command: command} })
 		return lists.Map(c.doMulti(ctx, requests), func(a response) error { return a.err })
@@ -105,15 +110,16 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 	if err == nil {
 		return nil
 	}
-	failure := &LinkError{
-		Address: t.options.Redis.InitAddress[0], Step: "SET " + key, Kind: ErrLinkDown,
-		Cause: c.secrets.Redact(causeOf(ctx, err)),
-	}
+	return t.probeError(ctx, c, "SET "+key, err, "let the server accept writes", "grant the user +set and the keys under the prefix, or do without the probe")
+}
+
+// probeError explains why a command of writeProbe has failed, with the advice for a refusal or for a denial by the ACL.
+func (t *Tracker) probeError(ctx context.Context, c *dedicatedConn, step string, err error, ifRefused, ifDenied string) error {
+	failure := &LinkError{Address: t.options.Redis.InitAddress[0], Step: step, Kind: ErrLinkDown, Cause: c.secrets.Redact(causeOf(ctx, err))}
 	if reply.IsRefusal(err) {
-		failure.Kind = ErrProbeRefused
-		failure.Advice = "let the server accept writes"
+		failure.Kind, failure.Advice = ErrProbeRefused, ifRefused
 		if reply.IsDenied(err) {
-			failure.Advice = "grant the user +set and the keys under the prefix, or do without the probe"
+			failure.Advice = ifDenied
 		}
 	}
 	return failure
