@@ -63,7 +63,7 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 		if r.Bus != nil {
 			all := keys
 			if gone > 0 {
-				all = slices.Concat(keys, lists.Map(keys, func(key string) string { return CompanionKey(key, NoteSuffix) }))
+				all = slices.Concat(keys, lists.Map(keys, func(key string) string { return tombstoneKey(key, NoteSuffix) }))
 			}
 			return r.Bus.Announce(ctx, all)
 		}

@@ -133,7 +133,8 @@ func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte
 		ls.dropMarker(err, key, value)
 		ls.dropMarker(nil, key, expected)
 	}
-	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, expected, value, milliseconds(ttl)), dropMarkers)
+	args := append([]string{expected, value, milliseconds(ttl)}, secondLagTombstone(key)...)
+	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, args...), dropMarkers)
 	if err != nil {
 		dropMarkers(err)
 	}
@@ -260,5 +261,6 @@ func (ls *Leases) ReplaceMany(ctx context.Context, replacements []Replacement) {
 
 // replaceCommand sends the whole script, because a pipeline cannot react to NOSCRIPT.
 func replaceCommand(redis rueidis.Client, p Replacement) rueidis.Completed {
-	return redis.B().Eval().Script(lua.Replace).Numkeys(1).Key(p.Key).Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).Build()
+	return redis.B().Eval().Script(lua.Replace).Numkeys(1).Key(p.Key).Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).
+		Arg(secondLagTombstone(p.Key)...).Build()
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // Tombstones writes and reads tombstones, the companion keys that record a deletion for a while:
@@ -49,13 +51,34 @@ func IsTombstone(key string) bool {
 // noteTTL is the TTL of a note, in case its deletion fails.
 const noteTTL = time.Minute
 
-// CompanionKey returns the name of a key's tombstone or note, as lua.Replace computes it. The name shares the key's cluster slot
-// and prefix, so the same ACL rules and tracking connections cover it.
+// CompanionKey returns the name of a key that belongs to another. The name shares the key's cluster slot and prefix, so the same
+// scripts, ACL rules and tracking connections cover it. The suffix has no braces.
 func CompanionKey(key, suffix string) string {
-	if _, rest, open := strings.Cut(key, "{"); open && strings.Index(rest, "}") > 0 {
+	name := tombstoneKey(key, suffix)
+	if slot := tracking.Slot(key); strings.ContainsAny(key, "{}") && tracking.Slot(name) != slot {
+		return topology.KeyInSlot(key+suffix, slot) // a key with a stray brace cannot be a hash tag
+	}
+	return name
+}
+
+// tombstoneKey returns the name of a key's tombstone or note, as all releases and lua.Replace compute it. It differs from CompanionKey
+// only for a key with a brace but no hash tag, whose tombstone is in another slot.
+func tombstoneKey(key, suffix string) string {
+	if topology.HasHashTag(key) {
 		return key + suffix
 	}
 	return key + suffix + "{" + key + "}"
+}
+
+// secondLagTombstone returns the lag tombstone that lua.Replace can reach in a cluster if it cannot reach the usual one. Otherwise it returns nil.
+func secondLagTombstone(key string) []string {
+	if !strings.ContainsAny(key, "{}") {
+		return nil
+	}
+	if name := CompanionKey(key, lagSuffix); name != tombstoneKey(key, lagSuffix) {
+		return []string{name}
+	}
+	return nil
 }
 
 // A tombstoneBatch holds tombstones and notes to set. The value of each is its TTL in milliseconds.
@@ -77,11 +100,14 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 	for _, key := range keys {
 		lag, wanted := t.store.Caches.TombstoneTTLs(key)
 		if lag > 0 {
-			m.add(CompanionKey(key, lagSuffix), lag)
+			m.add(tombstoneKey(key, lagSuffix), lag)
+			if second := secondLagTombstone(key); second != nil && t.store.Servers.Slotted() {
+				m.add(second[0], lag)
+			}
 		}
 		if ttl := max(wanted, gone); ttl > 0 {
-			note := CompanionKey(key, NoteSuffix)
-			m.add(CompanionKey(key, GoneSuffix), ttl)
+			note := tombstoneKey(key, NoteSuffix)
+			m.add(tombstoneKey(key, GoneSuffix), ttl)
 			m.add(note, noteTTL)
 			withNotes = append(slices.Clip(withNotes), note)
 		}
@@ -102,7 +128,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 // DeletedUntil reads the gone tombstones of the keys under a prefix, and of the prefix itself. For each key it returns the latest
 // instant at which the key may have been deleted.
 func (t *Tombstones) DeletedUntil(ctx context.Context, prefix string, keys []string) []localcache.Instant {
-	names := append(lists.Map(keys, func(key string) string { return CompanionKey(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
+	names := append(lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
 	replies := t.store.FetchMany(ctx, names)
 	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
 		t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)

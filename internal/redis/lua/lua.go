@@ -3,15 +3,18 @@
 package lua
 
 // Replace stores ARGV[2] for ARGV[3] milliseconds if the key still holds ARGV[1]. If ARGV[3] is 0, it deletes the key instead. It also deletes the
-// key if ARGV[1] is the lease of a load that may have read data from before a deletion: see the lag mark in package l2.
+// key if ARGV[1] is the lease of a load that may have read data from before a deletion: see the lag tombstone in package l2.
+// ARGV[4] is optional, and names a second such tombstone.
 const Replace = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local late = false
 if ARGV[3] ~= '0' and string.find(ARGV[1], '^%znearcache%zlease%z[^w]') then
   local mark = KEYS[1] .. '\0nearcache\0lag'
   if not string.find(KEYS[1], '^[^{]*{[^}]+}') then mark = mark .. '{' .. KEYS[1] .. '}' end
-  local left = redis.pcall('PTTL', mark)
-  late = type(left) == 'number' and left > 0 and left > redis.call('PTTL', KEYS[1])
+  for _, name in ipairs({mark, ARGV[4]}) do
+    local left = redis.pcall('PTTL', name)
+    late = late or type(left) == 'number' and left > 0 and left > redis.call('PTTL', KEYS[1])
+  end
 end
 if late or ARGV[3] == '0' then redis.call('DEL', KEYS[1]) else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`

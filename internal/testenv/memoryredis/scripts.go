@@ -12,16 +12,17 @@ import (
 // A script is a Lua script of nearcache, imitated in Go. It takes one key.
 type script struct {
 	arguments int
+	optional  int // further arguments
 	do        func(c *connection, key string, args []string) any
 }
 
 // scripts are found by their exact text.
 var scripts = map[string]script{
-	lua.Replace:    {3, replace},
-	lua.ReplaceDue: {4, replaceDue},
-	lua.Touch:      {2, touch},
-	lua.Note:       {3, note},
-	lua.Probe:      {0, probe},
+	lua.Replace:    {3, 1, replace},
+	lua.ReplaceDue: {4, 0, replaceDue},
+	lua.Touch:      {2, 0, touch},
+	lua.Note:       {3, 0, note},
+	lua.Probe:      {0, 0, probe},
 }
 
 func eval(c *connection, args []string) any {
@@ -43,7 +44,7 @@ func evalSHA(c *connection, args []string) any {
 
 // run takes the number of keys, the key and the arguments.
 func (s script) run(c *connection, args []string) any {
-	if len(args) != 2+s.arguments || args[0] != "1" {
+	if extra := len(args) - 2 - s.arguments; extra < 0 || extra > s.optional || args[0] != "1" {
 		return failure(fmt.Sprintf("ERR this script of nearcache takes one key and %d arguments", s.arguments))
 	}
 	return s.do(c, args[1], args[2:])
@@ -61,8 +62,10 @@ func replace(c *connection, key string, args []string) any {
 		if !hasTag(key) {
 			mark += "{" + key + "}"
 		}
-		if left := c.server.left(c.place(mark)); left > 0 && left > c.server.left(c.place(key)) {
-			life = "0"
+		for _, name := range append([]string{mark}, args[3:]...) {
+			if left := c.server.left(c.place(name)); left > 0 && left > c.server.left(c.place(key)) {
+				life = "0"
+			}
 		}
 	}
 	return store(c, key, args[1], life)

@@ -30,7 +30,7 @@ func TestScriptsInMemory(t *testing.T) {
 	ttl := func() string { return pick("200000", "900000") }
 	arguments := map[string]func(held string) []string{
 		lua.Replace: func(held string) []string {
-			return []string{pick(held, held, value()), value(), pick("0", ttl(), ttl())}
+			return []string{pick(held, held, value()), value(), pick("0", ttl(), ttl()), "p:second"}[:3+rng.IntN(2)]
 		},
 		lua.ReplaceDue: func(held string) []string {
 			return []string{pick(held, held, value()), value(), pick("0", ttl()), pick("1", "500000", "9000000")}
@@ -45,7 +45,8 @@ func TestScriptsInMemory(t *testing.T) {
 		replies := map[any]bool{}
 		for i := range 300 {
 			key, held := pick("p:plain", "p:{a}b", "p:}{}c", "p:{}{d}"), value()
-			mark := l2.CompanionKey(key, l2.ReservedPrefix+"lag")
+			mark := key + l2.ReservedPrefix + "lag"
+			mark = pick(mark, mark+"{"+key+"}", "p:second")
 			_, _ = p.do(t, [][]string{{"SET", key, held, "PX", ttl()}, {"SET", key, held}, {"DEL", key}}[rng.IntN(3)]...)
 			_, _ = p.do(t, [][]string{{"SET", mark, "", "PX", pick("500000", "2000000")}, {"DEL", mark}}[rng.IntN(2)]...)
 			call := [][]string{{"EVAL", script}, {"EVALSHA", sha}}[i%2]
