@@ -147,7 +147,8 @@ func (c *Client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 // keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written meanwhile may
 // or may not survive. Config.Remove is not called.
 //
-// Clear returns how many keys it removed, also with an error. Call it again to continue.
+// Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how many keys it
+// removed, also with an error. Call it again to continue.
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	p := c.reads
 	pause, err := options.pacer(c.Name())

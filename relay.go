@@ -118,14 +118,24 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 			return err
 		}
 	}
-	var cursors l2.Cursors
-	if json.Unmarshal([]byte(sweep.Cursor), &cursors) != nil {
-		cursors = nil
+	scan := l2.Sweep{Prefix: sweep.Prefix, Deadline: deadline, Delete: func(batch l2.Batch) error {
+		keys := slices.DeleteFunc(batch.Keys, func(key string) bool {
+			return !l2.UnderOneOf(key, sweep.Scopes) || l2.IsTombstone(key) || !pattern.MatchString(key)
+		})
+		if len(keys) == 0 {
+			return nil
+		}
+		_, err := batch.Unlink(ctx, keys)
+		if err == nil {
+			c.node.Remote.Caches.Deleted(ctx, keys)
+		}
+		return err
+	}}
+	if json.Unmarshal([]byte(sweep.Cursor), &scan.Cursors) != nil {
+		scan.Cursors = nil
 	}
-	cursors, done, err := c.node.Remote.Scanner.UnlinkStep(ctx, sweep.Prefix, func(key string) bool {
-		return l2.UnderOneOf(key, sweep.Scopes) && !l2.IsTombstone(key) && pattern.MatchString(key)
-	}, cursors, deadline)
-	encoded, _ := json.Marshal(cursors) // a map of numbers
+	done, err := c.node.Remote.Scanner.Sweep(ctx, &scan)
+	encoded, _ := json.Marshal(scan.Cursors) // strings and numbers
 	sweep.Cursor = string(encoded)
 	if done {
 		err = markEmptied()

@@ -395,7 +395,7 @@ func (t *Tagged[V]) erase(ctx context.Context, keys []string) error {
 		return len(location) > tags.LocationBytes && slices.Contains(keys, tags.KeyOf(location))
 	})
 	if err != nil {
-		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated: %w", t.Name(), err)
+		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w", t.Name(), err)
 	}
 	return nil
 }

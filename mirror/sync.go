@@ -126,7 +126,7 @@ func (m *Mirror[V]) scan(ctx context.Context, coverage *servers.Coverage) error 
 		}
 	}
 	for _, s := range coverage.Servers {
-		if err := m.node.Remote.Scanner.Scan(ctx, s, m.keys.Prefix, func(keys []string, _ bool) error {
+		if err := m.node.Remote.Scanner.Scan(ctx, s, m.keys.Prefix, func(keys []string) error {
 			return readBatch(slices.DeleteFunc(keys, func(full string) bool {
 				key := full[len(m.keys.Prefix):]
 				return key == "" || reserved(full) || m.table.find(key) != nil

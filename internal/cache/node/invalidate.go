@@ -165,28 +165,25 @@ func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.
 	markEmptied := func() error {
 		return n.Remote.Tombstones.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
 	}
-	all, err := n.Servers.Every()
-	if err != nil {
+	if _, err := n.Servers.Every(); err != nil {
 		return 0, err
 	}
 	if err := markEmptied(); err != nil {
 		return 0, err
 	}
 	spared := n.prefixesUnder(prefix)
-	for _, s := range all {
-		if err := n.Remote.Scanner.Scan(ctx, s, prefix, func(keys []string, more bool) error {
-			keys = slices.DeleteFunc(keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
-			n.Overwritten(keys...)
-			unlinked, err := n.Remote.Scanner.Unlink(ctx, keys)
-			removed += unlinked
-			n.Announce(ctx, keys)
-			if err == nil && more {
-				err = pause(ctx, len(keys))
-			}
-			return err
-		}); err != nil {
-			return removed, err
+	if _, err := n.Remote.Scanner.Sweep(ctx, &l2.Sweep{Prefix: prefix, Serial: true, Delete: func(batch l2.Batch) error {
+		keys := slices.DeleteFunc(batch.Keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
+		n.Overwritten(keys...)
+		unlinked, err := batch.Unlink(ctx, keys)
+		removed += unlinked
+		n.Announce(ctx, keys)
+		if err == nil && batch.More {
+			err = pause(ctx, len(keys))
 		}
+		return err
+	}}); err != nil {
+		return removed, fmt.Errorf("%w; call it again to continue", err)
 	}
 	return removed, markEmptied()
 }

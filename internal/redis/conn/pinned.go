@@ -32,6 +32,9 @@ type Options struct {
 	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel. Refused commands are then not
 	// retried here, because the caller knows where to send them. Default: the address may come to lead to another server.
 	Fixed bool
+
+	// Verify may reject a new connection to an unknown server while no tracking connection is live. Default: any primary is accepted.
+	Verify func(context.Context) error
 }
 
 // A Pinned keeps a client's connections on the server that its tracking connection has reached. It is safe for concurrent use.
@@ -289,6 +292,9 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (net.Conn, error)
 	seen := make(map[string]int)
 	for tries := 1; ; tries++ {
 		c, err := dialAndIdentify(ctx, &p.options.Redis)
+		if err == nil && p.options.Verify != nil && !p.live.Load() && !c.server.Same(ID{Run: p.RunID()}) {
+			err = p.options.Verify(ctx)
+		}
 		if err != nil {
 			if c != nil {
 				_ = c.Close()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
@@ -125,12 +124,12 @@ func (p *Pool) CheckContained(ctx context.Context, notBefore localcache.Instant)
 	}
 	began, all := localcache.Now(), p.All()
 	err := InParallel(all, func(s *Server) error {
-		var nodes string
+		var report *topology.Report
 		err := s.Send.Read(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
-			nodes, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().ClusterNodes().Build()).ToString()
+			report, err = topology.AskNodes(ctx, s.Send.Redis, s.Node)
 			return err
 		})
-		if err != nil || contains(all, nodes) {
+		if err != nil || contains(all, report.Owners) && contains(all, report.Targets) {
 			return err
 		}
 		if !p.containment.broken.Swap(true) { // the server's absences may be wrong
@@ -145,19 +144,11 @@ func (p *Pool) CheckContained(ctx context.Context, notBefore localcache.Instant)
 	return err
 }
 
-// contains reports whether a reply of CLUSTER NODES names only these servers as owners of slots and as targets of migrations.
-func contains(servers []*Server, nodes string) bool {
-	const firstSlotField = 8
-	for line := range strings.Lines(strings.TrimPrefix(nodes, "txt:")) {
-		fields := strings.Fields(line)
-		for _, slots := range fields[min(firstSlotField, len(fields)):] {
-			holder := fields[0]
-			if _, target, migrates := strings.Cut(slots, "->-"); migrates {
-				holder = strings.TrimSuffix(target, "]")
-			}
-			if !slices.ContainsFunc(servers, func(s *Server) bool { return s.Node.ID == holder }) {
-				return false
-			}
+// contains reports whether only these servers have slots in a placement.
+func contains(servers []*Server, placement topology.Placement) bool {
+	for node := range placement {
+		if !slices.ContainsFunc(servers, func(s *Server) bool { return s.Node.ID == node.ID }) {
+			return false
 		}
 	}
 	return true

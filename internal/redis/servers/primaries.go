@@ -50,6 +50,7 @@ type primaries struct {
 	ready   map[*Server]bool
 	opening map[*Server]context.CancelFunc
 	view    tracking.Topology
+	members atomic.Pointer[[]tracking.Node] // of the latest view
 	opened  chan *Server
 	working sync.WaitGroup // opens and closes servers
 	late    bool           // Redis has not been reached yet: see OpenLater
@@ -76,6 +77,7 @@ func (p *primaries) connect(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("nearcache: %w", pool.Secrets.Redact(err))
 	}
+	p.members.Store(new(topology.Nodes(view)))
 	all := lists.Map(topology.Primaries(view), p.add)
 	results := make([]error, len(all))
 	_ = InParallel(all, func(s *Server) error {
@@ -93,6 +95,7 @@ func (p *primaries) connect(ctx context.Context) error {
 			pool.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
 		}
 	}
+	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
 	if pool.Client, err = p.newRedirector(); err != nil {
 		return err
 	}
@@ -119,6 +122,14 @@ func (p *primaries) newRedirector() (rueidis.Client, error) {
 		reachable = append(reachable, s.Node.Address)
 	}
 	option := p.source.RedirectorOption(reachable)
+	if p.source.Kind() == topology.Cluster {
+		option = topology.CheckingDials(option, func(ctx context.Context, address string) error {
+			if p.tracks(address) {
+				return nil
+			}
+			return p.checkMember(ctx, address)
+		})
+	}
 	redis, err := rueidis.NewClient(option)
 	if err != nil {
 		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", option.InitAddress, p.pool.Secrets.Redact(err))
@@ -127,6 +138,16 @@ func (p *primaries) newRedirector() (rueidis.Client, error) {
 		return redis, nil // a demoted node says MOVED, not READONLY
 	}
 	return conn.Retrying(redis, p.pool.RemoteTimeout), nil
+}
+
+// tracks reports whether a live tracking connection has verified the node at an address.
+func (p *primaries) tracks(address string) bool {
+	return slices.ContainsFunc(p.pool.All(), func(s *Server) bool { return s.Node.Address == address && s.Shard.Live() && !s.Degraded() })
+}
+
+// checkMember returns an error unless an address still leads to a node of the cluster.
+func (p *primaries) checkMember(ctx context.Context, address string) error {
+	return topology.CheckMember(ctx, p.pool.Redis, address, *p.members.Load())
 }
 
 // add makes a server that is not open yet.
@@ -178,18 +199,13 @@ func (p *primaries) run(ctx context.Context) {
 }
 
 func (p *primaries) refresh(ctx context.Context) {
-	var known []string // the live ones first
+	var known []tracking.Node // the live ones first
 	for node, s := range p.servers {
 		if s.Shard.Live() {
-			known = append(known, node.Address)
+			known = append(known, node)
 		}
 	}
-	for _, r := range p.view.Slots {
-		known = append(known, r.Primary.Address)
-		for _, replica := range r.Replicas {
-			known = append(known, replica.Address)
-		}
-	}
+	known = append(known, topology.Nodes(p.view)...)
 	view, err := p.source.Discover(ctx, known)
 	if err == nil && p.source.Kind() == topology.Name {
 		err = p.pool.checkSingleServer()
@@ -221,6 +237,7 @@ func (p *primaries) adopt(ctx context.Context, view tracking.Topology) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.view = view
+	p.members.Store(new(topology.Nodes(view)))
 	wanted := topology.Primaries(view)
 	for _, node := range wanted {
 		if p.servers[node] == nil {

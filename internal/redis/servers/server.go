@@ -56,11 +56,19 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 // newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it. Otherwise it is a name that may move.
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	return p.newServer(node, func(s *Server, config *send.Config) {
-		s.pinned, s.invalid = conn.New(conn.Options{Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: fixed})
+		s.pinned, s.invalid = conn.New(conn.Options{Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: fixed, Verify: s.verifyAddress})
 		if s.invalid == nil {
 			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
 		}
 	})
+}
+
+// verifyAddress returns an error if another deployment has got the address of a cluster node that is in use.
+func (s *Server) verifyAddress(ctx context.Context) error {
+	if s.Node.ID == "" || s.Tracking.source() == nil && !s.Degraded() {
+		return nil // outside a cluster, or not open: opening verifies the node's ID
+	}
+	return s.pool.primaries.checkMember(ctx, s.Node.Address)
 }
 
 // open makes the tracking connection and a data connection, side by side. A failure leaves only the shard. A degraded server opens without tracking.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -27,11 +28,13 @@ func (c cluster) RedirectorOption(reachable []string) rueidis.ClientOption {
 	return option
 }
 
-// Discover asks one node after the other, until one knows slots with owners.
-func (c cluster) Discover(ctx context.Context, known []string) (tracking.Topology, error) {
+// Discover asks one node after the other, until one knows slots with owners. The answer must name a known node, because another cluster
+// may have got the address. Only a configured address can lead to another cluster, and only if no known node answers.
+func (c cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
 	var failures []error
+	var recreated tracking.Topology
 	asked := map[string]bool{"": true}
-	for _, address := range slices.Concat(known, c.Redis.InitAddress) {
+	for _, address := range slices.Concat(lists.Map(known, func(node tracking.Node) string { return node.Address }), c.Redis.InitAddress) {
 		if asked[address] {
 			continue
 		}
@@ -42,12 +45,20 @@ func (c cluster) Discover(ctx context.Context, known []string) (tracking.Topolog
 		switch {
 		case err != nil:
 			failures = append(failures, err)
-		case len(view.Slots) > 0:
+		case len(view.Slots) == 0:
+		case len(known) == 0 || sameCluster(view, known):
 			return view, nil
+		case !slices.Contains(c.Redis.InitAddress, address):
+			failures = append(failures, errStranger(address))
+		case recreated.Slots == nil:
+			recreated = view
 		}
 		if ctx.Err() != nil {
 			return tracking.Topology{}, errors.Join(append(failures, context.Cause(ctx))...)
 		}
+	}
+	if recreated.Slots != nil {
+		return recreated, nil
 	}
 	if len(failures) == 0 {
 		return tracking.Topology{}, fmt.Errorf("no node of the cluster at %q owns slots: assign them first, with redis-cli --cluster create or fix", c.Redis.InitAddress)
@@ -65,7 +76,7 @@ type unknown struct {
 
 func (u *unknown) Kind() Kind { return u.kind }
 
-func (u *unknown) Discover(ctx context.Context, known []string) (tracking.Topology, error) {
+func (u *unknown) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
 	if u.kind != Name {
 		view, err := u.cluster.Discover(ctx, known)
 		failure, _ := errors.AsType[*tracking.LinkError](err)

@@ -18,17 +18,11 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-const (
-	// epochExpiry is how long an old answer outranks a majority with a lower epoch. Sentinels that were set up anew count from 0.
-	// They learn of a failover from each other within seconds.
-	epochExpiry = 15 * time.Second
+// stragglerWait is how long Discover waits for the rest after a majority has answered. The sentinel with the newest epoch may answer last.
+const stragglerWait = 50 * time.Millisecond
 
-	// stragglerWait is how long Discover waits for the rest after a majority has answered. The sentinel with the newest epoch may answer last.
-	stragglerWait = 50 * time.Millisecond
-)
-
-// sentinels asks all sentinels at once, and believes the highest configuration epoch. One sentinel is enough, because the others learn of
-// a failover seconds after its leader. A sentinel that was cut off cannot overrule one that was not.
+// sentinels asks all sentinels of the group at once, and believes the highest configuration epoch. One sentinel is enough, because the
+// others learn of a failover seconds after its leader. A sentinel that was cut off cannot overrule one that was not.
 type sentinels struct {
 	Options
 	dialer sentinelDialer
@@ -37,41 +31,30 @@ type sentinels struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	known     []*sentinel
-	current   sentinelView
-	confirmed time.Time // when a sentinel last reported the epoch of current, or a higher one
+	group sentinelGroup
+	known map[string]*sentinel // by address
 }
 
 type sentinel struct {
 	address    string
+	configured bool
 	subscribed atomic.Bool
+	responsive atomic.Bool // it has answered its last query
 
 	mu     sync.Mutex // held during a query
 	client rueidis.Client
 }
 
-// A sentinelView is the answer of one sentinel.
-type sentinelView struct {
-	epoch    int64
-	primary  string
-	replicas []tracking.Node
-	peers    []string // the addresses of the other sentinels
-}
-
 // NewSentinel returns a source that asks sentinels, and subscribes to their failover announcements.
 func NewSentinel(options Options) Source {
-	s := &sentinels{Options: options}
+	s := &sentinels{Options: options, known: make(map[string]*sentinel)}
+	s.dialer.doubt = options.Changed
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.add(options.Redis.InitAddress)
-	return s
-}
-
-func (s *sentinels) add(addresses []string) {
-	for _, address := range addresses {
-		if !slices.ContainsFunc(s.known, func(other *sentinel) bool { return other.address == address }) {
-			s.known = append(s.known, &sentinel{address: address})
-		}
+	for _, address := range options.Redis.InitAddress {
+		s.known[address] = &sentinel{address: address, configured: true}
+		s.known[address].responsive.Store(true)
 	}
+	return s
 }
 
 func (s *sentinels) Kind() Kind { return Sentinel }
@@ -80,58 +63,76 @@ func (s *sentinels) RedirectorOption([]string) rueidis.ClientOption {
 	return s.dialer.wrap(withoutReplicas(s.Redis))
 }
 
-func (s *sentinels) Discover(ctx context.Context, _ []string) (tracking.Topology, error) {
-	majority := len(s.known)/2 + 1
-	views, failures := s.queryAll(ctx, majority)
+func (s *sentinels) Discover(ctx context.Context, _ []tracking.Node) (tracking.Topology, error) {
+	views, failures := s.queryAll(ctx)
 	if len(views) == 0 {
 		return tracking.Topology{}, s.explain(failures)
 	}
-	newest := slices.MaxFunc(views, func(a, b sentinelView) int { return int(a.epoch - b.epoch) })
-	s.add(newest.peers)
-	if now := time.Now(); newest.epoch >= s.current.epoch || now.Sub(s.confirmed) > epochExpiry && len(views) >= majority {
-		s.current, s.confirmed = newest, now
-		s.dialer.setPrimary(newest.primary)
-	}
-	return single(s.current.primary, s.current.replicas), nil
+	s.group.update(views, time.Now())
+	s.followPeers()
+	s.dialer.setPrimary(s.group.current.primary)
+	return single(s.group.current.primary, s.group.current.replicas), nil
 }
 
-// queryAll does not wait for a minority that hangs.
-func (s *sentinels) queryAll(ctx context.Context, majority int) (views []sentinelView, failures []error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-	defer cancel()
+// followPeers adds the group's new peers, and disconnects from its former ones.
+func (s *sentinels) followPeers() {
+	for peer := range s.group.peers {
+		if s.known[peer.Address] == nil {
+			s.known[peer.Address] = &sentinel{address: peer.Address}
+		}
+	}
+	for address, one := range s.known {
+		if !one.configured && !s.group.hasPeerAt(address) {
+			delete(s.known, address)
+			s.running.Go(one.close)
+		}
+	}
+}
+
+// queryAll returns the answers that the group believes. It waits for a majority of the sentinels that answered last time, so neither
+// departed peers nor a minority that hangs delay it. The other queries go on, which tells the next round whom to wait for.
+func (s *sentinels) queryAll(ctx context.Context) (views []sentinelView, failures []error) {
 	type answer struct {
 		view sentinelView
 		err  error
 	}
-	answers, asked := make(chan answer, len(s.known)), 0
+	answers, asked, responsive := make(chan answer, len(s.known)), 0, 0
 	for _, one := range s.known {
 		if !one.mu.TryLock() {
 			continue // it has not answered the last query yet
 		}
-		asked++
+		if asked++; one.responsive.Load() {
+			responsive++
+		}
 		s.running.Go(func() {
-			defer one.mu.Unlock()
+			ctx, cancel := context.WithTimeout(s.ctx, s.Timeout)
+			defer cancel()
 			view, err := s.query(ctx, one)
+			one.responsive.Store(err == nil)
+			one.mu.Unlock()
 			if err != nil {
 				err = fmt.Errorf("sentinel %s: %w", one.address, err)
 			}
 			answers <- answer{view, err}
 		})
 	}
-	waiting := ctx
+	waiting, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
 	for range asked {
 		var a answer
 		select {
 		case a = <-answers:
 		case <-waiting.Done():
-			a.err = context.Cause(waiting)
+			return views, append(failures, context.Cause(waiting))
+		}
+		if a.err == nil && !s.group.believes(a.view) {
+			a.err = fmt.Errorf("sentinel %s: %w", a.view.self.Address, errOtherSentinel)
+			s.known[a.view.self.Address].responsive.Store(false)
 		}
 		if a.err != nil {
 			failures = append(failures, a.err)
-		} else if views = append(views, a.view); len(views) == majority {
-			var stop context.CancelFunc
-			waiting, stop = context.WithTimeout(ctx, stragglerWait)
-			defer stop()
+		} else if views = append(views, a.view); len(views) == responsive/2+1 {
+			defer time.AfterFunc(stragglerWait, cancel).Stop()
 		}
 	}
 	return views, failures
@@ -140,7 +141,10 @@ func (s *sentinels) queryAll(ctx context.Context, majority int) (views []sentine
 // ErrNotSentinel means that a configured address does not know the command SENTINEL.
 var ErrNotSentinel = errors.New("the server is not a sentinel")
 
-var errUnknownMaster = errors.New("the sentinel knows no primary of this name")
+var (
+	errUnknownMaster = errors.New("the sentinel knows no primary of this name")
+	errOtherSentinel = errors.New("it does not have the run ID that the configured sentinels name, or the user lacks +sentinel|myid")
+)
 
 // query asks one sentinel. Its dial is bounded by the timeout of the sentinels' dialer, not by ctx.
 func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, error) {
@@ -158,34 +162,38 @@ func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, err
 	build := func(subcommand string) rueidis.Completed {
 		return one.client.B().Arbitrary("SENTINEL", subcommand, s.Redis.Sentinel.MasterSet).Build()
 	}
-	commands := rueidis.Commands{build("GET-MASTER-ADDR-BY-NAME"), build("MASTER"), build("SENTINELS")}
+	commands := rueidis.Commands{build("GET-MASTER-ADDR-BY-NAME"), build("MASTER"), build("SENTINELS"), one.client.B().Arbitrary("SENTINEL", "MYID").Build()}
 	if s.Replicas {
 		commands = append(commands, build("REPLICAS"))
 	}
 	results := one.client.DoMulti(ctx, commands...)
 	address, err := results[0].AsStrSlice()
-	if rueidis.IsRedisNil(err) {
+	switch missing := rueidis.IsRedisNil(err); {
+	case !one.configured && (missing || reply.Is(err, reply.UnknownCommand)):
+		return sentinelView{}, errOtherSentinel // the options are not to blame
+	case missing:
 		return sentinelView{}, errUnknownMaster
-	} else if reply.Is(err, reply.UnknownCommand) {
+	case reply.Is(err, reply.UnknownCommand):
 		return sentinelView{}, ErrNotSentinel
 	}
 	state, stateErr := results[1].AsStrMap()
 	peers, peersErr := results[2].ToArray()
-	if err = errors.Join(err, stateErr, peersErr); err != nil {
+	id, _ := results[3].ToString()
+	if err = errors.Join(err, stateErr, peersErr, results[3].NonRedisError()); err != nil {
 		return sentinelView{}, err
 	}
 	epoch, err := strconv.ParseInt(state["config-epoch"], 10, 64)
 	if err != nil || len(address) != 2 {
 		return sentinelView{}, fmt.Errorf("it names the primary %q with the configuration epoch %q", address, state["config-epoch"])
 	}
-	view := sentinelView{epoch: epoch, primary: net.JoinHostPort(address[0], address[1])}
+	view := sentinelView{self: tracking.Node{ID: id, Address: one.address}, configured: one.configured, epoch: epoch, primary: net.JoinHostPort(address[0], address[1])}
 	for _, peer := range peers {
 		if fields, err := peer.AsStrMap(); err == nil && fields["ip"] != "" {
-			view.peers = append(view.peers, net.JoinHostPort(fields["ip"], fields["port"]))
+			view.peers = append(view.peers, tracking.Node{ID: fields["runid"], Address: net.JoinHostPort(fields["ip"], fields["port"])})
 		}
 	}
 	if s.Replicas {
-		view.replicas, err = healthyReplicas(results[3])
+		view.replicas, err = healthyReplicas(results[4])
 	}
 	return view, err
 }
@@ -237,8 +245,15 @@ func (s *sentinels) Close() {
 	s.cancel()
 	s.running.Wait()
 	for _, one := range s.known {
-		if one.client != nil {
-			one.client.Close()
-		}
+		one.close()
+	}
+}
+
+// close waits for a running query.
+func (one *sentinel) close() {
+	one.mu.Lock()
+	defer one.mu.Unlock()
+	if one.client != nil {
+		one.client.Close()
 	}
 }

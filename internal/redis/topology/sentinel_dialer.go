@@ -12,9 +12,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A sentinelDialer sends dials for a former primary to the current one. rueidis finds the primary by itself, and may learn of a failover late.
-// Until then it dials the old address without checking the role. A primary that was killed may be back there, with old data.
+// A sentinelDialer lets rueidis's sentinel client reach no primary but the current one. That client finds the primary by itself.
+//
+//   - It may learn of a failover late, and until then dials the old address without checking the role. A primary that was killed may be back
+//     there, with old data. So dials for a former primary go to the current one.
+//   - It believes every sentinel that it has ever heard of, whose address may now be another deployment's. So dials for any other
+//     server fail, and the client asks its next sentinel.
 type sentinelDialer struct {
+	doubt func() // the client may know of a failover first
+
 	mu      sync.Mutex
 	primary string
 	former  map[string]bool // the addresses of earlier primaries
@@ -55,17 +61,21 @@ func (s *sentinelDialer) setPrimary(primary string) {
 
 // wrap returns an option that dials through s.
 func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption {
-	base := option
-	option.DialFn = nil
+	base, toSentinel := option, new(tls.Config) // rueidis passes this marker back, which tells the two kinds of dials apart
+	option.DialFn, option.Sentinel.TLSConfig = nil, toSentinel
 	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		s.mu.Lock()
-		if s.former[address] {
-			address = s.primary
+		if secure == toSentinel {
+			return dial(ctx, base, address, dialer, base.Sentinel.TLSConfig)
 		}
+		s.mu.Lock()
+		primary, known := s.primary, address == s.primary || s.former[address]
 		s.mu.Unlock()
-		to := base
-		to.InitAddress, to.Dialer, to.TLSConfig = []string{address}, *dialer, secure
-		raw, err := conn.Dial(ctx, to)
+		if !known {
+			s.doubt()
+			return nil, &conn.DialError{Cause: conn.ErrWrongServer}
+		}
+		address = primary
+		raw, err := dial(ctx, base, address, dialer, secure)
 		if err != nil {
 			return nil, err
 		}

@@ -42,6 +42,30 @@ func (s *SlotSet) Contains(other *SlotSet) bool {
 	return merged == *s
 }
 
+// Empty reports whether the set has no slot.
+func (s *SlotSet) Empty() bool { return *s == SlotSet{} }
+
+// Without returns the slots that another set lacks.
+func (s *SlotSet) Without(other *SlotSet) *SlotSet {
+	rest := *s
+	for i, word := range other {
+		rest[i] &^= word
+	}
+	return &rest
+}
+
+// Overlaps reports whether two sets share a slot.
+func (s *SlotSet) Overlaps(other *SlotSet) bool { return *s.Without(other) != *s }
+
+// AllSlots returns a set of every slot.
+func AllSlots() *SlotSet {
+	all := new(SlotSet)
+	for i := range all {
+		all[i] = ^uint64(0)
+	}
+	return all
+}
+
 // OwnSlots returns the slots of the node that has reported a topology.
 func OwnSlots(view tracking.Topology) *SlotSet {
 	owned := new(SlotSet)

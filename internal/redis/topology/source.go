@@ -15,8 +15,8 @@ import (
 
 // A Source knows the primaries of one deployment. One goroutine at a time may call it.
 type Source interface {
-	// Discover returns the owners of the slots. Outside a cluster, one primary owns all slots. A cluster is asked at the known addresses first.
-	Discover(ctx context.Context, known []string) (tracking.Topology, error)
+	// Discover returns the owners of the slots. Outside a cluster, one primary owns all slots. A cluster is asked at the known nodes first.
+	Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error)
 	// RedirectorOption configures a client that finds a key's server by itself, given the addresses of reachable primaries.
 	RedirectorOption(reachable []string) rueidis.ClientOption
 	Kind() Kind

@@ -1,0 +1,79 @@
+package topology
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// Nodes returns the primaries and replicas of a view, each once.
+func Nodes(view tracking.Topology) (nodes []tracking.Node) {
+	seen := make(map[tracking.Node]bool)
+	for _, r := range view.Slots {
+		for _, node := range append([]tracking.Node{r.Primary}, r.Replicas...) {
+			if !seen[node] {
+				seen[node], nodes = true, append(nodes, node)
+			}
+		}
+	}
+	return nodes
+}
+
+// sameCluster reports whether a view has one of the known nodes. A cluster has no identity but the random IDs of its nodes.
+func sameCluster(view tracking.Topology, known []tracking.Node) bool {
+	return slices.ContainsFunc(Nodes(view), func(node tracking.Node) bool {
+		return slices.ContainsFunc(known, func(other tracking.Node) bool { return other.ID == node.ID })
+	})
+}
+
+func errStranger(address string) error {
+	return fmt.Errorf("the server at %s is no longer a node of this cluster: %w", address, conn.ErrWrongServer)
+}
+
+// CheckMember returns an error unless an address leads to the cluster of the known nodes. Another deployment may have got the address
+// of a node that has failed or was removed. A refusal of the credentials is left to the caller's own connection, which gets it too.
+func CheckMember(ctx context.Context, redis rueidis.ClientOption, address string, known []tracking.Node) error {
+	view, err := tracking.AskTopology(ctx, ServerOption(redis, address))
+	failure, _ := errors.AsType[*tracking.LinkError](err)
+	switch {
+	case err == nil && sameCluster(view, known), errors.Is(err, tracking.ErrCredentials):
+		return nil
+	case err == nil, failure != nil && failure.Step == conn.StepSlots && reply.IsRefusal(err):
+		return errStranger(address)
+	}
+	return err
+}
+
+// CheckingDials returns an option whose connections must pass a check of their address. rueidis's cluster client believes whatever
+// answers at an address that it has ever been given.
+func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, address string) error) rueidis.ClientOption {
+	base := option
+	option.DialFn = nil
+	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		raw, err := dial(ctx, base, address, dialer, secure)
+		if err != nil {
+			return nil, err
+		}
+		if err := check(ctx, address); err != nil { // after the dial, so that no stranger can arrive in between
+			_ = raw.Close()
+			return nil, &conn.DialError{Cause: err}
+		}
+		return raw, nil
+	}
+	return option
+}
+
+// dial makes the connection that rueidis has asked a DialCtxFn for.
+func dial(ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
+	return conn.Dial(ctx, option)
+}

@@ -1,0 +1,167 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A Report is what a cluster node says about the place of keys. Unlike a tracking.Topology, it includes migrations.
+type Report struct {
+	Holder            // the node itself, without its Process
+	Owners  Placement // of all slots, as the node sees it
+	Targets Placement // of the migrations from the node; one that only a redirection has named has no ID
+}
+
+// A Placement assigns slots to nodes.
+type Placement map[tracking.Node]*SlotSet
+
+func (p Placement) add(node tracking.Node, first, last int) {
+	if p[node] == nil {
+		p[node] = new(SlotSet)
+	}
+	p[node].Add(first, last)
+}
+
+// AskNodes gets a node's report with CLUSTER NODES.
+func AskNodes(ctx context.Context, redis rueidis.Client, node tracking.Node) (*Report, error) {
+	text, err := redis.Do(ctx, redis.B().ClusterNodes().Build()).ToString()
+	if err != nil {
+		return nil, err
+	}
+	return parseNodes(text, node)
+}
+
+// The fields of a line of CLUSTER NODES.
+const (
+	idField, addressField, flagsField, epochField, firstSlotField = 0, 1, 2, 6, 8
+)
+
+func parseNodes(text string, asked tracking.Node) (*Report, error) {
+	lines := make(map[string][]string)
+	for line := range strings.Lines(strings.TrimPrefix(text, "txt:")) { // RESP3 names the format of a verbatim string
+		if fields := strings.Fields(line); len(fields) >= firstSlotField {
+			lines[fields[idField]] = fields
+		}
+	}
+	self := lines[asked.ID]
+	if self == nil || !strings.Contains(self[flagsField], "myself") {
+		return nil, fmt.Errorf("%s is no longer the cluster node %s: %w", asked.Address, asked.ID, conn.ErrWrongServer)
+	}
+	_, ownName := endpoints(self[addressField])
+	nodeOf := func(id string) tracking.Node {
+		if lines[id] == nil {
+			return tracking.Node{ID: id}
+		}
+		address, name := endpoints(lines[id][addressField])
+		if ownName == asked.Address { // the cluster prefers host names
+			address = cmp.Or(name, address)
+		}
+		return tracking.Node{ID: id, Address: address}
+	}
+	r := &Report{Holder: Holder{Epoch: self[epochField]}, Owners: Placement{}, Targets: Placement{}}
+	for id, fields := range lines {
+		owner := nodeOf(id)
+		for _, field := range fields[firstSlotField:] { // 7, 7-9, [7->-target] or [7-<-source]
+			from, rest, _ := strings.Cut(strings.Trim(field, "[]"), "-")
+			target, migrating := strings.CutPrefix(rest, ">-")
+			importing := strings.HasPrefix(rest, "<-")
+			if migrating || importing || rest == "" {
+				rest = from
+			}
+			first, firstErr := strconv.Atoi(from)
+			last, lastErr := strconv.Atoi(rest)
+			switch {
+			case firstErr != nil || lastErr != nil || last >= tracking.Slots:
+				return nil, fmt.Errorf("reply of CLUSTER NODES: not a range of slots: %.100q", field)
+			case migrating:
+				r.Targets.add(nodeOf(target), first, last)
+			case importing:
+				r.Imported.Add(first, last)
+			default:
+				r.Owners.add(owner, first, last)
+			}
+		}
+	}
+	if owned := r.Owners[nodeOf(asked.ID)]; owned != nil {
+		r.Owned = *owned
+	}
+	return r, nil
+}
+
+// endpoints reads "ip:port@bus,hostname,…". An address is empty if its host is unknown.
+func endpoints(field string) (byIP, byName string) {
+	parts := append(strings.Split(field, ","), "")
+	address, _, _ := strings.Cut(parts[0], "@")
+	ip, port := cutPort(address)
+	if ip != "" {
+		byIP = net.JoinHostPort(ip, port)
+	}
+	if parts[1] != "" {
+		byName = net.JoinHostPort(parts[1], port)
+	}
+	return byIP, byName
+}
+
+// cutPort splits an address as a cluster spells it, with no brackets around an IPv6 address.
+func cutPort(address string) (host, port string) {
+	colon := strings.LastIndexByte(address, ':')
+	return strings.Trim(address[:max(colon, 0)], "[]"), address[colon+1:]
+}
+
+// ProbeSlots is AskNodes for a user who may not run CLUSTER NODES. It unlinks a key that does not exist in each of the node's slots,
+// because a migrating slot redirects that to its target. The keys begin with unused. The report has no epoch, and is empty
+// unless the node owns slots.
+func ProbeSlots(ctx context.Context, redis rueidis.Client, node tracking.Node, unused string) (*Report, error) {
+	answer, err := redis.Do(ctx, redis.B().ClusterSlots().Build()).ToAny()
+	if err != nil {
+		return nil, err
+	}
+	ranges, err := resp.ParseSlots(answer, node.Address)
+	r := &Report{Owners: Placement{}, Targets: Placement{}}
+	if !slices.ContainsFunc(ranges, func(slots resp.SlotRange) bool { return slots.Primary.ID == node.ID }) {
+		return r, err // it may belong to another cluster
+	}
+	var probed []int
+	var commands rueidis.Commands
+	tagged := HasHashTag(unused)
+	for _, slots := range ranges {
+		r.Owners.add(tracking.Node(slots.Primary), slots.First, slots.Last)
+		for slot := slots.First; slot <= slots.Last && slots.Primary.ID == node.ID; slot++ {
+			if r.Owned.Add(slot, slot); !tagged || slot == tracking.Slot(unused) {
+				probed, commands = append(probed, slot), append(commands, redis.B().Unlink().Key(KeyInSlot(unused, slot)).Build())
+			}
+		}
+	}
+	var lost SlotSet
+	for i, result := range redis.DoMulti(ctx, commands...) {
+		switch err := result.Error(); reply.Classify(err) {
+		case reply.Ask:
+			text, _ := reply.Text(err) // ASK slot address
+			host, port := cutPort(text[strings.LastIndexByte(text, ' ')+1:])
+			ownHost, _ := cutPort(node.Address)
+			r.Targets.add(tracking.Node{Address: net.JoinHostPort(cmp.Or(host, ownHost), port)}, probed[i], probed[i])
+		case reply.Moved:
+			lost.Add(probed[i], probed[i])
+		case reply.KeyDenied:
+			return nil, fmt.Errorf("%w: grant the user +cluster|nodes, or all keys under the prefix", err)
+		default:
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	r.Owned = *r.Owned.Without(&lost)
+	return r, nil
+}

@@ -1,0 +1,106 @@
+package topology
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+const (
+	// epochExpiry is how long an old answer outranks a majority with a lower epoch. Sentinels that were set up anew count from 0.
+	// They learn of a failover from each other within seconds.
+	epochExpiry = 15 * time.Second
+
+	// helloWait is how long a sentinel that has just started needs to hear from the others, which announce themselves every 2 s.
+	helloWait = 4 * time.Second
+)
+
+// A sentinelView is the answer of one sentinel.
+type sentinelView struct {
+	self       tracking.Node // its address and run ID; the ID is empty if it may not be asked
+	configured bool
+	epoch      int64
+	primary    string
+	replicas   []tracking.Node
+	peers      []tracking.Node // the other sentinels, including departed ones
+}
+
+// knows reports whether a run ID is that of the sentinel or of one of its peers.
+func (v sentinelView) knows(node tracking.Node) bool {
+	return node.ID != "" && (node.ID == v.self.ID || slices.ContainsFunc(v.peers, func(peer tracking.Node) bool { return peer.ID == node.ID }))
+}
+
+// A sentinelGroup decides which sentinels to believe, and which primary they name.
+//
+// It believes the sentinels at the configured addresses, and the peers that these name. Sentinels never forget a peer that has left, and
+// another deployment may get its address. So a peer must also have the run ID under which it was named.
+type sentinelGroup struct {
+	peers     map[tracking.Node]time.Time // when each was last named
+	current   sentinelView
+	confirmed time.Time // when a sentinel last reported the epoch of current, or a higher one
+}
+
+// believes reports whether an answer is from a sentinel of this deployment. One that hides its run ID must know another that is named.
+func (g *sentinelGroup) believes(view sentinelView) bool {
+	if view.configured || view.self.ID != "" {
+		_, named := g.peers[view.self]
+		return view.configured || named
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), view.knows)
+}
+
+// hasPeerAt reports whether a peer with an address is named.
+func (g *sentinelGroup) hasPeerAt(address string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), func(peer tracking.Node) bool { return peer.Address == address })
+}
+
+// update takes the believed answers of a round, of which there is at least one.
+func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
+	g.updatePeers(views, now)
+	rank := func(view sentinelView) (n int) { // equal epochs name different primaries only in different groups
+		if view.configured {
+			n += 2
+		}
+		if view.primary == g.current.primary {
+			n++
+		}
+		return n
+	}
+	newest := slices.MaxFunc(views, func(a, b sentinelView) int { return cmp.Or(cmp.Compare(a.epoch, b.epoch), rank(a)-rank(b)) })
+	age := now.Sub(g.confirmed)
+	recreated := len(newest.peers) > 0 && !g.current.knows(newest.self) && !slices.ContainsFunc(newest.peers, g.current.knows)
+	if newest.epoch >= g.current.epoch || age > helloWait && recreated || age > epochExpiry && 2*countSentinels(views) > 1+len(newest.peers) {
+		g.current, g.confirmed = newest, now
+	}
+}
+
+// updatePeers keeps the peers that the configured sentinels name. While none of those answers, the peers name each other.
+func (g *sentinelGroup) updatePeers(views []sentinelView, now time.Time) {
+	alone := !slices.ContainsFunc(views, func(view sentinelView) bool { return view.configured })
+	if g.peers == nil {
+		g.peers = make(map[tracking.Node]time.Time)
+	}
+	for _, view := range views {
+		if view.configured || alone {
+			for _, peer := range view.peers {
+				g.peers[peer] = now
+			}
+		}
+	}
+	maps.DeleteFunc(g.peers, func(peer tracking.Node, named time.Time) bool {
+		answers := slices.ContainsFunc(views, func(view sentinelView) bool { return view.self.Address == peer.Address })
+		return now.Sub(named) > helloWait && !(alone && answers)
+	})
+}
+
+// countSentinels counts a sentinel once, although a configured name and its own address may both lead to it.
+func countSentinels(views []sentinelView) int {
+	distinct := make(map[string]bool)
+	for _, view := range views {
+		distinct[cmp.Or(view.self.ID, view.self.Address)] = true
+	}
+	return len(distinct)
+}
