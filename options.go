@@ -50,6 +50,9 @@ type Options struct {
 	// because it has its own cache and its own retries. Where they are zero, it sets Dialer.Timeout, Sentinel.Dialer.Timeout and
 	// ConnWriteTimeout (2 × RemoteTimeout), Sentinel.TopologyRefreshInterval (5 s), ReadBufferEachConn and WriteBufferEachConn (64 KiB).
 	//
+	// Connections are opened in the background within Dialer.Timeout, so a slow handshake serves later calls. Connections to one address
+	// share the result of AuthCredentialsFn until its RefreshAfter. A failed renewal closes no connection.
+	//
 	// ReadNodeSelector sends misses to replicas instead of primaries. The function gets a primary, first in the list, and its replicas,
 	// and picks one. It is called once, again when its choice is gone or unusable, and every ten seconds while its choice is the primary.
 	// With EnableReplicaAZInfo it also gets the availability zones. MaxStaleness, Fresh and read-your-writes still hold: what a replica

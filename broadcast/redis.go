@@ -90,7 +90,7 @@ func newRedis(options RedisOptions) (*redis, error) {
 	option.PipelineMultiplex = -1 // one connection: frames of a topic must not overtake each other
 	option.DisableRetry = true    // the bus tries again by itself, and must see every loss
 	option.ConnLifetime = 0       // rueidis would resubscribe without a word
-	option = usercode.Redis(option)
+	option = conn.BoundDials(usercode.Redis(option))
 
 	r := &redis{prefix: cmp.Or(options.Prefix, defaultRedisPrefix), connTimeout: option.ConnWriteTimeout}
 	r.ctx, r.stop = context.WithCancel(context.Background())

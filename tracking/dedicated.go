@@ -24,8 +24,8 @@ type dedicatedConn struct {
 	failure   *LinkError // why the connection could not be set up
 	secrets   secret.Keeper
 
-	// renew fetches new credentials at renewAt. renewAt is zero if the current credentials do not expire.
-	renew   func() (rueidis.AuthCredentials, error)
+	// renew is due at renewAt, which is zero if the credentials do not expire. It returns empty credentials if there are no new ones.
+	renew   func() rueidis.AuthCredentials
 	renewAt time.Time
 }
 
@@ -68,7 +68,10 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 				c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrCredentials, Cause: err}
 			}
 			c.renewAt = credentials.RefreshAfter
-			c.renew = func() (rueidis.AuthCredentials, error) { return redis.AuthCredentialsFn(about) }
+			c.renew = func() rueidis.AuthCredentials {
+				renewed, _ := redis.AuthCredentialsFn(about) // conn.ShareCredentials handles failed renewals
+				return renewed
+			}
 			// rueidis never refreshes a dedicated connection, and treats one that is already due as expired.
 			credentials.RefreshAfter = time.Time{}
 			return credentials, err
@@ -82,6 +85,10 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 			return nil, errNoPipeline
 		}
 		raw, err := conn.Dial(ctx, redis)
+		if errors.Is(err, conn.ErrSlowCredentials) {
+			c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrLinkDown, Cause: err}
+			return nil, err
+		}
 		if err != nil {
 			c.failure = &LinkError{
 				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(ctx, err),

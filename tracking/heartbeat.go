@@ -32,8 +32,8 @@ func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
 		case <-renewal.due():
 			renewal.fetch()
 			continue
-		case result := <-renewal.results:
-			if err := tc.authenticate(ctx, renewal, result); err != nil {
+		case credentials := <-renewal.results:
+			if err := tc.authenticate(ctx, renewal, credentials); err != nil {
 				tc.fail(err)
 				return
 			}

@@ -37,12 +37,12 @@ type Position struct {
 // Options configure a Tracker. Redis, Handler, and either Prefixes or All are required.
 type Options struct {
 	// Redis configures the connection. InitAddress[0] is the server. The other fields in use are Username, Password,
-	// AuthCredentialsFn (called for each new connection), TLSConfig, Dialer, DialFn, DialCtxFn, ReadBufferEachConn, ClientNoEvict
+	// AuthCredentialsFn, TLSConfig, Dialer, DialFn, DialCtxFn, ReadBufferEachConn, ClientNoEvict
 	// and ClientName (default "nearcache-tracking"). Dialer.Timeout (default 5 s) bounds each connection attempt as a whole.
 	//
-	// If AuthCredentialsFn returns a RefreshAfter, it is called again at that time, on its own goroutine. The connection then
-	// reauthenticates in place: it stays live and loses no push. A failed renewal is retried every MaxBackoff for as long as the
-	// server keeps the connection open.
+	// AuthCredentialsFn is called for each new connection, on its own goroutine. If it returns a RefreshAfter, new connections reuse
+	// the credentials until then, unless the server rejects them. The live connection then reauthenticates in place, and loses no push.
+	// A failed renewal is retried after MinBackoff, doubling up to MaxBackoff, for as long as the server keeps the connection open.
 	//
 	// Sentinel.MasterSet and ReplicaOnly are rejected, because a tracker follows one given primary. AlwaysRESP2 is rejected with
 	// ErrNoTracking, because only RESP3 has pushes.

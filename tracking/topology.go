@@ -50,6 +50,7 @@ func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, err
 	if err := checkRedis(options.Redis); err != nil {
 		return Topology{}, err
 	}
+	options.Redis = conn.ShareCredentials(options.Redis, conn.Renewal{})
 	t := &Tracker{options: options}
 	ctx, cancel := withTimeout(ctx, options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()

@@ -67,6 +67,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	if options.All {
 		options.Prefixes = []string{""}
 	}
+	options.Redis = conn.ShareCredentials(options.Redis, conn.Renewal{MinBackoff: options.MinBackoff, MaxBackoff: options.MaxBackoff, Logger: options.Logger})
 	t := &Tracker{options: options, prefixes: options.Prefixes, stopped: make(chan struct{})}
 	t.status.Server.Address = options.Redis.InitAddress[0]
 	t.status.Since = time.Now()
@@ -94,7 +95,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	return t, nil
 }
 
-// openGrace is how long Open waits after its context has ended for code that ignores contexts: DialFn and AuthCredentialsFn.
+// openGrace is how long Open waits after its context has ended for a dial function that ignores contexts.
 const openGrace = 500 * time.Millisecond
 
 // await returns the result of the first attempt.
@@ -113,9 +114,9 @@ func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 }
 
 // Close stops the tracker. A live connection first reports Lost with [ErrClosed]. After Close has returned nil, the handler is no
-// longer called and nothing is left running. A second call waits in the same way.
+// longer called and nothing is left running, except a call of AuthCredentialsFn that blocks. A second call waits in the same way.
 //
-// Close returns the cause of ctx if ctx ends first, because a connection cannot be closed or because a handler or AuthCredentialsFn
+// Close returns the cause of ctx if ctx ends first, because a connection cannot be closed or because a handler or a dial function
 // blocks. The shutdown then continues in the background.
 func (t *Tracker) Close(ctx context.Context) error {
 	t.cancel(ErrClosed)

@@ -27,7 +27,7 @@ var _ rueidis.Client = (*Client)(nil)
 // Retrying returns a client that retries commands refused with READONLY, for up to retryTimeout. It wraps a client that discovers the
 // primary by itself, possibly late.
 func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
-	p := &Pinned{options: Options{Timeout: retryTimeout}, never: make(chan struct{})}
+	p := &Pinned{options: Options{Timeout: retryTimeout}}
 	p.client = Client{pinned: p, retryTimeout: retryTimeout}
 	p.current.Store(&generation{redis: redis})
 	return &p.client
@@ -166,10 +166,8 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 		replies = FailAll(err, len(commands))
 	case c.needsRoleCheck(ctx, gen, commands):
 		replies = c.sendWithRoleCheck(ctx, gen, commands...)
-	case len(commands) == 1:
-		replies = []rueidis.RedisResult{gen.redis.Do(ctx, commands[0])}
 	default:
-		replies = gen.redis.DoMulti(ctx, commands...)
+		replies = sendOn(ctx, gen.redis, commands...)
 	}
 	gen.release()
 	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() { // after a failed dial, rueidis no longer reports that it is closed
@@ -184,19 +182,23 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 	return replies, false
 }
 
-// sendWithRetry sends commands in one round trip. Commands refused with READONLY are retried together with all reads. The reads may
+// Do sends one command.
+func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return c.DoMulti(ctx, command)[0]
+}
+
+// DoMulti sends commands in one round trip. Commands refused with READONLY are retried together with all reads. The reads may
 // depend on the refused writes, and a demoted server may be empty until it has resynchronized. A transaction is retried as a whole.
-func (c *Client) sendWithRetry(ctx context.Context, commands []rueidis.Completed) (results []rueidis.RedisResult) {
+func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (results []rueidis.RedisResult) {
+	if len(commands) == 0 {
+		return nil
+	}
 	parts, reads := c.partsOf(commands) // rueidis recycles a command's arguments as soon as it is answered
 	blocks := slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.IsBlock() })
 	retry := retrier{client: c, backoff: background.Backoff{Min: time.Millisecond, Max: minDialBackoff}}
 	var positions []int // index in results of each command; nil in the first attempt
-	sent := ctx
-	if !blocks {
-		sent = c.pinned.shared(ctx)
-	}
 	for {
-		replies, demoted := c.send(sent, commands)
+		replies, demoted := c.send(ctx, commands)
 		if positions == nil {
 			results = replies
 		}
@@ -204,9 +206,6 @@ func (c *Client) sendWithRetry(ctx context.Context, commands []rueidis.Completed
 			results[at] = replies[i]
 		}
 		first := replies[0].Error()
-		if !blocks && isAbandonedDial(first) && ctx.Err() == nil {
-			continue // nothing was sent
-		}
 		unsent := first != nil && Misdirected(first) && c.retryable(commands) // then none of the commands was sent
 		if !unsent && (!demoted || parts == nil) || !retry.wait(ctx) {
 			return results
@@ -268,14 +267,14 @@ func isCommand(parts []string, name string) bool {
 func (c *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	gen := c.acquire()
 	defer gen.release()
-	return gen.redis.DoCache(c.pinned.shared(ctx), command, ttl)
+	return gen.redis.DoCache(ctx, command, ttl)
 }
 
 // DoMultiCache is DoCache for several commands.
 func (c *Client) DoMultiCache(ctx context.Context, commands ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	gen := c.acquire()
 	defer gen.release()
-	return gen.redis.DoMultiCache(c.pinned.shared(ctx), commands...)
+	return gen.redis.DoMultiCache(ctx, commands...)
 }
 
 // DoStream sends a command whose reply is streamed to a writer.

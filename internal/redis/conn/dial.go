@@ -5,20 +5,22 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A conn is a connection to an identified server.
+// A conn is a connection that can be closed while it is in use.
 type conn struct {
 	net.Conn
-	server  ID
-	addr    *remoteAddr
+	server  ID // if it was identified
 	aborted atomic.Bool
 	closed  func()
 }
@@ -33,14 +35,14 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *conn) RemoteAddr() net.Addr { return c.addr }
-
 // NetConn returns the underlying connection, below TLS if there is TLS.
-func (c *conn) NetConn() net.Conn {
-	if secure, ok := c.Conn.(interface{ NetConn() net.Conn }); ok {
+func (c *conn) NetConn() net.Conn { return belowTLS(c.Conn) }
+
+func belowTLS(c net.Conn) net.Conn {
+	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn()
 	}
-	return c.Conn
+	return c
 }
 
 func (c *conn) Close() error {
@@ -56,62 +58,26 @@ func (c *conn) abort() {
 	_ = c.NetConn().Close()
 }
 
-// A remoteAddr is a server's address with the credentials that the handshake used. rueidis receives the same credentials when it asks
-// with this address, so AuthCredentialsFn is called once per connection.
-type remoteAddr struct {
-	net.Addr
-	used atomic.Pointer[credentials]
-}
-
-type credentials struct {
-	rueidis.AuthCredentials
-	err error
-}
-
-// sharingCredentials returns an option whose AuthCredentialsFn reuses the credentials in a remoteAddr.
-func sharingCredentials(option rueidis.ClientOption) rueidis.ClientOption {
-	ask := option.AuthCredentialsFn
-	if ask == nil {
-		return option
-	}
-	option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-		if addr, ok := about.Address.(*remoteAddr); ok {
-			if used := addr.used.Swap(nil); used != nil {
-				return used.AuthCredentials, used.err
-			}
-			about.Address = addr.Addr
-		}
-		return ask(about)
-	}
-	return option
-}
-
 // errCredentials means that the server was not identified, because AuthCredentialsFn failed.
 var errCredentials = errors.New("no credentials")
 
 // dialAndIdentify dials as rueidis would, and identifies the server. If only the identification fails, it returns both the connection
-// and the error.
+// and the error. The option must come from ShareCredentials.
 func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
 	raw, err := Dial(ctx, *option)
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: raw, addr: &remoteAddr{Addr: raw.RemoteAddr()}}
+	c := &conn{Conn: raw}
 	username, password := option.Username, option.Password
-	if option.AuthCredentialsFn != nil {
-		used := new(credentials)
-		used.AuthCredentials, used.err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: raw.RemoteAddr()})
-		c.addr.used.Store(used)
-		if used.err != nil {
-			return c, errors.Join(errCredentials, used.err)
+	if s := sessionOf(raw.RemoteAddr()); s != nil {
+		if s.err != nil {
+			return c, errors.Join(errCredentials, s.err)
 		}
-		username, password = used.Username, used.Password
+		username, password = s.first.Username, s.first.Password
 	}
 	if !option.AlwaysRESP2 { // a RESP2 proxy may close the connection on an unknown command
 		c.server, err = Ask(ctx, raw, username, password)
-	}
-	if plain, ok := c.NetConn().(*net.TCPConn); ok && option.DisableTCPNoDelay {
-		_ = plain.SetNoDelay(false) // rueidis does this only for connection types that it knows
 	}
 	return c, err
 }
@@ -123,16 +89,66 @@ func isRefusal(err error) bool {
 }
 
 // Dial connects to the first address of an option, as rueidis would. It sends no command.
-func Dial(ctx context.Context, option rueidis.ClientOption) (net.Conn, error) {
+func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err error) {
 	address, dialer := option.InitAddress[0], option.Dialer
 	dialer.KeepAlive = cmp.Or(dialer.KeepAlive, rueidis.DefaultTCPKeepAlive)
 	switch {
 	case option.DialCtxFn != nil:
-		return option.DialCtxFn(ctx, address, &dialer, option.TLSConfig)
+		c, err = option.DialCtxFn(ctx, address, &dialer, option.TLSConfig)
 	case option.DialFn != nil:
-		return option.DialFn(address, &dialer, option.TLSConfig)
+		c, err = option.DialFn(address, &dialer, option.TLSConfig)
 	case option.TLSConfig != nil:
-		return (&tls.Dialer{NetDialer: &dialer, Config: option.TLSConfig}).DialContext(ctx, "tcp", address)
+		c, err = (&tls.Dialer{NetDialer: &dialer, Config: option.TLSConfig}).DialContext(ctx, "tcp", address)
+	default:
+		c, err = dialer.DialContext(ctx, "tcp", address)
 	}
-	return dialer.DialContext(ctx, "tcp", address)
+	if err == nil && option.DisableTCPNoDelay {
+		if plain, ok := belowTLS(c).(*net.TCPConn); ok {
+			_ = plain.SetNoDelay(false) // rueidis does this only for connection types that it knows
+		}
+	}
+	return c, err
+}
+
+// target returns the option for Dial that the arguments of a DialCtxFn describe.
+func target(option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) rueidis.ClientOption {
+	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
+	return option
+}
+
+// withDialTimeout returns a context for one dial, whose cause names the option.
+func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	timeout = cmp.Or(timeout, rueidis.DefaultDialTimeout)
+	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded))
+}
+
+// BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout. That holds even if the user's
+// code hangs or panics: a dial function, or a callback of the dialer or the TLS configuration. A connection that arrives late is closed.
+func BoundDials(option rueidis.ClientOption) rueidis.ClientOption {
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	base := option
+	option.DialFn = nil
+	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		ctx, cancel := withDialTimeout(ctx, dialer.Timeout)
+		defer cancel()
+		dialed := usercode.Go(func() (r result) {
+			r.conn, r.err = Dial(ctx, target(base, address, dialer, secure))
+			return r
+		}, func(ending *usercode.Ending) result { return result{err: ending} })
+		select {
+		case r := <-dialed:
+			return r.conn, r.err
+		case <-ctx.Done():
+		}
+		go func() {
+			if late := <-dialed; late.err == nil {
+				_ = late.conn.Close()
+			}
+		}()
+		return nil, fmt.Errorf("dial %s: %w", address, context.Cause(ctx))
+	}
+	return option
 }

@@ -16,6 +16,11 @@
 // A server is identified by its run ID, never by its address. A user whose ACL denies INFO cannot read the run ID. Only the role is
 // known then, and all connections are replaced whenever a tracking connection becomes live.
 //
+// # Dials and credentials
+//
+// A connection is opened in the background under Dialer.Timeout, and serves later commands if its caller has left. [NewClient] does the
+// same for a client that is not pinned. [BoundDials] and [ShareCredentials] wrap an option, and so apply to all clients made from it.
+//
 // # Cost
 //
 // Each new connection takes one more round trip, and each command takes two atomic additions.

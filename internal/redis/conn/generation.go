@@ -2,11 +2,6 @@ package conn
 
 import (
 	"context"
-	"crypto/tls"
-	"maps"
-	"net"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,29 +22,17 @@ type generation struct {
 	calls     atomic.Int64 // in flight
 	isRetired atomic.Bool
 	idle      background.Signal // signaled when the last call of a retired generation ends
-
-	mu    sync.Mutex
-	conns map[*conn]struct{}
 }
 
 func (p *Pinned) newGeneration(server ID) (*generation, error) {
-	gen := &generation{server: server, fresh: true, idle: background.NewSignal(), conns: make(map[*conn]struct{})}
+	gen := &generation{server: server, fresh: true, idle: background.NewSignal()}
 	option := p.options.Redis
-	option.DialFn = nil
 	option.AlwaysPipelining = false // connections with one caller are faster without it; for the others, see sharedContext
-	opening := true
-	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		if opening {
-			return nil, errOpening // rueidis would wait for this dial regardless of the caller's context
-		}
-		return p.dial(ctx, gen)
-	}
-	var err error
-	gen.redis, err = rueidis.NewClient(option)
-	opening = false
-	if gen.redis == nil {
+	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) { return p.dial(ctx, gen) })
+	if redis == nil {
 		return nil, err
 	}
+	gen.redis = redis
 	return gen, nil
 }
 
@@ -69,17 +52,6 @@ func (gen *generation) release() {
 	}
 }
 
-func (gen *generation) add(c *conn) {
-	gen.mu.Lock()
-	defer gen.mu.Unlock()
-	gen.conns[c] = struct{}{}
-	c.closed = func() {
-		gen.mu.Lock()
-		defer gen.mu.Unlock()
-		delete(gen.conns, c)
-	}
-}
-
 // drain waits up to timeout for the calls in flight, and then closes the connections. The generation must be retired.
 func (gen *generation) drain(timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -92,10 +64,7 @@ func (gen *generation) drain(timeout time.Duration) {
 
 // abort closes the connections, even if they are in use.
 func (gen *generation) abort() {
-	gen.mu.Lock()
-	conns := slices.Collect(maps.Keys(gen.conns))
-	gen.mu.Unlock()
-	for _, c := range conns {
-		c.abort()
+	if redis, ok := gen.redis.(*connector); ok {
+		redis.abort()
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 // Identify opens a connection, identifies the server, and closes the connection.
 func Identify(ctx context.Context, option rueidis.ClientOption) (ID, error) {
+	option = ShareCredentials(option, Renewal{})
 	c, err := dialAndIdentify(ctx, &option)
 	if c == nil {
 		return ID{}, err

@@ -19,14 +19,14 @@ func (p *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run s
 	defer gen.release()
 	run := p.runOf(gen)
 	if run == "" { // there may be no connection yet
-		if err := gen.redis.Do(p.shared(ctx), gen.redis.B().Ping().Build()).Error(); err != nil {
+		if err := gen.redis.Do(ctx, gen.redis.B().Ping().Build()).Error(); err != nil {
 			return rueidis.NewErrorResult(err)
 		}
 		if run = p.runOf(gen); run == "" {
 			return rueidis.NewErrorResult(ErrNoRunID)
 		}
 	}
-	result := gen.redis.Do(p.shared(ctx), command(gen.redis.B(), run))
+	result := gen.redis.Do(ctx, command(gen.redis.B(), run))
 	if err := result.Error(); reply.IsFromReplica(err) {
 		p.onReadOnly(gen, err)
 	}

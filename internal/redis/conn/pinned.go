@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -18,7 +17,7 @@ import (
 
 // Options configure a Pinned. Redis and Timeout are required.
 type Options struct {
-	// Redis configures the connections to Redis.InitAddress[0].
+	// Redis configures the connections to Redis.InitAddress[0]. It should come from BoundDials.
 	Redis rueidis.ClientOption
 
 	// Timeout bounds three things: the retries of a command that no server has executed, the commands in flight on a replaced server,
@@ -38,14 +37,13 @@ type Options struct {
 }
 
 // A Pinned keeps a client's connections on the server that its tracking connection has reached. It is safe for concurrent use.
-// A nil Pinned has no connections: Live, Lost, DialFailure and Close do nothing.
+// A nil Pinned has no connections: Live, Lost, DialFailure, Saturated and Close do nothing.
 type Pinned struct {
 	options  Options
 	client   Client
 	failFast Client
 	current  atomic.Pointer[generation]
 	retired  sync.WaitGroup
-	never    chan struct{} // never closed: see sharedContext
 
 	roleRefused atomic.Bool // the server has refused ROLE, so the role comes from HELLO
 
@@ -63,13 +61,13 @@ type Pinned struct {
 
 // New returns a Pinned without connecting. An error means that Options.Redis is invalid.
 func New(options Options) (*Pinned, error) {
-	options.Redis = sharingCredentials(options.Redis)
+	options.Redis = ShareCredentials(options.Redis, Renewal{})
 	options.Redis.ForceSingleClient = true
 	options.Redis.Dialer.Timeout = cmp.Or(options.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	if options.Doubt == nil {
 		options.Doubt = func(error) {}
 	}
-	p := &Pinned{options: options, backoff: background.Backoff{Min: minDialBackoff}, never: make(chan struct{})}
+	p := &Pinned{options: options, backoff: background.Backoff{Min: minDialBackoff}}
 	p.client = Client{pinned: p, retryTimeout: options.Timeout}
 	p.failFast = Client{pinned: p, retryTimeout: min(options.Timeout, failFastTimeout)}
 	first, err := p.newGeneration(ID{})
@@ -96,7 +94,7 @@ func (p *Pinned) TrackingOption() rueidis.ClientOption {
 
 // ReportRunID is TrackingOption without a Pinned. Before each connection is used, reached receives the run ID, or "" if it is unknown.
 func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
-	return identifying(sharingCredentials(redis), func(c *conn, err error) {
+	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
 		if err != nil {
 			reached("")
 		} else {
@@ -280,8 +278,8 @@ const (
 )
 
 // dial opens a connection to the server of a generation.
-func (p *Pinned) dial(caller context.Context, gen *generation) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(caller, p.options.Redis.Dialer.Timeout)
+func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
+	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
 	if p.closed.Load() {
 		return nil, rueidis.ErrClosing
@@ -299,10 +297,9 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (net.Conn, error)
 			if c != nil {
 				_ = c.Close()
 			}
-			if deadline, limited := caller.Deadline(); caller.Err() != nil || limited && !time.Now().Before(deadline) {
-				return nil, &DialError{abandonedDial{err}}
+			if caller.Err() == nil && !gen.isRetired.Load() { // otherwise the failure says nothing about the current server
+				p.recordFailure(fmt.Errorf("connect to %s: %w", p.options.Redis.InitAddress[0], err), isRefusal(err))
 			}
-			p.recordFailure(fmt.Errorf("connect to %s: %w", p.options.Redis.InitAddress[0], err), isRefusal(err))
 			return nil, &DialError{err}
 		}
 		refusal := p.admit(c, gen)
@@ -334,7 +331,7 @@ func (p *Pinned) disableRunIDs(gen *generation) bool {
 	return true
 }
 
-// admit adds a connection to a generation, or returns why the connection is rejected.
+// admit accepts a connection for a generation, or returns why the connection is rejected.
 func (p *Pinned) admit(c *conn, gen *generation) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -352,7 +349,6 @@ func (p *Pinned) admit(c *conn, gen *generation) error {
 		gen.server = c.server
 	}
 	gen.fresh = false
-	gen.add(c)
 	p.dialErr, p.retryAt = nil, time.Time{}
 	p.backoff.Reset()
 	return nil
@@ -416,6 +412,3 @@ func (p *Pinned) onReadOnly(gen *generation, refusal error) {
 		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
 	}
 }
-
-// errOpening rejects the connection that rueidis dials before there is any command.
-var errOpening = errors.New("no connection is wanted yet")

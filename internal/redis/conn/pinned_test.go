@@ -17,7 +17,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -410,30 +410,17 @@ func TestALinkIsGivenNoConnectionWithAnswersToCome(t *testing.T) {
 	}
 }
 
-// hurried is a context whose deadline a connection notices before the context does.
-type hurried struct {
-	context.Context
-	deadline time.Time
-}
-
-func (h hurried) Deadline() (time.Time, bool) { return h.deadline, true }
-
 // A connection that a caller had no time to wait for says nothing of the server.
 func TestAHurriedCallerMakesNoTrouble(t *testing.T) {
-	g := newGuard(t, ports.ForTest(t).Addr(), func(o *Options) {
-		o.Redis.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-			deadline, _ := ctx.Deadline()
-			<-time.After(time.Until(deadline))
-			return nil, os.ErrDeadlineExceeded
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, time.Second, new(atomic.Int32)) })
+		if err := within(t, 10*time.Millisecond, func(ctx context.Context) error { return getExclusive(ctx, g.Client()) }); !errors.Is(err, context.DeadlineExceeded) || !NotSent(err) {
+			t.Errorf("%v, want that there was no time", err)
+		}
+		if trouble := g.DialFailure(); trouble != nil {
+			t.Errorf("all others are told of trouble: %v", trouble)
 		}
 	})
-	ctx := hurried{t.Context(), time.Now().Add(10 * time.Millisecond)}
-	if err := g.Client().Do(ctx, g.Client().B().Arbitrary("GET").Args("k").Blocking()).Error(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("%v, want that there was no time", err)
-	}
-	if trouble := g.DialFailure(); trouble != nil {
-		t.Errorf("all others are told of trouble: %v", trouble)
-	}
 }
 
 // A proxy answers INFO by itself, with another run ID for each connection. The role has to do then.

@@ -202,7 +202,7 @@ func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
 func (c *Client) allowsExclusive(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	hurried := limited && time.Until(deadline) <= c.Timeout/10
-	return !hurried && !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil
+	return !hurried && !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil && !c.Pinned.Saturated()
 }
 
 // AcquireExclusive reports whether a command may use an exclusive connection. Few may at a time, because these connections stay open.

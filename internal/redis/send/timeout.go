@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // A lazyTimeout is context.WithTimeout whose timer starts at the first call of Done. An exclusive connection only needs the deadline.
@@ -42,7 +44,13 @@ func (l *lazyTimeout) Done() <-chan struct{} {
 // Err is nil until Done is closed, as for every context. So it needs no clock.
 func (l *lazyTimeout) Err() error { return l.inner().Err() }
 
-func (l *lazyTimeout) Value(key any) any { return l.inner().Value(key) }
+// Value also marks the commands as the library's own, which saves an allocation for each round trip.
+func (l *lazyTimeout) Value(key any) any {
+	if _, limited := key.(conn.LimitedKey); limited {
+		return true
+	}
+	return l.inner().Value(key)
+}
 
 func (l *lazyTimeout) inner() context.Context {
 	if t := l.timed.Load(); t != nil {

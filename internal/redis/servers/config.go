@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -37,6 +38,8 @@ type Config struct {
 	Logger     *slog.Logger
 	Background *background.Group // stopped before Pool.Close
 	Listener   Listener
+
+	customDial bool // the user has set a dial function
 }
 
 // A Listener receives the events of all servers. The goroutines that read pushes call it, so no method may block.
@@ -75,6 +78,10 @@ func (c *Config) readsReplicas() bool { return c.Redis.ReadNodeSelector != nil }
 // trackingTimeout limits a round trip on a tracking connection.
 func (c *Config) trackingTimeout() time.Duration {
 	return max(tracking.DefaultDeadline, c.RemoteTimeout)
+}
+
+func (c *Config) dialTimeout() time.Duration {
+	return cmp.Or(c.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout)
 }
 
 func (c *Config) serverOption(address string) rueidis.ClientOption {

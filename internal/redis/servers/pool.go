@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
@@ -35,6 +36,8 @@ type Pool struct {
 
 // New returns a pool. It does not connect.
 func New(config Config) *Pool {
+	config.customDial = config.Redis.DialCtxFn != nil || config.Redis.DialFn != nil
+	config.Redis = conn.ShareCredentials(conn.BoundDials(config.Redis), conn.Renewal{Logger: config.Logger})
 	p := &Pool{Config: config, seed: maphash.MakeSeed(), containment: containment{checking: make(chan struct{}, 1)}}
 	p.prefixes.requested.Store(&config.Prefixes)
 	p.prefixes.usable.Store(&config.Prefixes)

@@ -73,8 +73,8 @@ func newPrimaries(pool *Pool, newSource func(topology.Options) topology.Source) 
 // connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
 func (p *primaries) connect(ctx context.Context) error {
 	pool := p.pool
-	view, err := p.source.Discover(ctx, nil)
-	if err != nil {
+	var view tracking.Topology
+	if err := pool.outlastStall(ctx, func() (err error) { view, err = p.source.Discover(ctx, nil); return err }); err != nil {
 		return fmt.Errorf("nearcache: %w", pool.Secrets.Redact(err))
 	}
 	p.members.Store(new(topology.Nodes(view)))
@@ -96,7 +96,7 @@ func (p *primaries) connect(ctx context.Context) error {
 		}
 	}
 	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
-	if pool.Client, err = p.newRedirector(); err != nil {
+	if err := pool.outlastStall(ctx, func() (err error) { pool.Client, err = p.newRedirector(); return err }); err != nil {
 		return err
 	}
 	pool.unowned.Send.Redis = pool.Client
@@ -130,7 +130,7 @@ func (p *primaries) newRedirector() (rueidis.Client, error) {
 			return p.checkMember(ctx, address)
 		})
 	}
-	redis, err := rueidis.NewClient(option)
+	redis, err := conn.NewClient(option)
 	if err != nil {
 		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", option.InitAddress, p.pool.Secrets.Redact(err))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -83,16 +84,41 @@ func (t *Tracking) mayOwn(key string) bool {
 	return slots == nil || slots.Has(tracking.Slot(key))
 }
 
-// probe writes a key at the primary and waits for its push. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections
-// to two servers. A user who may not write cannot probe, and gets only a warning.
+// probe proves that the server pushes. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
+// There is only a warning if the user may not write, or if the server pauses writes for longer than Dialer.Timeout.
 func (t *Tracking) probe(ctx context.Context) error {
 	s, p := t.server, t.server.pool
-	primary, timeout := s, cmp.Or(p.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout) // a late proof is better than none
+	timeout := p.dialTimeout() // a late proof is better than none
 	if s.Primary != nil {
-		primary, timeout = s.Primary, p.trackingTimeout()
+		timeout = p.trackingTimeout()
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if s.Primary != nil || s.Degraded() { // the caller tries again, and relies on nothing meanwhile
+		return t.probeOnce(limited, cmp.Or(s.Primary, s))
+	}
+	err := p.outlastStall(limited, func() error { return t.probeOnce(limited, s) })
+	if failed, ok := errors.AsType[*tracking.LinkError](err); ok && strings.HasPrefix(failed.Step, "SET ") && timedOut(err) && t.answersReads(ctx) {
+		p.Warn(ctx, "nearcache: tracking is not verified: Redis pauses the test write", err)
+		return nil
+	}
+	return err
+}
+
+// answersReads reports whether a new data connection and the tracking connection both get replies.
+func (t *Tracking) answersReads(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, t.server.pool.dialTimeout())
+	defer cancel()
+	if t.fenceSource(ctx) != nil {
+		return false
+	}
+	_, err := conn.Identify(ctx, t.server.pool.serverOption(t.server.Node.Address))
+	return err == nil
+}
+
+// probeOnce writes a key at the primary and waits for its push.
+func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
+	s, p := t.server, t.server.pool
 	key, prefix, redis := primary.Tracking.newKey("probe"), p.prefixes.wanted()[0], primary.Send.Redis
 	if key == "" {
 		p.Warn(ctx, "nearcache: tracking is not verified", errors.New("the server owns the slot of no key under the first prefix"))

@@ -221,7 +221,7 @@ func (s *selection) zoneOf(ctx context.Context, address string) string {
 	if zone, known := s.zones[address]; known {
 		return zone
 	}
-	redis, err := rueidis.NewClient(s.primary.pool.serverOption(address))
+	redis, err := conn.NewClient(s.primary.pool.serverOption(address))
 	if err != nil {
 		return ""
 	}
@@ -268,7 +268,7 @@ func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (_ *rep
 	if !p.readsReplicas() {
 		return r, nil
 	}
-	redis, err := rueidis.NewClient(p.serverOption(node.Address))
+	redis, err := conn.NewClient(p.serverOption(node.Address))
 	if redis != nil {
 		r.server.Send.Redis = &replica.Client{Client: redis, Delivered: &r.delivered, Cluster: p.Slotted()}
 	}

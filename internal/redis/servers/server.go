@@ -79,7 +79,7 @@ func (s *Server) open(ctx context.Context) error {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialed := make(chan error, 1)
-	go func() { dialed <- s.pinned.Reach(dialing) }()
+	go func() { dialed <- s.pool.outlastStall(dialing, func() error { return s.pinned.Reach(dialing) }) }()
 	err := s.Tracking.open(ctx)
 	if errors.Is(err, tracking.ErrNotPrimary) { // the server may just have been demoted, and its name may now lead to the new primary
 		err = s.Tracking.open(ctx)
@@ -124,7 +124,7 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 			continue
 		}
 		s.Send.Refusals.Record(ctx, send.Connections, "", failure)
-		attempt, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
+		attempt, cancel := context.WithTimeout(ctx, max(s.pool.RemoteTimeout, s.pool.dialTimeout()))
 		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
 			s.Send.Circuit.Close()
 		}

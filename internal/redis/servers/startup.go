@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -30,6 +33,29 @@ func WorthWaiting(ctx context.Context, err error) bool {
 	return !permanent && !errors.Is(ctx.Err(), context.Canceled)
 }
 
+// stallRetryDelay is the delay before a step of Open is repeated.
+const stallRetryDelay = 50 * time.Millisecond
+
+// outlastStall repeats a step of Open that has timed out or missed a heartbeat, until Dialer.Timeout has passed. A command has
+// a shorter timeout than a dial, so a stall would otherwise fail Open only because it began after the handshake.
+func (c *Config) outlastStall(ctx context.Context, step func() error) error {
+	timeout := c.dialTimeout()
+	if c.Redis.Sentinel.MasterSet != "" {
+		timeout = max(timeout, c.Redis.Sentinel.Dialer.Timeout)
+	}
+	until := time.Now().Add(timeout)
+	err := step()
+	stalled := timedOut(err) || failedStep(err) == conn.StepHeartbeat
+	for stalled && err != nil && WorthWaiting(ctx, err) && time.Until(until) > stallRetryDelay && background.Pause(ctx, stallRetryDelay) == nil {
+		err = step()
+	}
+	return err
+}
+
+func timedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
 // diagnose adds the remedy to an error of Open.
 func diagnose(ctx context.Context, c *Config, err error) error {
 	switch {
@@ -38,6 +64,10 @@ func diagnose(ctx context.Context, c *Config, err error) error {
 			"for a drop-in client, pass these options to Open and call goredis.AttachTo or Client.Rueidis", err)
 	case errors.Is(err, tracking.ErrNoTracking), errors.Is(err, tracking.ErrCredentials):
 		return err // it has its remedy
+	}
+	if c.Redis.Sentinel.MasterSet != "" && c.Redis.AuthCredentialsFn != nil && reply.Is(err, reply.BadCredentials) {
+		return fmt.Errorf("%w; Options.Redis.AuthCredentialsFn takes the place of Sentinel.Username and Sentinel.Password: "+
+			"make it return the sentinels' credentials for their addresses", err)
 	}
 	if mismatch := tlsMismatch(ctx, c, err); mismatch != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w (%w)", mismatch, err)
@@ -114,7 +144,7 @@ func tlsMismatch(ctx context.Context, c *Config, failure error) error {
 		field, config = "Redis.Sentinel.TLSConfig", c.Redis.Sentinel.TLSConfig
 	}
 	hungUp := slices.ContainsFunc([]error{io.EOF, syscall.ECONNRESET, syscall.EPIPE, resp.ErrSyntax}, func(kind error) bool { return errors.Is(failure, kind) })
-	if c.Redis.DialCtxFn != nil || c.Redis.DialFn != nil || config == nil && !hungUp {
+	if c.customDial || config == nil && !hungUp {
 		return nil
 	}
 	for _, address := range addresses {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -15,22 +16,37 @@ import (
 )
 
 // NewCluster returns a source that asks the nodes of a Redis Cluster.
-func NewCluster(options Options) Source { return cluster{options} }
+func NewCluster(options Options) Source { return &cluster{Options: options} }
 
-type cluster struct{ Options }
+type cluster struct {
+	Options
+	quick bool // the last Discover succeeded, and a node has answered within Options.Timeout
+}
 
-func (cluster) Kind() Kind { return Cluster }
-func (cluster) Close()     {}
+func (*cluster) Kind() Kind { return Cluster }
+func (*cluster) Close()     {}
 
-func (c cluster) RedirectorOption(reachable []string) rueidis.ClientOption {
+func (c *cluster) RedirectorOption(reachable []string) rueidis.ClientOption {
 	option := withoutReplicas(c.Redis)
 	option.InitAddress = reachable
 	return option
 }
 
-// Discover asks one node after the other, until one knows slots with owners. The answer must name a known node, because another cluster
+// Discover opens a connection for each query. While nodes answer quickly, a silent one is skipped after Options.Timeout. Otherwise each
+// has Dialer.Timeout, because all handshakes may be slow.
+func (c *cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
+	timeout, began := c.Timeout, time.Now()
+	if !c.quick {
+		timeout = max(timeout, c.Redis.Dialer.Timeout)
+	}
+	view, err := c.discover(ctx, known, timeout)
+	c.quick = err == nil && (c.quick || time.Since(began) < c.Timeout)
+	return view, err
+}
+
+// discover asks one node after the other, until one knows slots with owners. The answer must name a known node, because another cluster
 // may have got the address. Only a configured address can lead to another cluster, and only if no known node answers.
-func (c cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
+func (c *cluster) discover(ctx context.Context, known []tracking.Node, timeout time.Duration) (tracking.Topology, error) {
 	var failures []error
 	var recreated tracking.Topology
 	asked := map[string]bool{"": true}
@@ -39,7 +55,7 @@ func (c cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.
 			continue
 		}
 		asked[address] = true
-		attempt, cancel := context.WithTimeout(ctx, c.Timeout)
+		attempt, cancel := context.WithTimeout(ctx, timeout)
 		view, err := tracking.AskTopology(attempt, ServerOption(c.Redis, address))
 		cancel()
 		switch {
@@ -67,7 +83,7 @@ func (c cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.
 }
 
 // NewUnknown returns a source for one address that has not answered yet. Its first reply decides between Name and Cluster.
-func NewUnknown(options Options) Source { return &unknown{cluster: cluster{options}} }
+func NewUnknown(options Options) Source { return &unknown{cluster: cluster{Options: options}} }
 
 type unknown struct {
 	cluster

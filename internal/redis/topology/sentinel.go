@@ -14,6 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -149,11 +150,8 @@ var (
 // query asks one sentinel. Its dial is bounded by the timeout of the sentinels' dialer, not by ctx.
 func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, error) {
 	if one.client == nil {
-		client, err := rueidis.NewClient(s.sentinelOption(one.address))
+		client, err := conn.NewClient(s.sentinelOption(one.address))
 		if err != nil {
-			if client != nil {
-				client.Close()
-			}
 			return sentinelView{}, err
 		}
 		one.client = client

@@ -1,0 +1,202 @@
+package conn
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+)
+
+type answer = func() (rueidis.AuthCredentials, error)
+
+// A tokenService is an AuthCredentialsFn that a test can change. It also collects the log.
+type tokenService struct {
+	answer atomic.Pointer[answer]
+	asked  atomic.Int32
+
+	mu  sync.Mutex
+	log bytes.Buffer
+}
+
+func (s *tokenService) say(a answer) { s.answer.Store(&a) }
+
+func (s *tokenService) Write(line []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.log.Write(line)
+}
+
+func (s *tokenService) logged(text string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return strings.Count(s.log.String(), text)
+}
+
+// serve returns an option that takes its credentials from s.
+func (s *tokenService) serve(option rueidis.ClientOption) rueidis.ClientOption {
+	option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+		s.asked.Add(1)
+		return (*s.answer.Load())()
+	}
+	option.ForceSingleClient, option.PipelineMultiplex, option.DisableRetry, option.DisableCache = true, -1, true, true
+	return ShareCredentials(option, Renewal{Logger: slog.New(slog.NewTextHandler(s, nil))})
+}
+
+func token(user, password string, life time.Duration) answer {
+	return func() (rueidis.AuthCredentials, error) {
+		return rueidis.AuthCredentials{Username: user, Password: password, RefreshAfter: time.Now().Add(life)}, nil
+	}
+}
+
+func newClient(t *testing.T, option rueidis.ClientOption) rueidis.Client {
+	t.Helper()
+	client, err := NewClient(option)
+	testutil.Check(t, err)
+	t.Cleanup(client.Close)
+	return client
+}
+
+// countAuth counts the AUTH commands with a password.
+func countAuth(route *memoryredis.Route, password string) *atomic.Int32 {
+	var n atomic.Int32
+	route.Observe(func(command []string) {
+		if command[0] == "AUTH" && command[len(command)-1] == password {
+			n.Add(1)
+		}
+	})
+	return &n
+}
+
+func TestClientsShareCredentialsAndOneRenewal(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		route.SetLatency(time.Millisecond)
+		var tokens tokenService
+		tokens.say(token("", "first", time.Minute))
+		option, renewed := tokens.serve(route.Option()), countAuth(route, "second")
+		burst(t.Context(), t, newGuard(t, "memory", func(o *Options) { o.Redis = option }).Client(), 3)
+		newClient(t, option)
+		if n := tokens.asked.Load(); n != 1 {
+			t.Errorf("%d requests for four connections, want 1", n)
+		}
+		tokens.say(token("", "second", time.Hour))
+		time.Sleep(2 * time.Minute)
+		if asked, sent := tokens.asked.Load(), renewed.Load(); asked != 2 || sent != 4 {
+			t.Errorf("%d requests and %d AUTH commands, want 2 and 4", asked, sent)
+		}
+	})
+}
+
+func TestFailedRenewalKeepsConnections(t *testing.T) {
+	for name, test := range map[string]struct {
+		answer answer
+		logged string
+	}{
+		"error": {func() (rueidis.AuthCredentials, error) { return rueidis.AuthCredentials{}, errors.New("503 for first") }, "503 for"},
+		"panic": {func() (rueidis.AuthCredentials, error) { panic("no vault") }, "no vault"},
+		"hang": {func() (rueidis.AuthCredentials, error) {
+			time.Sleep(50 * time.Second)
+			return rueidis.AuthCredentials{}, ErrSlowCredentials
+		}, "Dialer.Timeout"},
+		"RefreshAfter in the past": {token("", "first", -time.Hour), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T, route *memoryredis.Route) {
+				var tokens tokenService
+				var dials atomic.Int32
+				tokens.say(token("", "first", time.Second))
+				option, renewed := route.Option(), countAuth(route, "second")
+				option.DialCtxFn = slowDial(route, 0, &dials)
+				client := newClient(t, tokens.serve(option))
+				tokens.say(test.answer)
+				time.Sleep(20 * time.Second)
+				testutil.Check(t, setShared(t.Context(), client))
+				testutil.Check(t, within(t, 2*time.Second, func(ctx context.Context) error { return getExclusive(ctx, client) })) // a new connection
+				if asked, dialed := tokens.asked.Load(), dials.Load(); asked < 4 || asked > 26 || dialed != 2 {
+					t.Errorf("%d requests in 20 s and %d dials, want 4 to 26, and 2", asked, dialed)
+				}
+				if test.logged != "" && tokens.logged(test.logged) != 1 || tokens.logged("first") > 0 {
+					t.Errorf("the log must have %q once, and no password:\n%s", test.logged, &tokens.log)
+				}
+				tokens.say(token("", "second", time.Hour))
+				time.Sleep(10 * time.Second)
+				if n := renewed.Load(); n != 2 {
+					t.Errorf("%d connections have the new token, want 2", n)
+				}
+			})
+		})
+	}
+}
+
+func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		route.SetLatency(time.Millisecond)
+		var tokens tokenService
+		tokens.say(func() (rueidis.AuthCredentials, error) { return rueidis.AuthCredentials{Password: "once"}, nil })
+		client := newClient(t, tokens.serve(route.Option()))
+		burst(t.Context(), t, client, 3)
+		time.Sleep(time.Minute)
+		if n := tokens.asked.Load(); n != 4 {
+			t.Errorf("%d requests for 4 connections", n)
+		}
+
+		tokens.say(func() (rueidis.AuthCredentials, error) {
+			time.Sleep(30 * time.Second)
+			return rueidis.AuthCredentials{}, nil
+		})
+		route.Cut(memoryredis.All)
+		time.Sleep(3 * time.Second) // rueidis drops the broken connections
+		read := func(ctx context.Context) error { return getExclusive(ctx, client) }
+		if err := within(t, 300*time.Millisecond, read); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("an impatient caller got %v", err)
+		}
+		if err := within(t, 6*time.Second, read); !errors.Is(err, ErrSlowCredentials) {
+			t.Errorf("a patient caller got %v", err)
+		}
+	})
+}
+
+func TestRejectedCredentialsAreNotShared(t *testing.T) {
+	s := redistest.Start(t, redistest.Config{Users: []string{"u on >first ~* +@all"}})
+	var tokens tokenService
+	tokens.say(token("u", "first", time.Hour))
+	option := tokens.serve(s.ClientOption())
+	old := newClient(t, option)
+	s.Do(t, "ACL", "SETUSER", "u", "resetpass", ">second")
+	tokens.say(token("u", "second", time.Hour))
+	if _, err := NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+		t.Fatalf("with the revoked token: %v", err)
+	}
+	newClient(t, option)
+	newClient(t, option)
+	testutil.Check(t, setShared(t.Context(), old))
+	if n := tokens.asked.Load(); n != 2 {
+		t.Errorf("%d requests, want 2", n)
+	}
+}
+
+// rueidis ignores the reply to AUTH. The connection must not wait for the RefreshAfter of a token that Redis has rejected.
+func TestRejectedRenewalIsRepeated(t *testing.T) {
+	s := redistest.Start(t, redistest.Config{Users: []string{"u on >first ~* +@all", "v on >second ~* +@all"}})
+	var tokens tokenService
+	tokens.say(token("u", "first", time.Millisecond))
+	client := newClient(t, tokens.serve(s.ClientOption()))
+	tokens.say(token("v", "wrong", time.Hour))
+	testutil.Eventually(t, "the rejection is logged", func() bool { return tokens.logged("WRONGPASS") > 0 })
+	tokens.say(token("v", "second", time.Hour))
+	testutil.Eventually(t, "the connection has the new user", func() bool {
+		user, err := client.Do(t.Context(), client.B().AclWhoami().Build()).ToString()
+		testutil.Check(t, err)
+		return user == "v"
+	})
+}

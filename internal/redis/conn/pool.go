@@ -1,0 +1,248 @@
+package conn
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+const (
+	// maxExclusive is how many exclusive connections the commands with a LimitedKey use at once.
+	maxExclusive = 32
+
+	// idleConnections is how many exclusive connections stay open without traffic, unless ClientOption.BlockingPoolMinSize is set.
+	idleConnections = 4
+
+	// trimInterval is how long an exclusive connection must be unneeded before it is closed. It closes within two intervals.
+	trimInterval = 20 * time.Second
+)
+
+// A pool grows and shrinks rueidis's pool of exclusive connections. rueidis's own cleanup would block all users of its pool for one round
+// trip per closed connection, and would also close connections that steady traffic needs.
+type pool struct {
+	owner *connector
+	base  int32
+	slots chan struct{} // one for each running command with a LimitedKey
+
+	open atomic.Int32 // connections
+	busy atomic.Int32 // callers that hold a connection or wait for one
+	peak atomic.Int32 // of busy, since the last trim
+
+	mu      sync.Mutex
+	dials   int            // in the background; never fewer than waiting
+	waiting []chan<- lease // oldest first
+	timer   *time.Timer    // runs while open exceeds base
+}
+
+// A lease is the result of a dial. If that has failed, either err is set or the commands of redis fail.
+type lease struct {
+	redis   rueidis.DedicatedClient // nil if the connection is in rueidis's pool
+	release func()
+	err     error
+}
+
+// LimitedKey is the context key that marks the library's own commands, with any value but nil. Their exclusive connections are limited,
+// unlike those of a user's blocking commands. The commands must not really block, because they may have to share a connection.
+type LimitedKey struct{}
+
+// A pooledContext is for commands on an exclusive connection, which must exist.
+type pooledContext struct{ context.Context }
+
+func (p *pool) enter() {
+	for busy, peak := p.busy.Add(1), p.peak.Load(); busy > peak && !p.peak.CompareAndSwap(peak, busy); {
+		peak = p.peak.Load()
+	}
+}
+
+func (p *pool) leave() { p.busy.Add(-1) }
+
+// send sends commands on an exclusive connection, on the caller's goroutine.
+func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
+	c := p.owner
+	if c.single && ctx.Value(LimitedKey{}) != nil {
+		if !p.acquireSlot(ctx, len(commands)) {
+			if err := ctx.Err(); err != nil {
+				return FailAll(&DialError{err}, len(commands))
+			}
+			return c.DoMulti(ctx, p.forSharing(commands)...)
+		}
+		defer func() { <-p.slots }()
+	}
+	p.enter()
+	defer p.leave()
+	for {
+		results := sendOn(pooledContext{ctx}, c.Client, commands...)
+		switch {
+		case !unconnected(results):
+			return results
+		case c.ctx.Err() != nil:
+			return FailAll(rueidis.ErrClosing, len(commands))
+		}
+		l := p.await(ctx)
+		switch {
+		case l.err != nil && (c.ctx.Err() == nil || ctx.Err() != nil):
+			return FailAll(l.err, len(commands))
+		case l.redis == nil:
+			continue
+		}
+		if results = sendOn(ctx, l.redis, commands...); results[0].NonRedisError() == nil {
+			l.release()
+		} else {
+			go l.release() // it may wait for replies
+		}
+		if !unconnected(results) { // rueidis keeps only the latest error of all dials
+			return results
+		}
+	}
+}
+
+// acquireSlot waits until n commands may have an exclusive connection. Commands that can share one wait for a quarter of their time.
+func (p *pool) acquireSlot(ctx context.Context, n int) bool {
+	select {
+	case p.slots <- struct{}{}:
+		return true
+	default:
+	}
+	var share <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok && p.owner.mayShare(n) {
+		share = time.After(time.Until(deadline) / 4)
+	}
+	select {
+	case p.slots <- struct{}{}:
+		return true
+	case <-share:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// forSharing returns the commands without the flag that asks for an exclusive connection.
+func (p *pool) forSharing(commands []rueidis.Completed) []rueidis.Completed {
+	return lists.Map(commands, func(command rueidis.Completed) rueidis.Completed {
+		if parts := command.Commands(); command.IsBlock() {
+			return p.owner.B().Arbitrary(parts[0]).Args(parts[1:]...).Build()
+		}
+		return command
+	})
+}
+
+// Saturated reports whether a command with a LimitedKey would have to wait for an exclusive connection.
+func (p *Pinned) Saturated() bool {
+	if p == nil {
+		return false
+	}
+	redis, ok := p.current.Load().redis.(*connector)
+	return ok && len(redis.pool.slots) == maxExclusive
+}
+
+// await waits for a new connection. A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
+func (p *pool) await(ctx context.Context) lease {
+	turn := make(chan lease, 1)
+	p.mu.Lock()
+	if p.waiting = append(p.waiting, turn); p.dials < len(p.waiting) {
+		p.dials++
+		go p.dial()
+	}
+	p.mu.Unlock()
+	select {
+	case l := <-turn:
+		return l
+	case <-ctx.Done():
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.waiting, turn); i >= 0 {
+		p.waiting = slices.Delete(p.waiting, i, i+1)
+	} else {
+		go (<-turn).release()
+	}
+	return lease{err: &DialError{ctx.Err()}}
+}
+
+// dial gives a connection to the caller that has waited longest, or leaves it in the pool.
+func (p *pool) dial() {
+	c, l := p.owner, lease{release: func() {}}
+	if c.pipelining {
+		l.redis, l.release = c.Client.Dedicate()
+	} else if err := c.Client.Do(ownContext{context.Background()}, c.B().Ping().Build()).NonRedisError(); !isUnconnected(err) {
+		l.err = err // without pipelining, commands use a second pool, which only a command fills
+	}
+	p.mu.Lock()
+	p.dials--
+	wanted := len(p.waiting) > 0
+	if wanted {
+		p.waiting[0] <- l
+		p.waiting = p.waiting[1:]
+	}
+	p.mu.Unlock()
+	if !wanted {
+		l.release()
+	}
+}
+
+// dedicate takes a connection for the caller, who passes no context and so waits for the dial.
+func (p *pool) dedicate() (rueidis.DedicatedClient, func()) {
+	p.enter()
+	redis, release := p.owner.Client.Dedicate()
+	d := &dedicated{redis, sync.OnceFunc(p.leave)}
+	return d, func() {
+		release()
+		d.leave()
+	}
+}
+
+// A dedicated connection stops counting as busy when it is released or closed.
+type dedicated struct {
+	rueidis.DedicatedClient
+	leave func()
+}
+
+func (d *dedicated) Close() {
+	d.DedicatedClient.Close()
+	d.leave()
+}
+
+// opened counts a new connection.
+func (p *pool) opened() {
+	p.open.Add(1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.scheduleTrim()
+}
+
+// scheduleTrim starts the timer if there may be something to close. The caller holds mu.
+func (p *pool) scheduleTrim() {
+	if p.timer == nil && p.open.Load() > p.base && p.owner.ctx.Err() == nil {
+		p.timer = time.AfterFunc(trimInterval, p.trim)
+	}
+}
+
+// trim closes the connections beyond the base that the last interval has not needed.
+func (p *pool) trim() {
+	var closing sync.WaitGroup
+	for surplus := p.open.Load() - max(p.base, p.peak.Swap(p.busy.Load())); surplus > 0; surplus-- {
+		idle, _ := p.owner.Client.Dedicate()
+		closing.Go(idle.Close)
+	}
+	closing.Wait()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.timer = nil
+	p.scheduleTrim()
+}
+
+// close stops the timer, and reports whether dials are running.
+func (p *pool) close() (dialing bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+	return p.dials > 0
+}

@@ -1,0 +1,182 @@
+package conn
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// Renewal configures ShareCredentials. The zero value is ready.
+type Renewal struct {
+	MinBackoff, MaxBackoff time.Duration // between two renewals for one address; defaults 100 ms and 2 s
+	Logger                 *slog.Logger  // receives failed renewals; default none
+}
+
+// ShareCredentials returns an option whose connections share the results of AuthCredentialsFn, across all clients made from it.
+//
+//   - Connections to one address share credentials until their RefreshAfter. One call then renews them for all connections.
+//   - A renewal that fails, hangs or returns a RefreshAfter in the past is repeated with backoff. Meanwhile the old credentials remain
+//     in use, also for new connections. No renewal closes a connection.
+//   - Without a RefreshAfter, or after Redis has rejected the credentials, each dial calls the function.
+//   - A dial waits for the function only until its context ends, and at most for Dialer.Timeout.
+//
+// If the option already shares its credentials, the earlier call remains in effect.
+func ShareCredentials(option rueidis.ClientOption, renewal Renewal) rueidis.ClientOption {
+	if option.AuthCredentialsFn == nil {
+		return option
+	}
+	base := usercode.Redis(option)
+	all := &issuers{renewal: renewal, ask: base.AuthCredentialsFn, byAddress: make(map[string]*issuer)}
+	option.DialFn = nil
+	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		raw, err := Dial(ctx, target(base, address, dialer, secure))
+		if err != nil || sessionOf(raw.RemoteAddr()) != nil {
+			return raw, err
+		}
+		s := &session{Addr: raw.RemoteAddr(), issuer: all.join(address, raw.RemoteAddr(), dialer.Timeout)}
+		s.ctx, s.cancel = context.WithCancel(context.Background())
+		c := &sessionConn{raw, s}
+		if s.first, s.err = s.issuer.forDial(ctx); errors.Is(s.err, ErrSlowCredentials) {
+			_ = c.Close()
+			return nil, s.err
+		}
+		s.current.Store(s.first)
+		return c, nil // the handshake gets any other error from AuthCredentialsFn
+	}
+	option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+		if s := sessionOf(about.Address); s != nil {
+			return s.credentials()
+		}
+		return base.AuthCredentialsFn(about) // the dial function was replaced
+	}
+	return option
+}
+
+// issuers are the issuers of one option.
+type issuers struct {
+	renewal Renewal
+	ask     func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error)
+
+	mu        sync.Mutex
+	byAddress map[string]*issuer
+}
+
+// join returns the issuer for a new connection. AuthCredentialsFn receives the remote address, so each server behind a name has its own.
+func (all *issuers) join(address string, remote net.Addr, timeout time.Duration) *issuer {
+	key := fmt.Sprint(address, " ", remote)
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	s := all.byAddress[key]
+	if s == nil {
+		maps.DeleteFunc(all.byAddress, func(_ string, other *issuer) bool { return other.unused() })
+		s = &issuer{
+			ask: all.ask, address: address, remote: remote, timeout: cmp.Or(timeout, rueidis.DefaultDialTimeout),
+			logger:  cmp.Or(all.renewal.Logger, slog.New(slog.DiscardHandler)),
+			backoff: background.Backoff{Min: cmp.Or(all.renewal.MinBackoff, 100*time.Millisecond), Max: cmp.Or(all.renewal.MaxBackoff, 2*time.Second)},
+		}
+		all.byAddress[key] = s
+	}
+	s.sessions.Add(1)
+	return s
+}
+
+// A session is the credentials of one connection. It is also the connection's remote address, because rueidis tells AuthCredentialsFn
+// nothing else about a connection.
+type session struct {
+	net.Addr
+	issuer *issuer
+	ctx    context.Context // ends with the connection
+	cancel context.CancelFunc
+	ended  sync.Once
+
+	first   *grant // for the handshake
+	err     error  // why first is not valid
+	greeted atomic.Bool
+	current atomic.Pointer[grant] // the last that the connection was given
+}
+
+func sessionOf(address net.Addr) *session {
+	s, _ := address.(*session)
+	return s
+}
+
+// credentials is the connection's AuthCredentialsFn. The first call is for the handshake, and the others are renewals. A renewal never
+// fails, because rueidis would close the connection. If there is nothing new, it returns empty credentials, for which no AUTH is sent.
+func (s *session) credentials() (rueidis.AuthCredentials, error) {
+	var credentials rueidis.AuthCredentials
+	if !s.greeted.Swap(true) {
+		if s.err != nil {
+			return credentials, s.err
+		}
+		credentials = s.first.AuthCredentials
+	} else if latest, next := s.issuer.renew(s.ctx); latest == nil || latest.rejected.Load() || s.current.Swap(latest) == latest {
+		credentials.RefreshAfter = next
+	} else {
+		// rueidis ignores the reply to AUTH. So the connection asks again soon, in case the credentials were rejected.
+		credentials = latest.AuthCredentials
+		if credentials.RefreshAfter = time.Now().Add(s.issuer.backoff.Max); !next.IsZero() && next.Before(credentials.RefreshAfter) {
+			credentials.RefreshAfter = next
+		}
+	}
+	credentials.RefreshAfter = s.issuer.notTooSoon(credentials.RefreshAfter)
+	return credentials, nil
+}
+
+// Rejected reports that Redis has refused the credentials that AuthCredentialsFn last returned for a connection's remote address.
+func Rejected(remote net.Addr, refusal error) {
+	s := sessionOf(remote)
+	if s == nil || s.err != nil {
+		return
+	}
+	g := s.current.Load()
+	s.issuer.reject(g)
+	if g != s.first { // a failed handshake is reported by its dial
+		s.issuer.warn(s.ctx, refusal)
+	}
+}
+
+// A sessionConn is a connection with a session.
+type sessionConn struct {
+	net.Conn
+	session *session
+}
+
+func (c *sessionConn) RemoteAddr() net.Addr { return c.session }
+
+// Read watches for rejected credentials, which rueidis does not report to AuthCredentialsFn.
+func (c *sessionConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && b[0] == '-' {
+		line, _, _ := bytes.Cut(b[1:n], []byte("\r"))
+		if refusal := reply.HandshakeError(line); reply.Is(refusal, reply.BadCredentials) {
+			Rejected(c.session, refusal)
+		}
+	}
+	return n, err
+}
+
+// NetConn returns the connection below TLS. Closing it also ends the session.
+func (c *sessionConn) NetConn() net.Conn { return &sessionConn{belowTLS(c.Conn), c.session} }
+
+func (c *sessionConn) Close() error {
+	c.session.ended.Do(func() {
+		c.session.cancel()
+		c.session.issuer.sessions.Add(-1)
+	})
+	return c.Conn.Close()
+}
