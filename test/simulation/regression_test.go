@@ -199,6 +199,29 @@ var regressions = map[string]scenario{
 		{after: 60 * ms, do: get, key: 1}, {after: 60 * ms, do: warm, keys: 3}, {do: get},
 		{after: ms, do: get, bypass: nearcache.BypassRedis, repeat: 30, every: ms},
 	}},
+	"a read loads after a missed deletion and a refresh with a stale input": {
+		options: []string{"nested loader", "RemoteTimeout 200ms", "ServeStale", "RetryAfter", "RefreshAhead", "NegativeTTL"},
+		steps: []step{
+			{after: ms, do: getItem, node: everyNode}, {do: set}, {do: getItem, repeat: 6, every: 60 * ms}, {do: set, keys: 3},
+			{do: getItem, deadline: 100 * ms, cancel: true}, {after: 1100 * ms, do: invalidate, node: 1, deadline: 100 * ms},
+			{do: getItem, repeat: 6, every: 410 * ms}, {after: 20 * ms, do: getItem, node: everyNode, cache: 1, deadline: 100 * ms},
+			{after: 60 * ms, do: untrack, node: 1, cache: 1, lasts: 300 * ms}, {do: getItem, node: 1, cache: 1, repeat: 6},
+			{after: 60 * ms, do: getItem}, {after: 20 * ms, do: getItem, node: everyNode}, {after: 1100 * ms, do: getItem},
+			{do: getItem, node: everyNode, cache: 1, key: 1}, {after: 450 * ms, do: getItem, node: everyNode, deadline: 100 * ms},
+			{after: 60 * ms, do: getItem, node: everyNode}, {do: getItem, node: everyNode, repeat: 6, every: 60 * ms},
+			{do: getItem, node: 1, repeat: 2, every: 60 * ms}, {after: 60 * ms, do: untrack, node: 1, cache: 1, lasts: 1500 * ms},
+			{do: invalidate, cache: 1, key: 1}, {do: invalidate, deadline: 100 * ms},
+			{do: getItem, node: 1, cache: 1, deadline: 100 * ms, repeat: 2, every: 60 * ms}, {do: getItem, node: 1, key: 2, deadline: 100 * ms},
+		},
+	},
+	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
+		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
+		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
+	}},
+	"a refresh with a stale input does not start RetryAfter": {options: []string{"nested loader", "ServeStale", "RetryAfter", "RefreshAhead"}, steps: []step{
+		{do: get, cache: 1, repeat: 1, every: 200 * ms}, {after: 200 * ms, do: get}, {after: 1200 * ms, do: cutLink, lasts: 10 * ms},
+		{after: ms, do: get, cache: 1}, {after: 3 * ms, do: invalidate, node: 1}, {after: 280 * ms, do: get, cache: 1, bound: fresh},
+	}},
 }
 
 func TestRegressions(t *testing.T) {

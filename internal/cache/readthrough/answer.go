@@ -100,6 +100,9 @@ func (r *read[V]) maySteal(f *flight[V]) bool { return f.Data.stealable && !f.Da
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
 func (r *read[V]) retries(s *slot[V]) bool {
 	j := &s.flight.Data
+	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
+		return r.FailSafe.Peek(s.Hash).Value == nil
+	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
 		return !s.leads || r.ctx.Err() == nil && r.plan.priority != inflight.Background

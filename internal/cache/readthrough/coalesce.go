@@ -61,6 +61,7 @@ type outcome[V any] struct {
 	stored bool                // Redis accepted the loaded value
 
 	withoutTTL bool // a batch reads the TTL after it has published the outcome
+	backedOff  bool // err is the failure that FailSafe.RetryAfter remembers
 	wrongType  bool // the key holds no string, which fail-safe must not hide
 }
 

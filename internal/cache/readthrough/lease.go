@@ -89,12 +89,12 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
-	err := context.Cause(ctx)
+	var backoff error
 	if r.plan.foreground && r.FailSafe != nil {
-		err = cmp.Or(r.FailSafe.Peek(f.Key).Backoff, err)
+		backoff = r.FailSafe.Peek(f.Key).Backoff
 	}
-	if err != nil {
-		r.end(f, outcome[V]{err: err})
+	if err := cmp.Or(backoff, context.Cause(ctx)); err != nil {
+		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
 		return true
 	}
 	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))

@@ -86,7 +86,7 @@ func (r *read[V]) encode(a *attempt[V]) (result storable) {
 	if a.stale != nil {
 		r.Rejections.note(a.Key, "its loader read a stale value: "+a.stale.Reason.Error())
 		if r.plan.lease == toRefresh || r.plan.lease == toUpdate {
-			a.outcome = outcome[V]{err: r.staleInput(a.stale)}
+			a.outcome = outcome[V]{err: r.staleInput(a.stale), stale: a.stale} // the loader has not failed, so RetryAfter does not apply
 		}
 	}
 	if a.err != nil {
