@@ -21,6 +21,7 @@ type Route struct {
 	wires      map[*wire]struct{} // until the server has seen their end
 	latency    time.Duration
 	linkDelay  time.Duration
+	dataDelay  time.Duration
 	frozen     Connections
 	refused    Connections
 	dropPushes bool
@@ -83,6 +84,9 @@ func (r *Route) SetLatency(d time.Duration) { r.change(func() { r.latency = d })
 
 // DelayLinks adds d to the latency of what the server sends on links. Pushes and replies keep their order, so the guarantees must hold.
 func (r *Route) DelayLinks(d time.Duration) { r.change(func() { r.linkDelay = d }) }
+
+// DelayReplies adds d to the latency of what the server sends on data connections. So a push overtakes the reply of an earlier read.
+func (r *Route) DelayReplies(d time.Duration) { r.change(func() { r.dataDelay = d }) }
 
 // Freeze stops both directions of these connections and leaves them open. All others go on, and deliver what was held.
 func (r *Route) Freeze(kinds Connections) {
@@ -166,9 +170,9 @@ func (w *wire) send(data []byte, isPush bool) {
 	r := w.route
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delay := r.latency
+	delay := r.latency + r.dataDelay
 	if w.kind == Links {
-		delay += r.linkDelay
+		delay = r.latency + r.linkDelay
 	}
 	if !isPush || !r.dropPushes {
 		w.toClient.add(data, delay)

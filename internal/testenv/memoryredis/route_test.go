@@ -78,6 +78,12 @@ func TestRoute(t *testing.T) {
 			f.link.expect(t, '>', 50*ms)
 			f.link.expect(t, '+', 0)
 		},
+		"a push overtakes a delayed reply": func(t *testing.T, f fixture) {
+			f.route.DelayReplies(30 * ms)
+			f.data.send("SET k v")
+			f.link.expect(t, '>', 0)
+			f.data.expect(t, '+', 30*ms)
+		},
 		"a frozen connection delivers its commands after it was closed": func(t *testing.T, f fixture) {
 			f.route.Freeze(memoryredis.Data)
 			f.data.send("SET k v")
