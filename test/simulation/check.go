@@ -33,6 +33,7 @@ var guarantees = []guarantee{
 	{name: "Fresh", readers: bounding, ofRead: checkFresh},
 	{name: "Fence", readers: bounding, ofRead: checkFence},
 	{name: "read-your-writes", readers: bounding, ofRead: checkOwnWrites},
+	{name: "sessions read their writes", readers: bounding, ofRead: checkSession},
 	{name: "monotonic reads", readers: cacheReader | mirrorReader, ofRead: checkMonotonic},
 	{name: "no stale fill", readers: cacheReader | derivedReader, ofRead: checkFill},
 	{name: "deleted data stays deleted", readers: bounding, ofRead: checkDeleted},
@@ -45,9 +46,17 @@ var guarantees = []guarantee{
 	{name: "calls keep their deadline", readers: bounding, ofCall: checkDeadline},
 	{name: "stuck loads are abandoned", ofRead: checkAbandoned},
 	{name: "errors have a cause", ofRead: checkError},
+	{name: "errors of writes and fences have a cause", ofCall: checkCallError},
 	{name: "FailSafe answers", ofRead: checkFailSafe},
 	{name: "BypassRedis does not wait for Redis", ofRead: checkBypassRedis},
 	{name: "the later bypass holds", ofCall: checkBypassOrder},
+
+	// check_options.go
+	{name: "unstorable loads are not stored", ofRead: checkDiscarded},
+	{name: "absences expire", ofRead: checkAbsence},
+	{name: "LocalTTL limits L1", ofRead: checkLocalTTL},
+	{name: "FailReads fails reads", ofRead: checkFailReads},
+	{name: "readers get clones", ofRead: checkClone},
 
 	// check_cost.go
 	{name: "a read waits for few loads", ofRead: checkConvoy},

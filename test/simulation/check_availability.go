@@ -65,7 +65,7 @@ func (r *read) gaveUp() bool {
 // A load ends for its readers when its lease is released, which a stall delays.
 func (h *history) mayShare(r *read, l *load) bool {
 	reach := max(h.options.MaxStaleness, h.config.FailSafe.RetryAfter)
-	if l.node == r.node && h.affected(r.node, l.ended.at, r.began.at, freeze, freezeData) {
+	if l.node == r.node && h.affected(r.node, l.ended.at, r.began.at, dataStalls...) {
 		reach += 2 * h.options.RemoteTimeout
 	}
 	return l.overlaps(r.began.at-reach, r.ended.at)
@@ -75,7 +75,9 @@ func checkError(h *history, r *read) string {
 	from, to := r.began.at, r.ended.at
 	refusesStale := r.mayBeStrict() || r.bypassed&nearcache.BypassL1 != 0
 	loadFailed := slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
-		return (l.outcome != succeeded || l.staleInput && refusesStale) && h.mayShare(r, l)
+		// During RetryAfter, a read gets the failure only if it may not have the last good value, or cannot wait for it.
+		remembered := h.config.FailSafe.RetryAfter > 0 && l.outcome != succeeded && (refusesStale || r.cannotWait()) && h.mayShare(r, l)
+		return l.node == r.node && (remembered || (l.outcome != succeeded || l.staleInput && refusesStale) && h.waitedFor(r, l))
 	})
 	switch {
 	case r.err == nil, loadFailed, r.gaveUp():
@@ -83,6 +85,7 @@ func checkError(h *history, r *read) string {
 	case errors.Is(r.err, nearcache.ErrDisconnected) && h.options.OnDisconnect == nearcache.FailReads && h.affected(r.node, from, to, networkFaults...):
 	case errors.Is(r.err, nearcache.ErrUnavailable) && !h.sourced() && (r.bypassed&nearcache.BypassRedis != 0 || h.affected(r.node, from, to, redisFaults...)):
 	case (h.nested || h.recursive) && refusesStale && h.options.OnDisconnect == nearcache.ServeStale && errors.Is(r.err, nearcache.ErrDisconnected) &&
+		slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool { return l.node == r.node && h.waitedFor(r, l) }) &&
 		h.affected(r.node, from, to, with(networkFaults, untrack)...): // the loader's input was stale, which GetItem does not always report
 	default:
 		return "no fault explains that"
@@ -90,10 +93,30 @@ func checkError(h *history, r *read) string {
 	return ""
 }
 
+// checkCallError covers writes, fences and the start of a request. A write that fails guarantees little, so the other checks would not notice.
+func checkCallError(h *history, c *call) string {
+	fences := c.do == fence || c.do == request
+	during := func(kinds ...action) bool { return h.affected(everyNode, c.began.at, c.ended.at, kinds...) }
+	switch {
+	case c.err == nil, !fences && !slices.Contains(writeActions, c.do), !c.ended.before(h.end):
+	case c.deadline != 0 && c.took()+h.margin() >= c.deadline, during(with(redisFaults, reopenCache)...):
+	case fences && (!h.tracks() || during(untrack)):
+	case !fences && h.writeThrough && during(failSource, panicSource, hangSource):
+	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].loads, func(l *load) bool {
+		return l.caller == c && (l.outcome != succeeded || l.staleInput || during(untrack))
+	}):
+	case c.do == touch && errors.Is(c.err, nearcache.ErrNotFound):
+	case errors.Is(c.err, nearcache.ErrInvalidValue) && slices.ContainsFunc(c.items(), func(i item) bool { return !h.fits(i) }):
+	default:
+		return fmt.Sprintf("no fault explains the error %.200q", c.err)
+	}
+	return ""
+}
+
 // lastGood returns the first read that gave the node of r a last good value of the item, if nothing can have removed that value since.
 func (h *history) lastGood(r *read) *read {
 	t := h.items[r.item]
-	if h.config.FailSafe.MaxAge == 0 || !h.fits(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
+	if h.config.FailSafe.MaxAge <= r.ended.at || !h.fits(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
 		return nil
 	}
 	if !h.redis && h.affected(everyNode, 0, r.ended.at, cutBus) {

@@ -1,9 +1,13 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // origins returns the writes that can explain the answer of a read.
@@ -56,7 +60,7 @@ func (h *history) mayExpire(i item, from, to time.Duration) bool {
 
 // missed returns a write that the read had to see, and that had overwritten every origin of its answer. It returns nil if the answer is recent enough.
 func (h *history) missed(r *read, mustSee func(*write) bool) (missed *write) {
-	if r.err != nil {
+	if r.err != nil || h.lagged(r) {
 		return nil
 	}
 	writes := h.items[r.item].writes
@@ -125,18 +129,35 @@ func checkStaleness(h *history, r *read) string {
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.at < r.began.at-limit }))
 }
 
+// checkFresh also covers BypassL1, except that a Tagged still takes its generations from L1.
 func checkFresh(h *history, r *read) string {
-	if r.bound != fresh {
+	if r.bound != fresh && (r.skips&nearcache.BypassL1 == 0 || h.tagged) {
 		return ""
 	}
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(r.began) }))
 }
 
+// checkFence covers every read after a successful fence of its node.
 func checkFence(h *history, r *read) string {
-	if r.bound != afterFence || h.mayBeStale(r) {
+	if len(h.items[r.item].writes) == 1 || h.mayBeStale(r) {
 		return ""
 	}
-	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(r.fenced) }))
+	for _, c := range slices.Backward(h.calls) {
+		if c.do == fence && c.node == r.node && c.err == nil && c.ended.before(r.began) {
+			return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(c.began) }))
+		}
+	}
+	return ""
+}
+
+// checkSession covers the writes whose response the user had before the request. The bound replaces a slow fence, and says nothing about its last tick.
+func checkSession(h *history, r *read) string {
+	if r.bound != inSession || h.mayBeStale(r) {
+		return ""
+	}
+	return overwrittenBy(h.missed(r, func(w *write) bool {
+		return w.acked != never && w.binding != never && w.responded.before(r.requested) && w.acked.at != r.began.at-h.options.MaxStaleness
+	}))
 }
 
 func checkOwnWrites(h *history, r *read) string {
@@ -144,10 +165,11 @@ func checkOwnWrites(h *history, r *read) string {
 }
 
 // checkMonotonic covers reads without options on one node. While Redis is away a loader may show a commit whose invalidation is still to come, so with
-// a source the check needs a calm period.
+// a source the check needs a period in which only pushes were late.
 func checkMonotonic(h *history, r *read) string {
 	counts := func(r *read) bool { return r.ordinary() && r.err == nil && !h.mayBeStale(r) }
-	if !counts(r) || len(h.items[r.item].writes) == 1 || h.sourced() && !h.calm(0, r.ended.at) {
+	harmful := lists.Filter(disturbances, func(do action) bool { return do != delayPushes && do != freezeLink })
+	if !counts(r) || len(h.items[r.item].writes) == 1 || h.sourced() && h.affected(everyNode, 0, r.ended.at, harmful...) {
 		return ""
 	}
 	return h.goesBack(r, h.items[r.item].reads, func(earlier *read) bool {
@@ -191,20 +213,22 @@ func checkFill(h *history, r *read) string {
 // If it has missed the deletion, it needs the time to ask Redis: half of the read's deadline or of FailSafe.SoftTimeout.
 func checkDeleted(h *history, r *read) string {
 	limit := max(h.options.MaxStaleness, h.staleLimit(r))
-	away := func(s span) bool { return h.affected(r.node, s.began.at, s.ended.at, with(networkFaults, untrack)...) }
-	if !r.found || h.redis && !h.tracks() || away(r.span) {
+	deaf := func(s span) bool {
+		return h.redis && !h.tracks() || h.affected(r.node, s.began.at, s.ended.at, with(networkFaults, untrack)...)
+	}
+	if !r.found || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, cutBus)...) || r.bypassed&nearcache.BypassRedis != 0 && deaf(r.span) {
 		return ""
 	}
 	hurried := h.redis && slices.ContainsFunc([]time.Duration{r.deadline, h.config.FailSafe.SoftTimeout}, func(d time.Duration) bool { return d > 0 && d/2 < h.margin() })
 	return overwrittenBy(h.missed(r, func(w *write) bool {
-		return (w.do == remove || w.do == forget) && w.acked.at < r.began.at-limit && (!hurried || !away(w.span)) &&
+		return (w.do == remove || w.do == forget) && w.acked.at < r.began.at-limit && (!hurried || !deaf(w.span)) &&
 			!h.affected(everyNode, w.began.at, w.ended.at, fillRedis, reopenCache)
 	}))
 }
 
 // checkExpiry needs no push to arrive in time, because L1 and mirrors expire values themselves. A stalled reply makes them do so late.
 func checkExpiry(h *history, r *read) string {
-	if !r.found || r.garbled || h.mayBeStale(r) || h.touched(r.item) {
+	if !r.found || r.garbled {
 		return ""
 	}
 	var stored, end time.Duration
@@ -216,22 +240,46 @@ func checkExpiry(h *history, r *read) string {
 	} else {
 		return ""
 	}
+	end = h.afterTouches(r, stored, end)
 	// While a mirror reads a key again, after a gap or a lease, it keeps the previous state within the bound.
 	rereads := r.cache == mirrored && (h.affected(r.node, end, r.ended.at, freezeLink, cut, cutLink, untrack) || h.mayBeLeased(r.item, r))
-	if rereads || h.mayHaveNextTTL(r, stored, end) {
+	late := h.redis && !h.tracks() || h.affected(r.node, stored, r.ended.at, delayPushes, freezeLink)
+	nextTTL := h.mayHaveNextTTL(r, stored, end)
+	if rereads || late && nextTTL {
 		end += h.options.MaxStaleness
 	}
-	if r.began.at > end+h.margin() && !h.affected(everyNode, stored, r.ended.at, freeze, freezeData) {
+	if h.mayBeStale(r) {
+		if end += h.staleLimit(r) + h.config.FailSafe.MaxAge; nextTTL && h.config.FailSafe.MaxAge > 0 {
+			end += h.config.LocalTTL // no push corrects the TTL of a last good value
+		}
+	}
+	if r.began.at > end+h.margin() && !h.affected(everyNode, stored, r.ended.at, dataStalls...) {
 		return fmt.Sprintf("the value expired at %v", end)
 	}
 	return ""
 }
 
-// mayHaveNextTTL reports whether only the bound may limit a value that Redis held for a period. A fetch reads the TTL after the value, so it gets
-// the TTL of a write or a lease in between. That lasts until the push arrives.
+// afterTouches returns when a value expires that was stored for a period. A Touch that shortens the TTL is a write, which a read sees within its bound.
+func (h *history) afterTouches(r *read, stored, end time.Duration) time.Duration {
+	touches := h.touches(r.item)
+	for _, c := range touches {
+		touchedEnd := c.ended.at + cmp.Or(c.ttl, h.config.TTL) + h.config.StaleWhileRevalidate
+		switch {
+		case c.err != nil: // it may have gone on without its caller
+			end = max(end, touchedEnd+h.options.RemoteTimeout)
+		case len(touches) == 1 && c.cache == r.cache && c.began.at > stored+h.leaseTTL() && !h.mayBeStale(r):
+			end = max(touchedEnd, c.ended.at+h.options.MaxStaleness)
+		default:
+			end = max(end, touchedEnd)
+		}
+	}
+	return end
+}
+
+// mayHaveNextTTL reports whether a value that Redis held for a period may have another TTL on a node. A fetch reads the TTL after the value, so it
+// gets the TTL of a write or a lease in between. That lasts until the push arrives.
 func (h *history) mayHaveNextTTL(r *read, from, to time.Duration) bool {
 	t, to := h.items[r.item], to+h.margin()
-	late := h.redis && !h.tracks() || h.affected(r.node, from, r.ended.at, delayPushes, freezeLink)
-	return late && (slices.ContainsFunc(t.writes[1:], func(w *write) bool { return w.version != r.value.Version && w.overlaps(from, to) }) ||
-		slices.ContainsFunc(t.loads, func(l *load) bool { return l != h.loadOf(r) && l.overlaps(from, to) }))
+	return slices.ContainsFunc(t.writes[1:], func(w *write) bool { return w.version != r.value.Version && w.overlaps(from, to) }) ||
+		slices.ContainsFunc(t.loads, func(l *load) bool { return l != h.loadOf(r) && l.overlaps(from, to) })
 }

@@ -316,7 +316,7 @@ func (h *history) keptBy(r *read) time.Duration {
 	switch stored := r.ended.at + h.margin(); {
 	case !batched:
 		return r.ended.at
-	case h.affected(r.node, r.ended.at, stored, freeze, freezeData):
+	case h.affected(r.node, r.ended.at, stored, dataStalls...):
 		return stored + h.options.RemoteTimeout
 	default:
 		return stored

@@ -32,7 +32,7 @@ func (h *history) anyLeased(r *read) bool {
 // First it rests for ten times as long as its last scan took, which a stall prolongs by up to RemoteTimeout.
 func (h *history) overfilled(r *read) bool {
 	from := r.began.at - h.options.MaxStaleness/2
-	if rested := from - 10*h.options.RemoteTimeout; h.affected(r.node, rested, r.ended.at, freeze, freezeData) {
+	if rested := from - 10*h.options.RemoteTimeout; h.affected(r.node, rested, r.ended.at, dataStalls...) {
 		from = rested
 	}
 	return h.affected(r.node, from, r.ended.at, overfillMirror)
@@ -92,7 +92,7 @@ func (h *history) mayWait(r *read) bool {
 	return r.strict() || r.inner || !h.calm(from, to) || h.overfilled(r) || h.anyLeased(r) || slices.ContainsFunc(h.calls, func(c *call) bool {
 		writes := c.cache == mirrored && slices.Contains(writeActions, c.do)
 		pending := writes && c.err != nil && c.overlaps(from-h.leaseTTL(), to)
-		return c.node == r.node && (pending || (writes || c.do == fence) && c.overlaps(from-h.margin(), to))
+		return c.node == r.node && (pending || (writes || c.do == fence || c.do == request) && c.overlaps(from-h.margin(), to))
 	})
 }
 

@@ -71,22 +71,36 @@ var mutants = map[string]mutant{
 		returnFirst(1),
 	},
 	"read-your-writes":           {overwritten(step{do: invalidate}, 5*ms), returnFirst(1)},
+	"sessions read their writes": {scenario{append(losingPushes(step{}).options, "session"), losingPushes(step{after: 5 * ms, do: get, bound: inSession}).steps}, nil},
 	"monotonic reads":            {overwritten(step{do: set, node: 1}, 5*ms, "no loader"), returnFirst(2)},
 	"deleted data stays deleted": {overwritten(step{do: remove, node: 1}, 1100*ms, "FailSafe"), returnFirst(1)},
 	"values expire":              {repeated(1100 * ms), returnFirst(3)},
 
-	"nodes start and recover":             {scenario{}, func(h *history, _ []*read) { h.refusals = []error{nearcache.ErrNoTracking} }},
-	"calls do not panic":                  {repeated(0), func(_ *history, reads []*read) { _ = reads[0].survive(func() error { panic("broken") }) }},
-	"calls return":                        {repeated(0), func(_ *history, reads []*read) { reads[0].ended = never }},
-	"calls keep their deadline":           {scenario{steps: []step{{do: get, deadline: 20 * ms}}}, slowRead(0)},
-	"stuck loads are abandoned":           {repeated(0), func(h *history, _ []*read) { h.loads[0].outcome = stuck }},
-	"errors have a cause":                 {repeated(0), func(_ *history, reads []*read) { reads[0].err = errors.New("no cause") }},
-	"FailSafe answers":                    {repeated(60*ms, "FailSafe"), func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource }},
-	"BypassRedis does not wait for Redis": {scenario{steps: []step{{do: get, bypass: nearcache.BypassRedis}}}, slowRead(0)},
+	"nodes start and recover":                  {scenario{}, func(h *history, _ []*read) { h.refusals = []error{nearcache.ErrNoTracking} }},
+	"calls do not panic":                       {repeated(0), func(_ *history, reads []*read) { _ = reads[0].survive(func() error { panic("broken") }) }},
+	"calls return":                             {repeated(0), func(_ *history, reads []*read) { reads[0].ended = never }},
+	"calls keep their deadline":                {scenario{steps: []step{{do: get, deadline: 20 * ms}}}, slowRead(0)},
+	"stuck loads are abandoned":                {repeated(0), func(h *history, _ []*read) { h.loads[0].outcome = stuck }},
+	"errors have a cause":                      {repeated(0), func(_ *history, reads []*read) { reads[0].err = errors.New("no cause") }},
+	"errors of writes and fences have a cause": {scenario{steps: []step{{do: invalidate}}}, func(h *history, _ []*read) { h.calls[0].err = nearcache.ErrPending }},
+	"FailSafe answers":                         {repeated(60*ms, "FailSafe"), func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource }},
+	"BypassRedis does not wait for Redis":      {scenario{steps: []step{{do: get, bypass: nearcache.BypassRedis}}}, slowRead(0)},
 	"the later bypass holds": {
 		scenario{steps: []step{{do: bypassFleet, bypass: nearcache.BypassL1, lasts: 50 * ms}}},
 		func(h *history, _ []*read) { h.calls[1].bypassed = nearcache.BypassL1 },
 	},
+
+	"unstorable loads are not stored": {repeated(60 * ms), func(h *history, _ []*read) { h.loads[0].staleInput = true }},
+	"absences expire": {
+		scenario{options: []string{"NegativeTTL"}, steps: []step{{do: get, key: absentKey, repeat: 1, every: 1100 * ms}}},
+		func(h *history, _ []*read) { h.config.NegativeTTL = time.Second },
+	},
+	"LocalTTL limits L1": {repeated(450 * ms), func(h *history, _ []*read) { h.config.LocalTTL = 300 * ms }},
+	"FailReads fails reads": {
+		scenario{steps: []step{{do: cutLink, lasts: 300 * ms}, {after: 60 * ms, do: get}}},
+		func(h *history, _ []*read) { h.options.OnDisconnect = nearcache.FailReads },
+	},
+	"readers get clones": {repeated(0, "Clone"), func(_ *history, reads []*read) { reads[1].value.Copy = false }},
 
 	"a read waits for few loads": {repeated(60 * ms), repeatLoad},
 	"one load per key":           {repeated(60 * ms), repeatLoad},
@@ -165,6 +179,30 @@ var nearMisses = []struct {
 	{"no time to ask, and no missed deletion", "deleted data stays deleted", cacheReader, mutant{
 		scenario{options: []string{"FailSafe"}, steps: []step{{do: get}, {after: 100 * ms, do: remove, node: 1}, {after: 8000 * ms, do: get, deadline: ms}}},
 		func(_ *history, reads []*read) { reads[1].answer, reads[1].err = reads[0].answer, nil },
+	}},
+	{"a missed deletion, while only the link is down", "deleted data stays deleted", cacheReader, mutant{
+		scenario{options: []string{"FailSafe"}, steps: []step{{do: get}, {after: 100 * ms, do: cutLink, lasts: 3000 * ms}, {do: remove, node: 1}, {after: 1100 * ms, do: get}}},
+		returnFirst(1),
+	}},
+	{"a last good value past MaxAge", "values expire", cacheReader, mutant{
+		scenario{options: []string{"FailSafe"}, steps: []step{{do: get}, {after: 3200 * ms, do: failSource, lasts: 300 * ms}, {do: getItem}}},
+		func(h *history, _ []*read) { h.config.FailSafe.MaxAge = time.Second },
+	}},
+	{"past the TTL of a Touch", "values expire", cacheReader, mutant{
+		scenario{options: []string{"TTL 1m"}, steps: []step{{do: get}, {after: 2000 * ms, do: touch, ttl: shortTTL}, {after: 1100 * ms, do: get}}},
+		returnFirst(1),
+	}},
+	{"the load of a read with NoStore", "unstorable loads are not stored", cacheReader, mutant{
+		scenario{steps: []step{{do: get, bypass: nearcache.NoStore}, {do: get}}},
+		returnFirst(1),
+	}},
+	{"a load of a lagging source", "unstorable loads are not stored", cacheReader, mutant{
+		scenario{options: []string{"SourceLag"}, steps: []step{{do: invalidate}, {after: 5 * ms, do: get, repeat: 1, every: 200 * ms}}},
+		returnFirst(1),
+	}},
+	{"BypassL1", "Fresh", cacheReader, mutant{
+		scenario{steps: []step{{do: get}, {after: 100 * ms, do: invalidate, node: 1}, {after: 5 * ms, do: get, bypass: nearcache.BypassL1}}},
+		returnFirst(1),
 	}},
 	{"an absence, well after the expiry", "L1 answers repeated reads", cacheReader, mutant{
 		scenario{options: []string{"no loader", "NegativeTTL"}, steps: []step{{do: get}, {after: 2200 * ms, do: get, repeat: 1, every: 200 * ms}}},

@@ -3,7 +3,7 @@
 //
 // A run has four stages:
 //
-//  1. A seed generates a scenario (generate.go): options (options.go) and steps (scenario.go).
+//  1. A seed generates a scenario (generate.go, generate_race.go): options (options.go) and steps (scenario.go).
 //  2. A world (world.go) executes the steps in a testing/synctest bubble, and records what happens in a history (history.go).
 //  3. The checker (check.go) applies every guarantee to the history.
 //  4. A violation fails the test, unless it has the signature of an expected failure (expected_test.go). rapid then shrinks the scenario.
@@ -13,6 +13,8 @@
 //
 // A seed fixes the scenario, but not the order of goroutines within one instant, and not the random choices of the library. So a check must hold in
 // every order, and a failure may need several runs to show again.
+//
+// The command in the folder planted measures how soon these stages find faults that it plants in the library.
 //
 // The oracle of package chaos orders events by clock readings. In virtual time many events share one reading, so the history numbers them instead.
 package simulation

@@ -10,8 +10,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
-// pushDelay is below every MaxStaleness, so the link stays up.
-const pushDelay = 150 * ms
+const (
+	// pushDelay is below every MaxStaleness, so the link stays up.
+	pushDelay = 150 * ms
+	// replyDelay lets several round trips fit into every RemoteTimeout.
+	replyDelay = 30 * ms
+)
 
 // happen applies a fault or an operator action, and undoes it after step.lasts. Of two that overlap, the first to end undoes both.
 func (w *world) happen(s step) {
@@ -28,6 +32,8 @@ func (w *world) happen(s step) {
 	switch s.do {
 	case delayPushes:
 		hold(n.id, func() { n.route.DelayLinks(pushDelay) }, func() { n.route.DelayLinks(0) })
+	case delayReplies:
+		hold(n.id, func() { n.route.DelayReplies(replyDelay) }, func() { n.route.DelayReplies(0) })
 	case dropPushes:
 		hold(n.id, func() { n.route.DropPushes(true) }, func() { n.route.DropPushes(false) })
 	case freeze, freezeLink, freezeData:
@@ -42,7 +48,7 @@ func (w *world) happen(s step) {
 		hold(everyNode, func() { _, _ = w.redisServer.Do("SET", oversizedKey, "1") }, func() { _, _ = w.redisServer.Do("DEL", oversizedKey) })
 	case cutBus:
 		hold(everyNode, w.network.Disconnect, w.network.Connect)
-	case slowSource, failSource, panicSource, hangSource:
+	case slowSource, failSource, failInputs, panicSource, hangSource:
 		hold(everyNode, func() { w.record(func(moment) { w.source.fault = s.do }) }, func() { w.record(func(moment) { w.source.fault = "" }) })
 	case stickLoader:
 		w.record(func(moment) { w.source.sticks = &s })

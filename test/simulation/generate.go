@@ -13,13 +13,17 @@ import (
 var scenarios = rapid.Custom(func(t *rapid.T) scenario {
 	options := drawOptions(t)
 	style := drawStyle(t, settingsOf(options))
-	episodes := rapid.SliceOfN(rapid.Custom(style.episode), 1, 4).Draw(t, "episodes")
+	episode := style.episode
+	if style.races {
+		episode = style.race
+	}
+	episodes := rapid.SliceOfN(rapid.Custom(episode), 1, 4).Draw(t, "episodes")
 	return scenario{options, slices.Concat(episodes...)}
 })
 
-// draw picks one of the choices. Shrinking moves toward the first. rapid favors both ends of a range, so both stand for the first choice.
+// draw picks one of the choices. Shrinking moves toward the first. rapid favors both ends of a range, so the range spans the choices many times.
 func draw[T any](t *rapid.T, choices ...T) T {
-	return choices[rapid.IntRange(0, len(choices)).Draw(t, "choice")%len(choices)]
+	return choices[rapid.IntRange(0, 16*len(choices)).Draw(t, "choice")%len(choices)]
 }
 
 func oneIn(t *rapid.T, n int) bool { return draw(t, append(make([]bool, n-1), true)...) }
@@ -49,6 +53,7 @@ type style struct {
 	key, batch            int
 	focus                 int  // the cache of most steps
 	oneTick               bool // all steps of an episode share one reading of the clock
+	races                 bool // the episodes are races: see generate_race.go
 }
 
 // largeBatch makes keys share the hash stripes of L1. One such read costs as much as a whole run.
@@ -60,7 +65,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 		events = append(events, cutBus, cutBus, bypassByClock)
 	}
 	if s.redis {
-		events = slices.Concat([]action{delayPushes, freeze, cut, untrack, delayPushes, freeze, cut, cutLink, freezeLink, freezeData, fillRedis, flushRedis}, events)
+		events = slices.Concat([]action{delayPushes, freeze, cut, untrack, delayPushes, freeze, cut, cutLink, freezeLink, freezeData, delayReplies, fillRedis, flushRedis}, events)
 	}
 	// Some options matter only when something goes wrong.
 	batches := append(slices.Repeat([]int{hotKeys, 12}, 12), largeBatch)
@@ -72,7 +77,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 		batches = []int{hotKeys, 12}
 	}
 	if s.nested {
-		events = append(events, slices.Repeat([]action{delayPushes}, 8)...)
+		events = append(events, slices.Repeat([]action{delayPushes, delayPushes, delayPushes, failInputs}, 3)...)
 	}
 	bypasses := []nearcache.Bypass{0, nearcache.BypassRedis, nearcache.BypassRedis, nearcache.BypassL1, nearcache.NoStore, nearcache.BypassL1 | nearcache.NoStore}
 	writes, focus := with(writeActions, set, remove), 0
@@ -99,10 +104,31 @@ func drawStyle(t *rapid.T, s *settings) style {
 		level := draw(t, 1, 2, 2, maxLevel)
 		drawn.levels, drawn.batch = []int{level, level, level, draw(t, 0, 1, 2), 0}, min(drawn.batch, 12)
 	}
-	if drawn.oneTick = oneIn(t, 3) && s.latency == 0; drawn.oneTick { // only strict reads can tell the order within a tick
+	if s.sessions {
+		drawn.bounds = append(drawn.bounds, inSession, inSession)
+	}
+	if drawn.races = draw(t, false, true, true); drawn.races {
+		drawn.writes = append(drawn.writes, s.typicalWrites(focus)...)
+		drawn.bounds, drawn.batch = append(drawn.bounds, draw(t, fresh, "", afterFence, bounded)), hotKeys
+	} else if drawn.oneTick = oneIn(t, 2) && s.latency == 0; drawn.oneTick { // only strict reads can tell the order within a tick
 		drawn.events, drawn.bounds = append(drawn.events, delayPushes), append(drawn.bounds, fresh, fresh, afterFence)
 	}
 	return drawn
+}
+
+// typicalWrites returns the writes that the options treat in a way of their own.
+func (s *settings) typicalWrites(cache int) []action {
+	writes := []action{invalidate}
+	if s = s.of(cache); !s.sourced() || s.writeThrough {
+		writes = append(writes, set, set)
+	}
+	if s.tagged {
+		writes = append(writes, invalidateTag, invalidateTag)
+	}
+	if s.config.FailSafe.MaxAge > 0 {
+		writes = append(writes, remove, remove)
+	}
+	return writes
 }
 
 // episode generates steps that aim at one node: reads that fill its caches, events, reads and writes during the events, and reads afterwards.
@@ -114,13 +140,7 @@ func (s style) episode(t *rapid.T) []step {
 		if oneIn(t, 3) {
 			continue
 		}
-		e := step{after: draw(t, 0, 60*ms, 60*ms, 450*ms, 2200*ms), do: do, node: node, cache: s.cache(t), lasts: draw(t, 1500*ms, 300*ms, 3000*ms, 50*ms, 0)}
-		if do == bypassCache || do == bypassFleet || do == bypassByClock {
-			e.bypass = draw(t, nearcache.BypassL1, nearcache.BypassRedis, nearcache.NoStore)
-		}
-		if do == reopenCache {
-			e.level = draw(t, 0, draw(t, s.levels...))
-		}
+		e := s.event(t, do, node)
 		steps, lasts = append(steps, e), e.lasts
 	}
 	during := s.traffic(t, node, 1, 6)
@@ -138,6 +158,17 @@ func (s style) episode(t *rapid.T) []step {
 		}
 	}
 	return steps
+}
+
+func (s style) event(t *rapid.T, do action, node int) step {
+	e := step{after: draw(t, 0, 60*ms, 60*ms, 450*ms, 2200*ms), do: do, node: node, cache: s.cache(t), lasts: draw(t, 1500*ms, 300*ms, 3000*ms, 50*ms, 0)}
+	if do == bypassCache || do == bypassFleet || do == bypassByClock {
+		e.bypass = draw(t, nearcache.BypassL1, nearcache.BypassRedis, nearcache.NoStore)
+	}
+	if do == reopenCache {
+		e.level = draw(t, 0, draw(t, s.levels...))
+	}
+	return e
 }
 
 // traffic generates reads and writes. A write is usually followed by a read.
@@ -194,6 +225,9 @@ func (s style) write(t *rapid.T, pause time.Duration, node int) step {
 	}
 	if st.do == set || st.do == update || st.do == touch {
 		st.ttl = draw(t, 0, 0, shortTTL)
+	}
+	if st.thenRead = oneIn(t, 3); st.thenRead {
+		st.level = draw(t, s.levels...)
 	}
 	return st
 }

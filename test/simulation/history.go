@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A moment is a point in a run. The order tells apart moments with the same virtual time.
@@ -64,8 +65,8 @@ type call struct {
 	step
 	span
 	err      error
-	bypassed nearcache.Bypass // what the read option and the cache's setting skip
-	fenced   moment           // when a fence began that succeeded just before the read; zero if there is none
+	bypassed nearcache.Bypass // what the read option and the cache's setting may have skipped
+	skips    nearcache.Bypass // what they have certainly skipped
 	inner    bool             // a loader or a computation made the call
 	within   *computation     // the computation that made the call, or nil
 	count    int              // the result of Mirror.Len
@@ -74,6 +75,9 @@ type call struct {
 	panicked string           // the value and the stack
 	reads    []*read
 	writes   []*write
+
+	requested moment // when the request of a read began, if its Guard reported no error; otherwise zero
+	responded moment // when the user got the response of a write
 }
 
 // A reader is what answers a call.
@@ -142,8 +146,9 @@ type load struct {
 	node, cache int
 	caller      *call // whose context values it carries, or nil
 	outcome     outcome
-	staleInput  bool         // its own read returned a stale value
-	rows        map[item]row // what it read of each item that it was asked for
+	staleInput  bool            // its own read returned a stale value
+	rows        map[item]row    // what it read of each item that it was asked for
+	behind      map[item]*write // the commits that a lagging source has hidden from it
 }
 
 // wanted returns when the load was asked for. If Redis did not answer then, the load takes no lease, however long it has waited for its turn.
@@ -180,7 +185,8 @@ type event struct {
 
 // Groups of events.
 var (
-	stalls        = []action{delayPushes, freeze, freezeLink, freezeData}
+	dataStalls    = []action{freeze, freezeData, delayReplies}
+	stalls        = with(dataStalls, delayPushes, freezeLink)
 	networkFaults = with(stalls, cut, cutLink, cutBus)
 	redisFaults   = with(networkFaults, fillRedis, refusal)
 	wideWrites    = []action{invalidateTag, invalidatePrefix, clearCache} // they evict items that did not change
@@ -194,8 +200,8 @@ func with(group []action, more ...action) []action { return slices.Concat(group,
 func (h *history) margin() time.Duration { return 10*ms + 20*h.latency }
 
 // aftermath is how long a fault may show after its end: dials time out, the link backs off for up to 2 s, and orphaned leases expire.
-func (h *history) aftermath() time.Duration {
-	return 2*h.options.RemoteTimeout + 2*time.Second + h.leaseTTL()
+func (s *settings) aftermath() time.Duration {
+	return 2*s.options.RemoteTimeout + 2*time.Second + s.leaseTTL()
 }
 
 // affected reports whether one of these events, or its aftermath, touches a node within a period. everyNode asks about all nodes.
@@ -237,7 +243,9 @@ func (h *history) fits(i item) bool { return h.config.MaxValueBytes == 0 || i.ke
 // shared reports whether the load is one that readers share. The others serve one reader who stores nothing.
 func (l *load) shared() bool { return l.caller == nil || l.caller.stores() }
 
-func (c *call) stores() bool { return c.bypassed&(nearcache.BypassRedis|nearcache.NoStore) == 0 }
+const storeless = nearcache.BypassRedis | nearcache.NoStore
+
+func (c *call) stores() bool { return c.bypassed&storeless == 0 }
 
 // cannotWait reports whether a read must do with what its node holds.
 func (c *call) cannotWait() bool { return c.bypassed&nearcache.BypassRedis != 0 || c.left }
@@ -256,19 +264,19 @@ func (c *call) mayBeStrict() bool {
 }
 
 // ttl returns the shortest and the longest TTL of a value that is stored without a TTL option.
-func (h *history) ttl() (shortest, longest time.Duration) {
-	longest = h.config.TTL
-	if h.config.Entry != nil {
+func (s *settings) ttl() (shortest, longest time.Duration) {
+	longest = s.config.TTL
+	if s.config.Entry != nil {
 		longest = tokenTTL
 	}
-	return h.jittered(longest), longest
+	return s.jittered(longest), longest
 }
 
 // expiry is when a value ends under the option Until.
 func (h *history) expiry(v value) time.Duration { return time.Unix(0, v.Expires).Sub(h.start) }
 
-func (h *history) jittered(ttl time.Duration) time.Duration {
-	return time.Duration(float64(ttl) * (1 - h.config.Jitter))
+func (s *settings) jittered(ttl time.Duration) time.Duration {
+	return time.Duration(float64(ttl) * (1 - s.config.Jitter))
 }
 
 // loadOf returns the load that produced the value of a read, or nil.
@@ -279,6 +287,15 @@ func (h *history) loadOf(r *read) *load {
 	return h.loads[r.value.Load-1]
 }
 
-func (h *history) touched(i item) bool {
-	return slices.ContainsFunc(h.calls, func(c *call) bool { return c.do == touch && c.key == i.key })
+// lagged reports whether the answer of a read may come from a load that missed a commit. Only checkDiscarded judges those.
+func (h *history) lagged(r *read) bool {
+	return h.config.SourceLag > 0 && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		return l.behind[r.item] != nil && (l == h.loadOf(r) || !r.found && !l.rows[r.item].exists && l.began.before(r.ended))
+	})
 }
+
+func (h *history) touches(i item) []*call {
+	return lists.Filter(h.calls, func(c *call) bool { return c.do == touch && c.key == i.key })
+}
+
+func (h *history) touched(i item) bool { return len(h.touches(i)) > 0 }

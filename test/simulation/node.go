@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/session"
 )
 
 // A node is one process of the fleet.
@@ -22,6 +23,7 @@ type node struct {
 	route     *memoryredis.Route
 	bus       *broadcast.Bus // nil without one
 	client    *nearcache.Client
+	guard     *session.Guard // nil without the option
 	caches    [len(cacheNames)]atomic.Pointer[cache]
 	derived   [2]atomic.Pointer[derived.Cache[derivation, int]]
 	mirror    atomic.Pointer[watchedMirror]
@@ -84,6 +86,9 @@ func (w *world) openNode(id int) (err error) {
 	err = errors.Join(w.openCache(n, 0), w.openCache(n, 1))
 	if w.mirrors {
 		err = errors.Join(err, w.of(mirrored).openCache(n, mirrored))
+	}
+	if w.sessions {
+		err = errors.Join(err, n.openGuard())
 	}
 	if w.derives {
 		err = errors.Join(err, w.openDerived(n, 0), w.openDerived(n, 1))

@@ -28,6 +28,8 @@ type settings struct {
 	nested                  bool // the loader of the second cache reads the first cache
 	recursive               bool // the loader of a hot key also reads another key of its own cache
 	writeThrough            bool
+	uneven                  bool // every second query takes three times as long, so later ones overtake it
+	sessions                bool
 
 	derives, mirrors bool
 	mirrorStaleLimit time.Duration
@@ -121,6 +123,7 @@ var dimensions = []dimension{
 		{"loads take 40ms", 3, func(s *settings) { s.loadTime = 40 * ms }},
 		{"loads take no time", 1, func(*settings) {}},
 	},
+	toggle("uneven source", 3, func(s *settings) { s.uneven = true }),
 	{
 		{"MaxStaleness 1s", 2, func(s *settings) { s.options.MaxStaleness = time.Second }},
 		{"MaxStaleness 400ms", 1, func(s *settings) { s.options.MaxStaleness = 400 * ms }},
@@ -154,6 +157,7 @@ var dimensions = []dimension{
 		{"SoftTimeout", 1, func(s *settings) { s.config.FailSafe = nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 50 * ms} }},
 		{"RetryAfter", 1, func(s *settings) { s.config.FailSafe = nearcache.FailSafe{MaxAge: time.Hour, RetryAfter: 300 * ms} }},
 	},
+	toggle("MaxAge 1s", 4, func(s *settings) { s.config.FailSafe.MaxAge = min(s.config.FailSafe.MaxAge, time.Second) }),
 	toggle("Until", 3, func(s *settings) {
 		s.config.Entry = func(_ string, v value) nearcache.EntryOptions { return nearcache.Until(time.Unix(0, v.Expires)) }
 	}),
@@ -164,13 +168,14 @@ var dimensions = []dimension{
 	toggle("LocalTTL", 4, func(s *settings) { s.config.LocalTTL = 300 * ms }),
 	toggle("Jitter", 5, func(s *settings) { s.config.Jitter = 0.2 }),
 	toggle("Store and Remove", 3, func(s *settings) { s.writeThrough = true }),
-	toggle("SourceLag", 6, func(s *settings) { s.config.SourceLag = 100 * ms }),
+	toggle("SourceLag", 4, func(s *settings) { s.config.SourceLag = 100 * ms }),
 	toggle("Shadow", 8, func(s *settings) { s.config.Shadow.SampleRate = 1 }),
 	toggle("MaxValueBytes", 6, func(s *settings) { s.config.MaxValueBytes = len(padding) }),
 	toggle("MaxConcurrentLoads", 4, func(s *settings) { s.config.MaxConcurrentLoads = 1 }),
-	toggle("Clone", 5, func(s *settings) { s.config.Clone = func(v value) value { return v } }),
+	toggle("Clone", 5, func(s *settings) { s.config.Clone = func(v value) value { v.Copy = true; return v } }),
 	toggle("Version", 5, func(s *settings) { s.config.Version = "v2" }),
 	toggle("Codec", 2, func(s *settings) { s.config.Codec = binaryCodec }),
+	toggle("session", 4, func(s *settings) { s.sessions = true }),
 	toggle("derived", 3, func(s *settings) { s.derives = true }),
 	{
 		{"no mirror", 6, func(*settings) {}},
@@ -181,7 +186,7 @@ var dimensions = []dimension{
 
 // conflicts are the combinations that the documentation rules out: no option of the first list goes with one of the second.
 var conflicts = [][2][]string{
-	{{"bus only"}, {"no loader", "GetFunc", "StartWithoutRedis", "Verify", "Canary", "RefreshAhead", "StaleWhileRevalidate"}},
+	{{"bus only"}, {"no loader", "GetFunc", "StartWithoutRedis", "Verify", "Canary", "RefreshAhead", "StaleWhileRevalidate", "session"}},
 	{{"Tagged", "Keyed on Tagged"}, {"Store and Remove", "FailSafe", "SoftTimeout", "RetryAfter", "SourceLag"}},
 	{{"no loader"}, {"SourceLag", "Shadow"}},
 	{{"GetFunc"}, {"SourceLag", "Shadow"}},

@@ -21,10 +21,15 @@ func (w *world) startReads(s step) {
 			c.node = n.id
 			w.startCaller(func() {
 				time.Sleep(time.Duration(i) * s.every)
-				if s.bound == afterFence {
-					c.fenced = w.fence(n, s)
+				switch s.bound {
+				case inSession:
+					w.readInSession(c)
+				case afterFence:
+					w.fence(n, s)
+					fallthrough
+				default:
+					w.read(w.ctx, c)
 				}
-				w.read(w.ctx, c)
 			})
 		}
 	}
@@ -41,22 +46,19 @@ func (w *world) allowedRead(s step) step {
 		s.do, s.keys = get, 0
 	case s.do == warm && s.level > 0:
 		s.do = getMany
+	case s.do == warm: // it takes no read options
+		s.bypass = 0
 	}
 	return s
 }
 
-// fence returns when the fence began, or the zero moment if it failed.
-func (w *world) fence(n *node, s step) moment {
+func (w *world) fence(n *node, s step) {
 	c := &call{step: step{do: fence, node: n.id, deadline: s.deadline}}
 	ctx, cancel := contextFor(w.ctx, c)
 	defer cancel()
 	w.beginCall(c)
 	err := n.client.Fence(ctx)
 	w.record(func(now moment) { c.ended, c.err = now, err })
-	if err != nil {
-		return moment{}
-	}
-	return c.began
 }
 
 // read makes the call, and records its result for each item.
@@ -64,7 +66,8 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 	ctx, cancel := contextFor(ctx, c)
 	defer cancel()
 	cache := w.fleet[c.node].caches[c.cache].Load()
-	if c.bypassed = c.bypass | cache.Bypass(); c.within != nil {
+	setting := cache.Bypass()
+	if c.bypassed = c.bypass | setting; c.within != nil {
 		w.record(func(moment) { c.bypassed |= c.within.caller.bypassed })
 	}
 	w.beginRead(c)
@@ -83,7 +86,13 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 		// A derived cache has the bypass of the fleet, which may outlast its event, and passes it on to the reads of its computations.
 		// Cache.SetBypass hides that from the items' cache.
 		hidden := (c.level > 0 || c.within != nil) && w.h.affected(c.node, 0, now.at, bypassCache)
+		if setting &= bypassed; c.reader() != cacheReader {
+			setting = 0
+		}
 		for _, e := range w.h.events {
+			if e.bypass != 0 && e.overlaps(c.began.at, now.at) && (e.began.at >= c.began.at || e.ended != never) {
+				setting = 0 // it may have changed twice
+			}
 			// A bypass may begin and end just as the call begins. A Tagged reads the item only after its generations.
 			meets := e.began.at == c.began.at && c.began.before(e.ended) || (w.tagged || c.level > 0) && e.overlaps(c.began.at, now.at)
 			if (meets || hidden && e.do != bypassCache) && (e.node == everyNode || e.node == c.node) {
@@ -91,6 +100,7 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 			}
 		}
 		c.ended, c.err, c.bypassed, c.left = now, err, c.bypassed|bypassed, ctx.Err() != nil
+		c.skips = c.bypass | setting
 	})
 	return c.reads
 }

@@ -29,6 +29,7 @@ type step struct {
 	deadline time.Duration // 0: none
 	cancel   bool          // the context is cancelled at that time instead
 	ttl      time.Duration // of a write; 0: the cache's
+	thenRead bool          // the writer reads the items as soon as the write has returned
 
 	repeat int           // further reads
 	every  time.Duration // the time between their starts
@@ -47,6 +48,7 @@ const (
 	fresh      bound = "fresh"
 	bounded    bound = "bounded"    // MaxStaleness(readBound)
 	afterFence bound = "afterFence" // Client.Fence, then a read with the default bound
+	inSession  bound = "inSession"  // a request of the user who has made the writes: see session.go
 
 	readBound = 50 * ms
 )
@@ -65,8 +67,9 @@ const (
 
 // These calls are no steps of their own.
 const (
-	fence action = "fence" // see afterFence
-	watch action = "watch" // a change that Mirror.Watch delivers, or the watcher's state
+	fence   action = "fence"   // see afterFence
+	request action = "request" // the start of a request: see inSession
+	watch   action = "watch"   // a change that Mirror.Watch delivers, or the watcher's state
 )
 
 var readActions = []action{get, getItem, getMany, warm, count}
@@ -92,6 +95,7 @@ var writeActions = []action{invalidate, set, remove, update, invalidateKey, forg
 // Faults and operator actions: see events.go.
 const (
 	delayPushes    action = "delayPushes"
+	delayReplies   action = "delayReplies"
 	freeze         action = "freeze"
 	freezeLink     action = "freezeLink"
 	freezeData     action = "freezeData"
@@ -106,6 +110,7 @@ const (
 
 	slowSource  action = "slowSource"
 	failSource  action = "failSource"
+	failInputs  action = "failInputs" // only the loads for other loaders and for computations fail
 	panicSource action = "panicSource"
 	hangSource  action = "hangSource"  // loaders wait for the end of their context
 	stickLoader action = "stickLoader" // the next loader call ignores its context: for step.lasts past LoadTimeout, or if that is 0 until the run ends
@@ -134,7 +139,10 @@ func (s step) String() string {
 			fields = append(fields, fmt.Sprintf(format, arg))
 		}
 	}
-	duration := func(name string, d time.Duration) { add(d != 0, name+": %d * ms", d.Milliseconds()) }
+	duration := func(name string, d time.Duration) {
+		add(d != 0 && d%ms == 0, name+": %d * ms", d.Milliseconds())
+		add(d%ms != 0, name+": %d * time.Microsecond", d.Microseconds())
+	}
 	duration("after", s.after)
 	add(true, "do: %s", s.do)
 	add(s.node > 0, "node: %d", s.node)
@@ -148,6 +156,7 @@ func (s step) String() string {
 	duration("deadline", s.deadline)
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)
+	add(s.thenRead, "thenRead: %v", true)
 	add(s.repeat != 0, "repeat: %d", s.repeat)
 	duration("every", s.every)
 	duration("lasts", s.lasts)

@@ -19,6 +19,7 @@ import (
 var (
 	duration  = flag.Duration("duration", 0, "how long TestSimulate explores consecutive seeds")
 	firstSeed = flag.Int("seed", 0, "the first seed of TestSimulate (default: a random one); without -duration, the only one")
+	shrinks   = flag.Bool("shrink", true, "shrink the scenario of a failure")
 )
 
 // A campaign runs seeds and counts what they show.
@@ -63,6 +64,9 @@ func (c *campaign) report(t *testing.T) {
 	}
 	if c.finding != nil {
 		t.Errorf("seed %d: %v\nTo run it again: make simulate SEED=%[1]d", c.seed, c.finding.violation)
+		if !*shrinks {
+			t.Fatal(c.finding)
+		}
 		t.Fatalf("shrunk: %v", shrink(t, c.seed, *c.finding))
 	}
 }

@@ -3,19 +3,29 @@ package simulation
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A source is the database behind the caches. It changes only within recorder.record.
 type source struct {
-	rows        map[item]row // those that were written
+	rows        map[item]row         // those that were written
+	replaced    map[item]replacement // what a lagging source still shows
 	lastVersion int
+	queries     int
 	fault       action // "" if there is none
 	sticks      *step  // makes the next load get stuck
+}
+
+// A replacement is a commit, with the row before it.
+type replacement struct {
+	old row
+	by  *write
 }
 
 const (
@@ -68,11 +78,18 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 		for _, key := range keys {
 			i := item{cache, number(key)}
 			l.rows[i] = w.source.row(i)
+			if last := w.source.replaced[i]; w.lagsBehind(l, last.by) {
+				l.rows[i] = last.old
+				lists.Put(&l.behind, i, last.by)
+			}
 			t := w.timeline(i)
 			t.loads = append(t.loads, l)
 		}
 	})
 	defer w.record(func(now moment) { l.ended = now })
+	if fault == failInputs && l.caller != nil && l.caller.inner {
+		fault = failSource
+	}
 	if w.nested && cache == 1 {
 		input := w.read(ctx, &call{step: step{do: getItem, node: node, key: number(keys[0])}, inner: true})[0]
 		if input.err != nil {
@@ -105,6 +122,13 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 	return values, nil
 }
 
+// lagsBehind reports whether a load misses a commit, which may be nil. The source lags only where Config.SourceLag promises to cover it: after the
+// deletion of single keys through the library, and not for a load that Update or another cache builds on.
+func (w *world) lagsBehind(l *load, commit *write) bool {
+	return commit != nil && l.began.at < commit.changed.at+w.config.SourceLag*4/5 && !w.nested && (l.caller == nil || len(l.caller.writes) == 0) &&
+		slices.Contains([]action{invalidate, invalidateKey, remove, forget}, commit.do)
+}
+
 // stick ignores the context of the load, until the load is abandoned and then some.
 func (w *world) stick(lasts time.Duration) {
 	defer w.beginEvent(stickLoader, everyNode)()
@@ -117,6 +141,11 @@ func (w *world) stick(lasts time.Duration) {
 
 // query takes the time of one query, and fails as the fault says.
 func (w *world) query(ctx context.Context, fault action, takes time.Duration) error {
+	w.record(func(moment) {
+		if w.source.queries++; w.uneven && w.source.queries%2 == 1 {
+			takes *= 3
+		}
+	})
 	switch fault {
 	case hangSource:
 		<-ctx.Done()
@@ -153,6 +182,7 @@ func (w *world) commit(c *call, key int) {
 	w.record(func(now moment) {
 		for _, write := range c.writes {
 			if write.item.key == key {
+				w.source.replaced[write.item] = replacement{w.source.row(write.item), write}
 				w.source.rows[write.item] = row{write.version, !write.deletes}
 				write.changed, write.settled = now, now
 			}

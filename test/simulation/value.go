@@ -36,6 +36,7 @@ type value struct {
 	Load    int   // the number of the load that returned it, from 1; 0 if it was written to the cache
 	Expires int64 // in Unix nanoseconds, for the option Until
 	Padding string
+	Copy    bool // Config.Clone has returned it
 }
 
 var binaryCodec = nearcache.Codec[value]{
@@ -46,6 +47,6 @@ var binaryCodec = nearcache.Codec[value]{
 	Decode: func(data []byte) (value, error) {
 		fields := make([]int64, 4)
 		n, err := binary.Decode(data[1:], binary.BigEndian, fields)
-		return value{int(fields[0]), int(fields[1]), int(fields[2]), fields[3], string(data[1+n:])}, err
+		return value{int(fields[0]), int(fields[1]), int(fields[2]), fields[3], string(data[1+n:]), false}, err
 	},
 }

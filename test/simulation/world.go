@@ -35,6 +35,7 @@ type stage struct {
 	network     *broadcast.Network
 	fleet       []*node
 	source      source
+	user        user
 
 	ctx           context.Context // of all calls; it ends after the audit
 	callers       sync.WaitGroup
@@ -53,7 +54,7 @@ func run(t *testing.T, s scenario) (h *history) {
 		w := &world{settings, &stage{
 			recorder: newRecorder(settings), ctx: ctx,
 			redisServer: memoryredis.New(), network: broadcast.NewNetwork(broadcast.NetworkOptions{}),
-			source: source{rows: map[item]row{}, lastVersion: initialVersion},
+			source: source{rows: map[item]row{}, replaced: map[item]replacement{}, lastVersion: initialVersion},
 		}}
 		h = w.h
 		if w.open() {

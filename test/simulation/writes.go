@@ -13,8 +13,24 @@ import (
 
 // write changes items by one of the documented recipes.
 func (w *world) write(s step) {
-	c := &call{step: w.allowedWrite(s)}
-	ctx, cancel := contextFor(w.ctx, c)
+	c := &call{step: w.allowedWrite(s), responded: never}
+	if w.sessions {
+		w.writeInSession(c)
+	} else {
+		w.change(w.ctx, c)
+	}
+	if s.thenRead {
+		again := step{do: getItem, node: s.node, cache: s.cache, key: s.key, keys: s.keys, level: s.level}
+		if s.keys > 0 {
+			again.do = getMany
+		}
+		w.read(w.ctx, &call{step: w.allowedRead(again)})
+	}
+}
+
+// change makes the calls of a recipe, and records what they guarantee.
+func (w *world) change(ctx context.Context, c *call) {
+	ctx, cancel := contextFor(ctx, c)
 	defer cancel()
 	if slices.Contains(wideWrites, c.do) {
 		defer w.beginEvent(c.do, everyNode)()
@@ -50,7 +66,7 @@ func (w *world) reopenedSince(c *call) (reopened bool) {
 
 // allowedWrite replaces an action that the options rule out, or that the documentation advises against.
 func (w *world) allowedWrite(s step) step {
-	if w.nested {
+	if s.level = 0; w.nested { // the level is that of thenRead
 		s.cache = 0
 	}
 	ownsValues := !w.sourced() || w.writeThrough

@@ -1,0 +1,99 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/go-nearcache/nearcache"
+)
+
+// waitedFor reports whether a read may have got the result of a load without anybody storing it. A load ends for its readers when its lease is
+// released. A flight that waits for a slot may take that result much later.
+func (h *history) waitedFor(r *read, l *load) bool {
+	return l.overlaps(r.began.at-h.margin(), r.ended.at) || h.affected(l.node, l.ended.at, r.began.at, with(dataStalls, cut)...) ||
+		h.config.MaxConcurrentLoads > 0 && r.took() > 0
+}
+
+// checkDiscarded looks for a loaded value that must go to its readers alone.
+func checkDiscarded(h *history, r *read) string {
+	l := h.loadOf(r)
+	if l == nil {
+		return ""
+	}
+	if l.caller != nil && l.caller != r.call && l.caller.skips&storeless != 0 {
+		return fmt.Sprintf("that was loaded for %v alone", l.caller)
+	}
+	switch missed := l.behind[r.item]; {
+	case h.waitedFor(r, l):
+	case l.staleInput:
+		return "its loader had read a stale value"
+	case h.redis && !h.fits(r.item) && !h.mayBeStale(r): // FailSafe keeps large values
+		return "it is longer than MaxValueBytes"
+	case missed != nil && h.knowsOfLag(r, l, missed):
+		return fmt.Sprintf("it was loaded within SourceLag of %v", missed.call)
+	}
+	return ""
+}
+
+// knowsOfLag reports whether whatever answered a read knew that a load was within SourceLag of a deletion. Redis knows by the deletion's marker.
+// FailSafe, and L1 if the load came first, know only by a push or a message.
+func (h *history) knowsOfLag(r *read, l *load, deletion *write) bool {
+	from, to := min(deletion.began.at, l.wanted()), r.ended.at
+	if h.redis && h.config.FailSafe.MaxAge == 0 && deletion.acked.at < l.began.at-h.latency {
+		return !h.affected(everyNode, from, to, slices.Concat(dataStalls, evictions, []action{cut, fillRedis, refusal})...)
+	}
+	return deletion.acked.at < r.began.at-h.margin() && h.calm(from, to) && (h.tracks() || !h.redis)
+}
+
+// checkAbsence expects that a loader has found no item within NegativeTTL.
+func checkAbsence(h *history, r *read) string {
+	if r.found || r.err != nil || !h.sourced() {
+		return ""
+	}
+	kept := h.config.NegativeTTL + h.margin()
+	if !h.tracks() || h.affected(r.node, r.began.at-kept, r.ended.at, networkFaults...) {
+		kept += h.config.NegativeTTL // see mayHaveNextTTL
+	}
+	if slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		return !l.rows[r.item].exists && (l.overlaps(r.began.at-kept, r.ended.at) || h.waitedFor(r, l))
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("no loader has said so within %v", kept)
+}
+
+// checkLocalTTL expects that the node of a hit has asked Redis or the loader within LocalTTL.
+func checkLocalTTL(h *history, r *read) string {
+	from := r.began.at - h.config.LocalTTL - h.margin()
+	if !r.found || r.took() > 0 || h.config.FailSafe.MaxAge > 0 && h.mayBeStale(r) || h.affected(r.node, from, r.ended.at, dataStalls...) {
+		return ""
+	}
+	if l := h.loadOf(r); l != nil && l.node == r.node && l.ended.at >= from ||
+		slices.ContainsFunc(h.commands[r.node], func(m moment) bool { return m.at >= from && m.before(r.ended) }) {
+		return ""
+	}
+	return fmt.Sprintf("the node has not fetched or loaded it since %v", from)
+}
+
+// checkFailReads covers a tracking connection that was reset, which a node notices at once. Faults that overlap may end each other.
+func checkFailReads(h *history, r *read) string {
+	if h.options.OnDisconnect != nearcache.FailReads || !h.tracks() || r.bypassed&nearcache.BypassRedis != 0 || r.err != nil {
+		return ""
+	}
+	for _, e := range h.events {
+		during := (e.do == cut || e.do == cutLink) && e.node == r.node && e.began.at+h.margin() < r.began.at && r.ended.before(e.ended)
+		if during && !slices.ContainsFunc(h.events, func(other *event) bool {
+			return other != e && other.node == r.node && slices.Contains(with(networkFaults, untrack), other.do) && other.overlaps(e.began.at-h.aftermath(), r.ended.at)
+		}) {
+			return fmt.Sprintf("the tracking connection has been down since %v", e.began.at)
+		}
+	}
+	return ""
+}
+
+func checkClone(h *history, r *read) string {
+	if r.found && h.config.Clone != nil && !r.value.Copy {
+		return "that is the shared value"
+	}
+	return ""
+}
