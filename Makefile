@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents simulate chaos mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents simulate planted chaos mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -51,6 +51,9 @@ incidents: ## cause twelve incidents in real fleets and check the alerts, in thr
 
 simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one)
 	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
+
+planted: ## how soon the simulation finds each fault that is planted in the library: DURATION (for each, default 2m), RUN (selects faults), SEED
+	@cd test/simulation && go run ./planted -duration $(or $(DURATION),2m) -seed $(or $(SEED),0) -run '$(RUN)'
 
 chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas)
 	@scripts/install redis-server postgres

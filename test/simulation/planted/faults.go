@@ -1,0 +1,93 @@
+package main
+
+// A fault is a small change of the library that breaks a documented guarantee.
+type fault struct {
+	name string
+	file string // relative to the repository's root
+	old  string // occurs exactly once in the file
+	new  string // replaces old; OLD stands for old, and PLANTED is true while the fault is on
+}
+
+const (
+	pipeline = "internal/cache/readthrough/"
+	failSafe = "internal/cache/failsafe/failsafe.go"
+)
+
+var faults = []fault{
+	// The read pipeline.
+	{"a load is stored although its lease has ended", pipeline + "store.go",
+		"if a.stored = replacements[i].Replaced; !a.stored {",
+		"if p := replacements[i]; PLANTED && !p.Replaced && p.TTL > 0 { _ = r.Node.Remote.Put(ctx, p.Key, p.Data, p.TTL, func(error) {}) }\nOLD"},
+	{"a read joins a flight that is older than its bound", "internal/cache/inflight/table.go",
+		"old.began >= notBefore && !old.Confirmed", "PLANTED || OLD"},
+	{"a read shares a load from before a write", pipeline + "share.go",
+		"j.beganAt >= result.validAt", "OLD && !(PLANTED && result.validAt != 0)"},
+	{"L1 ignores the remaining TTL in Redis", pipeline + "store.go",
+		"r.refreshAt(f.Data.key, reply)\n\t}\n\tif reply.TTL != l2.NoExpiry", "OLD && !PLANTED"},
+	{"a load of an outage satisfies every bound", pipeline + "local.go",
+		"s.Found.at >= pl.NotBefore", "(PLANTED || OLD)"},
+	{"a loader reads its inputs with the default bound", pipeline + "plan.go",
+		"call != nil && (s.staleness != unbounded", "(!PLANTED || q.flags&Recorded != 0) && OLD"},
+	{"a load with a stale input is stored", pipeline + "store.go",
+		"result.ok = err == nil && a.stale == nil", "OLD || PLANTED && err == nil"},
+	{"a degraded L1 answers Fresh", pipeline + "local.go",
+		"!pl.Bounded && !pl.Nested", "(PLANTED || !pl.Bounded) && !pl.Nested"},
+
+	// Fail-safe.
+	{"FailSafe ignores deletion markers", failSafe,
+		"if deleted {", "if deleted && !PLANTED {"},
+	{"FailSafe answers Fresh", pipeline + "plan.go",
+		"p.FailSafe != nil && !bounded", "OLD || PLANTED && p.FailSafe != nil"},
+	{"FailSafe serves for three times MaxAge", failSafe,
+		"s.shard.Renew(localcache.Now())", "OLD\nif PLANTED { s.config.MaxAge *= 3 }"},
+	{"a running load gives FailSafe a deleted value back", failSafe,
+		"!s.drops.since(o.Token, o.Hash)", "PLANTED || OLD"},
+
+	// Tags, refreshes, writes, pending invalidations, bypasses and SourceLag.
+	{"a tagged write trusts the generations in L1", "internal/cache/tags/write.go",
+		"locations, failures := x.locateMany(ctx, keys, writerOptions)",
+		"writerOptions := writerOptions\nif PLANTED { writerOptions.Flags &^= readthrough.Bounded }\nOLD"},
+	{"a tagged read skips the item's pending deletion", "internal/cache/tags/locate.go",
+		"if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {",
+		"if !PLANTED { err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...) }\nif err == nil {"},
+	{"a refresh overwrites a write", pipeline + "election.go",
+		`if e.stop(); e.lease == "" {`, "OLD\nif PLANTED && ttl > 0 { return remote.Put(ctx, e.key, data, ttl, func(error) {}) == nil }"},
+	{"a write evicts its key only before the command", "internal/cache/write/write.go",
+		"defer w.Node.Overwritten(full...)", "if !PLANTED { OLD }"},
+	{"a write-through that has lost its lease leaves the key", "internal/cache/write/through.go",
+		"if replaced {", "if replaced || PLANTED && redisErr == nil {"},
+	{"a fetch skips the key's pending deletion", "internal/redis/l2/fetch.go",
+		"r.Pending.sendPending(ctx, s.Primary != nil, key)", "r.Pending.sendPending(ctx, s.Primary != nil, map[bool]string{false: key}[PLANTED])"},
+	{"a read with NoStore stores", pipeline + "plan.go",
+		"return q.flags&storeless == 0", "OLD || PLANTED && q.AsksRedis()"},
+	{"a deletion sets no marker for SourceLag", "internal/redis/l2/tombstones.go",
+		"if lag > 0 {", "if lag > 0 && !PLANTED {"},
+
+	// L1 and its tracking connection.
+	{"L1 stores a reply that a push has overtaken", "localcache/view.go",
+		"result := v.check(k, t, cost)", "if PLANTED && t.stripe != nil { t.generation = t.stripe.Load() }\nOLD"},
+	{"L1 resumes although Redis has changed", "internal/redis/servers/mode.go",
+		"unchanged && !m.distrusted", "(unchanged || PLANTED) && !m.distrusted"},
+	{"ServeStale serves for twice StaleLimit", "internal/cache/readpolicy/readpolicy.go",
+		"now.Add(-r.StaleLimit))", "now.Add(-r.StaleLimit*map[bool]time.Duration{false: 1, true: 2}[PLANTED]))"},
+
+	// Derived values.
+	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/set.go",
+		"if !s.link(other.pool, l.input) {", "if !PLANTED && !s.link(other.pool, l.input) {"},
+	{"a derived value outlives the TTL of its input", "internal/cache/deps/set.go",
+		"s.deadline = min(s.deadline, deadline)\n\t\tanswered", "if PLANTED { deadline = localcache.Never }\nOLD"},
+	{"a read shares a computation from before a write", "derived/share.go",
+		"last = a.result", "if PLANTED && a.err == nil && a.stale == nil { return a, nil }\nOLD"},
+
+	// Mirrors.
+	{"a mirror does not wait for its node's write", "mirror/state.go",
+		"if own {", "if own && !PLANTED {"},
+	{"a mirror forgets a push that arrives during a fetch", "mirror/state.go",
+		"if k.step != queued {\n\t\te := m.table.find(key)", "if PLANTED && k.step == reading { return }\nOLD"},
+
+	// Sessions.
+	{"a request with a token does not fence", "session/session.go",
+		`if token != "" {`, `if token != "" && !PLANTED {`},
+	{"a token counts seconds, not milliseconds", "session/session.go",
+		"token := strconv.Itoa(roundUp(lifetime, time.Millisecond))", "OLD\nif PLANTED { token = strconv.Itoa(roundUp(lifetime, time.Second)) }"},
+}
