@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -38,7 +39,7 @@ func (v sentinelView) knows(node tracking.Node) bool {
 // It believes the sentinels at the configured addresses, and the peers that these name. Sentinels never forget a peer that has left, and
 // another deployment may get its address. So a peer must also have the run ID under which it was named.
 type sentinelGroup struct {
-	peers     map[tracking.Node]time.Time // when each was last named
+	peers     map[tracking.Node]bool
 	current   sentinelView
 	confirmed time.Time // when a sentinel last reported the epoch of current, or a higher one
 }
@@ -46,8 +47,7 @@ type sentinelGroup struct {
 // believes reports whether an answer is from a sentinel of this deployment. One that hides its run ID must know another that is named.
 func (g *sentinelGroup) believes(view sentinelView) bool {
 	if view.configured || view.self.ID != "" {
-		_, named := g.peers[view.self]
-		return view.configured || named
+		return view.configured || g.peers[view.self]
 	}
 	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), view.knows)
 }
@@ -59,7 +59,9 @@ func (g *sentinelGroup) hasPeerAt(address string) bool {
 
 // update takes the believed answers of a round, of which there is at least one.
 func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
-	g.updatePeers(views, now)
+	if g.updatePeers(views) {
+		views = lists.Filter(views, g.believes)
+	}
 	rank := func(view sentinelView) (n int) { // equal epochs name different primaries only in different groups
 		if view.configured {
 			n += 2
@@ -77,23 +79,25 @@ func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
 	}
 }
 
-// updatePeers keeps the peers that the configured sentinels name. While none of those answers, the peers name each other.
-func (g *sentinelGroup) updatePeers(views []sentinelView, now time.Time) {
-	alone := !slices.ContainsFunc(views, func(view sentinelView) bool { return view.configured })
-	if g.peers == nil {
-		g.peers = make(map[tracking.Node]time.Time)
-	}
+// updatePeers keeps the peers that the configured sentinels name, and reports whether one of those has answered. If not, the peers name each other.
+func (g *sentinelGroup) updatePeers(views []sentinelView) (configured bool) {
+	configured = slices.ContainsFunc(views, func(view sentinelView) bool { return view.configured })
+	named := make(map[tracking.Node]bool)
 	for _, view := range views {
-		if view.configured || alone {
-			for _, peer := range view.peers {
-				g.peers[peer] = now
+		if configured && !view.configured {
+			continue
+		}
+		for _, peer := range view.peers {
+			named[peer] = true
+		}
+		for peer := range g.peers {
+			if !configured && peer.Address == view.self.Address { // no sentinel names itself
+				named[peer] = true
 			}
 		}
 	}
-	maps.DeleteFunc(g.peers, func(peer tracking.Node, named time.Time) bool {
-		answers := slices.ContainsFunc(views, func(view sentinelView) bool { return view.self.Address == peer.Address })
-		return now.Sub(named) > helloWait && !(alone && answers)
-	})
+	g.peers = named
+	return configured
 }
 
 // countSentinels counts a sentinel once, although a configured name and its own address may both lead to it.

@@ -47,9 +47,9 @@ func TestPeersAreThoseThatAreNamedNow(t *testing.T) {
 		t.Fatal("the peers were forgotten while the configured sentinel was down")
 	}
 	next := answers("ours", 0, "d", "e", "f")
-	g.update(append(next[:1:1], old[1:]...), second(1005))
-	if g.hasPeerAt("b") || g.believes(old[2]) || !g.believes(next[1]) {
-		t.Errorf("the peers are %v", g.peers)
+	g.update(append(next[:1:1], answers("theirs", 9, "a", "b", "c")[1:]...), second(1000))
+	if g.hasPeerAt("b") || g.believes(old[2]) || !g.believes(next[1]) || g.current.primary != "ours" {
+		t.Errorf("the peers are %v, and the primary is %q", g.peers, g.current.primary)
 	}
 }
 
@@ -82,7 +82,7 @@ func TestConfiguredSentinelWinsATie(t *testing.T) {
 	var g sentinelGroup
 	old := answers("first", 0, "a", "b", "c")
 	g.update(old, second(0))
-	if g.update(append(old[1:], answers("next", 0, "d", "e")[0]), second(1)); g.current.primary != "next" {
+	if g.update(append(old[1:], answers("next", 0, "d", "b", "c")[0]), second(1)); g.current.primary != "next" {
 		t.Errorf("the primary is %q", g.current.primary)
 	}
 }
