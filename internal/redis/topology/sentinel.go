@@ -176,7 +176,10 @@ func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, err
 	}
 	state, stateErr := results[1].AsStrMap()
 	peers, peersErr := results[2].ToArray()
-	id, _ := results[3].ToString()
+	id, refusal := results[3].ToString()
+	if refusal != nil {
+		id = "" // rueidis returns the text of an error reply too
+	}
 	if err = errors.Join(err, stateErr, peersErr, results[3].NonRedisError()); err != nil {
 		return sentinelView{}, err
 	}

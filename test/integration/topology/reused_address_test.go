@@ -63,6 +63,12 @@ func TestSentinelOfAnotherDeploymentGetsAnAddress(t *testing.T) {
 	network.reuse(ours.Sentinels[1], theirs.Sentinels[1])
 	ours.Sentinels[0].Kill()
 	Eventually(t, "the remaining peer answers", discover)
+	if ours.Sentinels[2].Version().AtLeast(7, 0) { // before, the ACL cannot deny a subcommand
+		ours.Sentinels[2].Do(t, "ACL", "SETUSER", "default", "-sentinel|myid")
+		for range 3 {
+			Eventually(t, "the peer is believed without its run ID", discover)
+		}
+	}
 	ours.Sentinels[2].Kill()
 	before := network.dials.Load()
 	Eventually(t, "the redirector has asked the stranger, and asks again", func() bool {
