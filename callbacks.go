@@ -1,7 +1,6 @@
 package nearcache
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -40,7 +38,7 @@ func safeLoad[V any](load readthrough.LoadFunc[V]) readthrough.LoadFunc[V] {
 	}
 	return func(ctx context.Context, key string) (V, error) {
 		value, err := load(ctx, key)
-		return value, safeError(err)
+		return value, unambiguous(safeError(err), 1)
 	}
 }
 
@@ -51,34 +49,12 @@ func safeLoadMany[V any](cache string, load func(context.Context, []string) (map
 	}
 	return func(ctx context.Context, keys []string) (map[string]V, map[string]error, error) {
 		values, err := load(ctx, slices.Clone(keys))
-		failures := make(map[string]error)
-		rest := splitKeyErrors(safeError(err), failures)
-		for key, err := range failures {
-			switch {
-			case !slices.Contains(keys, key):
-				// The failure is from a cache that the loader has read. It does not mean that our keys have no items.
-				rest = cmp.Or(rest, error(&KeyError{Key: key, Err: err}))
-			case err == nil:
-				failures[key] = fmt.Errorf("nearcache: the loader of the cache %q returned a KeyError without a cause for %q", cache, key)
-			}
+		if err == nil {
+			return values, nil, nil
 		}
-		return values, failures, rest
+		byKey, rest := splitByKey(cache, safeError(err), keys)
+		return values, byKey, rest
 	}
-}
-
-// splitKeyErrors puts the KeyErrors that err joins into byKey, and returns the rest.
-func splitKeyErrors(err error, byKey map[string]error) (rest error) {
-	switch e := err.(type) { //nolint:errorlint // unwrapping would lose the wrapper
-	case *KeyError:
-		byKey[e.Key] = e.Err
-	case interface{ Unwrap() []error }:
-		for _, joined := range e.Unwrap() {
-			rest = errs.Join(rest, splitKeyErrors(joined, byKey))
-		}
-	default:
-		return err
-	}
-	return rest
 }
 
 func (c Config[V]) safeStore() func(context.Context, string, V) error {

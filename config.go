@@ -40,7 +40,8 @@ type Config[V any] struct {
 	// Redis has. The map holds the items that exist. If the error is nil, a key that is not in the map does not exist. Default nil:
 	// GetMany calls Load for each key, several at a time. Get uses Load, or LoadMany with one key if Load is nil.
 	//
-	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error applies to all keys without a value.
+	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that wraps KeyErrors,
+	// applies to all other keys without a value. If it joins ErrNotFound with a failure, those keys fail and are not cached as absent.
 	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
 	// also logged. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)

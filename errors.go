@@ -3,6 +3,7 @@ package nearcache
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -84,9 +85,12 @@ func (e *PanicError) Error() string {
 	return fmt.Sprintf("nearcache: %s panicked: %v", function, e.Value)
 }
 
-// Unwrap returns the value of the panic if it is an error.
+// Unwrap returns the value of the panic if it is an error. A panic never matches ErrNotFound, because it proves no absence.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
+	if errors.Is(err, ErrNotFound) {
+		return notAnAbsence{err}
+	}
 	return err
 }
 

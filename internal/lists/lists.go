@@ -20,6 +20,15 @@ func Put[K comparable, V any](in *map[K]V, key K, value V) {
 	(*in)[key] = value
 }
 
+// Set returns the elements as the keys of a map.
+func Set[T comparable](of []T) map[T]bool {
+	set := make(map[T]bool, len(of))
+	for _, element := range of {
+		set[element] = true
+	}
+	return set
+}
+
 // Pick returns the elements at the given indexes.
 func Pick[T any](of []T, indexes []int) []T {
 	return Map(indexes, func(i int) T { return of[i] })

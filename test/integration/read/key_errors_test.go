@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -115,4 +117,60 @@ func taggedUnder(t *testing.T, client *nearcache.Client, prefix string) *nearcac
 	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: prefix}, Tenants)
 	Check(t, err)
 	return tagged
+}
+
+// A load that fails is never cached as an absence, however its error is combined with the ErrNotFound of another key.
+func TestFailureIsNotCachedAsAbsent(t *testing.T) {
+	down := errors.New("the source is down")
+	absent, failed := &nearcache.KeyError{Key: "absent", Err: nearcache.ErrNotFound}, &nearcache.KeyError{Key: "ada", Err: down}
+	wrap := func(err error) error { return fmt.Errorf("load: %w", err) }
+	both := errors.Join(absent, failed)
+	for name, test := range map[string]struct {
+		err     error
+		missing []string // the keys that count as absent
+		single  bool     // Load returns the error
+	}{
+		"joined":                 {err: both, missing: []string{"absent", "unnamed"}},
+		"wrapped":                {err: wrap(both), missing: []string{"absent"}},
+		"wrapped twice":          {err: wrap(wrap(both)), missing: []string{"absent"}},
+		"each wrapped":           {err: errors.Join(wrap(absent), wrap(failed)), missing: []string{"absent"}},
+		"beside a general error": {err: wrap(errors.Join(absent, down)), missing: []string{"absent"}},
+		"without KeyErrors":      {err: errors.Join(wrap(nearcache.ErrNotFound), wrap(down))},
+		"a key named twice":      {err: errors.Join(failed, &nearcache.KeyError{Key: "ada", Err: nearcache.ErrNotFound}), missing: []string{"absent", "unnamed"}},
+		"other keys":             {err: errors.Join(&nearcache.KeyError{Key: "x", Err: nearcache.ErrNotFound}, &nearcache.KeyError{Key: "y", Err: down})},
+		"nested":                 {err: &nearcache.KeyError{Key: "ada", Err: both}, missing: []string{"absent", "unnamed"}},
+		"from Load":              {err: wrap(both), single: true},
+		"only absences":          {err: wrap(errors.Join(absent)), missing: []string{"absent", "ada", "unnamed"}},
+		"an explained absence":   {err: fmt.Errorf("%w: %w", nearcache.ErrNotFound, io.EOF), missing: []string{"absent", "ada", "unnamed"}},
+		"a joined one from Load": {err: errors.Join(nearcache.ErrNotFound, io.EOF), single: true, missing: []string{"absent", "ada", "unnamed"}},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			keys, failure := []string{"absent", "ada", "unnamed"}, test.err
+			config := nearcache.Config[string]{NegativeTTL: time.Minute, Load: func(context.Context, string) (string, error) { return "v", failure }}
+			if !test.single {
+				config.LoadMany = func(context.Context, []string) (map[string]string, error) { return nil, failure }
+			}
+			cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), config)
+			_, err := cache.GetMany(t.Context(), keys)
+			if fails := len(test.missing) < len(keys); errors.Is(err, down) != fails || errors.Is(err, nearcache.ErrNotFound) {
+				t.Errorf("GetMany returns %v", err)
+			}
+			failure = nil
+			for _, key := range keys {
+				if _, err := cache.Get(t.Context(), key); errors.Is(err, nearcache.ErrNotFound) != slices.Contains(test.missing, key) {
+					t.Errorf("after the source has recovered, %q reads as %v", key, err)
+				}
+			}
+		})
+	}
+}
+
+func TestPanicWithErrNotFoundIsNoAbsence(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := StringCache(t, Open(t, OptionsFor(StartRedis(t))), func(context.Context, string) (string, error) { panic(nearcache.ErrNotFound) })
+		var panicked *nearcache.PanicError
+		if _, err := cache.GetMany(t.Context(), []string{"k"}); !errors.As(err, &panicked) || errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("GetMany returns %v, want only a PanicError", err)
+		}
+	})
 }
