@@ -389,10 +389,10 @@ func (t *Tagged[V]) delete(ctx context.Context, keys []string) ([]error, error) 
 
 // erase deletes items under every generation of their tags.
 func (t *Tagged[V]) erase(ctx context.Context, keys []string) error {
-	prefix := t.index.Items.Prefix
+	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
 	err := t.items.reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
 		location := strings.TrimPrefix(full, prefix)
-		return len(location) > tags.LocationBytes && slices.Contains(keys, tags.KeyOf(location))
+		return len(location) > tags.LocationBytes && erased[tags.KeyOf(location)]
 	})
 	if err != nil {
 		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w", t.Name(), err)

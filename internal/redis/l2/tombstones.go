@@ -96,7 +96,7 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 // gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
 func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
 	var m tombstoneBatch
-	withNotes = keys
+	withNotes = slices.Clip(keys) // the first append copies the caller's slice
 	for _, key := range keys {
 		lag, wanted := t.store.Caches.TombstoneTTLs(key)
 		if lag > 0 {
@@ -109,7 +109,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 			note := tombstoneKey(key, NoteSuffix)
 			m.add(tombstoneKey(key, GoneSuffix), ttl)
 			m.add(note, noteTTL)
-			withNotes = append(slices.Clip(withNotes), note)
+			withNotes = append(withNotes, note)
 		}
 	}
 	if len(m.names) == 0 {
