@@ -171,17 +171,20 @@ type BulkOptions struct {
 	Progress func(done int)
 }
 
-// pacer returns a function that counts a batch and waits until the next one is due.
-func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int) error, error) {
+// pacer returns a function that reports a batch and, if more follow, waits until the next one is due.
+func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
 	const defaultRate, maxRate = 10_000, 10_000_000
 	rate := cmp.Or(o.KeysPerSecond, defaultRate)
 	if rate < 0 || rate > maxRate {
 		return nil, fmt.Errorf("nearcache: cache %q: BulkOptions.KeysPerSecond is %d: it must be from 1 to %d", cache, rate, maxRate)
 	}
 	began, done := time.Now(), 0
-	return func(ctx context.Context, keys int) error {
+	return func(ctx context.Context, keys int, more bool) error {
 		if done += keys; o.Progress != nil {
 			o.Progress(done)
+		}
+		if !more {
+			return nil
 		}
 		return background.Pause(ctx, time.Duration(float64(done)/float64(rate)*float64(time.Second))-time.Since(began))
 	}, nil

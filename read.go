@@ -95,7 +95,7 @@ func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOp
 
 // Warm reads items into L1, and from the source into Redis if necessary. Use it so that a new node does not start empty.
 // It reads like GetMany, in paced batches, and skips items that do not exist. If some items fail, it still reads the others.
-// The error then joins a KeyError for each of the first hundred.
+// The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a loaded item one more read of Redis.
 func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	pause, err := options.pacer(c.Name())
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bulk
 		if err := context.Cause(ctx); err != nil {
 			return errors.Join(failed.orNil(), err)
 		}
-		_, failures := c.reads.GetMany(ctx, batch, readthrough.Options{})
+		_, failures := c.reads.GetMany(ctx, batch, readthrough.Options{Flags: readthrough.Warming})
 		for _, failure := range failures {
 			switch {
 			case errors.Is(failure.Err, ErrClosed):
@@ -118,7 +118,7 @@ func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bulk
 				failed.unlisted++
 			}
 		}
-		if err := pause(ctx, len(batch)); err != nil {
+		if err := pause(ctx, len(batch), true); err != nil {
 			return errors.Join(failed.orNil(), err)
 		}
 	}

@@ -227,7 +227,7 @@ func (t *Tagged[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bul
 	var failed error
 	err := t.items.Warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
-			locations, failures := t.index.LocateMany(ctx, batch, tags.Reader{})
+			locations, failures := t.index.LocateMany(ctx, batch, tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}})
 			for i, location := range locations {
 				if failed = failures[i]; failed != nil || !yield(location) {
 					return

@@ -160,8 +160,11 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 	return nil
 }
 
-// Clear unlinks the items of the cache with this prefix. It spares nested caches and deletion markers, and calls pause between batches.
-func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.Context, keys int) error) (removed int64, err error) {
+// clearBatch is the most keys that Clear reports at a time. SCAN may return more than it was asked for.
+const clearBatch = 500
+
+// Clear unlinks the items of the cache with this prefix. It spares nested caches and deletion markers, and calls pause after each batch.
+func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.Context, keys int, more bool) error) (removed int64, err error) {
 	markEmptied := func() error {
 		return n.Remote.Tombstones.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
 	}
@@ -173,15 +176,20 @@ func (n *Node) Clear(ctx context.Context, prefix string, pause func(ctx context.
 	}
 	spared := n.prefixesUnder(prefix)
 	if _, err := n.Remote.Scanner.Sweep(ctx, &l2.Sweep{Prefix: prefix, Serial: true, Delete: func(batch l2.Batch) error {
-		keys := slices.DeleteFunc(batch.Keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
-		n.Overwritten(keys...)
-		unlinked, err := batch.Unlink(ctx, keys)
-		removed += unlinked
-		n.Announce(ctx, keys)
-		if err == nil && batch.More {
-			err = pause(ctx, len(keys))
+		left := slices.DeleteFunc(batch.Keys, func(key string) bool { return l2.UnderOneOf(key, spared) || l2.IsTombstone(key) })
+		for keys := range slices.Chunk(left, clearBatch) {
+			n.Overwritten(keys...)
+			unlinked, err := batch.Unlink(ctx, keys)
+			removed, left = removed+unlinked, left[len(keys):]
+			n.Announce(ctx, keys)
+			if err == nil {
+				err = pause(ctx, len(keys), batch.More || len(left) > 0)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		return err
+		return nil
 	}}); err != nil {
 		return removed, fmt.Errorf("%w; call it again to continue", err)
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -53,6 +55,23 @@ func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) 
 		}
 		return time.Hour
 	})
+}
+
+// warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.
+// The fence lets those pushes arrive first.
+func (p *Pipeline[V]) warm(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
+	batch = lists.Filter(batch, func(s slot[V]) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
+	owners := lists.Set(lists.Map(batch, func(s slot[V]) *servers.Server { return p.owner(s.Key) }))
+	live := lists.Filter(slices.Collect(maps.Keys(owners)), func(s *servers.Server) bool { return s.Shard.Live() && !s.Degraded() })
+	_ = servers.InParallel(live, func(s *servers.Server) error { return s.FenceForRead(ctx) }) // a failure costs only fills
+	var lacking []slot[V]
+	for _, s := range batch {
+		if _, held := p.View.FilledAt(s.Hash); !held && ctx.Err() == nil {
+			lacking = append(lacking, slot[V]{Lookup: Lookup[V]{Key: s.Key, Hash: s.Hash}})
+		}
+	}
+	pl.load, pl.loadMany, pl.foreground, pl.fallsBack, pl.softDeadline = nil, nil, false, false, 0
+	p.run(ctx, pl, span, lacking)
 }
 
 // FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does not decode.

@@ -91,7 +91,7 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 	for i, f := range flights {
 		f.Data.reply = replies[i]
 	}
-	if withTTLs = !r.plan.foreground || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.replaces }); withTTLs {
+	if withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.replaces }); withTTLs {
 		r.askTTLs(ctx, lists.Filter(flights, holdsResult))
 	}
 	return withTTLs

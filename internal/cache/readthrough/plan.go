@@ -27,6 +27,7 @@ const (
 	Bounded    // Options.Staleness replaces the cache's bound, and no policy may relax it
 	ForWrite   // a writer builds on the result, so BypassRedis and NoStore do not apply
 	Optional   // nobody waits for the read
+	Warming    // a batch returns only once L1 holds its items, also the loaded ones
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
@@ -158,6 +159,7 @@ type plan[V any] struct {
 	foreground bool
 
 	batch  bool            // the keys are fetched with MGET, and their TTLs afterwards
+	warms  bool            // the read waits for those TTLs, and fetches what it has loaded: see warm
 	caller LoadFunc[V]     // the loader of GetFunc, which a refresh uses too
 	refill *servers.Server // whose entries from before a reconnect the read replaces
 }
@@ -177,6 +179,7 @@ func (p *Pipeline[V]) planRead(ctx context.Context, q Query, caller LoadFunc[V],
 	pl.load, pl.loadMany = p.loaders(caller, batch)
 	if q.Stores() {
 		pl.shared, pl.lease, pl.fillsL1, pl.remembers = true, toFill, true, p.FailSafe != nil
+		pl.warms = q.flags&(Warming|Untracked) == Warming && p.Node.Bus == nil
 	}
 	if pl.call, pl.priority = callerOf(ctx); pl.call != nil {
 		pl.inputs = pl.call.Inputs

@@ -129,7 +129,9 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	if missing := p.local(ctx, &pl, q, batch); missing > 0 {
 		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
 		span.SetKeyCount(missing)
-		p.run(ctx, pl, span.SpanContext(), batch)
+		if p.run(ctx, pl, span.SpanContext(), batch); pl.warms {
+			p.warm(ctx, pl, span.SpanContext(), batch)
+		}
 		span.End(firstFailure(batch))
 	}
 	for i := range batch {

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -31,7 +33,7 @@ func TestClear(t *testing.T) {
 	Warm(t, reader, "7", "v")
 	told := 0
 	removed, err := cache.Clear(t.Context(), nearcache.BulkOptions{KeysPerSecond: 1_000_000, Progress: func(done int) { told = done }})
-	if removed != keys || err != nil || told == 0 {
+	if removed != keys || err != nil || told != keys {
 		t.Errorf("%d removed, %v, %d told", removed, err, told)
 	}
 	if left := CountKeys(t, server); left != 3 {
@@ -108,5 +110,52 @@ func TestSkipLocal(t *testing.T) {
 	Want(t, cache, "k", "v")
 	if n := Calls(t, server, "get") - gets; n != 0 {
 		t.Errorf("Redis was asked %d times for what L1 holds", n)
+	}
+}
+
+func TestClearReportsEveryBatch(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		cache := StringCache(t, Open(t, OptionsFor(server)), nil)
+		for n, want := range map[int][]int{300: {300}, 1300: {500, 1000, 1300}} {
+			SetAll(t, server, Numbered(Prefix, n), func(int) string { return "v" })
+			var reported []int
+			_, err := cache.Clear(t.Context(), nearcache.BulkOptions{Progress: func(done int) { reported = append(reported, done) }})
+			if err != nil || !slices.Equal(reported, want) {
+				t.Errorf("%d keys: Progress got %v, want %v; error %v", n, reported, want, err)
+			}
+		}
+	})
+}
+
+// When Warm returns, reads need neither Redis nor the source, wherever the items came from and however late the pushes arrive.
+func TestWarmFillsL1(t *testing.T) {
+	type warmable interface {
+		Warm(context.Context, iter.Seq[string], nearcache.BulkOptions) error
+		GetMany(context.Context, []string, ...nearcache.ReadOption) (map[string]string, error)
+	}
+	for name, open := range map[string]func(*testing.T, *nearcache.Client, nearcache.Config[string]) warmable{
+		"Cache": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) warmable {
+			return NewCache(t, client, config)
+		},
+		"Tagged": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) warmable {
+			return NewTagged(t, client, config)
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server, keys := StartMemory(t), Numbered("k", 520)
+			server.DelayLinks(20 * time.Millisecond)
+			var source Versions
+			for _, from := range []string{"the source", "Redis"} {
+				cache := open(t, Open(t, OptionsFor(server)), nearcache.Config[string]{Load: source.Load})
+				Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{KeysPerSecond: 10_000_000}))
+				fetches := Calls(t, server, "mget")
+				items, err := cache.GetMany(t.Context(), keys)
+				Check(t, err)
+				if fetches = Calls(t, server, "mget") - fetches; fetches > 0 || len(items) != len(keys) || source.Loads.Load() != int64(len(keys)) {
+					t.Errorf("after Warm from %s: %d items with %d fetches, and %d loads in all", from, len(items), fetches, source.Loads.Load())
+				}
+			}
+		})
 	}
 }
