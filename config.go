@@ -188,8 +188,9 @@ type FailSafe struct {
 	// MaxAge is how long after its expiry in L1 a value may still be returned. Default 0: FailSafe is off. Up to 10 years.
 	MaxAge time.Duration
 
-	// SoftTimeout is how long a read waits, for Redis or the loader, before it returns the last good value. The load continues, and its
-	// result serves later reads. Default 0: a read waits until the load ends. Less than Config.LoadTimeout. With or without it, a read
+	// SoftTimeout is how long a read waits, for Redis or the loader, before it returns the last good value. A running load continues, and its
+	// result serves later reads. Queued loads start only until the read's context ends.
+	// Default 0: a read waits until the load ends. Less than Config.LoadTimeout. With or without it, a read
 	// returns the last good value shortly before the deadline of its context. That alone applies to reads with NoStore or BypassRedis.
 	SoftTimeout time.Duration
 

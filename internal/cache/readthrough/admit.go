@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// errDeclined ends a flight whose leader gave up its place in the queue. Its other readers start over.
-var errDeclined = fmt.Errorf("nearcache: the load did not get one of the slots of Config.MaxConcurrentLoads: %w", context.DeadlineExceeded)
+// errDeclined ends a flight that was dropped from a queue. Readers that still want it start over.
+var errDeclined = fmt.Errorf("nearcache: the load was dropped while it waited for its turn: %w", context.DeadlineExceeded)
 
 // admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
 func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V], *inflight.Ticket) {
@@ -46,7 +46,7 @@ func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V]
 	return flights, ticket
 }
 
-// awaitSlot gives up when the leader has left and no other reader waits.
+// awaitSlot gives up if nobody wants the flights any more. It checks that when the caller leaves, and when the slot is granted.
 func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights []*flight[V]) error {
 	select {
 	case <-ticket.Granted:
@@ -56,16 +56,18 @@ func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flight
 	if r.plan.shared && r.plan.priority == inflight.Background {
 		return errDeclined // users could join these flights, and would wait behind all others
 	}
-	for leader := r.ctx.Done(); ; leader = nil {
+	for leader, granted := r.ctx.Done(), false; !granted; {
 		select {
 		case <-ticket.Granted:
-			return nil
+			granted = true
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-leader:
-			if r.plan.shared && !slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.urgent.Load() }) {
-				return errDeclined
-			}
+			leader = nil
+		}
+		if r.deserted() && !slices.ContainsFunc(flights, followed) {
+			return errDeclined
 		}
 	}
+	return nil
 }

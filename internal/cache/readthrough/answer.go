@@ -57,9 +57,15 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 	var joined []*flight[V]
 	for i := range batch {
 		if s := &batch[i]; !s.answered && !s.leads {
+			s.flight.Data.followers.Add(1)
 			joined = append(joined, s.flight)
 		}
 	}
+	defer func() {
+		for _, f := range joined {
+			f.Data.followers.Add(-1)
+		}
+	}()
 	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
 		r.push(queued)
 	}
@@ -85,6 +91,8 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 // resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
 func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
 	switch {
+	case o.err == errDeclined && r.ctx.Err() != nil: //nolint:errorlint // a loader may wrap it
+		return Result[V]{Err: context.Cause(r.ctx)}
 	case o.stale == nil:
 		return Result[V]{Value: o.value, Err: o.err}
 	case r.plan.Bounded:
@@ -105,7 +113,7 @@ func (r *read[V]) retries(s *slot[V]) bool {
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
-		return !s.leads || r.ctx.Err() == nil && r.plan.priority != inflight.Background
+		return r.ctx.Err() == nil && (!s.leads || r.plan.priority != inflight.Background)
 	}
 	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
 		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent

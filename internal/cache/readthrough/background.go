@@ -31,6 +31,9 @@ func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcom
 // Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long
 // another attempt is useless: another node is at work, or the push of its result is on its way.
 func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFunc[V]) (pauses []time.Duration) {
+	if p.Scope.Err() != nil { // Close does not work through the queue of refreshes
+		return make([]time.Duration, len(keys))
+	}
 	pl := plan[V]{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
 	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}} })
@@ -47,6 +50,9 @@ func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFun
 // Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
 func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
 	return lists.Map(keys, func(key string) time.Duration {
+		if p.Scope.Err() != nil {
+			return 0
+		}
 		o := p.runOne(inflight.Outside(ctx), plan[V]{asksRedis: true}, key)
 		if o.err == nil && p.due(key, o.reply) && p.owner(key).Send.Refusals.Allow(send.Writes) == nil {
 			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {

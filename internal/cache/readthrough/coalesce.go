@@ -43,10 +43,12 @@ type job[V any] struct {
 	waitingSince localcache.Instant // for the first of them
 	outwaited    bool               // it has waited for a load without a lease, which did not answer it
 
-	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
-	urgent atomic.Bool // a reader other than the leader waits for it
+	queued    atomic.Bool  // the flight waits in a queue; whoever clears this drives it
+	urgent    atomic.Bool  // a reader other than the leader has blocked on it
+	followers atomic.Int32 // readers other than the leader that still want it
 
-	inputDeadline atomic.Int64 // until when a derived value may rest on the result; 0 if L1 must not keep it
+	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
+	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
 
 	outcome outcome[V] // valid once the flight has ended
 }

@@ -9,6 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -26,6 +27,7 @@ type queue[V any] struct {
 	mu      sync.Mutex
 	ready   []*flight[V]
 	workers int
+	started bool // a worker has taken flights
 
 	starting atomic.Int32 // workers that have not looked at the queue yet; the others are busy with a call
 	waits    atomic.Int32 // how often a flight has waited aside
@@ -79,9 +81,17 @@ func (r *read[V]) push(flights []*flight[V]) {
 	}
 }
 
+// deserted reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
+// serve later readers until the context ends or the cache closes.
+func (r *read[V]) deserted() bool {
+	return r.ctx.Err() != nil || (r.returned.Load() || r.plan.priority == inflight.Background) && r.Scope.Err() != nil
+}
+
+func followed[V any](f *flight[V]) bool { return f.Data.followers.Load() > 0 }
+
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
 func (r *read[V]) maxWorkers() int {
-	if r.ctx.Err() != nil {
+	if r.deserted() {
 		return 1
 	}
 	return background.MaxParallel
@@ -95,13 +105,20 @@ func (r *read[V]) batchSize() int {
 }
 
 // next takes the flights for one loader call. If it reports false, the worker has been retired.
+//
+// It drops the flights of a batch that nobody waits for. The first call is spared, so that even callers with a very short deadline fill the cache.
 func (r *read[V]) next() (flights []*flight[V], ok bool) {
 	q := &r.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	drops := r.plan.batch && q.started && r.deserted()
 	for ; len(q.ready) > 0 && len(flights) < r.batchSize() && q.workers <= r.maxWorkers(); q.ready = q.ready[1:] {
-		if f := q.ready[0]; f.Data.queued.CompareAndSwap(true, false) {
-			flights = append(flights, f)
+		switch f := q.ready[0]; {
+		case !f.Data.queued.CompareAndSwap(true, false):
+		case drops && !followed(f):
+			r.end(f, outcome[V]{err: errDeclined})
+		default:
+			flights, q.started = append(flights, f), true
 		}
 	}
 	if len(flights) == 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -55,6 +56,7 @@ type read[V any] struct {
 	span     trace.SpanContext // the caller's
 	timeouts send.Timeouts
 	queue    queue[V]
+	returned atomic.Bool // the caller has its answers, which fail-safe may have given early
 
 	spawning   sync.Mutex
 	goroutines int // of this read, besides the caller's
@@ -162,6 +164,7 @@ func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContex
 		r.start(batch)
 		again = r.answer(batch)
 	}
+	r.returned.Store(true)
 }
 
 // firstFailure returns the first error of a key that L1 did not answer.
