@@ -123,6 +123,7 @@ type member[V any] struct {
 	lastGood *failsafe.Store[V] // nil without Config.FailSafe
 	hot      *refresh.Hot[V]    // nil without Config.RefreshInvalidated
 	rereads  atomic.Uint64      // that hot has started
+	refused  atomic.Uint64      // refreshes and rereads that a limit has prevented
 
 	verified, shadowed audit.Counts
 	shadows            bool
@@ -148,10 +149,10 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		m.Origins = m.Node.Origins
 	}
 	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
-		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Refresh, Batches: config.LoadMany != nil}
+		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Refresh, Batches: config.LoadMany != nil, Refused: &m.refused}
 	} else if role.generations && m.Node.Bus == nil {
 		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
-		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Extend}
+		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
 	}
 	if client.verifier != nil {
 		m.Samplers = append(m.Samplers, &audit.Verify[V]{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})
@@ -160,7 +161,9 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		m.Samplers = append(m.Samplers, audit.NewShadow(audit.Options(config.Shadow), m.Pipeline, &m.shadowed))
 	}
 	if config.RefreshInvalidated > 0 {
-		m.hot = &refresh.Hot[V]{Spawn: m.Scope.Go, Read: m.reread, Batches: config.LoadMany != nil, PerSecond: config.RefreshInvalidated}
+		m.hot = &refresh.Hot[V]{
+			Spawn: m.Scope.Go, Read: m.reread, Batches: config.LoadMany != nil, PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
+		}
 		m.Samplers = append(m.Samplers, m.hot)
 	}
 	m.Set(readthrough.Sampled, len(m.Samplers) > 0)

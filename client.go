@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -25,6 +26,7 @@ type Client struct {
 	node     *node.Node
 	options  Options
 	verifier *audit.Verifier // nil without Options.Verify
+	hotKeys  *refresh.HotKeys
 
 	disableRetry bool // as the user has set it in Options.Redis
 
@@ -53,7 +55,7 @@ func Open(ctx context.Context, options Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{node: n, options: options, disableRetry: disableRetry}
+	c := &Client{node: n, options: options, disableRetry: disableRetry, hotKeys: refresh.NewHotKeys(options.MaxBytes, n.Local.Reserve)}
 	if _, err := n.Telemetry.Observe(c.observe); err != nil {
 		return nil, errors.Join(err, n.Close(ctx))
 	}

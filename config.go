@@ -103,7 +103,8 @@ type Config[V any] struct {
 	// RefreshInvalidated makes this node reread its hot items in the background after another writer has invalidated them. So the next
 	// reader finds them in L1. The number limits such reads per second. Default 0: off; up to 10,000.
 	//
-	// An item is hot if it was in a sample of one in 64 hits during the last 10 seconds. Each node rereads for itself, after a random
+	// An item is hot if it was in a sample of one in 64 hits during the last 10 seconds. The keys of hot items take up to a sixteenth
+	// of Options.MaxBytes; beyond that, the most recently sampled ones stay. Each node rereads for itself, after a random
 	// delay of up to 50 ms. The lease lets one node call the loader; without Redis each does. If a second brings more invalidations of
 	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
 	// counts those. The cost is reads and loads of items that may never be read again.
@@ -183,7 +184,7 @@ func Until(end time.Time) EntryOptions {
 // never gets one. Cache.GetItem identifies it, and CacheStats.FailSafe counts it. A value is dropped when this node writes or deletes
 // the item, when Client.Forget or another node with FailSafe deletes it, and when the loader finds no item.
 //
-// Remembered values count towards Options.MaxBytes, so L1 holds fewer items.
+// Remembered values count towards Options.MaxBytes, so L1 holds fewer items. A full L1 keeps those of the items that are read most.
 type FailSafe struct {
 	// MaxAge is how long after its expiry in L1 a value may still be returned. Default 0: FailSafe is off. Up to 10 years.
 	MaxAge time.Duration

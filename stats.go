@@ -52,7 +52,7 @@ type CacheStats struct {
 	LoadsQueued          int         `json:"loads_queued"`          // loader calls that now wait for Config.MaxConcurrentLoads
 	Refreshes            uint64      `json:"refreshes"`             // loads that Config.RefreshAhead started
 	RefreshesInvalidated uint64      `json:"refreshes_invalidated"` // reads that Config.RefreshInvalidated started
-	RefreshesRefused     uint64      `json:"refreshes_refused"`     // those that its rate limit prevented
+	RefreshesRefused     uint64      `json:"refreshes_refused"`     // those that its rate limit prevented, and refreshes beyond 65,536 pending ones
 	Unstored             uint64      `json:"unstored"`              // loaded but not stored: the key was written meanwhile, or Redis refused or did not answer
 	Undecodable          uint64      `json:"undecodable"`           // values in Redis that the codec rejected
 	Oversized            uint64      `json:"oversized"`             // values longer than Config.MaxValueBytes, which were not stored
@@ -174,16 +174,14 @@ func (m *member[V]) stats() (_ CacheStats, shadows bool) {
 		RemoteHits: n.RemoteHits.Load(), RemoteNegatives: n.RemoteNegatives.Load(), RemoteMisses: n.RemoteMisses.Load(),
 		LoadNegatives: n.LoadNegatives.Load(), LoadErrors: n.LoadErrors.Load(), Loads: n.Loads.Load(), LoadsUnasked: n.LoadsUnasked.Load(),
 		LoadsAbandoned: n.Abandoned.Load(), LoadsStuck: n.Stuck.Load(), LoadsQueued: m.Limiter.Queued(),
-		Refreshes: n.Refreshes.Load(), RefreshesInvalidated: m.rereads.Load(), Unstored: n.Unstored.Load(), FailSafe: n.FailSafe.Load(),
+		Refreshes: n.Refreshes.Load(), RefreshesInvalidated: m.rereads.Load(), RefreshesRefused: m.refused.Load(),
+		Unstored: n.Unstored.Load(), FailSafe: n.FailSafe.Load(),
 		Undecodable: m.Codec.Undecodable.Load(), Oversized: m.Codec.Oversized.Load(), EventsLost: m.feed.lost.Load(),
 		Announced: n.Announced.Load(), Unheld: n.Unheld.Load(),
 		Verify: VerifyStats{Coherent: verified.Same.Load(), Wrong: verified.Different.Load(), Unresolved: verified.Unresolved.Load(), Skipped: verified.Skipped.Load()},
 		Shadow: ShadowStats{Same: shadowed.Same.Load(), Different: shadowed.Different.Load(), Unresolved: shadowed.Unresolved.Load(), Skipped: shadowed.Skipped.Load()},
 	}
 	stats.LocalHits, stats.LocalMisses, stats.LocalBypasses = m.Lookups()
-	if m.hot != nil {
-		stats.RefreshesRefused = m.hot.Refused()
-	}
 	return stats, m.shadows
 }
 

@@ -59,7 +59,8 @@ type Cache struct {
 	window  window
 	backlog backlog
 
-	hand, handCredit int // see collectHits
+	hand, handCredit int  // see collectHits
+	hasTwins         bool // see NewTwinView
 
 	planned   int    // entries that the store was opened for
 	plannedAt uint64 // the number of fills at that time

@@ -116,6 +116,6 @@ func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct
 	case closed || table == nil || !table.has(e.origin) && !table.keeps(e.origin):
 		c.drop(e, removedFlushed)
 	case e.hits() == maxHits:
-		c.backlog.accessed(e, e.takeHits(1))
+		c.reportHits(e, e.takeHits(1))
 	}
 }

@@ -30,6 +30,7 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 	} else {
 		for victim := c.index.add(e); victim != nil; victim = c.index.add(e) {
 			c.drop(victim, removedCapacity)
+			c.evictOriginal(victim, e)
 		}
 	}
 	// If the slack is used up, the window sheds as much as this fill adds. A flood then costs hits, but neither memory nor time.
@@ -37,6 +38,7 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 		oldest := c.leastRecent()
 		shed += oldest.cost()
 		c.drop(oldest, removedRejected)
+		c.evictOriginal(oldest, e)
 		c.backlog.accessed(oldest, 1) // its miss
 		c.window.rejected.add(oldest.key())
 	}

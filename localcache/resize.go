@@ -1,5 +1,7 @@
 package localcache
 
+import "cmp"
+
 const (
 	// minPlanned is the smallest number of entries that a store is opened for.
 	minPlanned = 32
@@ -28,7 +30,7 @@ func (c *Cache) resize() {
 			return
 		}
 		for _, e := range stored {
-			for range 1 + e.hits() { // so that it does not tie with a key that was never seen
+			for range 1 + cmp.Or(c.originalOf(e), e).hits() { // so that it does not tie with a key that was never seen
 				c.store.report(e.key().storeKey())
 			}
 		}

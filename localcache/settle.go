@@ -127,9 +127,9 @@ func (c *Cache) leastRecent() *header {
 		if hits == 0 {
 			break
 		}
-		c.backlog.accessed(e, hits)
 		c.window.remove(e)
 		c.window.push(e)
+		c.reportHits(e, hits)
 	}
 	return c.window.oldest()
 }
@@ -143,7 +143,7 @@ func (c *Cache) collectHits(n int) {
 		for e := range c.index.pages[c.hand].all {
 			c.handCredit--
 			if !e.inWindow() {
-				c.backlog.accessed(e, e.takeHits(maxHits))
+				c.reportHits(e, e.takeHits(maxHits))
 			}
 		}
 	}
@@ -159,6 +159,7 @@ func (c *Cache) onStoreExit(e *header, why removalReason) {
 	}
 	c.index.remove(e)
 	c.countRemoval(e, why)
+	c.evictOriginal(e, nil)
 	if why == removedRejected {
 		c.window.rejected.add(e.key())
 	} else {

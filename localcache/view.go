@@ -28,7 +28,7 @@ func NewView[V any](c *Cache, name string) *View[V] {
 		hi:       maphash.MakeSeed(),
 		lo:       maphash.MakeSeed(),
 		overhead: allocated(int(unsafe.Sizeof(entry[V]{}))),
-		id:       lastView.Add(1),
+		id:       lastView.Add(1) &^ twinView,
 		name:     name,
 	}
 	c.Reserve(v.bytes())

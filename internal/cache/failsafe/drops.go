@@ -5,31 +5,42 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// maxDrops is how many keys each half of a dropLog holds.
-const maxDrops = 1024
-
-// A dropLog records which keys were dropped recently, so that a running fetch cannot bring back a deleted value.
-// It is exact for at least the last maxDrops keys. Before those, every key counts as dropped.
+// A dropLog keeps a running fetch from bringing back a dropped value. It holds the valid token of each key that is being fetched,
+// so it is exact, and its size follows the running fetches.
 type dropLog struct {
-	count         uint64                    // of drops so far, which numbers them
-	recent, older map[localcache.Key]uint64 // the last drop of each key
-	rotated, lost uint64                    // count when recent and older were started
+	last  uint64 // the newest token
+	valid map[localcache.Key]sharedToken
 }
 
-func (l *dropLog) add(hash localcache.Key) {
-	if len(l.recent) == maxDrops {
-		l.recent, l.older, l.rotated, l.lost = nil, l.recent, l.count, l.rotated
+// A sharedToken belongs to all running fetches of a key that began after its last drop.
+type sharedToken struct {
+	token   uint64
+	fetches int
+}
+
+func (l *dropLog) begin(hash localcache.Key) (token uint64) {
+	t := l.valid[hash]
+	if t.fetches++; t.fetches == 1 {
+		l.last++
+		t.token = l.last
 	}
-	l.count++
-	lists.Put(&l.recent, hash, l.count)
+	lists.Put(&l.valid, hash, t)
+	return t.token
 }
 
-func (l *dropLog) addAll() {
-	n := l.count + 1
-	*l = dropLog{count: n, rotated: n, lost: n}
+func (l *dropLog) end(hash localcache.Key, token uint64) {
+	switch t := l.valid[hash]; {
+	case !l.isValid(hash, token):
+	case t.fetches == 1:
+		delete(l.valid, hash)
+	default:
+		l.valid[hash] = sharedToken{token, t.fetches - 1}
+	}
 }
 
-// since reports whether the key may have been dropped after count had the given value.
-func (l *dropLog) since(count uint64, hash localcache.Key) bool {
-	return max(l.lost, l.recent[hash], l.older[hash]) > count
+func (l *dropLog) isValid(hash localcache.Key, token uint64) bool {
+	return token != 0 && l.valid[hash].token == token
 }
+
+func (l *dropLog) add(hash localcache.Key) { delete(l.valid, hash) }
+func (l *dropLog) addAll()                 { l.valid = nil }

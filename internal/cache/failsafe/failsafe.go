@@ -1,6 +1,7 @@
 // Package failsafe remembers the last good value of each item beyond its expiry.
 //
 // The values count towards the budget of L1, but live in a shard of their own that no push and no disconnect touches.
+// They are the twins of the cache's entries, so a full L1 keeps them for the items that are read most.
 package failsafe
 
 import (
@@ -54,18 +55,25 @@ const failureBytes = 16
 // New returns an empty store in local.
 func New[V any](local *localcache.Cache, config Config) *Store[V] {
 	s := &Store[V]{
-		config: config, view: localcache.NewView[entry[V]](local, config.Cache+" last good"), shard: local.NewShard(),
-		deleted: readthrough.NewLagMarks(config.SourceLag), sizes: heapsize.New[V](),
+		config: config, view: localcache.NewTwinView[entry[V]](local, config.Cache+" last good"), shard: local.NewShard(),
+		deleted: readthrough.NewLagMarks(local, config.SourceLag), sizes: heapsize.New[V](),
 	}
 	s.shard.Renew(localcache.Now())
 	return s
 }
 
 // Token implements readthrough.FailSafe.
-func (s *Store[V]) Token() uint64 {
+func (s *Store[V]) Token(hash localcache.Key) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.drops.count
+	return s.drops.begin(hash)
+}
+
+// Release implements readthrough.FailSafe.
+func (s *Store[V]) Release(hash localcache.Key, token uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drops.end(hash, token)
 }
 
 // Observe implements readthrough.FailSafe.
@@ -89,7 +97,7 @@ func (s *Store[V]) remember(o readthrough.Observation[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.
-	for again := !s.drops.since(o.Token, o.Hash); again; {
+	for again := s.drops.isValid(o.Hash, o.Token); again; {
 		again = s.view.Fill(twin, s.view.Token(twin, s.shard), e, o.Expires.Add(s.config.MaxAge), cost) == localcache.FillInvalidated
 	}
 }
@@ -145,6 +153,7 @@ func (s *Store[V]) Flush() {
 // Close releases the store's part of L1.
 func (s *Store[V]) Close() {
 	if s != nil {
+		s.deleted.Close()
 		s.view.Close()
 		s.shard.Close()
 	}

@@ -40,7 +40,7 @@ func run(t *testing.T, config Config, test func(*testing.T, fixture)) {
 // fetch begins a fetch that finds a value with a TTL of one minute.
 func (f fixture) fetch(key, value string) observation {
 	now := localcache.Now()
-	return observation{Key: key, Hash: f.hash(key), Token: f.Token(), Value: value, Fetched: now, Expires: now.Add(time.Minute)}
+	return observation{Key: key, Hash: f.hash(key), Token: f.Token(f.hash(key)), Value: value, Fetched: now, Expires: now.Add(time.Minute)}
 }
 
 // expect checks the last good value of a key. The empty string means none.
@@ -148,21 +148,28 @@ func TestDropDeletedKeepsOnlyTheOthers(t *testing.T) {
 
 func TestTheDropLogIsBoundedAndMissesNoDrop(t *testing.T) {
 	run(t, Config{}, func(t *testing.T, f fixture) {
+		const drops = 10_000
 		var log dropLog
-		nth, untouched := func(n uint64) localcache.Key { return f.hash(strconv.FormatUint(n, 10)) }, f.hash("untouched")
-		for n := uint64(1); n <= 4*maxDrops; n++ {
-			log.add(nth(n))
-			if size := len(log.recent) + len(log.older); size > 2*maxDrops {
-				t.Fatalf("after %d drops the log holds %d keys", n, size)
+		untouched := f.hash("untouched")
+		first, second := log.begin(untouched), log.begin(untouched)
+		for n := range drops {
+			hash := f.hash(strconv.Itoa(n))
+			before := log.begin(hash)
+			log.add(hash)
+			after := log.begin(hash)
+			if log.isValid(hash, before) {
+				t.Fatalf("the log misses drop %d", n)
 			}
-			if log.since(n-min(n, maxDrops), untouched) || log.since(n, nth(n)) {
-				t.Fatalf("after %d drops the log is not exact for the last %d", n, maxDrops)
+			if log.end(hash, before); !log.isValid(hash, after) {
+				t.Fatalf("drop %d voids a later fetch", n)
 			}
-			for _, earlier := range []uint64{1, (n + 1) / 2, n} {
-				if !log.since(earlier-1, nth(earlier)) {
-					t.Fatalf("after %d drops the log misses drop %d", n, earlier)
-				}
-			}
+			log.end(hash, after)
+		}
+		if log.end(untouched, first); !log.isValid(untouched, second) {
+			t.Errorf("%d drops of other keys void a running fetch", drops)
+		}
+		if log.end(untouched, second); len(log.valid) > 0 || log.isValid(untouched, second) || log.isValid(untouched, 0) {
+			t.Errorf("without a running fetch, the log holds %d keys or accepts a token", len(log.valid))
 		}
 	})
 }

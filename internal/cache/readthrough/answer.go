@@ -17,8 +17,11 @@ import (
 
 // FailSafe keeps the last good value of each item.
 type FailSafe[V any] interface {
-	// Token is taken before a fetch. A later local write or deletion of a key voids it for that key.
-	Token() uint64
+	// Token is taken before a fetch, and is never 0. A later local write or deletion of the key voids it.
+	Token(hash localcache.Key) uint64
+
+	// Release must be called once for each token, after the last Observe with it.
+	Release(hash localcache.Key, token uint64)
 
 	// Observe records how a fetch or a load ended.
 	Observe(Observation[V])

@@ -32,7 +32,6 @@ type job[V any] struct {
 	from     *servers.Server
 	beganAt  uint64        // when it took its token: see Pipeline.clock
 	maxTTL   time.Duration // in L1
-	lastGood uint64        // the token of fail-safe
 	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
 	reply    l2.Reply      // what Redis held at the last fetch
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
@@ -163,7 +162,7 @@ func (r *read[V]) coalesce(s *slot[V]) {
 	j := &s.flight.Data
 	j.from, j.maxTTL = from, r.maxLocalTTL(from)
 	if r.plan.remembers {
-		j.lastGood = r.FailSafe.Token()
+		j.lastGood.Store(r.FailSafe.Token(s.Hash))
 	}
 }
 
@@ -178,8 +177,16 @@ func (p *Pipeline[V]) publish(f *flight[V], o outcome[V]) bool {
 
 // end publishes the outcome and removes the flight.
 func (p *Pipeline[V]) end(f *flight[V], o outcome[V]) bool {
-	defer p.flights.Remove(f)
+	defer p.remove(f)
 	return p.publish(f, o)
+}
+
+// remove releases what a published flight holds. It may be called more than once.
+func (p *Pipeline[V]) remove(f *flight[V]) {
+	p.flights.Remove(f)
+	if p.FailSafe != nil {
+		p.FailSafe.Release(f.Key, f.Data.lastGood.Swap(0))
+	}
 }
 
 func (p *Pipeline[V]) fail(flights []*flight[V], err error) {

@@ -181,7 +181,7 @@ func (r *read[V]) keepLater(flights []*flight[V]) {
 			r.keepFetched(ctx, f, f.Data.outcome)
 		}
 		for _, f := range flights {
-			r.flights.Remove(f)
+			r.remove(f)
 		}
 	})
 }

@@ -1,51 +1,104 @@
 package readthrough
 
 import (
-	"sync/atomic"
+	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // LagMarks record when keys last changed. A load that begins within Config.SourceLag of a change may still see the old state.
-// Keys share marks by hash. All methods may be called on nil.
+// The marks take a share of L1's budget. Beyond it the older half is forgotten, and every key counts as changed with those.
+// All methods may be called on nil.
 type LagMarks struct {
-	lag   time.Duration
-	all   atomic.Int64
-	byKey [8192]atomic.Int64
+	lag  time.Duration
+	half int // how many keys each map holds
+
+	mu             sync.Mutex
+	local          *localcache.Cache // nil after Close
+	reserved       int64
+	recent, older  marks
+	forgotten, all localcache.Instant // the last change that is in neither map, and the last change of all keys
 }
 
+// marks are the changes of one period.
+type marks struct {
+	byKey       map[localcache.Key]localcache.Instant
+	first, last localcache.Instant
+}
+
+const (
+	markBytes, marksShare = 48, 32      // a mark in its map, and the fraction of MaxBytes for all marks
+	marksStep             = 16 << 10    // bytes that are reserved at a time
+	marksLinger           = time.Minute // beyond the lag, because a load looks at the marks when it ends
+)
+
 // NewLagMarks returns nil if the source does not lag.
-func NewLagMarks(lag time.Duration) *LagMarks {
+func NewLagMarks(local *localcache.Cache, lag time.Duration) *LagMarks {
 	if lag == 0 {
 		return nil
 	}
-	return &LagMarks{lag: lag}
+	return &LagMarks{lag: lag, half: int(local.Stats().MaxBytes / marksShare / markBytes / 2), local: local}
 }
 
 // Mark records a change of one key.
 func (l *LagMarks) Mark(k localcache.Key) {
-	if l != nil {
-		l.byKey[k.Part(len(l.byKey))].Store(int64(localcache.Now()))
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := localcache.Now()
+	if len(l.recent.byKey) == l.half || now.Sub(l.recent.first) >= l.lag+marksLinger {
+		l.recent, l.older, l.forgotten = marks{first: now}, l.recent, l.older.last
+	}
+	lists.Put(&l.recent.byKey, k, now)
+	l.recent.last = now
+	l.reserve(int64(len(l.recent.byKey)+len(l.older.byKey)) * markBytes / marksStep * marksStep)
+}
+
+func (l *LagMarks) reserve(bytes int64) {
+	if l.local != nil && bytes != l.reserved {
+		l.local.Reserve(bytes - l.reserved)
+		l.reserved = bytes
 	}
 }
 
 // MarkAll records a change of all keys.
 func (l *LagMarks) MarkAll() {
 	if l != nil {
-		l.all.Store(int64(localcache.Now()))
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.all = localcache.Now()
 	}
 }
 
 // Within reports whether a load that began at the given instant may predate a change of the key.
 func (l *LagMarks) Within(k localcache.Key, began localcache.Instant) bool {
-	return l != nil && l.covers(&l.byKey[k.Part(len(l.byKey))], began) || l.allWithin(began)
+	if l == nil {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return began < max(l.recent.byKey[k], l.older.byKey[k], l.forgotten, l.all).Add(l.lag)
 }
 
 func (l *LagMarks) allWithin(began localcache.Instant) bool {
-	return l != nil && l.covers(&l.all, began)
+	if l == nil {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return began < l.all.Add(l.lag)
 }
 
-func (l *LagMarks) covers(mark *atomic.Int64, began localcache.Instant) bool {
-	return began < localcache.Instant(mark.Load()).Add(l.lag)
+// Close gives the memory back to L1.
+func (l *LagMarks) Close() {
+	if l != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.reserve(0)
+		l.local = nil
+	}
 }

@@ -130,7 +130,7 @@ type Pipeline[V any] struct {
 func New[V any](config Config[V]) *Pipeline[V] {
 	n := config.Node
 	view := localcache.NewView[Record[V]](n.Local, config.Keys.Cache)
-	p := &Pipeline[V]{View: view, touch: n.Touch, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(config.SourceLag)}
+	p := &Pipeline[V]{View: view, touch: n.Touch, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(n.Local, config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.Bus != nil
 	p.Init(n)
@@ -144,6 +144,7 @@ func New[V any](config Config[V]) *Pipeline[V] {
 func (p *Pipeline[V]) Close() {
 	p.WakeAll()
 	p.names.Close()
+	p.lag.Close()
 	p.View.Close()
 }
 

@@ -331,7 +331,7 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 		asOf = min(asOf, r.plan.NotBefore) // a replica may lack the deletions since then
 	}
 	r.FailSafe.Observe(Observation[V]{
-		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood, Value: o.value, Absent: o.absent, Err: o.err,
+		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Absent: o.absent, Err: o.err,
 		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
 	})
 }

@@ -56,6 +56,6 @@ func (p *Pipeline[V]) endWithUnstored(f *flight[V]) bool {
 	if !p.flights.PublishAsOf(f, found.at, func(j *job[V]) { j.outcome = o }) {
 		return false
 	}
-	p.flights.Remove(f)
+	p.remove(f)
 	return true
 }

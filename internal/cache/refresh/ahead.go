@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -25,7 +26,8 @@ const (
 // readers find the key due. It implements readthrough.Refresher. Set the exported fields before use.
 type Ahead[V any] struct {
 	Spawn   Spawn
-	Batches bool // the cache has LoadMany
+	Batches bool           // the cache has LoadMany
+	Refused *atomic.Uint64 // counts the refreshes that maxPending prevents
 
 	// Refresh returns for each key how long no further attempt is useful.
 	Refresh func(ctx context.Context, keys []string, load readthrough.LoadFunc[V]) (pauses []time.Duration)
@@ -73,6 +75,7 @@ func (a *Ahead[V]) begin(hash localcache.Key, since localcache.Instant) bool {
 		maps.DeleteFunc(a.last, func(_ localcache.Key, last attempt) bool { return now >= last.next })
 	}
 	if len(a.last) >= maxPending {
+		a.Refused.Add(1)
 		return false
 	}
 	lists.Put(&a.last, hash, attempt{now, localcache.Never})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,7 +25,7 @@ type recordedAhead struct {
 
 func newRecordedAhead(batches bool) *recordedAhead {
 	r := &recordedAhead{since: localcache.Now()}
-	r.Batches = batches
+	r.Batches, r.Refused = batches, new(atomic.Uint64)
 	r.Spawn = func(ctx context.Context, do func(context.Context)) bool { go do(ctx); return true }
 	r.Refresh = func(_ context.Context, keys []string, _ readthrough.LoadFunc[string]) []time.Duration {
 		r.mu.Lock()
@@ -70,6 +71,15 @@ func TestRefreshesWithoutLoadManyAreBounded(t *testing.T) {
 		}
 		if got := r.due(0, 2*time.Second); len(got) != 2*background.MaxParallel {
 			t.Errorf("%d refreshes ran, want %d", len(got), 2*background.MaxParallel)
+		}
+	})
+}
+
+func TestRefreshesBeyondTheLimitAreCounted(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		r := newRecordedAhead(true)
+		if r.due(maxPending+3, time.Minute); r.Refused.Load() != 3 {
+			t.Errorf("%d refreshes were counted as refused, want 3", r.Refused.Load())
 		}
 	})
 }

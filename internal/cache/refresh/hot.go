@@ -2,9 +2,8 @@ package refresh
 
 import (
 	"context"
-	"maps"
 	"math/rand/v2"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -14,8 +13,7 @@ import (
 )
 
 const (
-	hotFor = 10 * time.Second // after a key was last sampled
-	maxHot = 1024
+	hotFor = 10 * time.Second      // after a key was last sampled
 	spread = 50 * time.Millisecond // the longest random delay, so that nodes do not all read at once
 )
 
@@ -29,39 +27,17 @@ type Hot[V any] struct {
 	Read      func(ctx context.Context, keys []string)
 	Batches   bool // the cache has LoadMany
 	PerSecond int
+	Keys      *HotKeys       // its lock also guards breaker
+	Refused   *atomic.Uint64 // counts the reads that PerSecond prevents
 
 	batcher batcher[*hotKey]
-	mu      sync.Mutex
-	keys    map[localcache.Key]*hotKey
 	breaker breaker
-	refused uint64
-}
-
-type hotKey struct {
-	key        string
-	until      localcache.Instant
-	pending    bool // a read is about to start
-	repeatable bool // the last invalidation has not been used for Undone yet
-	reading    int  // reads that have started
 }
 
 // Sample marks the keys of some hits as hot.
 func (h *Hot[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
-	if hit.Found.Absent || !hotSampler.Picks(hit.Hash, hit.Began) {
-		return
-	}
-	now := localcache.Now()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if known := h.keys[hit.Hash]; known != nil {
-		known.until = now.Add(hotFor)
-		return
-	}
-	if len(h.keys) >= maxHot {
-		maps.DeleteFunc(h.keys, func(_ localcache.Key, k *hotKey) bool { return now >= k.until && !k.pending })
-	}
-	if len(h.keys) < maxHot {
-		lists.Put(&h.keys, hit.Hash, &hotKey{key: hit.Key, until: now.Add(hotFor)})
+	if !hit.Found.Absent && hotSampler.Picks(hit.Hash, hit.Began) {
+		h.Keys.mark(hit.Hash, hit.Key)
 	}
 }
 
@@ -71,7 +47,7 @@ func (h *Hot[V]) Invalidated(hash localcache.Key) {
 		allowed := h.breaker.allow(now, h.PerSecond)
 		k.repeatable = allowed
 		if !allowed && !k.pending {
-			h.refused++
+			h.Refused.Add(1)
 		}
 		return allowed
 	})
@@ -90,35 +66,28 @@ func (h *Hot[V]) Undone(hash localcache.Key, evicted bool) {
 // schedule starts a read of a hot key if admit agrees and none is pending. It calls admit under the lock.
 func (h *Hot[V]) schedule(hash localcache.Key, admit func(*hotKey, localcache.Instant) bool) {
 	now := localcache.Now()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if k := h.keys[hash]; k != nil && now < k.until && admit(k, now) && !k.pending {
+	h.Keys.mu.Lock()
+	defer h.Keys.mu.Unlock()
+	if k := h.Keys.byHash[hash]; k != nil && now < k.until && admit(k, now) && !k.pending {
 		k.pending = h.batcher.add(context.Background(), h.Spawn, k, !h.Batches, rand.N(spread), h.read)
 	}
 }
 
 func (h *Hot[V]) read(ctx context.Context, batch []*hotKey) {
-	h.mu.Lock()
+	h.Keys.mu.Lock()
 	for _, k := range batch {
 		k.pending = false // an invalidation from now on needs another read
 		k.reading++
 	}
-	h.mu.Unlock()
+	h.Keys.mu.Unlock()
 	defer func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
+		h.Keys.mu.Lock()
+		defer h.Keys.mu.Unlock()
 		for _, k := range batch {
 			k.reading--
 		}
 	}()
 	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }))
-}
-
-// Refused returns how many reads the rate limit has prevented.
-func (h *Hot[V]) Refused() uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.refused
 }
 
 // A breaker opens when a second brings more events than the budget, and closes after a second that stays within it.

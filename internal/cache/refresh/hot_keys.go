@@ -1,0 +1,72 @@
+package refresh
+
+import (
+	"container/list"
+	"strings"
+	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// HotKeys holds the hot keys of all caches of a client, within a share of L1's budget. When that is used up, the key that was
+// sampled longest ago makes room.
+type HotKeys struct {
+	maxBytes int64
+	reserve  func(bytes int64)
+
+	mu     sync.Mutex
+	bytes  int64
+	byHash map[localcache.Key]*hotKey
+	order  list.List // of *hotKey, by the last sample
+}
+
+type hotKey struct {
+	key        string
+	hash       localcache.Key
+	place      *list.Element
+	until      localcache.Instant
+	pending    bool // a read is about to start
+	repeatable bool // the last invalidation has not been used for Undone yet
+	reading    int  // reads that have started
+}
+
+const (
+	hotShare    = 16  // the fraction of MaxBytes that hot keys may take
+	hotKeyBytes = 160 // a hotKey, its list element and its slot in the map
+)
+
+func (k *hotKey) bytes() int64 { return hotKeyBytes + int64(len(k.key)) }
+
+// NewHotKeys returns an empty table for an L1 with the given budget. It reports what it takes and frees to reserve.
+func NewHotKeys(budget int64, reserve func(bytes int64)) *HotKeys {
+	return &HotKeys{maxBytes: budget / hotShare, reserve: reserve}
+}
+
+// mark makes a key hot for hotFor.
+func (t *HotKeys) mark(hash localcache.Key, key string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, before := localcache.Now(), t.bytes
+	k := t.byHash[hash]
+	if k == nil {
+		k = &hotKey{key: strings.Clone(key), hash: hash}
+		k.place = t.order.PushBack(k)
+		lists.Put(&t.byHash, hash, k)
+		t.bytes += k.bytes()
+	}
+	k.until = now.Add(hotFor)
+	t.order.MoveToBack(k.place)
+	for t.order.Len() > 0 {
+		oldest := t.order.Front().Value.(*hotKey)
+		if now < oldest.until && t.bytes <= t.maxBytes {
+			break
+		}
+		t.order.Remove(oldest.place)
+		delete(t.byHash, oldest.hash)
+		t.bytes -= oldest.bytes()
+	}
+	if t.bytes != before {
+		t.reserve(t.bytes - before)
+	}
+}
