@@ -108,7 +108,7 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	q := p.Query(ctx, o)
 	items = make(map[string]V, len(keys))
 	var batch []slot[V]
-	for _, key := range keys {
+	for i, key := range keys {
 		hash := p.View.Key(key)
 		found, result := p.View.Get(hash, q.Began, q.NotBefore)
 		if result == localcache.Hit && !found.Absent {
@@ -118,8 +118,8 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 			items[key] = p.CopyForReader(found.Value)
 		} else if _, duplicate := items[key]; !duplicate {
 			items[key] = *new(V) // a placeholder, to find duplicates
-			if batch == nil {
-				batch = make([]slot[V], 0, min(len(keys), 16))
+			if len(batch) == cap(batch) { // append's small steps would allocate five times the final size
+				batch = slices.Grow(batch, min(len(keys)-i, max(3*len(batch), 16)))
 			}
 			batch = append(batch, slot[V]{Lookup: Lookup[V]{key, hash, found, result}})
 		}
