@@ -41,7 +41,7 @@ var faults = []fault{
 	{"FailSafe serves for three times MaxAge", failSafe,
 		"s.shard.Renew(localcache.Now())", "OLD\nif PLANTED { s.config.MaxAge *= 3 }"},
 	{"a running load gives FailSafe a deleted value back", failSafe,
-		"!s.drops.since(o.Token, o.Hash)", "PLANTED || OLD"},
+		"s.drops.isValid(o.Hash, o.Token)", "PLANTED || OLD"},
 
 	// Tags, refreshes, writes, pending invalidations, bypasses and SourceLag.
 	{"a tagged write trusts the generations in L1", "internal/cache/tags/write.go",
