@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -18,7 +19,10 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // the checks allocate gigabytes
+	Main(m)
+}
 
 // defaultSize leaves over 1,000 items beside the absent ones.
 const defaultSize = 1150
@@ -27,6 +31,9 @@ var smallSize = flag.Int("keys", defaultSize, "the smaller of the two sizes")
 
 // The larger size is factor times the smaller one, and may cost maxGrowth times as much.
 const factor, maxGrowth = 10, 15
+
+// noiseBytes is the least that a step counts as allocating at the smaller size. Below that, heartbeats and emptied pools decide the ratio.
+const noiseBytes = 256 << 10
 
 // expectedFailures has the reason for each step that is known to fail, by "test/step". Such a step must fail.
 var expectedFailures = map[string]string{}
@@ -147,7 +154,7 @@ func faults(small, large cost) (found []string) {
 		}
 	}
 	for what, n := range map[string][2]uint64{
-		"allocated bytes": {small.bytes, large.bytes}, "commands": {small.commands, large.commands}, "loads": {small.loads, large.loads},
+		"allocated bytes": {max(small.bytes, noiseBytes), large.bytes}, "commands": {small.commands, large.commands}, "loads": {small.loads, large.loads},
 	} {
 		if n[1] > maxGrowth*n[0] {
 			found = append(found, fmt.Sprintf("%s grow from %d to %d", what, n[0], n[1]))
