@@ -117,7 +117,7 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 			}
 			items[key] = p.CopyForReader(found.Value)
 		} else if _, duplicate := items[key]; !duplicate {
-			items[key] = *new(V) // a placeholder, to find duplicates
+			items[key] = *new(V)          // a placeholder, to find duplicates
 			if len(batch) == cap(batch) { // append's small steps would allocate five times the final size
 				batch = slices.Grow(batch, min(len(keys)-i, max(3*len(batch), 16)))
 			}
