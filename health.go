@@ -206,7 +206,8 @@ func modeOf(n *node.Node, s *servers.Server) Mode {
 }
 
 // A Refusal is an operation that Redis rejects until somebody fixes the server, for example because it is full or the ACL forbids it.
-// Reads continue from L1, from Redis unless it refuses them, and from the loader. Each refused operation is retried at most once a second.
+// Reads continue from L1, from Redis unless it refuses them, and from the loader. Each refused operation is retried about once a second,
+// also without traffic. The refusal ends with the first success.
 type Refusal struct {
 	Server string    `json:"server"`           // host:port
 	Reason string    `json:"reason"`           // one of the constants that start with Refuses

@@ -148,6 +148,7 @@ func (n *Node) newPool(c servers.Config) *servers.Pool {
 	c.Redis.AlwaysPipelining = true
 	c.Local, c.Secrets, c.Telemetry, c.Background = n.Local, &n.Secrets, n.Telemetry, &n.Background
 	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
+	c.AbsentKey = func(key string) string { return l2.CompanionKey(key, l2.ProbeSuffix) }
 	return servers.New(c)
 }
 

@@ -122,8 +122,8 @@ func (r *Store) delete(ctx context.Context, keys []string) error {
 	}
 	s := r.Servers.Of("", keys[0])
 	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL blocks the server
-		if err := s.Send.Delete(ctx, batch); err != nil {
-			s.Send.Refusals.Record(ctx, send.Writes, batch[0], err)
+		err := s.Send.Delete(ctx, batch)
+		if s.Send.Refusals.Record(ctx, send.Deletions, batch[0], err); err != nil {
 			return err
 		}
 	}

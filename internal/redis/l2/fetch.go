@@ -138,7 +138,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	if f.Err != nil {
 		return r.failure(ctx, s, key, f.Err)
 	}
-	s.Send.Refusals.RecordSuccess(send.Reads)
+	s.Send.Refusals.Record(ctx, send.Reads, key, nil)
 	switch {
 	case !f.Value.IsNil():
 		answer := classify(f.Value, f.PTTL, f.Began)

@@ -103,7 +103,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			}
 			answer.Shard = s.ShardFor(key, direct[n])
 			replies[first+n] = answer
-			s.Send.Refusals.RecordSuccess(send.Reads)
+			s.Send.Refusals.Record(ctx, send.Reads, key, nil)
 			bytes += int64(len(key)+len(answer.Data)) + send.KeyBytes
 		}
 		return len(part), bytes, nil

@@ -101,8 +101,6 @@ func (ls *Leases) acquire(ctx context.Context, operation, key, lease string, set
 	acquired, err = ls.store.write(ctx, false, key, operation, set, func(err error) { ls.dropMarker(err, key, lease) })
 	if err != nil {
 		ls.dropMarker(err, key, lease)
-	} else if acquired {
-		ls.store.Servers.Of("", key).Send.Refusals.RecordSuccess(send.Writes)
 	}
 	return acquired, err
 }
@@ -137,6 +135,8 @@ func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte
 	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, args...), dropMarkers)
 	if err != nil {
 		dropMarkers(err)
+	} else if replaced && ttl > 0 { // the script has run SET
+		ls.store.Servers.Of("", key).Send.Refusals.Record(ctx, send.Writes, key, nil)
 	}
 	return replaced, err
 }
@@ -209,9 +209,7 @@ func (ls *Leases) acquireMany(ctx context.Context, leases []Lease, ttl time.Dura
 			n, _ := result.AsInt64()
 			l.Acquired = n == 1
 		}
-		if l.Acquired {
-			ls.store.Servers.Of("", l.Key).Send.Refusals.RecordSuccess(send.Writes)
-		} else if err != nil && !rueidis.IsRedisNil(err) {
+		if err != nil && !rueidis.IsRedisNil(err) {
 			l.Err = err
 			ls.dropMarker(err, l.Key, l.Marker)
 		}

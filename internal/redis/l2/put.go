@@ -53,9 +53,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			return context.Cause(ctx)
 		}
 	})
-	if err != nil {
-		s.Send.Refusals.Record(ctx, send.Writes, key, err)
-	}
+	s.Send.Refusals.Record(ctx, send.WriteOperation(operation), key, err)
 	return ok, err
 }
 
@@ -137,13 +135,14 @@ func (r *Store) each(ctx context.Context, waitForPrimary bool, operation string,
 		if waitForPrimary {
 			redis = s.Send.WaitForPrimary(redis)
 		}
+		sent := make([]send.Operation, len(indexes))
 		replies, _ := s.Send.Each(ctx, redis, operation, len(indexes), func(redis rueidis.Client, n int) rueidis.Completed {
-			return command(redis, indexes[n])
+			built := command(redis, indexes[n])
+			sent[n] = send.WriteOperation(built.Commands()[0])
+			return built
 		})
 		for n, i := range indexes {
-			if err := replies[n].Error(); err != nil && !rueidis.IsRedisNil(err) {
-				s.Send.Refusals.Record(ctx, send.Writes, keys[i], err)
-			}
+			s.Send.Refusals.Record(ctx, sent[n], keys[i], reply.FirstError(replies[n].Error()))
 			results[i] = replies[n]
 		}
 		return nil

@@ -35,9 +35,10 @@ type Tombstones struct {
 
 // The suffixes of companion keys.
 const (
-	lagSuffix  = ReservedPrefix + "lag"
-	GoneSuffix = ReservedPrefix + "gone"
-	NoteSuffix = ReservedPrefix + "forget"
+	lagSuffix   = ReservedPrefix + "lag"
+	GoneSuffix  = ReservedPrefix + "gone"
+	NoteSuffix  = ReservedPrefix + "forget"
+	ProbeSuffix = ReservedPrefix + "probe" // never written: see send.Client.RecheckRefusals
 )
 
 // EveryKey ends the name of a whole cache's tombstone or note: prefix, suffix, EveryKey. It means that all keys under the prefix were deleted.

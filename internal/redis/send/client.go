@@ -41,6 +41,7 @@ type Config struct {
 	Timeout     time.Duration  // of one round trip
 	Unreachable func() bool    // reports whether the tracking connection is down too
 	CacheOf     func(key string) (prefix string)
+	AbsentKey   func(key string) string // returns a key that does not exist, with the same slot and prefix
 	Router      Router
 	Secrets     *secret.Keeper
 	Telemetry   *telemetry.Telemetry

@@ -51,6 +51,7 @@ func withClient(t *testing.T, test func(*testing.T, *send.Client, *memoryredis.R
 		check(t, err)
 		c := send.New(send.Config{
 			Redis: redis, Timeout: timeout, Unreachable: func() bool { return true }, Router: routes,
+			CacheOf: func(key string) string { return key[:1] }, AbsentKey: func(key string) string { return key + " absent" },
 			Secrets: secrets, Telemetry: instruments, Logger: slog.New(slog.DiscardHandler),
 		})
 		defer c.Close()
@@ -103,9 +104,7 @@ func TestRedactedRefusalIsRecordedAndEnds(t *testing.T) {
 		if !send.NeedsOperator(c.Refusals.Allow(send.Writes)) || c.Refusals.Allow(send.Reads) != nil {
 			t.Error("only writes must be skipped")
 		}
-		time.Sleep(10 * time.Second)
-		c.Refusals.RecordSuccess(send.Writes)
-		if c.Refusals.Expire(t.Context()); !c.Healthy() {
+		if c.Refusals.Record(t.Context(), send.Writes, "k", nil); !c.Healthy() {
 			t.Errorf("after a success: %v", c.Refusals.Active())
 		}
 	})

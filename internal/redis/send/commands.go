@@ -58,6 +58,8 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 	err := c.RoundTrip(brief, "DEL", 1, func(ctx context.Context) error { return c.del(ctx, c.Redis, true, key) })
 	if reply.IsNetworkError(err) { // the timeout has closed the connection, which must not happen for each deletion
 		c.markSlow()
+	} else if err == nil {
+		c.Refusals.Record(ctx, Deletions, key, nil)
 	}
 	return err == nil
 }

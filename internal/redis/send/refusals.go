@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -26,22 +25,48 @@ type Refusal struct {
 
 // String returns one line for people.
 func (r Refusal) String() string {
-	what := map[Operation]string{Reads: "reads", Writes: "writes", Connections: "connections"}[Operation(r.What)]
+	what := map[string]string{"read": "reads", "write": "writes", "connect": "connections"}[r.What]
 	if r.Prefix != "" {
 		what += fmt.Sprintf(" under %q", r.Prefix)
 	}
 	return fmt.Sprintf("Redis refuses %s (%s): %s", what, r.Reason, r.Answer)
 }
 
-// An Operation is what Redis refuses.
-type Operation string
+// An Operation is what Redis refuses. Operations can be combined into a set.
+type Operation uint8
 
-// The operations.
+// The operations. Deletions and Scripts are reported as writes. They are kept apart because their success does not show that Redis stores values.
 const (
-	Reads       Operation = "read"
-	Writes      Operation = "write"
-	Connections Operation = "connect"
+	Reads Operation = 1 << iota
+	Writes
+	Deletions
+	Scripts
+	Connections
 )
+
+// WriteOperation returns the operation of a command that writes, or of a pipeline that is named after it.
+func WriteOperation(command string) Operation {
+	switch strings.TrimPrefix(command, "PIPELINE ") {
+	case "DEL", "UNLINK":
+		return Deletions
+	case "EVAL", "EVALSHA":
+		return Scripts
+	}
+	return Writes
+}
+
+// group returns the operation under which o is reported.
+func (o Operation) group() Operation {
+	if o == Deletions || o == Scripts {
+		return Writes
+	}
+	return o
+}
+
+// String returns Refusal.What.
+func (o Operation) String() string {
+	return map[Operation]string{Reads: "read", Writes: "write", Connections: "connect"}[o.group()]
+}
 
 var logMessages = map[Operation]string{
 	Reads:       "Redis refuses reads: misses go to the loader; will try again",
@@ -90,13 +115,13 @@ type refusedError struct{ refusal Refusal }
 func (e *refusedError) Error() string { return "nearcache: " + e.refusal.String() }
 
 const (
-	refusalRecovery = 5 * time.Second  // a refusal ends this long after its last error, if such a request has succeeded since
-	refusalExpiry   = time.Minute      // or this long after it in any case
-	refusalLogGap   = 10 * time.Minute // the log names a refusal that comes and goes at most this often
-	maxAnswer       = 200
+	refusalExpiry = time.Minute      // a refusal is forgotten this long after its last error
+	refusalLogGap = 10 * time.Minute // the log names a refusal that comes and goes at most this often
+	maxAnswer     = 200
 )
 
-// Refusals records what one server refuses, and spaces out further attempts.
+// Refusals records what one server refuses, and spaces out further attempts. A refusal ends with the first success of the refused operation.
+// Client.RecheckRefusals brings that about on a node without traffic.
 type Refusals struct {
 	config *Config
 	active atomic.Bool // there is a refusal; otherwise callers take no lock
@@ -107,41 +132,45 @@ type Refusals struct {
 }
 
 type refusalKind struct {
-	what           Operation
+	group          Operation
 	reason, prefix string
 }
 
 type refusal struct {
-	answer      string
+	operations  Operation // those that have not succeeded since their last error
+	key, answer string    // of the last error
 	since, last time.Time
-	succeeded   time.Time // such a request last succeeded
 	count       uint64
 	backoff     background.Backoff
-	delay       time.Duration // the next one
-	delayEnd    time.Time     // of the delay after the last error
 	nextAttempt time.Time
-	recovering  bool // an attempt after the delay has succeeded, so all requests may pass
 	logged      bool
 }
 
-// Record takes the error of a request for a key. It ignores nil, and errors that are no refusal.
-func (r *Refusals) Record(ctx context.Context, what Operation, key string, err error) {
-	kind := refusalKind{what: what, reason: reasonOf(err)}
+// Record takes the result of a request for a key. A nil reply must be passed as nil.
+func (r *Refusals) Record(ctx context.Context, operation Operation, key string, err error) {
+	if err == nil {
+		r.recordSuccess(ctx, operation, key)
+		return
+	}
+	kind := refusalKind{group: operation.group(), reason: reasonOf(err)}
 	if kind.reason == "" {
 		return
 	}
 	if reply.Is(err, reply.KeyDenied) {
 		kind.prefix = r.config.CacheOf(key)
 	}
+	if !IsUnsupported(err) {
+		operation = kind.group // the state of the server concerns all commands of the group
+	}
 	answer, _ := reply.Text(err)
 	answer, _, _ = strings.Cut(r.config.Secrets.Hide(answer), "\n")
-	if answer = answer[:min(len(answer), maxAnswer)]; r.add(kind, answer) {
-		r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.what],
+	if answer = answer[:min(len(answer), maxAnswer)]; r.add(kind, operation, key, answer) {
+		r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.group],
 			slog.String("server", r.config.Address), slog.String("reason", kind.reason), slog.String("prefix", kind.prefix), slog.String("error", answer))
 	}
 }
 
-func (r *Refusals) add(kind refusalKind, answer string) (log bool) {
+func (r *Refusals) add(kind refusalKind, operation Operation, key, answer string) (log bool) {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,40 +178,57 @@ func (r *Refusals) add(kind refusalKind, answer string) (log bool) {
 	if found == nil {
 		log = now.Sub(r.logged[kind]) > refusalLogGap
 		found = &refusal{since: now, logged: log}
-		found.delay = found.backoff.Next()
+		found.nextAttempt = now.Add(found.backoff.Next())
 		lists.Put(&r.byKind, kind, found)
 		if log {
 			lists.Put(&r.logged, kind, now)
 		}
 		r.active.Store(true)
 	}
-	found.answer, found.last, found.recovering = answer, now, false
+	found.operations |= operation
+	found.key, found.answer, found.last = key, answer, now
 	found.count++
-	if !now.Before(found.delayEnd) { // concurrent errors count as one failure
-		found.delayEnd = now.Add(found.delay)
-		found.nextAttempt, found.delay = found.delayEnd, found.backoff.Next()
-	}
 	return log
 }
 
-// RecordSuccess records that the server has executed a request.
-func (r *Refusals) RecordSuccess(what Operation) {
+func (r *Refusals) recordSuccess(ctx context.Context, operation Operation, key string) {
 	if !r.active.Load() {
 		return
 	}
-	now := time.Now()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for kind, found := range r.byKind {
-		if kind.what == what {
-			// An earlier success ran beside the error, and proves nothing: the ACL may allow one command and deny another.
-			found.succeeded, found.recovering = now, found.recovering || !now.Before(found.delayEnd)
+	prefix := r.config.CacheOf(key)
+	r.end(ctx, func(kind refusalKind, _ *refusal) Operation {
+		switch {
+		case kind.reason == reasonBusy && operation != Connections: // a busy server executes nothing
+			return kind.group
+		case kind.prefix == "" || kind.prefix == prefix:
+			return operation
 		}
+		return 0
+	})
+}
+
+// end takes from each refusal the operations that ended returns for it. A refusal without operations is over.
+func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Operation) {
+	var over []refusalKind
+	r.mu.Lock()
+	for kind, found := range r.byKind {
+		if found.operations &^= ended(kind, found); found.operations != 0 {
+			continue
+		}
+		if delete(r.byKind, kind); found.logged {
+			over = append(over, kind)
+		}
+	}
+	r.active.Store(len(r.byKind) > 0)
+	r.mu.Unlock()
+	for _, kind := range over {
+		r.config.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: Redis no longer refuses the operation",
+			slog.String("server", r.config.Address), slog.String("reason", kind.reason), slog.String("what", kind.group.String()))
 	}
 }
 
-// Allow returns an error while requests should skip the server. It lets one request pass after each delay.
-func (r *Refusals) Allow(what Operation) error {
+// Allow returns an error while Reads, or the Writes of loads, should skip the server. It lets one request pass after each delay.
+func (r *Refusals) Allow(group Operation) error {
 	if !r.active.Load() {
 		return nil
 	}
@@ -192,7 +238,7 @@ func (r *Refusals) Allow(what Operation) error {
 	var due []*refusal
 	for kind, found := range r.byKind {
 		switch {
-		case kind.what != what || kind.prefix != "" || found.recovering: // the ACL may allow other keys
+		case kind.group != group || kind.prefix != "" || found.operations == Deletions: // the ACL may allow other keys, and a load deletes nothing
 		case now.Before(found.nextAttempt):
 			return &refusedError{r.describe(kind, found)}
 		default:
@@ -200,13 +246,13 @@ func (r *Refusals) Allow(what Operation) error {
 		}
 	}
 	for _, found := range due {
-		found.nextAttempt = now.Add(found.delay)
+		found.nextAttempt = now.Add(found.backoff.Next())
 	}
 	return nil
 }
 
 func (r *Refusals) describe(kind refusalKind, found *refusal) Refusal {
-	return Refusal{Server: r.config.Address, Reason: kind.reason, What: string(kind.what), Prefix: kind.prefix, Answer: found.answer, Since: found.since, Count: found.count}
+	return Refusal{Server: r.config.Address, Reason: kind.reason, What: kind.group.String(), Prefix: kind.prefix, Answer: found.answer, Since: found.since, Count: found.count}
 }
 
 // Active returns the refusals that have not ended, the oldest first.
@@ -221,28 +267,4 @@ func (r *Refusals) Active() (all []Refusal) {
 	}
 	slices.SortFunc(all, func(a, b Refusal) int { return a.Since.Compare(b.Since) })
 	return all
-}
-
-// Expire removes the refusals that have ended.
-func (r *Refusals) Expire(ctx context.Context) {
-	if !r.active.Load() {
-		return
-	}
-	now := time.Now()
-	var ended []refusalKind
-	r.mu.Lock()
-	maps.DeleteFunc(r.byKind, func(kind refusalKind, found *refusal) bool {
-		age := now.Sub(found.last)
-		over := age > refusalExpiry || age > refusalRecovery && found.succeeded.After(found.last)
-		if over && found.logged {
-			ended = append(ended, kind)
-		}
-		return over
-	})
-	r.active.Store(len(r.byKind) > 0)
-	r.mu.Unlock()
-	for _, kind := range ended {
-		r.config.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: Redis no longer refuses the operation",
-			slog.String("server", r.config.Address), slog.String("reason", kind.reason), slog.String("what", string(kind.what)))
-	}
 }

@@ -31,6 +31,7 @@ type Config struct {
 
 	DegradedMode func() Mode             // returns the best mode for a server without tracking
 	CacheOf      func(key string) string // returns the prefix of a key's cache
+	AbsentKey    func(key string) string // see send.Config
 
 	Local      *localcache.Cache
 	Secrets    *secret.Keeper

@@ -44,7 +44,7 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 	s.replicas.primary, s.replicas.changed, s.replicas.moved = s, background.NewSignal(), background.NewSignal()
 	s.canary.server, s.canary.restarted = s, background.NewSignal()
 	config := send.Config{
-		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, Router: p,
+		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,
 		SharedOnly: p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
 	}
@@ -116,10 +116,13 @@ func (s *Server) start() {
 // reconnectLoop notices without traffic that the server is reachable again, or that a refusal has ended.
 func (s *Server) reconnectLoop(ctx context.Context) {
 	for background.Pause(ctx, retryInterval) == nil {
-		s.Send.Refusals.Expire(ctx)
+		s.Send.RecheckRefusals(ctx)
+		if r := s.Replica(); r != nil {
+			r.Send.RecheckRefusals(ctx)
+		}
 		failure := s.pinned.DialFailure()
 		if failure == nil && !s.Unreachable() {
-			s.Send.Refusals.RecordSuccess(send.Connections)
+			s.Send.Refusals.Record(ctx, send.Connections, "", nil)
 			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
 			continue
 		}
@@ -170,7 +173,7 @@ func (s *Server) Healthy() bool {
 // AnswersReads reports whether the server answered the last reads. A live tracking connection outweighs an open circuit.
 func (s *Server) AnswersReads() bool {
 	return s.pinned.DialFailure() == nil && (!s.Send.Circuit.IsOpen() || !s.Unreachable()) &&
-		!slices.ContainsFunc(s.Send.Refusals.Active(), func(r send.Refusal) bool { return r.What == string(send.Reads) })
+		!slices.ContainsFunc(s.Send.Refusals.Active(), func(r send.Refusal) bool { return r.What == send.Reads.String() })
 }
 
 // RunID returns the server's run ID, or "" if it is unknown.

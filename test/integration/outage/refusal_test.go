@@ -311,3 +311,71 @@ func TestRightToSomeOfManyKeys(t *testing.T) {
 		t.Errorf("%v, %v", items, err)
 	}
 }
+
+// Each call that stores a value ends an OOM refusal at once.
+func TestSuccessfulWriteEndsARefusal(t *testing.T) {
+	for name, write := range map[string]func(*testing.T, *nearcache.Cache[string]) error{
+		"Set": func(t *testing.T, c *nearcache.Cache[string]) error { return c.Set(t.Context(), "k", "v") },
+		"SetMany": func(t *testing.T, c *nearcache.Cache[string]) error {
+			return c.SetMany(t.Context(), map[string]string{"k": "v", "l": "v"})
+		},
+		"Update": func(t *testing.T, c *nearcache.Cache[string]) error {
+			_, err := c.Update(t.Context(), "held", func(string, bool) (string, error) { return "new", nil })
+			return err
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			client := Open(t, OptionsFor(server))
+			cache := StringCache(t, client, nil)
+			server.Do(t, "SET", Prefix+"held", "old")
+			server.Server.SetFull(true)
+			Mentions(t, cache.Set(t.Context(), "refused", "v"), "OOM")
+			Check(t, cache.Delete(t.Context(), "other"))
+			if len(client.Health().Refusals) != 1 {
+				t.Errorf("while Redis is full: %+v", client.Health())
+			}
+			server.Server.SetFull(false)
+			Check(t, write(t, cache))
+			if health := client.Health(); len(health.Refusals) != 0 || health.Reason != "" {
+				t.Errorf("after a write: %+v", health)
+			}
+		})
+	}
+}
+
+// A node without traffic reports a refusal exactly as long as it lasts, and changes nothing in Redis to find out.
+func TestIdleNodeFollowsARefusal(t *testing.T) {
+	RunVirtual(t, "writes", func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		server.Server.SetFull(true)
+		Mentions(t, StringCache(t, client, nil).Set(t.Context(), "k", "v"), "OOM")
+		sets := Calls(t, server, "set")
+		time.Sleep(2 * time.Minute)
+		if n := Calls(t, server, "set") - sets; len(client.Health().Refusals) != 1 || n > 130 {
+			t.Errorf("after two minutes and %d attempts: %+v", n, client.Health())
+		}
+		changes := func() string { return redistest.InfoField(Text(t, server, "INFO"), "rdb_changes_since_last_save") }
+		before := changes()
+		server.Server.SetFull(false)
+		time.Sleep(2 * time.Second)
+		if len(client.Health().Refusals) != 0 || before == "" || changes() != before {
+			t.Errorf("changes: %q, then %q; %+v", before, changes(), client.Health())
+		}
+	})
+	RunVirtual(t, "reads", func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		server.Server.Disable("GET")
+		_, err := StringCache(t, client, nil).Get(t.Context(), "k")
+		Mentions(t, err, "GET")
+		if time.Sleep(10 * time.Second); client.Health().Serving {
+			t.Error("the node serves while Redis refuses reads")
+		}
+		server.Server.Disable()
+		if time.Sleep(2 * time.Second); !client.Health().Serving {
+			t.Errorf("%+v", client.Health())
+		}
+	})
+}

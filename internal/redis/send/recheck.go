@@ -1,0 +1,84 @@
+package send
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// RecheckRefusals makes the attempts that are due and that no request has made. A node that is not ready gets no traffic, so it
+// would never learn that a refusal has ended.
+//
+// An attempt that meets a state of the server, such as OOM, renews the refusal. A denial is renewed only by the program's own requests:
+// a command that the program no longer sends must not keep the node unready.
+func (c *Client) RecheckRefusals(ctx context.Context) {
+	if !c.Refusals.active.Load() {
+		return
+	}
+	for _, a := range c.Refusals.takeDue(ctx) {
+		err := c.RoundTrip(ctx, "PROBE", 1, func(ctx context.Context) error { return probe(ctx, c.Redis, a.operation, c.AbsentKey(a.key)) })
+		if reply.IsNetworkError(err) {
+			return
+		}
+		if IsUnsupported(err) {
+			continue
+		}
+		if reasonOf(err) != a.kind.reason {
+			c.Refusals.end(ctx, func(kind refusalKind, _ *refusal) Operation {
+				if kind == a.kind {
+					return a.operation
+				}
+				return 0
+			})
+		}
+		c.Refusals.Record(ctx, a.operation, a.key, err)
+	}
+}
+
+// An attempt is a refused operation that may be tried again.
+type attempt struct {
+	kind      refusalKind
+	operation Operation
+	key       string
+}
+
+// takeDue forgets expired refusals, and takes the attempts of the others as Allow does.
+func (r *Refusals) takeDue(ctx context.Context) (due []attempt) {
+	now := time.Now()
+	r.end(ctx, func(kind refusalKind, found *refusal) Operation {
+		if now.Sub(found.last) > refusalExpiry {
+			return found.operations
+		}
+		if !now.Before(found.nextAttempt) {
+			found.nextAttempt = now.Add(found.backoff.Next())
+			for _, operation := range [...]Operation{Reads, Writes, Deletions, Scripts} {
+				if found.operations&operation != 0 {
+					due = append(due, attempt{kind, operation, found.key})
+				}
+			}
+		}
+		return 0
+	})
+	return due
+}
+
+var replaceScript = rueidis.NewLuaScript(lua.Replace)
+
+// probe sends the commands of an operation for a key that does not exist. Redis refuses them like any other, but they change and push nothing.
+func probe(ctx context.Context, redis rueidis.Client, operation Operation, absent string) error {
+	switch operation {
+	case Reads:
+		results := redis.DoMulti(ctx, redis.B().Get().Key(absent).Build(), redis.B().Pttl().Key(absent).Build())
+		return reply.FirstError(results[0].Error(), results[1].Error())
+	case Deletions:
+		return redis.Do(ctx, redis.B().Del().Key(absent).Build()).Error()
+	case Scripts:
+		return replaceScript.Exec(ctx, redis, []string{absent}, []string{"", "", "0"}).Error()
+	default:
+		return redis.Do(ctx, redis.B().Set().Key(absent).Value("").Xx().Px(time.Millisecond).Build()).Error()
+	}
+}

@@ -1,0 +1,69 @@
+package send_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+)
+
+const (
+	full      = reply.HandshakeError("OOM command not allowed")
+	busy      = reply.HandshakeError("BUSY Redis is busy running a script")
+	denied    = reply.HandshakeError("NOPERM this user has no permissions to run it")
+	keyDenied = reply.HandshakeError("NOPERM this user has no permissions to access one of the keys")
+)
+
+func TestWhichSuccessEndsARefusal(t *testing.T) {
+	for _, test := range []struct {
+		name               string
+		err                error
+		refused, succeeded send.Operation
+		key                string
+		ends               bool
+	}{
+		{"OOM, then a write", full, send.Scripts, send.Writes, "b", true},
+		{"OOM, then a deletion", full, send.Writes, send.Deletions, "a", false},
+		{"OOM, then a script", full, send.Scripts, send.Scripts, "a", false},
+		{"OOM, then a read", full, send.Writes, send.Reads, "a", false},
+		{"BUSY, then any command", busy, send.Reads, send.Deletions, "b", true},
+		{"BUSY, then a connection", busy, send.Reads, send.Connections, "b", false},
+		{"a denied script, then a write", denied, send.Scripts, send.Writes, "a", false},
+		{"a denied script, then a script", denied, send.Scripts, send.Scripts, "b", true},
+		{"a denied key, then another cache", keyDenied, send.Reads, send.Reads, "b", false},
+		{"a denied key, then its cache", keyDenied, send.Reads, send.Reads, "a2", true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+				c.Refusals.Record(t.Context(), test.refused, "a", test.err)
+				c.Refusals.Record(t.Context(), test.succeeded, test.key, nil)
+				if active := c.Refusals.Active(); (len(active) == 0) != test.ends {
+					t.Errorf("refusals: %v", active)
+				}
+			})
+		})
+	}
+}
+
+func TestRecheckEndsEachRefusal(t *testing.T) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+		for _, err := range []error{full, busy, denied, keyDenied} {
+			for _, operation := range []send.Operation{send.Reads, send.Writes, send.Deletions, send.Scripts} {
+				c.Refusals.Record(t.Context(), operation, "a", err)
+				time.Sleep(time.Second)
+				if c.RecheckRefusals(t.Context()); !c.Healthy() {
+					t.Fatalf("operation %d: %v", operation, c.Refusals.Active())
+				}
+			}
+		}
+	})
+}
+
+func TestDeniedDeletionsDoNotStopLoads(t *testing.T) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+		c.Refusals.Record(t.Context(), send.Deletions, "a", denied)
+		check(t, c.Refusals.Allow(send.Writes))
+	})
+}
