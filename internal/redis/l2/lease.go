@@ -163,8 +163,9 @@ func (ls *Leases) ReplaceDue(ctx context.Context, key, expected string, data []b
 	const rounding = 5 // milliseconds
 	value := rueidis.BinaryString(data)
 	replace := script(replaceDueScript, "+get +pttl +set +del", key, expected, value, milliseconds(ttl), strconv.FormatInt(left.Milliseconds()+rounding, 10))
-	_, err = ls.store.Servers.Of("", key).Send.Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
-		replaced, err = replace(ctx, redis)
+	s := ls.store.Servers.Of("", key)
+	_, err = s.Send.Once(ctx, "EVALSHA", func(ctx context.Context, redis rueidis.Client) (err error) {
+		replaced, err = replace(ctx, s.Send.Isolating(redis))
 		return err
 	})
 	if err != nil {

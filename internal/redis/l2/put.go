@@ -36,7 +36,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			detached := context.WithoutCancel(ctx)
 			failures, done := r.Pending.awaitDeletesFor(detached, overwrites, key)
 			if o.err = reply.FirstError(failures...); o.err == nil {
-				o.ok, o.err = do(detached, s.Send.Batched(redis)) // rueidis bounds it by ConnWriteTimeout
+				o.ok, o.err = do(detached, s.Send.Isolating(s.Send.Batched(redis))) // ConnWriteTimeout bounds it
 				done(key, o.err)
 			}
 			select {

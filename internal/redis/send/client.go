@@ -33,19 +33,20 @@ type Router interface {
 
 // A Config describes a Client.
 type Config struct {
-	Address     string
-	Redis       rueidis.Client // nil without Redis
-	Pinned      *conn.Pinned   // the connections of a primary; otherwise nil
-	Replica     bool           // failed reads are not retried, because the primary answers sooner
-	SharedOnly  bool           // no command gets an exclusive connection
-	Timeout     time.Duration  // of one round trip
-	Unreachable func() bool    // reports whether the tracking connection is down too
-	CacheOf     func(key string) (prefix string)
-	AbsentKey   func(key string) string // returns a key that does not exist, with the same slot and prefix
-	Router      Router
-	Secrets     *secret.Keeper
-	Telemetry   *telemetry.Telemetry
-	Logger      *slog.Logger
+	Address      string
+	Redis        rueidis.Client // nil without Redis
+	Pinned       *conn.Pinned   // the connections of a primary; otherwise nil
+	Replica      bool           // failed reads are not retried, because the primary answers sooner
+	SharedOnly   bool           // no command gets an exclusive connection
+	Timeout      time.Duration  // of one round trip
+	LongestWrite time.Duration  // bounds a large write that goes on without its caller
+	Unreachable  func() bool    // reports whether the tracking connection is down too
+	CacheOf      func(key string) (prefix string)
+	AbsentKey    func(key string) string // returns a key that does not exist, with the same slot and prefix
+	Router       Router
+	Secrets      *secret.Keeper
+	Telemetry    *telemetry.Telemetry
+	Logger       *slog.Logger
 }
 
 // A Client sends commands to one server. All methods may be called from any goroutine.
@@ -56,16 +57,18 @@ type Client struct {
 	Refusals Refusals
 	Batches  Sizer
 
-	batcher   batcher
-	fetches   fetchQueue
-	inFlight  atomic.Int32 // round trips
-	exclusive atomic.Int32 // see AcquireExclusive
-	slowUntil atomic.Int64 // a write has timed out less than one Timeout ago
+	batcher    batcher
+	fetches    fetchQueue
+	inFlight   atomic.Int32  // round trips
+	exclusive  atomic.Int32  // see AcquireExclusive
+	slowUntil  atomic.Int64  // a write has timed out less than one Timeout ago
+	largeUntil atomic.Int64  // see expectsLarge
+	retries    chan struct{} // a semaphore: see retryExclusive
 }
 
 // New returns a client. It does not connect.
 func New(config Config) *Client {
-	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address)}
+	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address), retries: make(chan struct{}, maxRetries)}
 	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.Timeout, c.Timeout, &c.Config
 	c.fetches.send = c.fetchQueued
 	if c.Pinned != nil {
@@ -82,9 +85,10 @@ func (c *Client) Close() {
 	c.fetches.close()
 }
 
-// Healthy reports whether the server has lately answered and refused nothing. Unlike Circuit.Allow and Refusals.Allow, it uses up no attempt.
+// Healthy reports whether the server has lately answered, refused nothing and had no large value.
+// Unlike Circuit.Allow and Refusals.Allow, it uses up no attempt.
 func (c *Client) Healthy() bool {
-	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.active.Load() && !c.isSlow()
+	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.active.Load() && !c.isSlow() && !c.expectsLarge()
 }
 
 func (c *Client) isSlow() bool { return int64(localcache.Now()) < c.slowUntil.Load() }
@@ -203,7 +207,12 @@ func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
 func (c *Client) allowsExclusive(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	hurried := limited && time.Until(deadline) <= c.Timeout/10
-	return !hurried && !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil && !c.Pinned.Saturated()
+	return !hurried && c.hasExclusive() && !c.Pinned.Saturated()
+}
+
+// hasExclusive reports whether exclusive connections are available at all.
+func (c *Client) hasExclusive() bool {
+	return !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil
 }
 
 // AcquireExclusive reports whether a command may use an exclusive connection. Few may at a time, because these connections stay open.

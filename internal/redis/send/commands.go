@@ -74,10 +74,10 @@ func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) (val
 		return c.getEach(ctx, keys, exclusive)
 	}
 	var messages []rueidis.RedisMessage
-	err = c.Read(ctx, "MGET", 1, func(ctx context.Context) (err error) {
+	err = c.readValues(ctx, "MGET", 1, exclusive, func(ctx context.Context, exclusive bool) (err error) {
 		var command rueidis.Completed
-		if b := c.Redis.B(); exclusive && !c.SharedOnly {
-			command, exclusive = b.Arbitrary("MGET").Args(keys...).Blocking(), false // a retry shares, because all idle connections may be broken
+		if b := c.Redis.B(); exclusive {
+			command = b.Arbitrary("MGET").Args(keys...).Blocking()
 		} else {
 			command = b.Mget().Key(keys...).Build()
 		}
@@ -94,6 +94,7 @@ func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) (val
 	for i := range messages {
 		if !messages[i].IsNil() {
 			values[i] = &messages[i]
+			c.noteReply(values[i])
 		}
 	}
 	return values, slices.Repeat([]bool{true}, len(keys)), nil
@@ -110,6 +111,7 @@ func (c *Client) getEach(ctx context.Context, keys []string, exclusive bool) (va
 	for i, result := range results {
 		if message, err := result.ToMessage(); err == nil {
 			values[i] = &message
+			c.noteReply(values[i])
 		} else if !rueidis.IsRedisNil(err) && !reply.Is(err, reply.WrongType) {
 			return nil, nil, err
 		}
@@ -156,19 +158,14 @@ func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation s
 		defer c.ReleaseExclusive()
 		exclusive = true
 	}
-	roundTrip, isRetry := c.Read, false
-	if slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() }) {
-		roundTrip = c.RoundTrip
-	}
-	if exclusive && !c.SharedOnly { // one blocking command gives the whole pipeline its own connection
-		first := commands[0].Commands()
-		commands[0] = c.Redis.B().Arbitrary(first[0]).Args(first[1:]...).Blocking()
-	}
-	err = roundTrip(ctx, operation, len(commands), func(ctx context.Context) error {
-		if isRetry { // it shares a connection, and needs a new slice: a cancelled call may still read the old one
+	isRetry := false
+	attempt := func(ctx context.Context, exclusive bool) error {
+		if isRetry { // it needs a new slice: a cancelled call may still read the old one
 			commands = c.buildAll(len(commands), build)
 		}
-		isRetry = true
+		if isRetry = true; exclusive {
+			commands[0] = c.blocking(commands[0])
+		}
 		results = c.redact(redis.DoMulti(ctx, commands...))
 		var moved []int
 		var again rueidis.Commands
@@ -189,7 +186,12 @@ func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation s
 			results[moved[n]], direct[moved[n]] = result, false
 		}
 		return nil
-	})
+	}
+	if slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() }) {
+		err = c.RoundTrip(ctx, operation, len(commands), func(ctx context.Context) error { return attempt(ctx, exclusive && !c.SharedOnly) })
+	} else {
+		err = c.readValues(ctx, operation, len(commands), exclusive, attempt)
+	}
 	return results, direct, err
 }
 

@@ -25,7 +25,7 @@ type fetch struct {
 	Fetched
 	key         string
 	done        chan struct{} // of a queued fetch: receives when Fetched is set
-	exclusive   bool          // uses a connection of its own
+	exclusive   bool          // asks for a connection of its own
 	batched     bool          // uses the batcher
 	fromPrimary bool          // see conn.FromPrimary
 }
@@ -33,7 +33,7 @@ type fetch struct {
 // Fetch reads a value and its TTL in one round trip. The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 	fromPrimary := conn.IsFromPrimary(ctx)
-	if !fromPrimary && c.batcher.active() {
+	if !fromPrimary && c.batcher.active() && !c.expectsLarge() {
 		return c.fetchOne(ctx, fetch{key: key, batched: true})
 	}
 	f := c.fetches.enter(key, fromPrimary)
@@ -69,23 +69,33 @@ func (c *Client) fetchQueued(batch []*fetch) {
 	if slices.ContainsFunc(batch, func(f *fetch) bool { return f.fromPrimary }) {
 		ctx = conn.FromPrimary(ctx)
 	}
-	deliver(batch, c.fetchAll(ctx, batch))
+	err := c.fetchAll(ctx, batch)
+	if len(batch) == 1 || !connectionBroke(err) || !c.expectsLarge() {
+		deliver(batch, err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	for one := range slices.Chunk(batch, 1) { // one large value must not fail the other readers
+		deliver(one, c.fetchAll(ctx, one))
+	}
 }
 
 // fetchAll makes one round trip, and another for redirected keys. Its error applies to all fetches.
 func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
-	return c.Read(ctx, "PIPELINE", 2*len(batch), func(ctx context.Context) error {
-		if err := c.fetchHere(ctx, batch); err != nil {
+	return c.readValues(ctx, "PIPELINE", 2*len(batch), batch[0].exclusive, func(ctx context.Context, exclusive bool) error {
+		if err := c.fetchHere(ctx, batch, exclusive); err != nil {
 			return err
 		}
 		var moved []*fetch
 		for _, f := range batch {
+			c.noteReply(&f.Value)
 			if f.Redirected = c.Redirects(f.Err); f.Redirected {
 				moved = append(moved, f)
 			}
 		}
 		if len(moved) > 0 {
-			if err := fetchEach(ctx, c.Router.Redirector(), moved); err != nil {
+			if err := c.fetchEach(ctx, c.Router.Redirector(), moved, false); err != nil {
 				return err
 			}
 		}
@@ -97,31 +107,32 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 }
 
 // fetchHere makes one attempt at this server. It returns only errors that a retry might cure.
-func (c *Client) fetchHere(ctx context.Context, batch []*fetch) error {
+func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) error {
 	redis, first := c.Redis, batch[0]
 	switch {
-	case first.exclusive: // the usual miss of a lone reader
-		first.exclusive = false // a retry shares, because all idle connections may be broken
+	case exclusive && len(batch) == 1: // the usual miss of a lone reader
 		began, b := localcache.Now(), redis.B()
 		// Args saves the hashing that Keys does for the slot.
 		return first.take(redis.DoMulti(ctx, b.Arbitrary("GET").Args(first.key).Blocking(), b.Arbitrary("PTTL").Args(first.key).Build()), began)
 	case first.batched:
-		return fetchEach(ctx, &c.batcher, batch)
+		return c.fetchEach(ctx, &c.batcher, batch, false)
 	case len(batch) == 1 || c.Router.Slotted():
-		return fetchEach(ctx, redis, batch)
+		return c.fetchEach(ctx, redis, batch, exclusive)
 	}
 	began, keys, commands := localcache.Now(), make([]string, len(batch)), make(rueidis.Commands, 1+len(batch))
 	for i, f := range batch {
 		keys[i], commands[1+i] = f.key, redis.B().Arbitrary("PTTL").Args(f.key).Build()
 	}
-	commands[0] = redis.B().Mget().Key(keys...).Build()
+	if commands[0] = redis.B().Mget().Key(keys...).Build(); exclusive {
+		commands[0] = c.blocking(commands[0])
+	}
 	results := redis.DoMulti(ctx, commands...)
 	values, err := results[0].ToArray()
 	switch {
 	case reply.IsNetworkError(err):
 		return err
 	case err != nil || len(values) != len(batch): // the ACL may deny a single key
-		return fetchEach(ctx, redis, batch)
+		return c.fetchEach(ctx, redis, batch, exclusive)
 	}
 	for i, f := range batch {
 		f.Value, f.Began = values[i], began
@@ -133,10 +144,13 @@ func (c *Client) fetchHere(ctx context.Context, batch []*fetch) error {
 }
 
 // fetchEach sends GET and PTTL for each key.
-func fetchEach(ctx context.Context, redis rueidis.Client, batch []*fetch) error {
+func (c *Client) fetchEach(ctx context.Context, redis rueidis.Client, batch []*fetch, exclusive bool) error {
 	began, commands := localcache.Now(), make(rueidis.Commands, 0, 2*len(batch))
 	for _, f := range batch {
 		commands = append(commands, redis.B().Get().Key(f.key).Build(), redis.B().Pttl().Key(f.key).Build())
+	}
+	if exclusive {
+		commands[0] = c.blocking(commands[0])
 	}
 	results := redis.DoMulti(ctx, commands...)
 	for i, f := range batch {

@@ -46,7 +46,8 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 	config := send.Config{
 		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,
-		SharedOnly: p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
+		LongestWrite: 2 * p.Redis.ConnWriteTimeout,  // about as long as rueidis takes to give up a shared connection
+		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
 	}
 	configure(s, &config)
 	s.Send = send.New(config)

@@ -1,0 +1,112 @@
+package send
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply exceeds the server's
+// output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
+
+const (
+	largeValueBytes = maxBatchBytes
+	largeValueTime  = time.Minute // how long reads keep to exclusive connections after a large value
+	maxRetries      = 8           // on exclusive connections at a time: one broken connection fails many reads
+	maxBroken       = 128         // idle connections that one retry discards
+)
+
+func (c *Client) markLarge() { c.largeUntil.Store(int64(localcache.Now().Add(largeValueTime))) }
+
+// expectsLarge reports whether the server has lately had a large value. The size of a reply is not known in advance.
+func (c *Client) expectsLarge() bool {
+	until := c.largeUntil.Load()
+	if until != 0 && int64(localcache.Now()) >= until {
+		c.largeUntil.CompareAndSwap(until, 0) // later callers need no clock
+		return false
+	}
+	return until != 0
+}
+
+// noteReply takes a value that a read has returned.
+func (c *Client) noteReply(value *rueidis.RedisMessage) {
+	if value.IsString() && value.CacheSize() > largeValueBytes {
+		c.markLarge()
+	}
+}
+
+// Isolating returns a client whose Do sends a large command on an exclusive connection. It does not wrap the redirector.
+func (c *Client) Isolating(redis rueidis.Client) rueidis.Client {
+	if redis != c.Redis && redis != &c.batcher {
+		return redis
+	}
+	return isolating{redis, c}
+}
+
+type isolating struct {
+	rueidis.Client
+	owner *Client
+}
+
+func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	c, bytes := w.owner, bytesOf(command)
+	if bytes > largeValueBytes {
+		c.markLarge()
+	}
+	if bytes <= max(exclusiveBytes, c.Batches.limit()) || !c.hasExclusive() {
+		return w.Client.Do(ctx, command)
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check an exclusive connection while it is in use
+	defer cancel()
+	return c.Redis.Do(ctx, c.blocking(command))
+}
+
+// blocking returns a command that gives its round trip an exclusive connection.
+func (c *Client) blocking(command rueidis.Completed) rueidis.Completed {
+	parts := command.Commands()
+	return c.Redis.B().Arbitrary(parts[0]).Args(parts[1:]...).Blocking()
+}
+
+// readValues is Read for replies of any size. It tells do whether to use an exclusive connection. The argument exclusive asks for one in the first attempt.
+//
+// The reply itself may be what breaks a connection. So a read that has met a broken connection is retried on an exclusive one.
+func (c *Client) readValues(ctx context.Context, operation string, commands int, exclusive bool, do func(ctx context.Context, exclusive bool) error) error {
+	broke := false
+	return c.Read(ctx, operation, commands, func(ctx context.Context) (err error) {
+		if broke && c.hasExclusive() {
+			return c.retryExclusive(ctx, do)
+		}
+		err = do(ctx, exclusive && !c.SharedOnly || c.expectsLarge() && c.hasExclusive())
+		broke, exclusive = broke || connectionBroke(err), false
+		return err
+	})
+}
+
+func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context, exclusive bool) error) error {
+	select {
+	case c.retries <- struct{}{}:
+		defer func() { <-c.retries }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	// A restart breaks all idle connections. The pool drops each when it fails, and hands out the one that answers next.
+	var err error
+	for range maxBroken {
+		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !connectionBroke(err) {
+			break
+		}
+	}
+	if reply.IsNetworkError(err) {
+		return err
+	}
+	if err = do(ctx, true); connectionBroke(err) {
+		c.markLarge()
+		return fmt.Errorf("a working connection was closed during the read: the reply may exceed client-output-buffer-limit of the server: %w", err)
+	}
+	return err
+}
