@@ -86,12 +86,12 @@ func (o Options) nodeConfig() node.Config {
 
 // Close ends the client. New calls fail with ErrClosed at once. A second call waits for the first.
 //
-// Running loads may finish until ctx ends. They are then cancelled, and get Options.RemoteTimeout to give back their leases.
-// Pending invalidations are delivered until ctx ends. The error wraps that of ctx if loads were cancelled, and names the
-// invalidations that are left.
+// Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations are delivered
+// until ctx ends. The error wraps that of ctx if loads were cancelled, and names the invalidations that are left.
 //
-// Close leaves no goroutine and no connection behind, with two exceptions: a loader that ignores its context, and, in a
-// cluster, goroutines of rueidis that sleep for up to five seconds.
+// Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no connection
+// behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or cluster node may take
+// some more seconds to close. In a cluster, goroutines of rueidis sleep for up to five seconds.
 func (c *Client) Close(ctx context.Context) error { return c.node.Close(ctx) }
 
 // Fence returns once L1 has applied every write that Redis had acknowledged when Fence was called. Later reads see those writes

@@ -191,9 +191,13 @@ func (n *Near) Clients() []*nearcache.Client { return slices.Clone(n.clients) }
 func (n *Near) Close(ctx context.Context) (err error) {
 	n.closed.Store(true)
 	if n.own {
-		for _, client := range n.clients {
-			err = errors.Join(err, client.Close(ctx))
+		failures := make([]error, len(n.clients))
+		var closing sync.WaitGroup
+		for i, client := range n.clients {
+			closing.Go(func() { failures[i] = client.Close(ctx) }) // each may outlast ctx
 		}
+		closing.Wait()
+		err = errors.Join(failures...)
 	}
 	return err
 }

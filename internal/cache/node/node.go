@@ -133,7 +133,9 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		err = n.Servers.OpenLater(ctx, err)
 	}
 	if err != nil {
-		return nil, errors.Join(err, n.disconnect(ctx))
+		overdue, cancel := outlast(ctx, n.Servers.RemoteTimeout)
+		defer cancel()
+		return nil, errors.Join(err, n.disconnect(ctx, overdue))
 	}
 	if !config.BusOnly {
 		n.Background.Start(func(ctx context.Context) { n.Touch.Run(ctx, n.Servers) })
@@ -187,27 +189,52 @@ func (n *Node) connect(ctx context.Context, config Config) error {
 	return n.Servers.Open(ctx)
 }
 
-// disconnect closes the connections before L1, so that nothing is stored without protection.
-func (n *Node) disconnect(ctx context.Context) error {
-	err := errors.Join(n.Peers.Close(ctx), n.Servers.Close(ctx))
+// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends: rueidis waits a second for
+// each one to a silent server, and a dial may run the user's code.
+func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
+	n.Servers.Suspend() // nothing is stored without protection
+	closed := make(chan error, 1)
+	go func() { closed <- errors.Join(n.Peers.Close(ctx), n.Servers.Close(ctx)) }()
+	select {
+	case err = <-closed:
+	case <-overdue.Done():
+		err = fmt.Errorf("nearcache: connections are still closing in the background: %w", context.Cause(ctx))
+	}
 	n.Local.Close()
 	return errors.Join(err, n.Telemetry.Close())
 }
 
-// Close implements Client.Close.
+// outlast returns a context that ends some time after ctx.
+func outlast(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = background.Pause(later, by)
+		cancel()
+	})
+	return later, func() {
+		stop()
+		cancel()
+	}
+}
+
+// Close implements Client.Close. After ctx has ended, all steps share one RemoteTimeout. Its last quarter is kept for the connections.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, n.done)
 	}
 	defer close(n.done)
 	n.Servers.Suspend()
-	grace := n.Servers.RemoteTimeout
-	err := errors.Join(n.closeMirrors(ctx), n.Background.Stop(ctx), n.Work.Close(ctx, grace), n.Remote.Undelivered.Close(ctx, grace))
+	grace := n.Servers.RemoteTimeout * 3 / 4
+	graceOver, cancelGrace := outlast(ctx, grace)
+	defer cancelGrace()
+	overdue, cancel := outlast(ctx, n.Servers.RemoteTimeout)
+	defer cancel()
+	err := errors.Join(n.closeMirrors(ctx), n.Background.Stop(ctx), n.Work.Close(ctx, grace), n.Remote.Undelivered.Close(ctx, graceOver))
 	n.wakeAll()
 	for _, c := range n.Caches() {
 		c.Shutdown()
 	}
-	return errors.Join(err, n.disconnect(ctx))
+	return errors.Join(err, n.disconnect(ctx, overdue))
 }
 
 // Closed reports whether Close has been called.

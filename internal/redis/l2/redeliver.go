@@ -245,8 +245,8 @@ func (u *Undelivered) stopIfEmpty() bool {
 func (u *Undelivered) IsClosing() bool { return u.closing.Load() }
 
 // Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Denied deletions get one attempt.
-// Markers, which expire anyway, get one attempt within grace, even after ctx has ended.
-func (u *Undelivered) Close(ctx context.Context, grace time.Duration) error {
+// Markers, which expire anyway, get one attempt even after ctx has ended. Nothing is awaited beyond the end of grace.
+func (u *Undelivered) Close(ctx, grace context.Context) error {
 	u.mu.Lock()
 	u.closing.Store(true)
 	u.wake.Give()
@@ -256,13 +256,10 @@ func (u *Undelivered) Close(ctx context.Context, grace time.Duration) error {
 		return nil
 	}
 	if background.Wait(ctx, ended) != nil && u.hasMarkers() {
-		select {
-		case <-ended:
-		case <-time.After(grace):
-		}
+		_ = background.Wait(grace, ended)
 	}
 	stop()
-	<-ended
+	_ = background.Wait(grace, ended) // a command on an exclusive connection cannot be cancelled
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	left := len(u.keys) + len(u.prefixes)

@@ -355,6 +355,8 @@ func (p *primaries) route() {
 func (p *primaries) close(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.source.Close()
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	closing.Go(p.source.Close) // a silent sentinel must not delay the others
 	return InParallel(slices.Collect(maps.Values(p.servers)), func(s *Server) error { return s.close(ctx) })
 }

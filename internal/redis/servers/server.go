@@ -146,6 +146,7 @@ func (s *Server) suspend() {
 func (s *Server) close(ctx context.Context) error {
 	s.suspend()
 	err := errors.Join(s.loops.Stop(ctx), s.Tracking.close(ctx))
+	s.pinned.CloseWithin(ctx)
 	s.Send.Close()
 	s.Shard.Close()
 	return err
