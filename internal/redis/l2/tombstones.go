@@ -117,7 +117,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 		return keys, nil
 	}
 	for _, err := range t.store.setMany(ctx, m.names, m.values) {
-		if _, refused := rueidis.IsRedisErr(err); refused && gone == 0 {
+		if reply.IsError(err) && gone == 0 {
 			t.warnRefused(err)
 		} else if err != nil {
 			return nil, err

@@ -3,7 +3,12 @@
 package secret
 
 import (
+	"context"
+	"encoding/binary"
 	"errors"
+	"io"
+	"os"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,21 +52,44 @@ func (k *Keeper) Watch(option *rueidis.ClientOption) {
 }
 
 // Redact returns err or, if its text contains a secret, an error with the same text without the secret. That error matches what err
-// matches in errors.Is. It wraps nothing, so no caller reaches the secret.
+// matches in errors.Is and errors.As, so a password that is an ordinary word changes no behavior. It wraps nothing, so code that prints a
+// chain of errors does not reach the secret.
 func (k *Keeper) Redact(err error) error {
 	if !k.In(err) {
 		return err
 	}
-	return &redacted{k.Hide(err.Error()), func() error { return err }}
+	return &redacted{k.Hide(err.Error()), func() error { return err }, k.Hide}
 }
 
 type redacted struct {
 	text     string
 	original func() error // a function, so that no format prints it
+	hide     func(string) string
 }
 
 func (e *redacted) Error() string        { return e.text }
 func (e *redacted) Is(target error) bool { return errors.Is(e.original(), target) }
+
+// As implements errors.As. Only a server's reply repeats a secret, so a reply is passed on as a redacted copy.
+func (e *redacted) As(target any) bool {
+	if !errors.As(e.original(), target) {
+		return false
+	}
+	found := reflect.ValueOf(target).Elem()
+	if reply, ok := found.Interface().(*rueidis.RedisError); ok && !reply.IsNil() {
+		found.Set(reflect.ValueOf(errorReply(e.hide(reply.Error()))))
+	}
+	return true
+}
+
+// errorReply returns an error reply with a text. rueidis has no constructor for one, but decodes it from its cache format.
+func errorReply(text string) *rueidis.RedisError {
+	const ttlBytes = 7
+	encoded := binary.BigEndian.AppendUint64(append(make([]byte, ttlBytes), '-'), uint64(len(text)))
+	var message rueidis.RedisMessage
+	_ = message.CacheUnmarshalView(append(encoded, text...)) // fails only for a short buffer
+	return (*rueidis.RedisError)(&message)
+}
 
 // Unredacted returns the error that Redact replaced with err, or else err. The result is for classification, never for output.
 func Unredacted(err error) error {
@@ -89,14 +117,16 @@ func AsType[E error](err error) (found E, ok bool) {
 	return found, ok
 }
 
-// In reports whether the text of an error contains a secret. A nil reply has a fixed text, which reveals nothing.
+// In reports whether the text of an error contains a secret. The fixed text of a sentinel error reveals nothing, and callers compare those with ==.
 func (k *Keeper) In(err error) bool {
-	if err == nil || rueidis.IsRedisNil(err) || len(k.all()) == 0 {
+	if err == nil || slices.Contains(sentinels, err) || len(k.all()) == 0 {
 		return false
 	}
 	text := err.Error()
 	return k.Hide(text) != text
 }
+
+var sentinels = []error{rueidis.Nil, rueidis.ErrClosing, context.Canceled, context.DeadlineExceeded, os.ErrDeadlineExceeded, io.EOF, io.ErrUnexpectedEOF}
 
 // partLength is the length from which the beginning of a secret is hidden too. Redis cuts the arguments that it repeats at 128 bytes.
 const partLength = 12

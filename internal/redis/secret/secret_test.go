@@ -1,8 +1,10 @@
 package secret
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 
@@ -86,5 +88,39 @@ func TestWatch(t *testing.T) {
 	}
 	if len(k.known) != kept {
 		t.Errorf("%d secrets are kept", len(k.known))
+	}
+}
+
+func TestRedactedErrorKeepsItsType(t *testing.T) {
+	t.Parallel()
+	var k Keeper
+	k.Add("redis")
+	dial := &net.OpError{Op: "dial", Err: &net.DNSError{Name: "redis"}}
+	if found, _ := errors.AsType[*net.OpError](k.Redact(fmt.Errorf("connect: %w", dial))); found != dial {
+		t.Errorf("the network error is %v", found)
+	}
+	err := k.Redact(fmt.Errorf("SET: %w", errorReply("NOSCRIPT redis")))
+	if found, ok := errors.AsType[*rueidis.RedisError](err); !ok || found.Error() != "NOSCRIPT ***" || !found.IsNoScript() {
+		t.Errorf("the reply is %v", found)
+	}
+	if found, ok := errors.AsType[interface {
+		error
+		IsNil() bool
+	}](err); !ok || found.Error() != "NOSCRIPT ***" {
+		t.Errorf("as an interface, the reply is %v", found)
+	}
+	if _, ok := errors.AsType[*net.OpError](err); ok {
+		t.Error("a reply is a network error")
+	}
+}
+
+func TestSentinelErrorsAreNotRedacted(t *testing.T) {
+	t.Parallel()
+	var k Keeper
+	k.Add("e")
+	for _, err := range []error{rueidis.Nil, rueidis.ErrClosing, context.Canceled, context.DeadlineExceeded} {
+		if k.In(err) {
+			t.Errorf("%v becomes %v", err, k.Redact(err))
+		}
 	}
 }
