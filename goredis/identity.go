@@ -121,7 +121,7 @@ func (h *hook) sameServer(p proof) (same, certain bool) {
 		err := p.role.Err()
 		h.noteRoleError(err)
 		certain = err == nil || adapter.IsRefusal(err) // a server that does not tell its role counts as a primary
-		return certain && !adapter.IsReplica(p.role.Val()), certain
+		return certain && !isReplica(p.role.Val()), certain
 	}
 	info, err := p.info.Result()
 	if adapter.IsRefusal(err) {

@@ -44,7 +44,7 @@ func (h *hook) needsRole(q *adapter.Query, e *adapter.Effects) bool {
 
 func (h *hook) roleCommand(ctx context.Context) *redis.Cmd {
 	if h.lacksRole.Load() {
-		return redis.NewCmd(ctx, "info", "replication")
+		return redis.NewCmd(ctx, "hello") // no ACL denies it
 	}
 	return redis.NewCmd(ctx, "role")
 }
@@ -70,11 +70,19 @@ type roleQuestion struct {
 
 // SetErr is called by go-redis after the reply, or after a failure.
 func (q roleQuestion) SetErr(err error) {
-	if err == nil && adapter.IsReplica(q.Val()) {
+	if err == nil && isReplica(q.Val()) {
 		err = errorLike(redis.ErrCrossSlot, "READONLY The connection leads to a replica.")
 		*q.replicas++
 	}
 	q.Cmd.SetErr(err)
+}
+
+// isReplica reports whether a reply of ROLE or HELLO names a role other than primary.
+func isReplica(reply any) bool {
+	if fields, ok := reply.(map[any]any); ok {
+		reply = map[string]any{"role": fields["role"], "mode": fields["mode"]}
+	}
+	return adapter.IsReplica(reply)
 }
 
 // errorLike returns an error of the type that go-redis has for the errors of Redis. The type has no public name.

@@ -87,14 +87,20 @@ func TestConnectionsToADemotedServer(t *testing.T) {
 	t.Run("without ROLE", func(t *testing.T) {
 		readAfterDemotion(t, redistest.Config{Settings: []string{`rename-command ROLE ""`}})
 	})
+	t.Run("without ROLE and INFO", func(t *testing.T) {
+		readAfterDemotion(t, redistest.Config{}, "-role", "-info")
+	})
 }
 
-func readAfterDemotion(t *testing.T, config redistest.Config) {
+func readAfterDemotion(t *testing.T, config redistest.Config, rules ...string) {
 	t.Helper()
 	t.Parallel()
 	ctx := t.Context()
 	old := redistest.Start(t, config)
 	next := redistest.StartReplica(t, old, config)
+	for _, server := range []*redistest.Server{old, next} {
+		server.Do(t, append([]string{"ACL", "SETUSER", "default"}, rules...)...)
+	}
 	name := redistest.StartName(t, old)
 	check(t, old.Command(ctx, "MSET", "test:a", "old", "other", "old").Error())
 	clients, caches := make(map[string]*redis.Client), make(map[string]*nearcache.Client)
@@ -166,4 +172,24 @@ func TestFreshWithServeStale(t *testing.T) {
 		}
 	}
 	name.Lead(server)
+}
+
+// The usual application user, and a reader whose password occurs in the refusal of the probe.
+func TestOrdinaryUsers(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{Users: []string{"app on >user ~* +@all -@dangerous", "reader on >user ~* +@all -@write"}})
+	for _, user := range []string{"app", "reader"} {
+		if user == "app" && !server.Version().AtLeast(7, 0) {
+			continue // Redis 6.2 counts CLIENT as dangerous
+		}
+		for _, protocol := range []int{2, 3} {
+			server.Do(t, "SET", "test:a", "old")
+			rdb, near := attached(t, &redis.Options{Addr: server.Addr(), Username: user, Password: "user", Protocol: protocol})
+			untilHit(t, near, func() { check(t, rdb.Get(t.Context(), "test:a").Err()) })
+			server.Do(t, "SET", "test:a", "new")
+			if got, err := rdb.Get(goredis.Fresh(t.Context()), "test:a").Result(); got != "new" || err != nil {
+				t.Errorf("%s, RESP%d: %q, %v", user, protocol, got, err)
+			}
+		}
+	}
 }

@@ -121,6 +121,15 @@ func (c *dedicatedConn) do(ctx context.Context, command ...string) (any, error) 
 	return message.ToAny()
 }
 
+// doThen is do with a second command in the same round trip. It returns the first command's reply, unless either fails.
+func (c *dedicatedConn) doThen(ctx context.Context, command []string, then string) (any, error) {
+	results := c.dedicated.DoMulti(ctx, c.dedicated.B().Arbitrary(command...).Build(), c.dedicated.B().Arbitrary(then).Build())
+	if err := results[1].Error(); err != nil {
+		return nil, err
+	}
+	return results[0].ToAny()
+}
+
 // A response is the reply to a command, or an error.
 type response struct {
 	value any

@@ -55,9 +55,10 @@
 //
 //	ACL SETUSER name on >password +client|tracking +role
 //
-// HELLO needs no permission. If ROLE is refused, the tracker sends INFO replication, so +info can replace +role. With
-// +client|trackinginfo, the tracker also verifies the server's view of the connection. Without it, each new connection only adds
-// an entry to ACL LOG. [Probe] also needs +set and write access to the keys under its prefix.
+// HELLO needs no permission. If ROLE is refused, the tracker sends INFO replication, so +info can replace +role. If the ACL
+// denies that too, the tracker sends HELLO and PING, so "+@all -@dangerous" suffices from Redis 7.0. [Options.Position] and
+// [Options.Resumed] need +info. With +client|trackinginfo, the tracker also verifies the server's view of the connection. Without it,
+// each new connection only adds an entry to ACL LOG. [Probe] also needs +set and write access to the keys under its prefix.
 //
 // The server must be Redis 6.2 or later, or Valkey, reached directly or through a proxy that forwards RESP3 pushes. [Probe]
 // verifies this: some proxies, and every server on a RESP2 connection, accept CLIENT TRACKING and push nothing.

@@ -68,7 +68,7 @@ func TestLossAndReturn(t *testing.T) {
 		{
 			name: "the rights to ROLE and INFO are revoked",
 			fault: func(t *testing.T, s *redistest.Server, _ *Tracker) {
-				s.Do(t, "ACL", "SETUSER", "default", "-role", "-info")
+				s.Do(t, "ACL", "SETUSER", "default", "-role", "-info", "-ping")
 			},
 			heal:   func(t *testing.T, s *redistest.Server) { s.Do(t, "ACL", "SETUSER", "default", "+role", "+info") },
 			reason: ErrNoTracking,

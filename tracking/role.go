@@ -16,8 +16,6 @@ type replicaChecker interface {
 }
 
 // roleCommands returns the commands that can report the role and any other required fields, the cheapest first.
-//
-// HELLO is unsuitable: a server answers it while a script runs and pushes are held back, so its reply confirms nothing.
 func (tc *trackingConn) roleCommands() []string {
 	if _, checks := tc.tracker.options.Handler.(replicaChecker); checks {
 		return []string{"INFO replication stats", "INFO"} // Redis 6.2 accepts at most one section
@@ -25,8 +23,12 @@ func (tc *trackingConn) roleCommands() []string {
 	if tc.tracker.options.Position != nil {
 		return []string{"INFO replication"}
 	}
-	return []string{"ROLE", "INFO replication"}
+	return []string{"ROLE", "INFO replication", helloForRole}
 }
+
+// helloForRole is for a user who may run neither ROLE nor INFO. A server answers HELLO while a script runs and pushes are held back,
+// so its reply confirms nothing. PING follows it in the same round trip, and a busy server refuses that.
+const helloForRole = "HELLO 3"
 
 // roleRequest checks that the server has the expected role.
 func (tc *trackingConn) roleRequest() request {
@@ -36,7 +38,7 @@ func (tc *trackingConn) roleRequest() request {
 	req := request{step: step, command: command, check: func(value any, err error) error {
 		switch {
 		case reply.IsDenied(err) && slices.Contains(commands, "ROLE"):
-			return tc.noTracking(step, err, "grant the user +role or +info")
+			return tc.noTracking(step, err, "grant the user +role, +info or +ping")
 		case reply.IsDenied(err):
 			return tc.noTracking(step, err, "grant the user +info")
 		case reply.IsRefusal(err):
@@ -46,16 +48,22 @@ func (tc *trackingConn) roleRequest() request {
 		}
 		return tc.checkRole(step, value)
 	}}
-	if tc.refusedRoles+1 < len(commands) {
-		req.fallback = func() request {
-			tc.refusedRoles++
-			return tc.roleRequest()
+	if commands[tc.refusedRoles] == helloForRole {
+		req.then = "PING"
+	}
+	if next := tc.refusedRoles + 1; next < len(commands) {
+		req.fallback = func(refusal error) (request, bool) {
+			if commands[next] == helloForRole && !reply.IsDenied(refusal) {
+				return request{}, false // a proxy that lacks both commands may answer HELLO and PING by itself
+			}
+			tc.refusedRoles = next
+			return tc.roleRequest(), true
 		}
 	}
 	return req
 }
 
-// checkRole checks a reply of ROLE or INFO. It also records the position from INFO.
+// checkRole checks a reply of ROLE, INFO or HELLO. It also records the position from INFO.
 func (tc *trackingConn) checkRole(step string, value any) error {
 	const advice = "connect to the server itself: its role must be known"
 	options, role := &tc.tracker.options, reply.ParseRole(value)

@@ -93,7 +93,7 @@ func (tc *trackingConn) slotsRequest(topology *Topology) request {
 // nodeIDRequest reads the server's node ID.
 func (tc *trackingConn) nodeIDRequest() request {
 	req := tc.nodeIDFrom("MYID", func(value string) string { return value })
-	req.fallback = func() request { return tc.nodeIDFrom("NODES", ownID) }
+	req.fallback = func(error) (request, bool) { return tc.nodeIDFrom("NODES", ownID), true }
 	return req
 }
 

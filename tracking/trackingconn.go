@@ -108,20 +108,30 @@ type request struct {
 	command []string
 	check   func(value any, err error) error
 
-	// fallback returns the request to send if the server refuses the command to this user. It may be nil.
-	fallback func() request
+	// then is a command without arguments that follows in the same round trip, and must succeed too. Only send supports it.
+	then string
+
+	// fallback returns the request to send if the server refuses the command to this user, if there is one. It may be nil.
+	fallback func(refusal error) (request, bool)
 }
 
 // send sends one request and checks its reply.
 func (tc *trackingConn) send(ctx context.Context, req request) error {
-	value, err := tc.conn.do(ctx, req.command...)
-	return tc.check(ctx, req, response{value, err})
+	var a response
+	if req.then == "" {
+		a.value, a.err = tc.conn.do(ctx, req.command...)
+	} else {
+		a.value, a.err = tc.conn.doThen(ctx, req.command, req.then)
+	}
+	return tc.check(ctx, req, a)
 }
 
 // check checks the response to a request, or sends the request's fallback.
 func (tc *trackingConn) check(ctx context.Context, req request, a response) error {
 	if reply.IsRefusal(a.err) && req.fallback != nil {
-		return tc.send(ctx, req.fallback())
+		if next, ok := req.fallback(a.err); ok {
+			return tc.send(ctx, next)
+		}
 	}
 	return req.check(a.value, a.err)
 }

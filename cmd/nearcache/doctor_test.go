@@ -51,6 +51,18 @@ func TestDoctorOfAUserWithoutRights(t *testing.T) {
 	}
 }
 
+func TestDoctorOfAUserWithoutDangerousCommands(t *testing.T) {
+	s, _ := start(t, redistest.Config{Users: []string{"node on >hunter2 ~* +@all -@dangerous"}})
+	if !s.Version().AtLeast(7, 0) {
+		s.Do(t, "ACL", "SETUSER", "node", "+client") // Redis 6.2 counts it as dangerous
+	}
+	code, out, _ := called(t, bounded(t), environment{"COLUMNS": "130", "REDISCLI_AUTH": "hunter2"}, "doctor", "redis://node@"+s.Addr(), "-prefix", "user:")
+	if code != exitFine || strings.Contains(out, "+role") {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	says(t, out, "ACL SETUSER node +info")
+}
+
 // words splits a line as redis-cli does, as far as the tests need it.
 func words(line string) (all []string) {
 	for _, word := range regexp.MustCompile(`"[^"]*"|\S+`).FindAllString(line, -1) {
@@ -104,7 +116,7 @@ func TestDoctorNamesEachRight(t *testing.T) {
 		var got struct{ Findings []finding }
 		check(t, json.Unmarshal([]byte(out), &got))
 		i := slices.IndexFunc(got.Findings, func(f finding) bool { return f.Check == "rights" })
-		if r.fallback != "" { // the user has the right to it
+		if len(r.fallbacks) > 0 { // the user has the right to it
 			if i < 0 || got.Findings[i].Level != fine || code != exitFine {
 				t.Errorf("without %s: exit code %d: %s", r.name, code, out)
 			}

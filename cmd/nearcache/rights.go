@@ -11,13 +11,13 @@ import (
 
 // A right is the ACL permission for a command that the library sends.
 type right struct {
-	name     string // as ACL SETUSER has it
-	command  string // a harmless use of it; KEY stands for a key that nobody has
-	without  string // what comes of it if the user may not
-	level    level
-	since    [2]int // the version that has the command; zero for all
-	cluster  bool   // for nodes of a cluster only
-	fallback string // a harmless use of the command that the library sends in its place; "" for none
+	name      string // as ACL SETUSER has it
+	command   string // a harmless use of it; KEY stands for a key that nobody has
+	without   string // what comes of it if the user may not
+	level     level
+	since     [2]int   // the version that has the command; zero for all
+	cluster   bool     // for nodes of a cluster only
+	fallbacks []string // harmless uses of the commands that the library can send in its place
 }
 
 const (
@@ -28,15 +28,16 @@ const (
 	noTouch   = "Touch fails"
 	noRecency = "LRU eviction removes the hottest keys first"
 	noClear   = "Clear fails"
+	noInfo    = "each reconnect restarts L1, and a name that moves to another primary is not noticed"
 	onlyLog   = "optional, but ACL LOG gets entries"
 )
 
 // rights are those of the table in docs/operations.md.
 var rights = []right{
 	{name: "client|tracking", command: "CLIENT TRACKING OFF", without: noLink, level: problem},
-	{name: "role", command: "ROLE", fallback: "INFO replication", without: noLink, level: problem},
+	{name: "role", command: "ROLE", fallbacks: []string{"INFO replication", "PING"}, without: noLink, level: problem},
 	{name: "cluster|slots", command: "CLUSTER SLOTS", without: noLink, level: problem, cluster: true},
-	{name: "cluster|myid", command: "CLUSTER MYID", fallback: "CLUSTER NODES", without: noLink, level: problem, cluster: true},
+	{name: "cluster|myid", command: "CLUSTER MYID", fallbacks: []string{"CLUSTER NODES"}, without: noLink, level: problem, cluster: true},
 	{name: "cluster|shards", command: "CLUSTER SHARDS", without: noLink, level: problem, since: [2]int{8, 0}, cluster: true},
 	{name: "asking", command: "ASKING", without: noLink, level: problem, cluster: true},
 	{name: "get", command: "GET KEY", without: noReads, level: problem},
@@ -55,7 +56,7 @@ var rights = []right{
 	{name: "type", command: "TYPE KEY", without: onlyLog, level: note},
 	{name: "client|trackinginfo", command: "CLIENT TRACKINGINFO", without: onlyLog, level: note},
 	{name: "ping", command: "PING", without: onlyLog, level: note},
-	{name: "info", command: "INFO server", without: onlyLog, level: note},
+	{name: "info", command: "INFO server", without: noInfo, level: note},
 	{name: "client|setinfo", command: "CLIENT SETINFO LIB-NAME rueidis", without: onlyLog, level: note, since: [2]int{7, 2}},
 }
 
@@ -84,7 +85,7 @@ func (s *server) permissions() {
 				parts[at] = key
 			}
 			err := do(s.ctx, s.client, parts...).Error()
-			if err != nil && r.fallback != "" && do(s.ctx, s.client, strings.Fields(r.fallback)...).Error() == nil {
+			if err != nil && slices.ContainsFunc(r.fallbacks, s.runs) {
 				continue
 			}
 			if reply.IsNetworkError(err) {
@@ -117,6 +118,11 @@ func (s *server) permissions() {
 		s.say("commands", unknownLevel, "the server lacks "+strings.Join(b.unknown, ", ")+": a proxy may block them, or they are renamed")
 	}
 	s.judge(b)
+}
+
+// runs reports whether a command succeeds.
+func (s *server) runs(command string) bool {
+	return do(s.ctx, s.client, strings.Fields(command)...).Error() == nil
 }
 
 func (s *server) judge(b barrier) {

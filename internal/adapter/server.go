@@ -54,7 +54,7 @@ func IsReadOnly(err error) bool { return reply.Is(err, reply.ReadOnly) }
 // IsLoading reports whether the server is still loading its data.
 func IsLoading(err error) bool { return reply.Is(err, reply.Loading) }
 
-// IsReplica reports whether a decoded reply of ROLE or INFO names a role other than primary.
+// IsReplica reports whether a decoded reply of ROLE, HELLO or INFO names a role other than primary.
 func IsReplica(decoded any) bool { return reply.ParseRole(decoded).NotPrimary() }
 
 // InfoField returns a field of the reply of INFO, or "".
