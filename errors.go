@@ -24,10 +24,12 @@ var (
 	// the failed command and the remedy.
 	ErrNoTracking = tracking.ErrNoTracking
 
-	// ErrDisconnected means that the tracking connection is down. Reads return it under FailReads. Under ServeStale it is the Reason of an Item.
+	// ErrDisconnected means that the tracking connection is down. Reads return it under FailReads, and the error of
+	// [Client.Fence] matches it. Under ServeStale it is the Reason of an Item.
 	ErrDisconnected = errs.ErrDisconnected
 
 	// ErrUnavailable means that Redis did not answer and that the cache has no loader to answer instead. The error that wraps it has the reason.
+	// The errors of [Open] and [Client.Fence] match it too, if a later call may succeed.
 	ErrUnavailable = errs.ErrUnavailable
 
 	// ErrNoRedis is returned on a client without Redis (Options.Bus) by calls that need it, such as [Client.Fence] and [Client.Rueidis].

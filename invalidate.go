@@ -156,7 +156,7 @@ func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int6
 		return 0, err
 	}
 	if p.Node.Bus != nil {
-		return 0, fmt.Errorf("nearcache: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", c.Name())
+		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.Name())
 	}
 	removed, err = p.Node.Clear(ctx, p.Keys.Prefix, pause)
 	return removed, writeFailure(c.Name(), "clear", nil, err)

@@ -53,7 +53,7 @@ func (tc *trackingConn) refreshCounter(ctx context.Context) error {
 	if options.Resumed == nil || time.Now().Before(tc.counterDue) {
 		return nil
 	}
-	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
+	ctx, cancel := options.withDeadline(ctx)
 	defer cancel()
 	if err := tc.send(ctx, tc.counterRequest()); err != nil && !reply.IsBusy(err) {
 		return tc.heartbeatError(ctx, err)

@@ -92,7 +92,7 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 		if err != nil {
 			c.failure = &LinkError{
 				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(ctx, err),
-				Advice: "start a server there or correct the address",
+				Advice: conn.Remedy(err),
 			}
 			return nil, err
 		}

@@ -59,6 +59,19 @@ func withTimeout(ctx context.Context, timeout time.Duration, option string) (con
 	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no reply within %v (Options.%s)", timeout, option))
 }
 
+// A deadlineNamer is a Handler of the root package. Its users set Options.Deadline through an option with another name.
+type deadlineNamer interface {
+	DeadlineOption() string
+}
+
+// withDeadline returns the context for one round trip on a live connection.
+func (o *Options) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if namer, ok := o.Handler.(deadlineNamer); ok {
+		return withTimeout(ctx, o.Deadline, namer.DeadlineOption())
+	}
+	return withTimeout(ctx, o.Deadline, "Deadline")
+}
+
 // causeOf returns the cause of ctx if ctx has ended, and otherwise err.
 func causeOf(ctx context.Context, err error) error {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {

@@ -47,7 +47,7 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 		return tc.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
 	}
 	if hello.mode == modeCluster && tc.tracker.options.Topology == nil && !tc.tracker.options.Replica {
-		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "set Options.Topology, to be told when slots move")
+		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "open a new client for the cluster; a tracker of your own needs tracking.Options.Topology")
 	}
 	if hello.protocol != 3 {
 		return tc.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol), "connect to the server itself: the proxy before it does not speak RESP3")

@@ -92,7 +92,7 @@ func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
 // of the previous round trip.
 func (tc *trackingConn) roundTrip(ctx context.Context) error {
 	options := &tc.tracker.options
-	ctx, cancel := withTimeout(ctx, options.Deadline, "Deadline")
+	ctx, cancel := options.withDeadline(ctx)
 	defer cancel()
 	for {
 		number, sent, position := tc.fences.begin(), time.Now(), tc.position

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // Invalidate evicts a Redis key from all caches that may hold it.
@@ -72,6 +74,9 @@ func (n *Node) Fence(ctx context.Context) error {
 			_ = n.Servers.CheckContained(ctx, began) // otherwise the mirror's reads have to check
 			m.Fenced(began)
 		}
+	}
+	if errors.Is(err, tracking.ErrLinkDown) {
+		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // it matches them without their texts
 	}
 	return err
 }

@@ -25,7 +25,7 @@ func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool)
 		return none, nil, err
 	}
 	if w.BusOnly {
-		return none, nil, fmt.Errorf("nearcache: cache %q: Update needs Redis, to compare with what it holds", w.Keys.Cache)
+		return none, nil, fmt.Errorf("%w: cache %q: Update needs Redis, to compare with what it holds", errs.ErrNoRedis, w.Keys.Cache)
 	}
 	if !w.Node.Begin() {
 		return none, nil, errs.ErrClosed

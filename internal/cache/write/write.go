@@ -239,7 +239,7 @@ func (w *Writer[V]) Touch(ctx context.Context, key string, override time.Duratio
 		return nil, err
 	}
 	if w.BusOnly {
-		return nil, fmt.Errorf("nearcache: cache %q: Touch needs Redis, because it sets the TTL there", w.Keys.Cache)
+		return nil, fmt.Errorf("%w: cache %q: Touch needs Redis, because it sets the TTL there", errs.ErrNoRedis, w.Keys.Cache)
 	}
 	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		touched, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override))

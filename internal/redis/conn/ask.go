@@ -119,6 +119,9 @@ func (h handshake) do(commands ...[]string) ([]resp.Value, error) {
 				return nil, refusal
 			}
 		}
+		if TLSRemedy(err) != "" { // the server's alert explains why the write has failed
+			return nil, err
+		}
 		return nil, cmp.Or(failure, explainRead(err))
 	}
 	if h.r.Buffered() > 0 {

@@ -50,10 +50,14 @@ func New(config Config) *Pool {
 
 // Open connects to one server, to the primary that sentinels name, or to the primaries of a cluster.
 func (p *Pool) Open(ctx context.Context) error {
-	if err := p.connect(ctx); err != nil {
-		return diagnose(ctx, &p.Config, err)
+	err := p.connect(ctx)
+	if err == nil {
+		return nil
 	}
-	return nil
+	if err = diagnose(ctx, &p.Config, err); WorthWaiting(ctx, err) {
+		return fmt.Errorf("%.0w%w", errs.ErrUnavailable, err) // it matches ErrUnavailable without its text
+	}
+	return err
 }
 
 func (p *Pool) connect(ctx context.Context) error {

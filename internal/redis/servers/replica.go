@@ -38,6 +38,8 @@ type replicaState struct {
 
 func (r *replicaState) isFollowed() bool { return r.primary.replicas.followed.Load() == r }
 
+func (r *replicaState) DeadlineOption() string { return r.server.Tracking.DeadlineOption() }
+
 func (r *replicaState) Live(time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -72,7 +71,7 @@ func diagnose(ctx context.Context, c *Config, err error) error {
 	if mismatch := tlsMismatch(ctx, c, err); mismatch != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w (%w)", mismatch, err)
 	}
-	if remedy := remedyFor(err); remedy != "" {
+	if remedy := remedyFor(err); remedy != "" && !strings.Contains(err.Error(), remedy) {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
 	return err
@@ -92,18 +91,12 @@ var remedies = map[reply.Class]string{
 
 // remedyFor returns the remedy for the first cause of err that waiting cannot cure, or "" if there is none.
 func remedyFor(err error) string {
+	if remedy := conn.TLSRemedy(err); remedy != "" {
+		return remedy
+	}
 	switch cause := secret.Unredacted(err).(type) { //nolint:errorlint // this function walks the tree itself
 	case nil:
 		return ""
-	case *tls.CertificateVerificationError:
-		return "check the server's certificate, and RootCAs and ServerName of the TLSConfig"
-	case tls.RecordHeaderError:
-		return "the server does not speak TLS: correct the port, or clear the TLSConfig"
-	case *net.OpError:
-		if cause.Op == "remote error" && strings.Contains(cause.Err.Error(), "certificate") {
-			return "put a client certificate that the server trusts into Certificates of the TLSConfig"
-		}
-		return remedyFor(cause.Err)
 	case interface{ Unwrap() []error }:
 		for _, part := range cause.Unwrap() {
 			if remedy := remedyFor(part); remedy != "" {

@@ -177,6 +177,9 @@ func (t *Tracking) fenceSource(ctx context.Context) error {
 	}
 }
 
+// DeadlineOption names the option behind tracking.Options.Deadline, for error texts.
+func (*Tracking) DeadlineOption() string { return "RemoteTimeout" }
+
 // Live implements tracking.Handler.
 func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
 

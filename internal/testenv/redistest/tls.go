@@ -44,7 +44,13 @@ func (a *Authority) PEM() []byte {
 
 // Issue returns a certificate for 127.0.0.1 that serves a server and a client alike.
 func (a *Authority) Issue(name string) (tls.Certificate, error) {
+	return a.IssueUntil(name, time.Time{})
+}
+
+// IssueUntil is Issue for a certificate that expires at a given time. The zero time means in a day.
+func (a *Authority) IssueUntil(name string, expiry time.Time) (tls.Certificate, error) {
 	return a.sign(&x509.Certificate{
+		NotAfter:    expiry,
 		Subject:     pkix.Name{CommonName: name},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -54,7 +60,9 @@ func (a *Authority) Issue(name string) (tls.Certificate, error) {
 
 // sign makes a certificate with a new key. The first one is the authority's own, and signs itself.
 func (a *Authority) sign(template *x509.Certificate) (tls.Certificate, error) {
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
+	if template.NotBefore = time.Now().Add(-time.Hour); template.NotAfter.IsZero() {
+		template.NotAfter = time.Now().Add(24 * time.Hour)
+	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("redistest: certificate: %w", err)

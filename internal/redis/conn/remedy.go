@@ -1,0 +1,38 @@
+package conn
+
+import (
+	"crypto/tls"
+	"net"
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+)
+
+// Remedy returns what to do about a connection that could not be made, or "" if the error does not tell.
+func Remedy(err error) string {
+	if remedy := TLSRemedy(err); remedy != "" {
+		return remedy
+	}
+	if op, ok := secret.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return "start a server there or correct the address"
+	}
+	return ""
+}
+
+// TLSRemedy is Remedy for the failures of TLS that waiting does not cure.
+func TLSRemedy(err error) string {
+	if _, ok := secret.AsType[*tls.CertificateVerificationError](err); ok {
+		return "check the server's certificate, and RootCAs and ServerName of the TLSConfig"
+	}
+	if _, ok := secret.AsType[tls.RecordHeaderError](err); ok {
+		return "the server does not speak TLS: correct the port, or clear the TLSConfig"
+	}
+	switch op, ok := secret.AsType[*net.OpError](err); { // crypto/tls has no type for the server's alerts
+	case !ok || op.Op != "remote error":
+	case strings.Contains(op.Err.Error(), "expired certificate"):
+		return "renew the client certificate in Certificates of the TLSConfig"
+	case strings.Contains(op.Err.Error(), "certificate"):
+		return "put a client certificate that the server trusts into Certificates of the TLSConfig"
+	}
+	return ""
+}
