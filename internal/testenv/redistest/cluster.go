@@ -25,6 +25,8 @@ type ClusterConfig struct {
 	// DetectsFailures makes the nodes take a silent node for down after 2 s, and lets a shard fail over several times in a row. Default: after
 	// 30 s, which a busy machine does not reach.
 	DetectsFailures bool
+	// Server is the configuration of every node.
+	Server Config
 }
 
 // primaries is the number of primaries, which share the slots evenly.
@@ -33,6 +35,7 @@ const primaries = 3
 // A Cluster is a set of servers that share the slots.
 type Cluster struct {
 	detectsFailures bool
+	config          Config
 
 	mu    sync.Mutex
 	nodes []*Server
@@ -43,7 +46,8 @@ const clusterTimeout = 2 * time.Minute
 
 // RunCluster starts a cluster and returns when all of its nodes agree on it. The caller closes it. Errors are those of [Run].
 func RunCluster(ctx context.Context, config ClusterConfig) (*Cluster, error) {
-	c := &Cluster{detectsFailures: config.DetectsFailures}
+	config.Server.cluster = true
+	c := &Cluster{detectsFailures: config.DetectsFailures, config: config.Server}
 	if err := c.form(ctx, max(cmp.Or(config.Replicas, 1), 0)); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -93,7 +97,7 @@ func (c *Cluster) settle(ctx context.Context) error {
 
 // start runs one more node, which knows no other.
 func (c *Cluster) start(ctx context.Context) (*Server, error) {
-	s, err := Run(ctx, Config{cluster: true})
+	s, err := Run(ctx, c.config)
 	if err != nil {
 		return nil, err
 	}

@@ -76,6 +76,11 @@ func (s *Sentinel) form(ctx context.Context, config SentinelConfig) error {
 	return s.AwaitStable(ctx)
 }
 
+// RunWatcher starts one more sentinel of a primary. Settings are further lines of its configuration file. The caller closes it.
+func RunWatcher(ctx context.Context, primary *Server, settings ...string) (*Server, error) {
+	return Run(ctx, Config{Binary: primary.config.Binary, Settings: settings, watches: primary, downAfter: steadyTimeout})
+}
+
 // AwaitStable waits until every sentinel that runs knows the other sentinels and a replica of the primary for each other server that runs.
 func (s *Sentinel) AwaitStable(ctx context.Context) error {
 	return awaitTrue(ctx, "the sentinels know each other and all replicas", func() error {

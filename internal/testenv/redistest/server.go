@@ -190,6 +190,7 @@ func (s *Server) configuration() []byte {
 		line("sentinel auth-pass %s %s", SentinelMaster, AdminPassword)
 		line("sentinel down-after-milliseconds %s %d", SentinelMaster, s.config.downAfter.Milliseconds())
 		line("sentinel failover-timeout %s %d", SentinelMaster, 4*failureTimeout.Milliseconds())
+		line("%s", strings.Join(s.config.Settings, "\n"))
 		return b.Bytes()
 	}
 	line(`save ""`)
