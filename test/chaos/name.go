@@ -147,7 +147,14 @@ var moves = []namedFault{
 
 // failover has the primary and the replica change roles, and then the name follows.
 func (f *fleet) failover(ctx context.Context, spread time.Duration) error {
-	old, next := f.name.servers()
+	if err := f.name.failover(ctx, spread); err != nil {
+		return err
+	}
+	return f.outside.renew(ctx)
+}
+
+func (n *name) failover(ctx context.Context, spread time.Duration) error {
+	old, next := n.servers()
 	if err := next.AwaitInSync(ctx); err != nil {
 		return err
 	}
@@ -168,8 +175,8 @@ func (f *fleet) failover(ctx context.Context, spread time.Duration) error {
 			return fmt.Errorf("chaos: the servers do not change roles: %w; %q", errors.Join(ctx.Err(), err), info)
 		}
 	}
-	f.name.move(spread)
-	return f.outside.renew(ctx)
+	n.move(spread)
+	return nil
 }
 
 // follow makes a server the replica of another, and waits until it has its data.
