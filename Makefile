@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents simulate planted chaos mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,6 +58,10 @@ planted: ## how soon the simulation finds each fault that is planted in the libr
 chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas)
 	@scripts/install redis-server postgres
 	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
+
+drills: ## ordinary events of operations beside plain clients, judged for availability: EVENT and CLIENT (names with commas), SEED, TOPOLOGY (single, cluster, sentinel), DRILLFLAGS
+	@scripts/install redis-server
+	@cd test/chaos && go run . -drills -event '$(EVENT)' -client '$(CLIENT)' -seed $(or $(SEED),0) -topology $(or $(TOPOLOGY),single) $(DRILLFLAGS)
 
 compat: ## run nodes of each release and of this tree side by side on one Redis, and judge what they read: DURATION (default 1m)
 	@scripts/install redis-server

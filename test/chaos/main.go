@@ -45,6 +45,13 @@
 // and sentinel run four nodes on a Redis Cluster or behind Sentinel, and do to them what topology.go lists, one after the other. In the topology
 // replicas, replicas tell the nodes what changes, and replicas.go adds what befalls those.
 //
+// # Drills
+//
+//	go run ./test/chaos -drills
+//
+// does each ordinary event of operations once, to every kind of client beside plain rueidis and go-redis, and judges their availability.
+// drill_events.go lists the events, drill_rules.go the rules, and drill_expected.go the failures that are known.
+//
 // # The oracle's own test
 //
 //	go run ./test/chaos -mutant all
@@ -92,6 +99,11 @@ func main() {
 		exitOn(beChild())
 		return
 	}
+	if request := os.Getenv(drillVariable); request != "" {
+		exitOn(beDrill(request))
+		return
+	}
+	drills := drillFlags()
 	duration := flag.Duration("duration", time.Minute, "how long faults are done")
 	seed := flag.Uint64("seed", 0, "decides the faults and when they happen; 0 takes a random one, which is printed")
 	topology := flag.String("topology", single, `what stands behind the nodes: "single" is one server; "name" is one name that moves between two; "cluster" and "sentinel" are several, whose keys change hands; "replicas" is "sentinel" with nodes that follow replicas`)
@@ -124,9 +136,12 @@ func main() {
 	defer stop()
 	var kept bool
 	var err error
-	if *topology == single || *topology == named {
+	switch {
+	case drills.wanted:
+		kept, err = drills.run(ctx, *topology, *seed)
+	case *topology == single || *topology == named:
 		kept, err = run(ctx, *topology, *seed, rounds)
-	} else {
+	default:
 		kept, err = runTopology(ctx, *topology, *seed, *duration)
 	}
 	exitOn(err)

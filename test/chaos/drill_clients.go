@@ -1,0 +1,268 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/mirror"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+)
+
+// A drillClient is one way in which a program uses Redis.
+type drillClient struct {
+	name    string
+	plain   string // the plain client that it is compared with; empty if it is one
+	dropIn  bool
+	probed  bool // it gets calls only while its readiness probe passes
+	sourced bool // it reads loadedPrefix
+	feature oracle.Feature
+	open    func(context.Context, *actor) (*subject, error) // after an error the subject is nil, or has close
+}
+
+// typed reports whether the client has the library's own API, whose calls return by their deadline.
+func (c *drillClient) typed() bool { return c.plain != "" && !c.dropIn }
+
+const (
+	plainRueidis = "rueidis"
+	plainGoRedis = "go-redis"
+)
+
+var drillClients = []*drillClient{
+	{name: "cache", plain: plainRueidis, open: openCache},
+	{name: "loader", plain: plainRueidis, open: openCache, sourced: true},
+	{name: "probed", plain: plainRueidis, open: openCache, probed: true},
+	{name: "mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet},
+	{name: "derived", plain: plainRueidis, open: openDerived, feature: oracle.Derived},
+	{name: "pubsub", plain: plainRueidis, open: openBus},
+	{name: "sharded", plain: plainRueidis, open: openBus},
+	{name: "streams", plain: plainRueidis, open: openBus},
+	{name: "NewRueidis", plain: plainRueidis, open: openRueidis, dropIn: true},
+	{name: plainRueidis, open: openRueidis},
+	{name: "Attach", plain: plainGoRedis, open: openGoRedis, dropIn: true},
+	{name: plainGoRedis, open: openGoRedis},
+}
+
+// A subject is an open client. A function is nil if the client has no such call. A nil item is an absent key.
+type subject struct {
+	get   func(ctx context.Context, key int) (*item, error)
+	fresh func(ctx context.Context, key int) (*item, error)
+	batch func(ctx context.Context, keys []int) ([]*item, error)
+	put   func(ctx context.Context, key, value string) error // under the client's own prefix
+	sweep func(context.Context) error                        // invalidates a part of that prefix
+	close func(context.Context) error
+
+	hits    func() uint64 // counts the reads that L1 has answered; without it, the age of an item tells
+	health  func() error
+	serving func() bool
+	ring    *redis.Ring
+}
+
+// present turns the error for an absent key into a nil item.
+func present(value *item, err error) (*item, error) {
+	if errors.Is(err, nearcache.ErrNotFound) {
+		return nil, nil
+	}
+	return value, err
+}
+
+func healthOf(clients ...*nearcache.Client) error {
+	for _, client := range clients {
+		if h := client.Health(); !h.Ready || !h.Serving || h.Reason != "" {
+			return fmt.Errorf("the health has Ready %v, Serving %v: %s", h.Ready, h.Serving, h.Reason)
+		}
+	}
+	return nil
+}
+
+// A getter is a typed cache or a mirror.
+type getter interface {
+	Get(ctx context.Context, key string, options ...nearcache.ReadOption) (*item, error)
+}
+
+// openTyped opens a client with a cache for its writes. reader adds what it reads.
+func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *subject) (getter, error)) (*subject, error) {
+	options := nearcache.Options{Redis: a.tap.rueidisOption(), Prefixes: []string{a.readPrefix(), a.ownPrefix}, MaxBytes: 16 << 20}
+	if a.drill.untimed {
+		options.RemoteTimeout = patientDeadline
+	}
+	client, err := nearcache.Open(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	s := &subject{close: client.Close, health: func() error { return healthOf(client) }, serving: func() bool { return client.Health().Serving }}
+	s.sweep = func(ctx context.Context) error { return client.InvalidatePrefix(ctx, a.ownPrefix+"old:") }
+	own, err := nearcache.New(client, nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, Codec: nearcache.String()})
+	if err != nil {
+		return s, err
+	}
+	s.put = func(ctx context.Context, key, value string) error { return own.Set(ctx, key, value) }
+	from, err := reader(client, s)
+	s.get = func(ctx context.Context, key int) (*item, error) { return present(from.Get(ctx, a.drill.keyName(key))) }
+	s.fresh = func(ctx context.Context, key int) (*item, error) {
+		return present(from.Get(ctx, a.drill.keyName(key), nearcache.Fresh()))
+	}
+	return s, err
+}
+
+func newItems(a *actor, client *nearcache.Client) (*nearcache.Cache[*item], error) {
+	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: codec, TTL: longLife}
+	if a.client.sourced {
+		config.Load = func(_ context.Context, name string) (*item, error) {
+			key := slices.IndexFunc(numbers(0, absentKey), func(key int) bool { return a.drill.keyName(key) == name })
+			if key < 0 {
+				return nil, nearcache.ErrNotFound
+			}
+			return &item{key: key, version: a.drill.outsider.source[key].Load(), made: oracle.Now()}, nil
+		}
+	}
+	return nearcache.New(client, config)
+}
+
+func openCache(ctx context.Context, a *actor) (*subject, error) {
+	return openTyped(ctx, a, func(client *nearcache.Client, s *subject) (getter, error) {
+		items, err := newItems(a, client)
+		s.batch = func(ctx context.Context, keys []int) ([]*item, error) {
+			names := lists.Map(keys, a.drill.keyName)
+			values, err := items.GetMany(ctx, names)
+			return lists.Map(names, func(name string) *item { return values[name] }), err
+		}
+		return items, err
+	})
+}
+
+func openMirrored(ctx context.Context, a *actor) (*subject, error) {
+	return openTyped(ctx, a, func(client *nearcache.Client, s *subject) (getter, error) {
+		m, err := mirror.New(ctx, client, mirror.Config[*item]{Name: "mirror", Prefix: storedPrefix, Codec: codec})
+		s.health = func() error { return errors.Join(healthOf(client), m.Stats().Err) }
+		return m, err
+	})
+}
+
+func openDerived(ctx context.Context, a *actor) (*subject, error) {
+	return openTyped(ctx, a, func(client *nearcache.Client, _ *subject) (getter, error) {
+		items, err := newItems(a, client)
+		if err != nil {
+			return nil, err
+		}
+		return derived.New(client, derived.Config[string, *item]{Name: "copies", Compute: func(ctx context.Context, name string) (*item, error) {
+			input, err := present(items.Get(ctx, name))
+			if input == nil {
+				return nil, err
+			}
+			return &item{key: input.key, version: input.version, made: oracle.Now()}, nil
+		}})
+	})
+}
+
+// openRueidis opens rueidis or its drop-in. Both run the same code afterwards.
+func openRueidis(_ context.Context, a *actor) (*subject, error) {
+	connect := rueidis.NewClient
+	if a.client.dropIn {
+		connect = func(o rueidis.ClientOption) (rueidis.Client, error) {
+			return nearcache.NewRueidis(o, storedPrefix, a.ownPrefix)
+		}
+	}
+	c, err := connect(a.tap.rueidisOption())
+	if err != nil {
+		return nil, err
+	}
+	cached := func(key int) rueidis.Cacheable { return c.B().Get().Key(a.drill.storedKey(key)).Cache() }
+	s := &subject{
+		get: func(ctx context.Context, key int) (*item, error) {
+			return present(itemOf(c.DoCache(ctx, cached(key), commandLife)))
+		},
+		fresh: func(ctx context.Context, key int) (*item, error) {
+			return present(itemOf(c.Do(ctx, c.B().Get().Key(a.drill.storedKey(key)).Build())))
+		},
+		batch: func(ctx context.Context, keys []int) ([]*item, error) {
+			commands := lists.Map(keys, func(key int) rueidis.CacheableTTL { return rueidis.CT(cached(key), commandLife) })
+			return allItems(c.DoMultiCache(ctx, commands...), itemOf)
+		},
+		put: func(ctx context.Context, key, value string) error {
+			return c.Do(ctx, c.B().Set().Key(a.ownPrefix+key).Value(value).Build().ToRetryable()).Error()
+		},
+		close: func(context.Context) error { c.Close(); return nil },
+	}
+	if client, ok := nearcache.FromRueidis(c); ok {
+		s.health = func() error { return healthOf(client) }
+	}
+	return s, nil
+}
+
+// openGoRedis opens go-redis, with or without Attach. Like most programs, it then checks that Redis answers.
+func openGoRedis(ctx context.Context, a *actor) (_ *subject, err error) {
+	rdb := a.tap.goRedis()
+	get := func(ctx context.Context, key int) (*item, error) {
+		return present(itemOfReply(rdb.Get(ctx, a.drill.storedKey(key))))
+	}
+	s := &subject{
+		get:   get,
+		fresh: func(ctx context.Context, key int) (*item, error) { return get(goredis.Fresh(ctx), key) },
+		batch: func(ctx context.Context, keys []int) ([]*item, error) {
+			p := rdb.Pipeline()
+			replies := lists.Map(keys, func(key int) *redis.StringCmd { return p.Get(ctx, a.drill.storedKey(key)) })
+			if _, err := p.Exec(ctx); err != nil && !errors.Is(err, redis.Nil) {
+				return nil, err
+			}
+			return allItems(replies, itemOfReply)
+		},
+		put: func(ctx context.Context, key, value string) error {
+			return rdb.Set(ctx, a.ownPrefix+key, value, time.Hour).Err()
+		},
+		close: func(context.Context) error { return rdb.Close() },
+	}
+	s.ring, _ = rdb.(*redis.Ring)
+	if a.client.dropIn {
+		near, err := goredis.Attach(ctx, rdb, storedPrefix, a.ownPrefix)
+		if err != nil {
+			return s, err
+		}
+		s.close = func(ctx context.Context) error { return errors.Join(near.Close(ctx), rdb.Close()) }
+		s.health = func() error { return healthOf(near.Clients()...) }
+		s.hits = func() (hits uint64) {
+			for _, client := range near.Clients() {
+				for _, stats := range client.Stats().Caches {
+					hits += stats.LocalHits
+				}
+			}
+			return hits
+		}
+	}
+	for _, key := range numbers(hotKeys, stillKeys) { // in a ring, any server will do
+		if _, err = get(ctx, key); err == nil || s.ring == nil {
+			break
+		}
+	}
+	return s, err
+}
+
+func itemOfReply(reply *redis.StringCmd) (*item, error) {
+	data, err := reply.Bytes()
+	switch {
+	case errors.Is(err, redis.Nil):
+		return nil, nearcache.ErrNotFound
+	case err != nil:
+		return nil, err
+	}
+	return decode(data)
+}
+
+func allItems[R any](replies []R, itemOf func(R) (*item, error)) (items []*item, err error) {
+	items = make([]*item, len(replies))
+	for i, reply := range replies {
+		if items[i], err = present(itemOf(reply)); err != nil {
+			return nil, err
+		}
+	}
+	return items, nil
+}

@@ -1,0 +1,308 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// A drillEvent is something that happens to Redis in ordinary operation.
+type drillEvent struct {
+	name     string
+	topology string // empty: that of the run
+	harmless bool   // Redis answers throughout, so no typed call may fail
+	goRedis  bool   // only go-redis and Attach take part
+
+	persistent, replicas, detectsFailures bool // of the servers
+
+	tokens                bool   // clients get their password from a token service
+	rights                string // of the clients' user, if not all
+	dialTimeout, lifetime time.Duration
+
+	prepare func(context.Context, *drill) error // runs before any client starts
+	do      func(context.Context, *drill) error // calls strike or hold, and returns when a client can work again
+}
+
+// outage is how long most events last. It exceeds RemoteTimeout and the library's default Dialer.Timeout, but no timeout of a plain client.
+const outage = 2500 * time.Millisecond
+
+// drillEvents begins with the slow ones, so that a run does not end with one of them alone.
+var drillEvents = []*drillEvent{
+	{name: "burst", topology: single, harmless: true, prepare: prepareBurst, do: burst},
+	{name: "ring-changes", topology: ringed, goRedis: true, do: changeRing},
+	{name: "cluster-node-removed", topology: clustered, replicas: true, do: removeNode},
+	{name: "sentinel-failover", topology: watched, do: sentinelFailover},
+	{name: "sentinel-no-events", topology: watched, prepare: forbidSentinelEvents, do: sentinelFailoverToTheEnd},
+	{name: "sentinel-crash", topology: watched, detectsFailures: true, do: sentinelCrash},
+	{name: "sentinels-replaced", topology: watched, do: replaceSentinelsAndFailOver},
+	{name: "sentinel-address-reused", topology: watched, do: reuseSentinelAddress},
+	{name: "cluster-failover", topology: clustered, replicas: true, do: clusterFailover},
+	{name: "cluster-crash", topology: clustered, replicas: true, detectsFailures: true, do: clusterCrash},
+	{name: "resharding", topology: clustered, harmless: true, prepare: shareRedis, do: reshard},
+	{name: "scale-out", topology: clustered, harmless: true, do: scaleOut},
+	{name: "scale-in", topology: clustered, prepare: addShard, do: scaleIn},
+	{name: "name-failover", topology: named, do: nameFailover},
+	{name: "name-crash", topology: named, do: nameCrash},
+	{name: "name-moves", topology: named, goRedis: true, lifetime: 500 * time.Millisecond, do: moveName},
+	{name: "ring-server-down", topology: ringed, goRedis: true, persistent: true, do: restart(2 * outage)},
+	{name: "restart", persistent: true, do: restart(time.Second)},
+	{name: "loading", do: loadSlowly},
+	{name: "busy", do: serverFault("busy script")},
+	{name: "write-pause", do: serverFault("writes paused")},
+	{name: "frozen", do: serverFault("server stopped")},
+	{name: "maxclients", do: exhaustClients},
+	{name: "full", do: fillMemory},
+	{name: "connections-killed", do: killRepeatedly("")},
+	{name: "tracking-killed", topology: single, harmless: true, prepare: shareRedis, do: killRepeatedly("t")},
+	{name: "restricted-user", topology: single, rights: "+@all -@dangerous", do: killRepeatedly("")},
+	{name: "slow-handshake", topology: single, dialTimeout: 10 * time.Second, do: slowHandshake},
+	{name: "tokens-rotate", topology: single, tokens: true, harmless: true, do: rotateTokens},
+	{name: "tokens-fail", topology: single, tokens: true, harmless: true, do: failTokens},
+	{name: "tokens-hang", topology: single, tokens: true, do: hangTokens},
+	{name: "tokens-overdue", topology: single, tokens: true, harmless: true, do: overdueTokens},
+	{name: "large-value", topology: single, harmless: true, do: writeLargeValue},
+	{name: "prefix-invalidated", topology: single, harmless: true, prepare: shareRedis, do: invalidatePrefix},
+}
+
+// eventNamed returns nil if there is no such event.
+func eventNamed(name string) *drillEvent {
+	if i := slices.IndexFunc(drillEvents, func(e *drillEvent) bool { return e.name == name }); i >= 0 {
+		return drillEvents[i]
+	}
+	return nil
+}
+
+// clientsOf returns the named clients that take part, and their plain clients. No names stand for all.
+func (e *drillEvent) clientsOf(names []string) []*drillClient {
+	chosen := lists.Filter(drillClients, func(c *drillClient) bool {
+		return (len(names) == 0 || slices.Contains(names, c.name)) && (!e.goRedis || c.name == plainGoRedis || c.plain == plainGoRedis)
+	})
+	return lists.Filter(drillClients, func(c *drillClient) bool {
+		return slices.ContainsFunc(chosen, func(other *drillClient) bool { return other == c || other.plain == c.name })
+	})
+}
+
+// serverFault does one of onServer to the primary.
+func serverFault(kind string) func(context.Context, *drill) error {
+	return func(ctx context.Context, d *drill) error {
+		primary, err := d.primary(ctx)
+		if err != nil {
+			return err
+		}
+		heal, err := faultOf(kind)(ctx, &fleet{name: &name{primary: primary}}, event{Length: outage})
+		if err != nil {
+			return err
+		}
+		d.hold(ctx, outage)
+		return heal(ctx)
+	}
+}
+
+func restart(down time.Duration) func(context.Context, *drill) error {
+	return func(ctx context.Context, d *drill) error {
+		primary, err := d.primary(ctx)
+		if err != nil {
+			return err
+		}
+		if err := primary.Shutdown(ctx); err != nil {
+			return err
+		}
+		d.hold(ctx, down)
+		return primary.Restart(ctx)
+	}
+}
+
+// loadSlowly has Redis answer LOADING while it reads its data again.
+func loadSlowly(ctx context.Context, d *drill) error {
+	const keys = 200
+	primary, err := d.primary(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(
+		doAt(ctx, primary, "DEBUG", "POPULATE", fmt.Sprint(keys), "other", "1024"),
+		doAt(ctx, primary, "CONFIG", "SET", "rdbcompression", "no", "loading-process-events-interval-bytes", "1024", "key-load-delay", fmt.Sprint((outage/keys).Microseconds())),
+	); err != nil {
+		return err
+	}
+	reloaded := make(chan error, 1)
+	go func() { reloaded <- doAt(ctx, primary, "DEBUG", "RELOAD") }()
+	err = retry(ctx, func() error {
+		if err := doAt(ctx, primary, "PING"); err == nil || !strings.Contains(err.Error(), "LOADING") {
+			return errors.Join(errors.New("chaos: Redis does not answer LOADING"), err)
+		}
+		return nil
+	})
+	d.strike()
+	return errors.Join(err, <-reloaded)
+}
+
+// exhaustClients cuts all connections, and refuses new ones.
+func exhaustClients(ctx context.Context, d *drill) error {
+	primary, err := d.primary(ctx)
+	if err != nil {
+		return err
+	}
+	option := primary.AdminOption()
+	option.ForceSingleClient, option.PipelineMultiplex = true, -1
+	admin, err := rueidis.NewClient(option)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	do := func(command ...string) error { return admin.Do(ctx, admin.B().Arbitrary(command...).Build()).Error() }
+	if err := errors.Join(do("CONFIG", "SET", "maxclients", "1"), do("CLIENT", "KILL", "TYPE", "normal"), do("CLIENT", "KILL", "TYPE", "pubsub")); err != nil {
+		return err
+	}
+	d.hold(ctx, outage)
+	return do("CONFIG", "SET", "maxclients", "1000")
+}
+
+func fillMemory(ctx context.Context, d *drill) error {
+	if err := d.everywhere(ctx, "CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", "1"); err != nil {
+		return err
+	}
+	d.hold(ctx, outage)
+	return d.everywhere(ctx, "CONFIG", "SET", "maxmemory", "0")
+}
+
+// cut is killClients. Without a flag it includes subscribers.
+func cut(ctx context.Context, flag string, servers ...*redistest.Server) (err error) {
+	for _, s := range servers {
+		if err = errors.Join(err, killClients(ctx, s, flag)); flag == "" {
+			err = errors.Join(err, doAt(ctx, s, "CLIENT", "KILL", "TYPE", "pubsub"))
+		}
+	}
+	return err
+}
+
+// killRepeatedly cuts connections while clients start, and again while others close.
+func killRepeatedly(flag string) func(context.Context, *drill) error {
+	return func(ctx context.Context, d *drill) (err error) {
+		for range 2 {
+			err = errors.Join(err, cut(ctx, flag, d.servers()...))
+			d.hold(ctx, closeDelay)
+		}
+		return err
+	}
+}
+
+// shareRedis puts the keys of other programs on each server, and some distance before it. A scan then takes seconds.
+func shareRedis(ctx context.Context, d *drill) (err error) {
+	d.lag.Store(int64(20 * time.Millisecond))
+	for i, s := range d.servers() {
+		err = errors.Join(err, doAt(ctx, s, "DEBUG", "POPULATE", fmt.Sprint(75_000/len(d.servers())), fmt.Sprint("other", i)))
+	}
+	return err
+}
+
+// slowHandshake makes each new connection take longer than RemoteTimeout, and far less than Dialer.Timeout. That never ends.
+func slowHandshake(ctx context.Context, d *drill) error {
+	d.handshake.Store(int64(1200 * time.Millisecond))
+	err := cut(ctx, "", d.servers()...)
+	d.hold(ctx, outage)
+	return err
+}
+
+func rotateTokens(ctx context.Context, d *drill) error {
+	const next = "the-next-token"
+	if err := d.everywhere(ctx, "ACL", "SETUSER", nodeUser, ">"+next); err != nil {
+		return err
+	}
+	d.tokens.set(next)
+	d.hold(ctx, 2*tokenLife)
+	return d.everywhere(ctx, "ACL", "SETUSER", nodeUser, "<"+d.Password)
+}
+
+// failTokens fails renewals while Redis still accepts the old token.
+func failTokens(ctx context.Context, d *drill) error {
+	d.tokens.down.Store(true)
+	d.hold(ctx, 2*tokenLife)
+	d.tokens.down.Store(false)
+	return nil
+}
+
+// hangTokens makes clients dial while the token service hangs for longer than any typed deadline.
+func hangTokens(ctx context.Context, d *drill) error {
+	d.tokens.hung.Lock()
+	defer d.tokens.hung.Unlock()
+	err := cut(ctx, "", d.servers()...)
+	d.hold(ctx, startDeadline+2*time.Second)
+	return err
+}
+
+// overdueTokens hands out tokens whose RefreshAfter has passed, as a service with a wrong clock does. That never ends.
+func overdueTokens(ctx context.Context, d *drill) error {
+	d.tokens.overdue.Store(true)
+	d.hold(ctx, tokenLife)
+	return nil
+}
+
+// beside has each steady client make unusual calls, all at once and beside its usual ones. It returns when they have.
+func (d *drill) beside(ctx context.Context, calls int, do func(ctx context.Context, s *subject, call int) error) {
+	var all sync.WaitGroup
+	for _, a := range d.inPhase(steady) {
+		s := a.subject.Load()
+		for call := 0; s != nil && call < calls; call++ {
+			all.Add(1)
+			a.spawn(ctx, func(ctx context.Context) {
+				defer all.Done()
+				_ = a.call(ctx, unusualCall, patientDeadline, func(ctx context.Context) error { return do(ctx, s, call) })
+			})
+		}
+	}
+	d.hold(ctx, 2*closeDelay)
+	mustEnd("unusual calls", all.Wait)
+}
+
+func prepareBurst(ctx context.Context, d *drill) error {
+	d.lag.Store(int64(20 * time.Millisecond))
+	return d.outsider.stockBurst(ctx)
+}
+
+func burst(ctx context.Context, d *drill) error {
+	do := func(ctx context.Context, s *subject, call int) (err error) {
+		keys := numbers(drillKeys+call*burstKeys, burstKeys)
+		switch {
+		case s.batch != nil:
+			_, err = s.batch(ctx, keys)
+		case s.fresh != nil:
+			_, err = s.fresh(ctx, keys[0])
+		default:
+			err = s.put(ctx, "", "burst")
+		}
+		return err
+	}
+	d.beside(ctx, 1, do) // so that a cache knows how large the values are
+	d.beside(ctx, burstCalls, do)
+	return nil
+}
+
+// writeLargeValue writes a value that takes longer than RemoteTimeout to send.
+func writeLargeValue(ctx context.Context, d *drill) error {
+	const size = 8 << 20
+	d.bandwidth.Store(size * int64(time.Second) / int64(outage))
+	value := strings.Repeat("x", size)
+	d.beside(ctx, 1, func(ctx context.Context, s *subject, _ int) error { return s.put(ctx, "large", value) })
+	return nil
+}
+
+// invalidatePrefix has each typed client invalidate a prefix that it tracks and does not read.
+func invalidatePrefix(ctx context.Context, d *drill) error {
+	d.beside(ctx, 1, func(ctx context.Context, s *subject, _ int) error {
+		if s.sweep == nil {
+			return nil
+		}
+		return s.sweep(ctx)
+	})
+	return nil
+}

@@ -1,0 +1,38 @@
+package main
+
+// Groups of clients and events that share a fault.
+var (
+	typedClients = []string{"cache", "loader", "probed", "mirror", "derived"}
+	buses        = []string{"pubsub", "sharded", "streams"}
+	dropIns      = []string{"NewRueidis", "Attach"}
+
+	// outages are the events in which a server cannot be used for a moment.
+	outages = []string{
+		"restart", "loading", "busy", "write-pause", "frozen", "maxclients", "connections-killed", "restricted-user", "tokens-fail", "tokens-hang", "scale-in",
+		"name-failover", "name-crash", "cluster-failover", "cluster-crash", "cluster-node-removed", "sentinel-failover", "sentinel-no-events", "sentinel-crash", "sentinels-replaced",
+	}
+)
+
+// expectedFailures are the known faults of availability. Remove an entry with its fault, and extend docs/guarantees.md.
+var expectedFailures = expectations{
+	{
+		"Attach keeps tracking the old primary after go-redis has moved",
+		[]string{"sentinel-failover", "sentinel-no-events", "sentinels-replaced", "name-moves"}, []string{"Attach"}, []check{staleRead},
+	},
+	{"Attach lists the servers of a ring only once", []string{"ring-changes"}, []string{"Attach"}, []check{slowRecovery, moreConnections}},
+	{"Attach fails while one server of a ring is down", []string{"ring-server-down"}, []string{"Attach"}, []check{failedStart}},
+	{"a drop-in client does not retry its start as its plain client does", outages, dropIns, []check{failedStart}},
+	{"the start of a drop-in client waits for a test write", []string{"write-pause"}, dropIns, []check{lateStart}},
+	{"NewRueidis does not retry as rueidis does", outages, []string{"NewRueidis"}, []check{failedCall}},
+	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure}},
+	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
+	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},
+	{"a bus stays on a node that was removed from the cluster", []string{"cluster-node-removed"}, buses, []check{slowRecovery, moreConnections}},
+	{"a failed token renewal closes the connections of a bus", []string{"tokens-fail"}, buses, []check{needlessFailure}},
+	{"a bus renews an overdue token without a pause", []string{"tokens-overdue"}, buses, []check{moreCommands, moreTokens}},
+	{"a bus waits for a hanging token service beyond the caller's deadline", []string{"tokens-hang"}, buses, []check{lateStart, lateCall}},
+	{"closing a Pub/Sub bus panics in rueidis while Redis answers BUSY", []string{"busy"}, buses[:2], []check{panicked}},
+	{"closing a Pub/Sub bus waits for a frozen server", []string{"frozen"}, buses[:2], []check{lateClose}},
+	{"a bus leaves connections open after Close", nil, buses, []check{leftBehind}},
+	{"a client leaves connections open after Close", nil, append(typedClients, dropIns...), []check{leftBehind}},
+}

@@ -1,0 +1,233 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// drillVariable makes the program do one drill, and holds its request. Each drill has a process of its own, so that a client that panics
+// or hangs ends only that drill.
+const drillVariable = "NEARCACHE_CHAOS_DRILL"
+
+// drillLimit is more than all waits of a drill together.
+const drillLimit = 10 * time.Minute
+
+type drillRequest struct {
+	Event, Topology string
+	Clients         []string // none stands for all
+	Seed            uint64
+	Untimed         bool
+}
+
+// beDrill does a drill, and prints its outcomes as JSON.
+func beDrill(text string) error {
+	var request drillRequest
+	if err := json.Unmarshal([]byte(text), &request); err != nil {
+		return fmt.Errorf("chaos: %s: %w", drillVariable, err)
+	}
+	logging.Disable()
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	results, err := runDrill(ctx, request)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(os.Stdout).Encode(results)
+}
+
+// panicking finds the message of a panic, and the actor in the label of its goroutine.
+var panicking = regexp.MustCompile(`(?s)(panic: [^\n]*).*?\ngoroutine \d+ [^\n]*"actor": ?"([^/"]+)/([^"]+)"`)
+
+// run does the drill. If a client of the library panics, that is its outcome, and the others do the drill again without it.
+func (r drillRequest) run(ctx context.Context) ([]*outcome, error) {
+	results, err := r.runProcess(ctx)
+	if err == nil {
+		return results, nil
+	}
+	match := panicking.FindStringSubmatch(err.Error())
+	if match == nil {
+		return nil, err
+	}
+	others := lists.Filter(eventNamed(r.Event).clientsOf(r.Clients), func(c *drillClient) bool { return c.name != match[2] || c.plain == "" })
+	if r.Clients = lists.Map(others, func(c *drillClient) string { return c.name }); slices.Contains(r.Clients, match[2]) {
+		return nil, err
+	}
+	results, err = r.run(ctx)
+	return append(results, &outcome{Client: match[2], Phase: phase(match[3]), Never: true, Findings: []finding{{panicked, match[1]}}}), err
+}
+
+func (r drillRequest) runProcess(ctx context.Context) (results []*outcome, err error) {
+	ctx, cancel := context.WithTimeout(ctx, drillLimit)
+	defer cancel()
+	program, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	var complaints bytes.Buffer
+	command := exec.CommandContext(ctx, program)
+	command.Env, command.Stderr = append(os.Environ(), drillVariable+"="+string(text), "GODEBUG=tracebacklabels=1"), &complaints
+	command.Cancel, command.WaitDelay = func() error { return command.Process.Signal(syscall.SIGTERM) }, patience
+	output, err := command.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %.4000s", err, bytes.TrimSpace(complaints.Bytes()))
+	}
+	return results, json.Unmarshal(output, &results)
+}
+
+// drillOptions are the flags of a run of drills.
+type drillOptions struct {
+	wanted, untimed, verbose bool
+	events, clients          string
+	parallel, attempts       int
+}
+
+func drillFlags() *drillOptions {
+	o := new(drillOptions)
+	flag.BoolVar(&o.wanted, "drills", false, `do each event of operations once, and judge availability; -topology ("single", "cluster" or "sentinel") places the events that need no particular one`)
+	flag.StringVar(&o.events, "event", "", "with -drills: only these events, separated by commas")
+	flag.StringVar(&o.clients, "client", "", "with -drills: only these clients, separated by commas, and their plain clients")
+	flag.BoolVar(&o.untimed, "untimed", false, "with -drills: leave out the verdicts that depend on the speed of the machine")
+	flag.BoolVar(&o.verbose, "v", false, "with -drills: also print each instance of an expected failure")
+	flag.IntVar(&o.parallel, "parallel", 4, "with -drills: how many run side by side")
+	flag.IntVar(&o.attempts, "attempts", 3, "with -drills: in how many runs of its drill in a row an unexpected failure must occur; a stale read or a panic always counts")
+	return o
+}
+
+// chosen splits a list of names, all of which must be known.
+func chosen(flagName, list string, known []string) ([]string, error) {
+	names := strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("chaos: -%s has %q: it must be among %s", flagName, name, strings.Join(known, ", "))
+		}
+	}
+	return names, nil
+}
+
+func (o *drillOptions) requests(topology string, seed uint64) (requests []drillRequest, err error) {
+	if !slices.Contains([]string{single, clustered, watched}, topology) {
+		return nil, fmt.Errorf("chaos: -topology is %q: for drills it must be single, cluster or sentinel", topology)
+	}
+	if o.parallel < 1 || o.attempts < 1 {
+		return nil, fmt.Errorf("chaos: -parallel is %d and -attempts is %d: both must be positive", o.parallel, o.attempts)
+	}
+	events, err := chosen("event", o.events, lists.Map(drillEvents, func(e *drillEvent) string { return e.name }))
+	if err != nil {
+		return nil, err
+	}
+	clients, err := chosen("client", o.clients, lists.Map(drillClients, func(c *drillClient) string { return c.name }))
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range drillEvents {
+		if (len(events) == 0 || slices.Contains(events, e.name)) && len(e.clientsOf(clients)) > 0 {
+			requests = append(requests, drillRequest{Event: e.name, Topology: topology, Clients: clients, Seed: seed, Untimed: o.untimed})
+		}
+	}
+	if len(requests) == 0 {
+		return nil, errors.New("chaos: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis")
+	}
+	return requests, nil
+}
+
+// run does the drills and prints what came of them. It reports whether every failure was expected.
+func (o *drillOptions) run(ctx context.Context, topology string, seed uint64) (kept bool, err error) {
+	requests, err := o.requests(topology, seed)
+	if err != nil {
+		return false, err
+	}
+	fmt.Printf("%d drills, seed %d\n", len(requests), seed)
+	began := time.Now()
+	reports, slots := make([]drillReport, len(requests)), make(chan struct{}, o.parallel)
+	var all sync.WaitGroup
+	for i, request := range requests {
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			began := time.Now()
+			reports[i] = confirm(request, o.attempts, expectedFailures, func() ([]*outcome, error) { return request.run(ctx) })
+			fmt.Printf("  %-24s %5v  %v\n", request.Event, time.Since(began).Round(time.Second), settingsOf(seed, eventNamed(request.Event)))
+		})
+	}
+	all.Wait()
+	text, unexpected := describeDrills(reports, expectedFailures, o.verbose)
+	fmt.Printf("\n%s\n%d drills in %v, %d unexpected failures, seed %d\n", text, len(reports), time.Since(began).Round(time.Second), unexpected, seed)
+	return unexpected == 0, errors.Join(lists.Map(reports, func(r drillReport) error { return r.err })...)
+}
+
+// A drillReport is the verdict of one drill.
+type drillReport struct {
+	drillRequest
+	outcomes   []*outcome
+	unrepeated []string // what went wrong in one attempt, and not in the next
+	err        error    // the drill could not be done
+}
+
+// confirm runs a drill again while it has unexpected failures, and keeps those that occur each time. A call can fail by bad luck while that of
+// the plain client does not. No luck excuses a stale read or a panic.
+func confirm(request drillRequest, attempts int, expected expectations, run func() ([]*outcome, error)) drillReport {
+	r := drillReport{drillRequest: request}
+	doubtful := func(o *outcome, f finding) bool {
+		return !f.Check.inexcusable() && expected.find(request.Event, o.Client, f.Check) == nil
+	}
+	for attempt := 1; attempt <= attempts; attempt++ {
+		again, err := run()
+		if err != nil {
+			if attempt == attempts || strings.Contains(err.Error(), "\ngoroutine ") {
+				r.err = fmt.Errorf("chaos: drill %s: %w", request.Event, err)
+				break
+			}
+			r.unrepeated = append(r.unrepeated, fmt.Sprintf("%s: %v", request.Event, err))
+			continue
+		}
+		if r.outcomes == nil {
+			r.outcomes = again
+		}
+		open := false
+		for _, o := range r.outcomes {
+			repeated := func(c check) bool {
+				return slices.ContainsFunc(of(again, o.Client, phases...), func(other *outcome) bool { return other.has(c) })
+			}
+			o.Findings = lists.Filter(o.Findings, func(f finding) bool {
+				if doubtful(o, f) && !repeated(f.Check) {
+					r.unrepeated = append(r.unrepeated, f.describe(request.Event, o))
+					return false
+				}
+				open = open || doubtful(o, f)
+				return true
+			})
+			for _, later := range of(again, o.Client, o.Phase) {
+				o.Findings = append(o.Findings, lists.Filter(later.Findings, func(f finding) bool { return f.Check.inexcusable() && !o.has(f.Check) })...)
+			}
+		}
+		if !open {
+			break
+		}
+	}
+	return r
+}
+
+func (o *outcome) has(c check) bool {
+	return slices.ContainsFunc(o.Findings, func(f finding) bool { return f.Check == c })
+}

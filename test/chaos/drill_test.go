@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// soundOutcomes are those of a drill in which nothing went wrong.
+func soundOutcomes() (all []*outcome) {
+	idle := usage{connections: 5, goroutines: 30, commands: 8, tokens: 2}
+	for _, c := range drillClients {
+		for _, p := range phases {
+			all = append(all, &outcome{Client: c.name, Phase: p, client: c, before: idle, after: idle, servers: 1})
+		}
+	}
+	return all
+}
+
+func TestDrillRules(t *testing.T) {
+	for _, test := range []struct {
+		name, client string
+		change       func(o, plain *outcome)
+		want         check // empty if no rule is broken
+		timed        bool
+	}{
+		{"sound", "cache", func(_, _ *outcome) {}, "", false},
+		{"stale", "cache", func(o, plain *outcome) { o.stale, plain.stale = "old", "old" }, staleRead, false},
+		{"stale drop-in", "Attach", func(o, _ *outcome) { o.stale = "old" }, staleRead, false},
+		{"stale like its plain client", "Attach", func(o, plain *outcome) { o.stale, plain.stale = "old", "old" }, "", false},
+		{"failed start", "Attach", func(o, _ *outcome) { o.tallies[startCall].failed = 1 }, failedStart, false},
+		{"failed read", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[writeCall].failed = 1, 1 }, failedCall, false},
+		{"fails like its plain client", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[readCall].failed = 9, 1 }, "", false},
+		{"late start", "cache", func(o, _ *outcome) { o.tallies[startCall].overrun = time.Second }, lateStart, true},
+		{"late call", "pubsub", func(o, _ *outcome) { o.tallies[unusualCall].overrun = time.Second }, lateCall, true},
+		{"Close in time", "cache", func(o, _ *outcome) { o.tallies[closeCall].overrun = time.Second }, "", false},
+		{"late Close", "cache", func(o, _ *outcome) { o.tallies[closeCall].overrun = 2 * time.Second }, lateClose, true},
+		{"slow drop-in", "NewRueidis", func(o, _ *outcome) { o.tallies[readCall].slowest = 3 * time.Second }, lateCall, true},
+		{"slow like its plain client", "NewRueidis", func(o, plain *outcome) {
+			o.tallies[readCall].slowest, plain.tallies[readCall].longest = 3*time.Second, 2*time.Second
+		}, "", false},
+		{"hung", "mirror", func(o, _ *outcome) { o.hangs = true }, hungCall, false},
+		{"unfit", "cache", func(o, _ *outcome) { o.unfit = "refused" }, neverWorks, false},
+		{"needless failure", "cache", func(o, _ *outcome) { o.tallies[writeCall].failed = 1 }, needlessFailure, true},
+		{"no recovery", "cache", func(o, plain *outcome) { o.recovery.why, plain.recovery.why = "down", "down" }, slowRecovery, false},
+		{"slow recovery", "cache", func(o, _ *outcome) { o.recovery.after = soon + time.Second }, slowRecovery, true},
+		{"recovers soon after its plain client", "cache", func(o, plain *outcome) { o.recovery.after, plain.recovery.after = 2*soon, soon }, "", false},
+		{"connections", "cache", func(o, _ *outcome) { o.after.connections = 100 }, moreConnections, false},
+		{"connections like its plain client", "Attach", func(o, plain *outcome) { o.after.connections, plain.after.connections = 100, 100 }, "", false},
+		{"departed server", "Attach", func(o, _ *outcome) { o.after.departed = 1 }, moreConnections, false},
+		{"goroutines", "derived", func(o, _ *outcome) { o.after.goroutines = 100 }, moreGoroutines, false},
+		{"commands", "streams", func(o, _ *outcome) { o.after.commands = 100 }, moreCommands, true},
+		{"tokens", "cache", func(o, _ *outcome) { o.after.tokens = 20 }, moreTokens, true},
+		{"left behind", "cache", func(o, _ *outcome) { o.left.goroutines = 1 }, leftBehind, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			for _, untimed := range []bool{false, true} {
+				all := soundOutcomes()
+				o := of(all, test.client, steady)[0]
+				test.change(o, of(all, o.client.plain, steady)[0])
+				judgeDrill(all, true, untimed)
+				var got, want []check
+				for _, o := range all {
+					got = append(got, lists.Map(o.Findings, func(f finding) check { return f.Check })...)
+				}
+				if test.want != "" && (!untimed || !test.timed) {
+					want = []check{test.want}
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("untimed %v: found %q, want %q", untimed, got, want)
+				}
+			}
+		})
+	}
+}
+
+func failing(checks ...check) []*outcome {
+	return []*outcome{{Client: "cache", Phase: steady, Findings: lists.Map(checks, func(c check) finding { return finding{Check: c} })}}
+}
+
+func TestDrillFailuresAreConfirmed(t *testing.T) {
+	expected := expectations{{"known", []string{"restart"}, []string{"cache"}, []check{lateClose}}}
+	for _, test := range []struct {
+		name       string
+		attempts   [][]check
+		unexpected int
+	}{
+		{"expected", [][]check{{lateClose}}, 0},
+		{"repeated", [][]check{{lateCall}, {lateCall}, {lateCall}}, 1},
+		{"not repeated", [][]check{{lateCall}, {hungCall}}, 0},
+		{"stale once", [][]check{{staleRead}}, 1},
+		{"stale in a repetition", [][]check{{lateCall}, {staleRead}}, 1},
+	} {
+		runs := 0
+		r := confirm(drillRequest{Event: "restart"}, 3, expected, func() ([]*outcome, error) {
+			runs++
+			return failing(test.attempts[runs-1]...), nil
+		})
+		if text, unexpected := describeDrills([]drillReport{r}, expected, false); unexpected != test.unexpected || runs != len(test.attempts) {
+			t.Errorf("%s: %d unexpected failures after %d runs:\n%s", test.name, unexpected, runs, text)
+		}
+	}
+	if r := confirm(drillRequest{}, 3, nil, func() ([]*outcome, error) { return nil, errors.New("no server") }); r.err == nil {
+		t.Error("a drill that cannot be done is no error")
+	}
+}
+
+func TestExpectedFailureThatDidNotOccurIsReported(t *testing.T) {
+	expected := expectations{
+		{"fixed", []string{"restart"}, []string{"cache"}, []check{lateClose}},
+		{"of another event", []string{"busy"}, []string{"cache"}, []check{lateClose}},
+		{"of another client", []string{"restart"}, []string{"mirror"}, []check{lateClose}},
+	}
+	text, _ := describeDrills([]drillReport{{drillRequest: drillRequest{Event: "restart"}, outcomes: failing()}}, expected, false)
+	if _, list, _ := strings.Cut(text, "drill_expected.go"); strings.TrimSpace(list) != "fixed" {
+		t.Error(text)
+	}
+}
+
+func TestExpectedFailuresNameWhatExists(t *testing.T) {
+	for _, e := range expectedFailures {
+		o := drillOptions{events: strings.Join(e.events, ","), clients: strings.Join(e.clients, ","), parallel: 1, attempts: 1}
+		if requests, err := o.requests(single, 1); err != nil || len(requests) < len(e.events) {
+			t.Errorf("%s: %d drills for %d events: %v", e.name, len(requests), len(e.events), err)
+		}
+	}
+	if _, err := (&drillOptions{events: "earthquake", parallel: 1, attempts: 1}).requests(single, 1); err == nil {
+		t.Error("an unknown event is accepted")
+	}
+}
+
+func TestGoroutinesAreCountedByActor(t *testing.T) {
+	a := &actor{client: drillClients[0], phase: steady}
+	started, end := make(chan struct{}), make(chan struct{})
+	defer close(end)
+	a.spawn(t.Context(), func(context.Context) {
+		go func() { close(started); <-end }()
+		<-end
+	})
+	<-started
+	if got := goroutinesByActor(); got[a.String()] != 2 {
+		t.Errorf("the counts are %v", got)
+	}
+}
