@@ -91,11 +91,11 @@ func (w *outsider) stock(ctx context.Context) error {
 	return errors.Join(lists.Map(numbers(0, absentKey), func(key int) error { return w.write(ctx, key) })...)
 }
 
-// stockBurst writes the keys of a burst, 2 KB each.
+// stockBurst writes the keys of a burst, 3 KB each.
 func (w *outsider) stockBurst(ctx context.Context) error {
 	_, err := w.clients[0].Pipelined(ctx, func(p redis.Pipeliner) error {
 		for _, key := range numbers(drillKeys, burstCalls*burstKeys) {
-			p.Set(ctx, w.site.storedKey(key), string(encode(key, 1))+strings.Repeat(".", 2048), 0)
+			p.Set(ctx, w.site.storedKey(key), string(encode(key, 1))+strings.Repeat(".", 3<<10), 0)
 		}
 		return nil
 	})

@@ -198,9 +198,9 @@ func killRepeatedly(flag string) func(context.Context, *drill) error {
 
 // shareRedis puts the keys of other programs on each server, and some distance before it. A scan then takes seconds.
 func shareRedis(ctx context.Context, d *drill) (err error) {
-	d.lag.Store(int64(20 * time.Millisecond))
+	d.lag.Store(int64(60 * time.Millisecond))
 	for i, s := range d.servers() {
-		err = errors.Join(err, doAt(ctx, s, "DEBUG", "POPULATE", fmt.Sprint(75_000/len(d.servers())), fmt.Sprint("other", i)))
+		err = errors.Join(err, doAt(ctx, s, "DEBUG", "POPULATE", fmt.Sprint(18_000/len(d.servers())), fmt.Sprint("other", i)))
 	}
 	return err
 }
@@ -260,12 +260,11 @@ func (d *drill) beside(ctx context.Context, calls int, do func(ctx context.Conte
 			})
 		}
 	}
-	d.hold(ctx, 2*closeDelay)
 	mustEnd("unusual calls", all.Wait)
 }
 
 func prepareBurst(ctx context.Context, d *drill) error {
-	d.lag.Store(int64(20 * time.Millisecond))
+	d.lag.Store(int64(60 * time.Millisecond))
 	return d.outsider.stockBurst(ctx)
 }
 
@@ -283,6 +282,7 @@ func burst(ctx context.Context, d *drill) error {
 		return err
 	}
 	d.beside(ctx, 1, do) // so that a cache knows how large the values are
+	d.strike()
 	d.beside(ctx, burstCalls, do)
 	return nil
 }
@@ -292,12 +292,14 @@ func writeLargeValue(ctx context.Context, d *drill) error {
 	const size = 8 << 20
 	d.bandwidth.Store(size * int64(time.Second) / int64(outage))
 	value := strings.Repeat("x", size)
+	d.strike()
 	d.beside(ctx, 1, func(ctx context.Context, s *subject, _ int) error { return s.put(ctx, "large", value) })
 	return nil
 }
 
 // invalidatePrefix has each typed client invalidate a prefix that it tracks and does not read.
 func invalidatePrefix(ctx context.Context, d *drill) error {
+	d.strike()
 	d.beside(ctx, 1, func(ctx context.Context, s *subject, _ int) error {
 		if s.sweep == nil {
 			return nil

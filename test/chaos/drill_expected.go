@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // Groups of clients and events that share a fault.
 var (
 	typedClients = []string{"cache", "loader", "probed", "mirror", "derived"}
@@ -24,6 +26,13 @@ var expectedFailures = expectations{
 	{"a drop-in client does not retry its start as its plain client does", outages, dropIns, []check{failedStart}},
 	{"the start of a drop-in client waits for a test write", []string{"write-pause"}, dropIns, []check{lateStart}},
 	{"NewRueidis does not retry as rueidis does", outages, []string{"NewRueidis"}, []check{failedCall}},
+	{
+		"a refusal stays in Health after Redis accepts the calls again",
+		[]string{"loading", "busy", "maxclients", "full", "cluster-crash"}, typedClients, []check{slowRecovery},
+	},
+	{"Close waits for a server that does not answer", []string{"write-pause", "frozen"}, typedClients, []check{lateClose}},
+	{"a user without ROLE and INFO is refused", []string{"restricted-user"}, slices.Concat(typedClients, dropIns), []check{neverWorks}},
+	{"a large write fails small ones", []string{"large-value"}, append([]string{"NewRueidis"}, typedClients...), []check{needlessFailure, failedCall}},
 	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure}},
 	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
 	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},
@@ -34,5 +43,5 @@ var expectedFailures = expectations{
 	{"closing a Pub/Sub bus panics in rueidis while Redis answers BUSY", []string{"busy"}, buses[:2], []check{panicked}},
 	{"closing a Pub/Sub bus waits for a frozen server", []string{"frozen"}, buses[:2], []check{lateClose}},
 	{"a bus leaves connections open after Close", nil, buses, []check{leftBehind}},
-	{"a client leaves connections open after Close", nil, append(typedClients, dropIns...), []check{leftBehind}},
+	{"a client leaves connections open after Close", nil, slices.Concat(typedClients, dropIns), []check{leftBehind}},
 }

@@ -157,7 +157,7 @@ func removeNode(ctx context.Context, d *drill) error {
 
 // moveKeys moves the slots of the buses and of some keys. to chooses the new owner of each.
 func moveKeys(ctx context.Context, d *drill, pace time.Duration, to func(from *redistest.Server) *redistest.Server) error {
-	for _, key := range append(lists.Map([]int{0, 1, 2, hotKeys, hotKeys + 1}, d.storedKey), loadedPrefix+d.keyName(0), shardedChannel, streamsTag) {
+	for _, key := range append([]string{shardedChannel, streamsTag, loadedPrefix + d.keyName(0)}, lists.Map([]int{hotKeys, hotKeys + 1, 0, 1, 2}, d.storedKey)...) {
 		slot, err := d.cluster.Slot(ctx, key)
 		if err != nil {
 			return err

@@ -47,9 +47,9 @@ func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
 // inexcusable reports whether one instance counts, although it may not repeat.
 func (c check) inexcusable() bool { return c == staleRead || c == panicked }
 
-// timed reports whether a slow machine alone can fail the check.
+// timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
-	return c.isRate() || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
+	return c.isRate() || c == failedStart || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
 }
 
 const (

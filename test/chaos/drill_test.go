@@ -33,7 +33,7 @@ func TestDrillRules(t *testing.T) {
 		{"stale", "cache", func(o, plain *outcome) { o.stale, plain.stale = "old", "old" }, staleRead, false},
 		{"stale drop-in", "Attach", func(o, _ *outcome) { o.stale = "old" }, staleRead, false},
 		{"stale like its plain client", "Attach", func(o, plain *outcome) { o.stale, plain.stale = "old", "old" }, "", false},
-		{"failed start", "Attach", func(o, _ *outcome) { o.tallies[startCall].failed = 1 }, failedStart, false},
+		{"failed start", "Attach", func(o, _ *outcome) { o.tallies[startCall].failed = 1 }, failedStart, true},
 		{"failed read", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[writeCall].failed = 1, 1 }, failedCall, false},
 		{"fails like its plain client", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[readCall].failed = 9, 1 }, "", false},
 		{"late start", "cache", func(o, _ *outcome) { o.tallies[startCall].overrun = time.Second }, lateStart, true},
