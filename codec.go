@@ -50,8 +50,8 @@ func Bytes() Codec[[]byte] {
 // VersionOf returns a Config.Version that changes with the name, type or tag of any exported field of V, nested ones included.
 // So a release that adds or renames a field gets its own version.
 //
-// VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. After such
-// a change, append a number of your own.
+// VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. A type that
+// encodes and decodes its own JSON or text, as time.Time does, counts only by its name. After such a change, append a number of your own.
 func VersionOf[V any]() string { return valuecodec.VersionOf[V]() }
 
 // Sized is a value, or a part of one, that knows its size in memory. Its method HeapBytes returns the bytes that it references,

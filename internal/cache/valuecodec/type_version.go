@@ -1,63 +1,153 @@
 package valuecodec
 
 import (
+	"bufio"
 	"crypto/sha256"
 	"encoding"
 	"encoding/base64"
 	"fmt"
+	"net/url"
 	"reflect"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 )
 
-// VersionOf derives a version from the exported fields of V.
+// VersionOf derives a version from the exported fields of V. It is the hash of a description of the type.
+// Redis holds such versions, so the description of a type must not change.
 func VersionOf[V any]() string {
 	t := reflect.TypeFor[V]()
 	if known, ok := typeVersions.Load(t); ok {
 		return known.(string)
 	}
-	sum := sha256.Sum256([]byte(formOfType(t, nil)))
-	version := base64.RawURLEncoding.EncodeToString(sum[:9])
+	version, complete := hashForm(make(typeForms).of(t), false)
+	if !complete {
+		version, _ = hashForm(make(typeForms).of(t), true)
+	}
 	typeVersions.Store(t, version)
 	return version
 }
 
 var typeVersions sync.Map // reflect.Type to string
 
-// formOfType describes a type by what a codec can see of it. The types that it is a part of are in within. One of them is named by its place there, so
-// that the description ends. Redis holds versions that were made of it, so it must stay as it is.
-func formOfType(t reflect.Type, within []reflect.Type) string {
-	if i := slices.Index(within, t); i >= 0 {
-		return fmt.Sprint("^", i)
-	}
-	within = append(slices.Clip(within), t)
-	if t.PkgPath() != "" && writesItself(t) {
-		return t.String()
-	}
-	switch t.Kind() {
-	case reflect.Pointer: // codecs write what it points to
-		return formOfType(t.Elem(), within)
-	case reflect.Slice:
-		return "[]" + formOfType(t.Elem(), within)
-	case reflect.Array:
-		return fmt.Sprintf("[%d]%s", t.Len(), formOfType(t.Elem(), within))
-	case reflect.Map:
-		return "map[" + formOfType(t.Key(), within) + "]" + formOfType(t.Elem(), within)
-	case reflect.Struct:
-		var form strings.Builder
-		for field := range t.Fields() {
-			if field.IsExported() || field.Anonymous {
-				fmt.Fprintf(&form, "%s %q %s;", field.Name, field.Tag, formOfType(field.Type, within))
-			}
-		}
-		return "{" + form.String() + "}"
-	}
-	return t.Kind().String()
+// A typeForm is what a codec can see of a type. Its description is text[0], parts[0], text[1], and so on, and ends with the last text.
+type typeForm struct {
+	text  []string
+	parts []*typeForm
+
+	reference string // replaces the description while that is being written, so that a recursive type ends
 }
 
-// writesItself reports whether a type has methods for its form, such as time.Time: then its fields say nothing.
+// typeForms holds the form of a type and of all its parts.
+type typeForms map[reflect.Type]*typeForm
+
+func (known typeForms) of(t reflect.Type) *typeForm {
+	if f := known[t]; f != nil {
+		return f
+	}
+	f := &typeForm{text: []string{""}}
+	known[t] = f
+	add := func(before string, part reflect.Type, after string) {
+		f.text[len(f.text)-1] += before
+		f.parts, f.text = append(f.parts, known.of(part)), append(f.text, after)
+	}
+	switch kind := t.Kind(); {
+	case t.PkgPath() != "" && isOpaque(t):
+		f.text[0] = t.String()
+	case kind == reflect.Pointer: // codecs write what it points to
+		add("", t.Elem(), "")
+	case kind == reflect.Slice:
+		add("[]", t.Elem(), "")
+	case kind == reflect.Array:
+		add(fmt.Sprintf("[%d]", t.Len()), t.Elem(), "")
+	case kind == reflect.Map:
+		add("map[", t.Key(), "]")
+		add("", t.Elem(), "")
+	case kind == reflect.Struct:
+		f.text[0] = "{"
+		for field := range t.Fields() {
+			if field.IsExported() || field.Anonymous {
+				add(fmt.Sprintf("%s %q ", field.Name, field.Tag), field.Type, ";")
+			}
+		}
+		f.text[len(f.text)-1] += "}"
+	default:
+		f.text[0] = kind.String()
+	}
+	return f
+}
+
+// isOpaque reports whether only its name describes a type, because its methods decide its encoding, as those of time.Time do.
+//
+// A marshal method alone does not hide fields or elements. JSON never calls MarshalBinary, and it decodes by fields unless the type
+// has the matching unmarshal method.
+func isOpaque(t reflect.Type) bool {
+	if !writesItself(t) {
+		return false
+	}
+	if p := reflect.PointerTo(t); (p.Implements(jsonMarshaler) || p.Implements(textMarshaler)) && decodesItself(t) {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Struct: // the fields of url.URL change with the version of Go, not with the program
+		return t == reflect.TypeFor[url.URL]() || !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
+	case reflect.Slice, reflect.Array:
+		return t.Elem().Kind() == reflect.Uint8
+	}
+	return t.Kind() != reflect.Map
+}
+
+// writesItself reports whether a type has a marshal method.
 func writesItself(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
 	return p.Implements(jsonMarshaler) || p.Implements(textMarshaler) || p.Implements(reflect.TypeFor[encoding.BinaryMarshaler]())
+}
+
+// maxFormVisits limits a description that repeats a type wherever it occurs, which is exponential for types that refer to each other.
+// The limit is part of the format: it decides which description a type has.
+const maxFormVisits = 1 << 22
+
+// hashForm returns the hash of a description. With once, it describes each type once and then refers to it, which takes linear time.
+// Otherwise it gives up after maxFormVisits.
+func hashForm(root *typeForm, once bool) (version string, complete bool) {
+	hash := sha256.New()
+	w := formWriter{out: bufio.NewWriter(hash), once: once}
+	if !w.write(root, 0) {
+		return "", false
+	}
+	_ = w.out.Flush() // a hash accepts every write
+	return base64.RawURLEncoding.EncodeToString(hash.Sum(nil)[:9]), true
+}
+
+type formWriter struct {
+	out    *bufio.Writer
+	once   bool
+	visits int
+	depths []string // the reference to the enclosing type at each depth
+}
+
+func (w *formWriter) write(f *typeForm, depth int) (complete bool) {
+	if w.visits++; w.visits > maxFormVisits && !w.once {
+		return false
+	}
+	if f.reference != "" {
+		_, _ = w.out.WriteString(f.reference)
+		return true
+	}
+	if depth == len(w.depths) {
+		w.depths = append(w.depths, "^"+strconv.Itoa(depth))
+	}
+	f.reference = w.depths[depth]
+	if w.once {
+		f.reference = "#" + strconv.Itoa(w.visits)
+	}
+	for i, text := range f.text {
+		if _, _ = w.out.WriteString(text); i < len(f.parts) && !w.write(f.parts[i], depth+1) {
+			return false
+		}
+	}
+	if !w.once || len(f.parts) == 0 {
+		f.reference = ""
+	}
+	return true
 }
