@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
@@ -259,6 +260,7 @@ func (c Config[V]) validate(client Options) error {
 	return firstBroken(func(field string, value any, text string) error { return errs.Config(c.Name, field, value, text) }, []rule{
 		{c.Name == "", "Name", `""`, "is required: it names the cache in errors and telemetry"},
 		{c.Prefix == "", "Prefix", `""`, "is required: without one the cache would own every key of the server"},
+		{strings.Contains(c.Prefix, keycodec.Reserved), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must not contain %q, which marks the library's own keys", keycodec.Reserved)},
 		{len(client.Prefixes) > 0 && !l2.UnderOneOf(c.Prefix, client.Prefixes), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", client.Prefixes)},
 		{!loads && without, "Load", "nil", "is required without Redis: nothing else has values"},
 		within("TTL", c.TTL, time.Millisecond, expiry.MaxTTL),

@@ -38,7 +38,8 @@ var (
 	// ErrConflict is returned by Update when another writer came first on every try.
 	ErrConflict = errs.ErrConflict
 
-	// ErrInvalidKey is returned for the empty key, which would equal the prefix, and for a key that exceeds 512 MB together with its prefix.
+	// ErrInvalidKey is returned for the empty key, which would equal the prefix. It is also returned for a key that, together with its prefix,
+	// exceeds 512 MB or contains the bytes "\x00nearcache\x00". These mark the library's own keys.
 	ErrInvalidKey = errs.ErrInvalidKey
 
 	// ErrInvalidValue is returned by a write whose encoded value exceeds 512 MB or Config.MaxValueBytes, or begins with the bytes

@@ -36,6 +36,9 @@ func (c *Client) invalidate(ctx context.Context, keys []string, goneTTL time.Dur
 		if key == "" || len(key) > keycodec.MaxBytes {
 			return fmt.Errorf("%w: it has %d bytes, and must have from 1 to 512 MB", ErrInvalidKey, len(key))
 		}
+		if err := (keycodec.Space{}).Check(key); err != nil {
+			return err
+		}
 	}
 	if !c.node.Begin() {
 		return ErrClosed

@@ -25,8 +25,10 @@ import (
 //	order, err := orders.Get(ctx, OrderID{"acme", 42}) // the key "order:acme:42" in Redis
 //
 // A key is encoded as most programs would by hand: a number in decimal, a string unchanged, and the fields of a struct joined by colons.
-// Within a field, a colon becomes %3A and a percent sign %25, so that no two keys collide. For other methods of the cache, such as Update
-// or Explain, [Keyed.Key] returns the encoded key. All methods may be called from any goroutine.
+// Within a field, a colon becomes %3A and a percent sign %25, so that no two keys collide. A struct that embeds a type with MarshalText
+// beside other fields is also encoded field by field, unless it declares its own MarshalText.
+//
+// For other methods of the cache, such as Update or Explain, [Keyed.Key] returns the encoded key. All methods may be called from any goroutine.
 type Keyed[K comparable, V any] struct{ items Items[V] }
 
 // Items are the methods of a cache that [Keyed] calls. [Cache] and [Tagged] have them.

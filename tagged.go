@@ -60,7 +60,7 @@ type taggedCache interface {
 }
 
 // NewTagged makes a cache whose items have tags. The function tags returns an item's tags from its key alone: up to 64 nonempty
-// strings of any bytes. It is called on every read and write, must be deterministic, and must not block. A later release may
+// strings, which follow the rules for keys. It is called on every read and write, must be deterministic, and must not block. A later release may
 // return other tags: writes and deletions still reach the nodes of both releases. The errors are those of [New].
 //
 // The Redis key of the item "42" begins with config.Prefix + "item:". That of the tag "tenant:7" is config.Prefix + "tag:tenant:7".

@@ -76,6 +76,8 @@ func (c Config[V]) validate(n *node.Node) error {
 		return errs.Config(c.Name, "Prefix", `""`, "is required: without one the mirror would hold every key of the server")
 	case !l2.UnderOneOf(c.Prefix, prefixes):
 		return errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", prefixes))
+	case reserved(c.Prefix):
+		return errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), "marks the library's own keys, which a mirror leaves out: use another prefix")
 	case tagged != nil:
 		return errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), fmt.Sprintf("overlaps the Tagged cache %q, whose items a mirror cannot find: use another prefix, or a cache without tags", tagged.Name))
 	case len(c.Version) > valuecodec.MaxVersionLength:

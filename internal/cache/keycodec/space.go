@@ -2,12 +2,16 @@ package keycodec
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // MaxBytes is the longest key that Redis accepts.
 const MaxBytes = 512 << 20
+
+// Reserved marks the library's own keys and values in Redis. No item's key may contain it.
+const Reserved = "\x00nearcache\x00"
 
 // A Space is the set of keys of one cache. A key in Redis is Prefix followed by the cache's key.
 type Space struct {
@@ -29,13 +33,24 @@ func (s Space) User(key string) string {
 	return key[s.Hidden:]
 }
 
-// Check returns an ErrInvalidKey if Redis cannot hold the key.
+// Check returns an ErrInvalidKey if Redis cannot hold the key, or if the key could be taken for one of the library's.
 func (s Space) Check(key string) error {
 	switch {
 	case key == "":
 		return fmt.Errorf("%w: it is empty: the key in Redis would be the bare prefix %q of the cache %q", errs.ErrInvalidKey, s.Prefix, s.Cache)
 	case len(key) > MaxBytes-len(s.Prefix):
 		return fmt.Errorf("%w: it has %d bytes, and Redis takes 512 MB with the prefix", errs.ErrInvalidKey, len(key))
+	case s.reserves(key):
+		return fmt.Errorf("%w: %.100q contains the bytes %q, which mark the library's own keys: escape or hash it", errs.ErrInvalidKey, s.Prefix+s.User(key), Reserved)
 	}
 	return nil
+}
+
+// reserves reports whether Reserved is in the key, or begins in the prefix and ends in the key.
+func (s Space) reserves(key string) bool {
+	if strings.IndexByte(key, 0) < 0 {
+		return false
+	}
+	seam := s.Prefix[max(len(s.Prefix)-len(Reserved), 0):] + key[:min(len(key), len(Reserved))]
+	return strings.Contains(key, Reserved) || strings.Contains(seam, Reserved)
 }

@@ -19,21 +19,7 @@ func Parse[K comparable](text string) (key K, err error) {
 	if err = CheckType(v.Type(), true); err != nil {
 		return key, fmt.Errorf("nearcache: %T cannot be a key: %w", key, err)
 	}
-	if isText(v.Type()) || v.Kind() != reflect.Struct {
-		err = parsePart(v, text)
-	} else if parts := strings.Split(text, ":"); len(parts) != v.NumField() {
-		err = fmt.Errorf("%d parts, and not %d", len(parts), v.NumField())
-	} else {
-		for i, part := range parts {
-			if part, err = url.PathUnescape(part); err == nil {
-				err = parsePart(v.Field(i), part)
-			}
-			if err != nil {
-				break
-			}
-		}
-	}
-	if err == nil {
+	if err = parsePart(v, text); err == nil {
 		// An item under two texts would be two items.
 		if again, _ := Format(key); again != text {
 			err = fmt.Errorf("the key is written %.100q", again)
@@ -67,32 +53,13 @@ func Format[K comparable](key K) (text string, err error) {
 	case string:
 		return key, nil
 	}
-	v := reflect.ValueOf(&key).Elem()
-	if isText(v.Type()) || v.Kind() != reflect.Struct {
-		text, err = formatPart(v)
-	} else {
-		parts := make([]string, v.NumField())
-		for i := range parts {
-			var part string
-			if part, err = formatPart(v.Field(i)); err != nil {
-				break
-			}
-			parts[i] = keyEscapes.Replace(part)
-		}
-		text = strings.Join(parts, ":")
-	}
-	if err != nil {
+	if text, err = formatPart(reflect.ValueOf(&key).Elem()); err != nil {
 		return "", fmt.Errorf("%w: of the type %T: %w", errs.ErrInvalidKey, key, err)
 	}
 	return text, nil
 }
 
 var keyEscapes = strings.NewReplacer("%", "%25", ":", "%3A")
-
-// isText reports whether a type says itself how it is written and read.
-func isText(t reflect.Type) bool {
-	return t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) && reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
-}
 
 // CheckType says what keeps a type from being a key, or, with structs false, the field of one.
 func CheckType(t reflect.Type, structs bool) error {
@@ -101,10 +68,10 @@ func CheckType(t reflect.Type, structs bool) error {
 		return errors.New("it names a place in memory and not an item: use what it points to")
 	case isText(t), kind == reflect.String, kind >= reflect.Int && kind <= reflect.Uint64:
 		return nil
-	case kind == reflect.Struct && structs:
+	case kind == reflect.Struct && (structs || dropsFields(t)):
 		for field := range t.Fields() {
 			if !field.IsExported() {
-				return fmt.Errorf("nobody else can read its field %s: write it with a capital letter, or give the type MarshalText and UnmarshalText", field.Name)
+				return fmt.Errorf("nobody else can read its field %s: write it with a capital letter, or give the type its own MarshalText and UnmarshalText", field.Name)
 			}
 			if err := CheckType(field.Type, false); err != nil {
 				return fmt.Errorf("of its field %s: %w", field.Name, err)
@@ -125,10 +92,41 @@ func formatPart(v reflect.Value) (string, error) {
 		return string(text), err
 	case v.Kind() == reflect.String:
 		return v.String(), nil
+	case v.Kind() == reflect.Struct:
+		return formatFields(v)
 	case v.CanInt():
 		return strconv.FormatInt(v.Int(), 10), nil
 	}
 	return strconv.FormatUint(v.Uint(), 10), nil
+}
+
+func formatFields(v reflect.Value) (string, error) {
+	parts := make([]string, v.NumField())
+	for i := range parts {
+		part, err := formatPart(v.Field(i))
+		if err != nil {
+			return "", err
+		}
+		parts[i] = keyEscapes.Replace(part)
+	}
+	return strings.Join(parts, ":"), nil
+}
+
+func parseFields(v reflect.Value, text string) error {
+	parts := strings.Split(text, ":")
+	if len(parts) != v.NumField() {
+		return fmt.Errorf("%d parts, and not %d", len(parts), v.NumField())
+	}
+	for i, escaped := range parts {
+		part, err := url.PathUnescape(escaped)
+		if err == nil {
+			err = parsePart(v.Field(i), part)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func parsePart(v reflect.Value, text string) error {
@@ -138,6 +136,8 @@ func parsePart(v reflect.Value, text string) error {
 	case v.Kind() == reflect.String:
 		v.SetString(text)
 		return nil
+	case v.Kind() == reflect.Struct:
+		return parseFields(v, text)
 	case v.CanInt():
 		n, err := strconv.ParseInt(text, 10, v.Type().Bits())
 		v.SetInt(n)

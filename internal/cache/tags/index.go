@@ -85,15 +85,15 @@ func ownName(key string) string { return all + "=" + key }
 
 func (x *Index) checkTag(tag string) error {
 	if err := x.TagKeys.Check(tagName(tag)); err != nil || tag == "" {
-		return fmt.Errorf("%w: a tag of the cache %q is empty or too long", errs.ErrInvalidKey, x.Items.Cache)
+		return fmt.Errorf("%w: a tag of the cache %q is empty or too long, or contains the reserved bytes %q", errs.ErrInvalidKey, x.Items.Cache, keycodec.Reserved)
 	}
 	return nil
 }
 
 // namesOf returns the distinct names of an item's tags, without all.
 func (x *Index) namesOf(key string) ([]string, error) {
-	if key == "" {
-		return nil, x.Items.Check(key)
+	if err := x.Items.Check(key); err != nil {
+		return nil, err
 	}
 	tags := x.Tags(key)
 	if len(tags) > maxTags {
