@@ -85,8 +85,12 @@ func split[V any](items map[string]V) (keys []string, values []V) {
 // Updates of one key in this process wait for each other, so change must not update the key itself.
 //
 // If Redis does not hold the item, Update calls the loader first, while other readers wait. With Config.SourceLag the loader may
-// miss the latest change. With Config.Store the new value goes to the source while the key is locked against other updates.
-// The TTL is as for Set.
+// miss the latest change. Without a loader, Update fails on a value that does not decode or is of another Config.Version, and leaves
+// it in Redis. The TTL is as for Set.
+//
+// With Config.Store, a lock in Redis makes the updates of one key run one at a time in the fleet. Update waits for it until ctx ends.
+// Invalidations, other writes and failures do not end the lock, but a Store that outlasts Config.LoadTimeout does. Set and Delete do
+// not wait for the lock. See docs/guarantees.md for all limits.
 //
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
 func (c *Cache[V]) Update(ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption) (V, error) {

@@ -29,6 +29,11 @@ func (p *Pipeline[V]) Emptied() { p.lag.MarkAll() }
 // WakeAll makes every waiting load look at Redis again.
 func (p *Pipeline[V]) WakeAll() { p.waiters.WakeAll() }
 
+// Watch returns a channel that the next invalidation of a key closes, as does WakeAll. The caller must call release.
+func (p *Pipeline[V]) Watch(key string) (invalidated <-chan struct{}, release func()) {
+	return p.waiters.Add(p.View.Key(key))
+}
+
 // Changes grows with every invalidation.
 func (p *Pipeline[V]) Changes() uint64 { return p.Counts.Changes.Load() }
 

@@ -223,7 +223,7 @@ func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
 		if a := held[i]; a.election != nil {
 			a.election.end(ctx, r.Node.Remote)
 		} else {
-			r.Node.Remote.Leases.Release(ctx, r.Keys.Full(a.Data.key), a.marker)
+			r.Node.Remote.Leases.Release(ctx, r.Keys.Full(a.Data.key), a.marker, &a.Data.reply)
 		}
 		held[i].marker, held[i].election = "", nil
 	})

@@ -128,11 +128,12 @@ func (r *read[V]) registerLonger(ctx context.Context, attempts []*attempt[V]) {
 	}
 }
 
-// remoteForm returns what replaces a lease, or a TTL of 0 if the key is deleted instead. Other versions in old are kept.
+// remoteForm returns what replaces a lease, or a TTL of 0 if the key is deleted instead. Other versions in old are kept, even if
+// the load has nothing to store. They are still valid, because any write ends the lease.
 func (r *read[V]) remoteForm(a *attempt[V], old *l2.Reply) (data []byte, ttl time.Duration) {
 	switch {
-	case !a.result.ok || a.result.entry.NoStore:
-		return nil, 0
+	case !a.result.ok, a.result.entry.NoStore, a.absent && old.State == l2.Held && r.Codec.OnlyOtherVersions(old.Data):
+		return old.Remaining()
 	case a.absent:
 		return []byte(l2.AbsentMarker), r.Expiry.RemoteAbsent()
 	}
@@ -216,12 +217,12 @@ func (r *read[V]) storeRefreshed(ctx context.Context, a *attempt[V]) {
 
 // handOver gives the lease to the writer together with the result, unless the load failed or the writer has left.
 func (r *read[V]) handOver(a *attempt[V]) {
-	if errs.Failure(a.err) != nil {
+	if a.err != nil && !a.absent {
 		return
 	}
 	r.loads.Release(a.claim)
 	o := a.outcome
-	o.reply = &l2.Reply{State: l2.Leased, Data: []byte(a.marker)}
+	o.reply = &l2.Reply{State: l2.Leased, Data: []byte(a.marker), Over: new(a.Data.reply)}
 	if r.end(a.flight, o) {
 		a.marker = ""
 	}

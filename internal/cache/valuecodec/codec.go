@@ -53,6 +53,12 @@ func (c *Codec[V]) Decode(data []byte) (value V, err error) {
 	return c.Unmarshal(detached(own, data))
 }
 
+// OnlyOtherVersions reports whether what Redis holds is of other versions than the cache's.
+func (c *Codec[V]) OnlyOtherVersions(data []byte) bool {
+	_, err := ofVersion(data, c.Version)
+	return errors.Is(err, ErrOtherVersion)
+}
+
 func (c *Codec[V]) typed(data []byte) (part []byte, ok bool) {
 	if c.Version != "" || !isVersioned(data) {
 		return nil, false

@@ -20,6 +20,9 @@ const mostVersions = 8 // under one key; a rollout has two
 // MaxVersionLength is the limit of Config.Version, in bytes.
 const MaxVersionLength = 64
 
+// ErrOtherVersion is the ErrNotFound of an item that Redis holds only in other versions.
+var ErrOtherVersion = fmt.Errorf("%w", errs.ErrNotFound)
+
 type versioned struct {
 	name string
 	data []byte
@@ -51,7 +54,7 @@ func versionsOf(data []byte) ([]versioned, error) {
 	return all, nil
 }
 
-// ofVersion returns the data of one version, or an ErrNotFound if there is none.
+// ofVersion returns the data of one version, or an ErrOtherVersion if there is none.
 func ofVersion(data []byte, version string) ([]byte, error) {
 	if version == "" && !isVersioned(data) {
 		return data, nil
@@ -62,7 +65,7 @@ func ofVersion(data []byte, version string) ([]byte, error) {
 	}
 	i := slices.IndexFunc(all, func(v versioned) bool { return v.name == version })
 	if i < 0 {
-		return nil, fmt.Errorf("%w in the version %q: another one is stored", errs.ErrNotFound, version)
+		return nil, fmt.Errorf("%w in the version %q: another one is stored", ErrOtherVersion, version)
 	}
 	return all[i].data, nil
 }

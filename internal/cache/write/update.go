@@ -2,6 +2,7 @@ package write
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -20,6 +21,7 @@ import (
 const maxTries = 64
 
 // Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers get it.
+// The source has no compare-and-set, so with Store each try also holds the item's l2.Lock.
 func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (none V, _ Failures, err error) {
 	if err := w.Check(key); err != nil {
 		return none, nil, err
@@ -48,6 +50,16 @@ func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool)
 }
 
 func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (value V, swapped bool, failures Failures, err error) {
+	lasting, cancel := untilDeadline(ctx)
+	defer cancel()
+	var lock *l2.Lock
+	if w.Store != nil {
+		lock = w.Leases.NewLock(w.Keys.Full(key), w.LeaseTTL+w.RemoteTimeout) // after its renewal come a round trip and Store
+		defer lock.Release(lasting)
+		if failures, err = w.lockFleet(ctx, key, lock); failures != nil || err != nil {
+			return value, false, failures, err
+		}
+	}
 	current, exists, old, err := w.Read(ctx, key)
 	if err != nil {
 		return value, false, nil, err
@@ -55,9 +67,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	leased := old.State == l2.Leased
 	defer func() {
 		if leased {
-			lasting, cancel := untilDeadline(ctx)
-			defer cancel()
-			w.Leases.Release(lasting, w.Keys.Full(key), string(old.Data))
+			w.Leases.Release(lasting, w.Keys.Full(key), string(old.Data), old.Over)
 		}
 	}()
 	if value, err = change(current, exists); err != nil {
@@ -67,9 +77,14 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	if err != nil {
 		return value, false, nil, err
 	}
+	if lock != nil { // the read and change may have outlasted the lock
+		if held, err := lock.Renew(ctx); !held {
+			return value, false, one(err), nil
+		}
+	}
 	failures, err = w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		var err error
-		swapped, err = w.swap(ctx, key, old, value, s)
+		swapped, err = w.swap(ctx, key, lock, old, value, s)
 		leased = leased && reply.IsError(err) // otherwise the lease is gone, or l2 removes it
 		if reply.IsNetworkError(err) && w.Reloads {
 			w.Redis.QueueDelete(full[0])
@@ -82,8 +97,8 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	return value, swapped, failures, err
 }
 
-// swap replaces old with the value, if the key still holds old.
-func (w *Writer[V]) swap(ctx context.Context, key string, old l2.Reply, value V, s l2.Setting) (bool, error) {
+// swap replaces old with the value, if the key still holds old. lock is nil without Store.
+func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value V, s l2.Setting) (bool, error) {
 	if w.Store == nil {
 		return w.replace(ctx, key, old, s)
 	}
@@ -91,7 +106,10 @@ func (w *Writer[V]) swap(ctx context.Context, key string, old l2.Reply, value V,
 	if marked, err := w.replace(ctx, key, old, l2.Setting{Data: []byte(marker), TTL: w.LeaseTTL}); !marked {
 		return false, err
 	}
-	return true, w.storeUnder(ctx, marker, key, value, s)
+	lock.Dirty = true
+	err := w.storeUnder(ctx, marker, key, value, s)
+	lock.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrClosed) // Redis has not confirmed the deletion
+	return true, err
 }
 
 func (w *Writer[V]) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {

@@ -38,7 +38,8 @@ type Leases interface {
 	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
 	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
 	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
-	Release(ctx context.Context, key, lease string)
+	Release(ctx context.Context, key, lease string, over *l2.Reply)
+	NewLock(key string, hold time.Duration) *l2.Lock
 }
 
 // Node is the part of node.Node that a Writer uses.
@@ -47,6 +48,8 @@ type Node interface {
 	End()
 	Overwritten(keys ...string)
 	Announce(ctx context.Context, keys []string)
+	PollInterval(full string, limit time.Duration) time.Duration
+	Unavailable(cache string, cause error) error
 }
 
 // A Writer writes the items of one cache. Set the exported fields before use.
@@ -63,6 +66,7 @@ type Writer[V any] struct {
 
 	Check       func(key string) error                                                                 // whether the cache is open and can hold the key
 	Read        func(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
+	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
 	Storing     func(key string, ttl time.Duration) // is told each TTL before it is sent
 

@@ -28,7 +28,10 @@ var (
 
 // A fake is Redis, the node and the source. It records the steps of a write.
 type fake struct {
-	Redis // the methods that no test reaches
+	// These supply the methods that no test reaches.
+	Redis
+	Leases
+	Node
 
 	steps     []string
 	fails     map[string]error // by step
@@ -49,12 +52,13 @@ func (f *fake) swap(name string) (bool, error) {
 	return err == nil && f.conflicts < 0, err
 }
 
-func (f *fake) Begin() bool                             { return !f.closed }
-func (f *fake) End()                                    {}
-func (f *fake) Overwritten(...string)                   { _ = f.step("evict") }
-func (f *fake) Announce(context.Context, []string)      { _ = f.step("announce") }
-func (f *fake) QueueDelete(string)                      { _ = f.step("delete-later") }
-func (f *fake) Release(context.Context, string, string) { _ = f.step("release") }
+func (f *fake) Begin() bool                        { return !f.closed }
+func (f *fake) End()                               {}
+func (f *fake) Overwritten(...string)              { _ = f.step("evict") }
+func (f *fake) Announce(context.Context, []string) { _ = f.step("announce") }
+func (f *fake) QueueDelete(string)                 { _ = f.step("delete-later") }
+
+func (f *fake) Release(context.Context, string, string, *l2.Reply) { _ = f.step("release") }
 
 func (f *fake) Mark(context.Context, string, string, time.Duration) error { return f.step("mark") }
 

@@ -1,6 +1,6 @@
 // Package l2 is Redis as the caches use it. A key holds a value, the lease of a running load, or an absence marker. Values are opaque here.
 //
-// [Store] reads, writes and deletes keys. Its parts are [Leases], [Tombstones], [Scanner], [Undelivered] and [Pending]. Package servers
+// [Store] reads, writes and deletes keys. Its parts are [Leases], [Lock], [Tombstones], [Scanner], [Undelivered] and [Pending]. Package servers
 // picks the server, package send sends the commands, and package lua has the scripts. Calls to the layer above go through [Caches].
 //
 // Invariants:

@@ -75,6 +75,7 @@ type Reply struct {
 	Err     error             // set if Unavailable or Refused
 	TTLErr  error             // why FetchTTLs could not read the TTL
 	Shard   *localcache.Shard // of the server that answered, if it owns the key; if nil, the reply must not be cached
+	Over    *Reply            // for a lease that is handed to a writer: what the key held before
 }
 
 // Content returns the value or the absence marker that the key holds, or "".
@@ -83,6 +84,20 @@ func (r *Reply) Content() string {
 		return ""
 	}
 	return rueidis.BinaryString(r.Data)
+}
+
+// Remaining returns the value of a reply and the TTL that it has left now. The TTL is 0 if r is nil or has no value, or if that has expired.
+func (r *Reply) Remaining() (data []byte, ttl time.Duration) {
+	if r == nil || r.State != Held {
+		return nil, 0
+	}
+	if r.TTL == NoExpiry { // the scripts always set a TTL
+		return r.Data, TTL(maxTTLMillis)
+	}
+	if ttl = r.TTL - localcache.Now().Sub(r.Fetched); ttl < time.Millisecond {
+		return nil, 0
+	}
+	return r.Data, ttl
 }
 
 // A State says what kind of thing a key holds.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -24,7 +25,7 @@ type Leases struct{ store *Store }
 
 // Markers start with ReservedPrefix, so Set refuses values that do.
 const (
-	ReservedPrefix = "\x00nearcache\x00"
+	ReservedPrefix = keycodec.Reserved
 	leasePrefix    = ReservedPrefix + "lease\x00"
 	AbsentMarker   = ReservedPrefix + "absent"
 )
@@ -117,7 +118,7 @@ func (ls *Leases) Mark(ctx context.Context, key, marker string, ttl time.Duratio
 // dropMarker queues the removal of a marker, unless err is Redis's reply that it did not set the marker. It ignores ordinary values.
 func (ls *Leases) dropMarker(err error, key, marker string) {
 	if !reply.IsError(err) && isLease([]byte(marker)) {
-		ls.store.Undelivered.enqueueMarker(key, marker)
+		ls.store.Undelivered.enqueueMarker(key, marker, 0)
 	}
 }
 
@@ -141,10 +142,13 @@ func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte
 	return replaced, err
 }
 
-// Release releases a lease without storing anything. If Redis refuses the script, Release deletes the key or lets it expire, so that
-// other nodes need not wait for the lease. That may delete a value written a moment ago, which costs a load.
-func (ls *Leases) Release(ctx context.Context, key, lease string) {
-	_, err := ls.Replace(ctx, key, lease, nil, 0)
+// Release releases a lease without storing a result. It restores the value of over, which the lease has replaced; over may be nil.
+//
+// If Redis refuses the script, Release deletes the key or lets it expire, so that other nodes need not wait for the lease.
+// That may delete a value written a moment ago, which costs a load.
+func (ls *Leases) Release(ctx context.Context, key, lease string, over *Reply) {
+	data, ttl := over.Remaining()
+	_, err := ls.Replace(ctx, key, lease, data, ttl)
 	if !send.IsRefusal(err) {
 		return
 	}

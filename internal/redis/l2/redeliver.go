@@ -181,7 +181,11 @@ func (u *Undelivered) removeMarkers(ctx context.Context) (progress bool) {
 	var removals []Replacement
 	u.mu.Lock()
 	for marker, p := range u.markers {
-		removals = append(removals, Replacement{Key: p.key, Expected: marker})
+		removal := Replacement{Key: p.key, Expected: marker, TTL: p.stays}
+		if p.stays > 0 {
+			removal.Data = []byte(marker)
+		}
+		removals = append(removals, removal)
 	}
 	u.mu.Unlock()
 	u.store.Leases.ReplaceMany(ctx, removals)

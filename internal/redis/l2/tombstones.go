@@ -44,7 +44,7 @@ const (
 // EveryKey ends the name of a whole cache's tombstone or note: prefix, suffix, EveryKey. It means that all keys under the prefix were deleted.
 const EveryKey = "*"
 
-// IsTombstone reports whether a key is a tombstone, which must survive the deletion of its prefix.
+// IsTombstone reports whether a key is a tombstone or a Lock, which must survive the deletion of its prefix.
 func IsTombstone(key string) bool {
 	return strings.Contains(key, lagSuffix) || strings.Contains(key, GoneSuffix)
 }

@@ -68,10 +68,11 @@ type pendingPrefix struct {
 	done    map[string]bool // keys that reads and writes have already deleted
 }
 
-// A pendingMarker is a lease or write marker that may be in Redis although nobody holds it.
+// A pendingMarker is a lease, a write marker or a lock that may be in Redis although nobody holds it.
 type pendingMarker struct {
 	key       string
-	remaining int // attempts to remove it: the command that sets it may still be in flight
+	stays     time.Duration // its new TTL; 0 deletes it
+	remaining int           // attempts to remove it: the command that sets it may still be in flight
 }
 
 // An inFlightKey is a key with running deletions.
@@ -117,14 +118,14 @@ func (u *Undelivered) enqueue(pending pendingKey, keys ...string) {
 }
 
 // enqueueMarker queues the removal of a marker. Beyond maxPending, markers are left to expire.
-func (u *Undelivered) enqueueMarker(key, marker string) {
+func (u *Undelivered) enqueueMarker(key, marker string, stays time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if p := u.markers[marker]; p != nil { // Redis does not answer the running attempts, so the loop is not woken
 		p.remaining = markerAttempts
 	} else if len(u.markers) < maxPending {
 		u.Waiting.Add(1)
-		u.markers[marker] = &pendingMarker{key: key, remaining: markerAttempts}
+		u.markers[marker] = &pendingMarker{key: key, stays: stays, remaining: markerAttempts}
 		u.start()
 	}
 }
@@ -195,10 +196,10 @@ func (u *Undelivered) addPrefix(prefix string, spared []string) {
 	}
 }
 
-// covering returns the pending prefix that includes a key, or nil. The caller holds the lock.
+// covering returns the pending prefix that includes a key, or nil. No prefix includes tombstones and locks. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
-		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, p.spared) {
+		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, p.spared) && !IsTombstone(key) {
 			return p
 		}
 	}

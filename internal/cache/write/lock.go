@@ -1,0 +1,57 @@
+package write
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+)
+
+// lockFleet waits until no other update of the item runs in the fleet. The caller releases the lock, also after an error.
+//
+// The last holder may have changed the source without deleting an older value that a reader had loaded meanwhile. If the lock is
+// dirty, lockFleet deletes the key in its place.
+func (w *Writer[V]) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
+	for acquired := false; !acquired; {
+		var err error
+		if acquired, err = w.awaitLock(ctx, key, lock); err != nil {
+			return nil, err
+		}
+	}
+	if lock.Dirty && w.Reloads {
+		failures, err := w.withLocalEviction(ctx, []string{key}, func(full []string) Failures { return one(w.delete(ctx, full[0])) })
+		if failures != nil || err != nil {
+			return failures, err
+		}
+	}
+	lock.Dirty = false
+	return nil, nil
+}
+
+// awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
+func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock) (acquired bool, err error) {
+	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
+	defer release()
+	if err := cmp.Or(w.Check(key), context.Cause(ctx)); err != nil {
+		return false, err
+	}
+	acquired, wait, err := lock.TryAcquire(ctx)
+	switch {
+	case err != nil && (reply.IsError(err) || send.Expired(ctx)):
+		return false, fmt.Errorf("nearcache: cache %q: update: %w", w.Keys.Cache, err)
+	case err != nil:
+		return false, w.Node.Unavailable(w.Keys.Cache, err)
+	case !acquired:
+		select {
+		case <-pushed:
+		case <-ctx.Done():
+		case <-time.After(w.Node.PollInterval(lock.Key, min(wait, w.LeaseTTL)+time.Millisecond)):
+		}
+	}
+	return acquired, nil
+}
