@@ -71,6 +71,9 @@ var guarantees = []guarantee{
 	{name: "commands are bounded", ofCall: checkCommands},
 	{name: "nothing leaks", ofWhole: checkLeaks},
 
+	// counter.go
+	{name: "no increment is lost", ofWhole: checkCounter},
+
 	// check_derived.go
 	{name: "errors of derived values have a cause", readers: derivedReader, ofRead: checkDerivedError},
 	{name: "one computation per key", ofWhole: checkCoalesced},

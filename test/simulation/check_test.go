@@ -76,6 +76,11 @@ var mutants = map[string]mutant{
 	"deleted data stays deleted": {overwritten(step{do: remove, node: 1}, 1100*ms, "FailSafe"), returnFirst(1)},
 	"values expire":              {repeated(1100 * ms), returnFirst(3)},
 
+	"no increment is lost": {
+		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
+		func(h *history, _ []*read) { h.increments[1].value-- },
+	},
+
 	"nodes start and recover":                  {scenario{}, func(h *history, _ []*read) { h.refusals = []error{nearcache.ErrNoTracking} }},
 	"calls do not panic":                       {repeated(0), func(_ *history, reads []*read) { _ = reads[0].survive(func() error { panic("broken") }) }},
 	"calls return":                             {repeated(0), func(_ *history, reads []*read) { reads[0].ended = never }},

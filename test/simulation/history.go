@@ -36,6 +36,7 @@ type history struct {
 	loads        []*load
 	events       []*event
 	computations []*computation
+	increments   []increment
 	items        map[item]*timeline
 	commands     [][]moment        // by node: when Redis received a command for a key
 	stats        []nearcache.Stats // by node, at the end; nil if a node did not start

@@ -27,6 +27,7 @@ type node struct {
 	caches    [len(cacheNames)]atomic.Pointer[cache]
 	derived   [2]atomic.Pointer[derived.Cache[derivation, int]]
 	mirror    atomic.Pointer[watchedMirror]
+	counter   counter
 	reopening atomic.Bool
 }
 
@@ -56,9 +57,11 @@ func (w *world) openNode(id int) (err error) {
 	w.fleet = append(w.fleet, n)
 	n.route.SetLatency(w.latency)
 	n.route.Observe(func(command []string) {
-		// The mirror reads its keys in the background.
+		// The mirror reads its keys in the background, and the counter has its own client.
 		if !strings.Contains("HELLO CLIENT CLUSTER INFO ROLE PING", command[0]) &&
-			!slices.ContainsFunc(command, func(arg string) bool { return strings.HasPrefix(arg, prefixOf(mirrored)) }) {
+			!slices.ContainsFunc(command, func(arg string) bool {
+				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix)
+			}) {
 			w.record(func(now moment) { w.h.commands[id] = append(w.h.commands[id], now) })
 		}
 	})
@@ -83,7 +86,7 @@ func (w *world) openNode(id int) (err error) {
 	if n.client, err = nearcache.Open(w.ctx, options); err != nil {
 		return err
 	}
-	err = errors.Join(w.openCache(n, 0), w.openCache(n, 1))
+	err = errors.Join(w.openCache(n, 0), w.openCache(n, 1), w.openCounter(n, options))
 	if w.mirrors {
 		err = errors.Join(err, w.of(mirrored).openCache(n, mirrored))
 	}
@@ -131,7 +134,7 @@ func (w *world) openCache(n *node, index int) (err error) {
 
 func (n *node) close(ctx context.Context) (err error) {
 	if n.client != nil {
-		err = n.client.Close(ctx)
+		err = errors.Join(n.client.Close(ctx), n.counter.close(ctx))
 	}
 	if n.bus != nil {
 		err = errors.Join(err, n.bus.Close(ctx))

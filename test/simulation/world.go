@@ -134,6 +134,7 @@ func (w *world) play(steps []step) {
 			w.startReads(s)
 		case slices.Contains(writeActions, s.do):
 			w.startCaller(func() { w.of(s.cache).write(s) })
+			w.startIncrements(s)
 		default:
 			w.events.Go(func() { w.happen(s) })
 		}
