@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -105,6 +106,9 @@ func checkCallError(h *history, c *call) string {
 	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].loads, func(l *load) bool {
 		return l.caller == c && (l.outcome != succeeded || l.staleInput || during(untrack))
 	}):
+	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].writes, func(w *write) bool {
+		return w.do == garble && w.began.before(c.ended) && strings.Contains(c.err.Error(), "decode")
+	}): // without a loader, Update fails on a value that does not decode
 	case c.do == touch && errors.Is(c.err, nearcache.ErrNotFound):
 	case errors.Is(c.err, nearcache.ErrInvalidValue) && slices.ContainsFunc(c.items(), func(i item) bool { return !h.fits(i) }):
 	default:
