@@ -56,6 +56,7 @@ var guarantees = []guarantee{
 	{name: "absences expire", ofRead: checkAbsence},
 	{name: "LocalTTL limits L1", ofRead: checkLocalTTL},
 	{name: "FailReads fails reads", ofRead: checkFailReads},
+	{name: "nothing is served past the bound", readers: cacheReader | mirrorReader, ofRead: checkUnconfirmed},
 	{name: "readers get clones", ofRead: checkClone},
 
 	// check_cost.go

@@ -112,16 +112,21 @@ func checkOrigin(h *history, r *read) string {
 	return ""
 }
 
-func checkStaleness(h *history, r *read) string {
-	limit := h.options.MaxStaleness
+// boundOf returns how stale the answer of a read may be. It reports false if FailSafe may have answered.
+func (h *history) boundOf(r *read) (limit time.Duration, ok bool) {
 	switch {
 	case r.bound == bounded:
-		limit = readBound
+		return readBound, true
 	case !h.mayBeStale(r):
-	case h.config.FailSafe.MaxAge > 0:
+		return h.options.MaxStaleness, true
+	}
+	return max(h.options.MaxStaleness, h.staleLimit(r)), h.config.FailSafe.MaxAge == 0
+}
+
+func checkStaleness(h *history, r *read) string {
+	limit, ok := h.boundOf(r)
+	if !ok {
 		return ""
-	default:
-		limit = max(limit, h.staleLimit(r))
 	}
 	if !h.redis && h.affected(everyNode, r.began.at, r.ended.at, cutBus) && !r.strict() {
 		return "" // neither the message nor its gap may have come yet

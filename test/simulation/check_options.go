@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -62,31 +63,58 @@ func checkAbsence(h *history, r *read) string {
 	return fmt.Sprintf("no loader has said so within %v", kept)
 }
 
+// askedSince reports whether the node of a read may have got its answer from Redis or its loader since some time.
+func (h *history) askedSince(r *read, from time.Duration) bool {
+	return slices.ContainsFunc(h.commands[r.node], func(m moment) bool { return m.at >= from && m.before(r.ended) }) ||
+		slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+			return l.node == r.node && l.overlaps(from, r.ended.at) && (!r.found || l == h.loadOf(r))
+		})
+}
+
 // checkLocalTTL expects that the node of a hit has asked Redis or the loader within LocalTTL.
 func checkLocalTTL(h *history, r *read) string {
 	from := r.began.at - h.config.LocalTTL - h.margin()
-	if !r.found || r.took() > 0 || h.config.FailSafe.MaxAge > 0 && h.mayBeStale(r) || h.affected(r.node, from, r.ended.at, dataStalls...) {
-		return ""
-	}
-	if l := h.loadOf(r); l != nil && l.node == r.node && l.ended.at >= from ||
-		slices.ContainsFunc(h.commands[r.node], func(m moment) bool { return m.at >= from && m.before(r.ended) }) {
+	if !r.found || r.took() > 0 || h.config.FailSafe.MaxAge > 0 && h.mayBeStale(r) || h.affected(r.node, from, r.ended.at, dataStalls...) || h.askedSince(r, from) {
 		return ""
 	}
 	return fmt.Sprintf("the node has not fetched or loaded it since %v", from)
 }
 
-// checkFailReads covers a tracking connection that was reset, which a node notices at once. Faults that overlap may end each other.
+// outage returns a fault of these kinds that has certainly lasted from before some time until the end of a read, or nil. Faults that overlap may
+// end each other.
+func (h *history) outage(r *read, since time.Duration, kinds ...action) *event {
+	for _, e := range h.events {
+		during := slices.Contains(kinds, e.do) && e.node == r.node && e.began.at+h.margin() < since && r.ended.at < e.ended.at
+		if during && h.tracks() && !slices.ContainsFunc(h.events, func(other *event) bool {
+			return other != e && other.node == r.node && slices.Contains(with(dataStalls, freezeLink, cut, cutLink, untrack), other.do) &&
+				other.overlaps(e.began.at-h.aftermath(), r.ended.at)
+		}) {
+			return e
+		}
+	}
+	return nil
+}
+
+// checkFailReads covers a tracking connection that was reset, which a node notices at once.
 func checkFailReads(h *history, r *read) string {
-	if h.options.OnDisconnect != nearcache.FailReads || !h.tracks() || r.bypassed&nearcache.BypassRedis != 0 || r.err != nil {
+	if h.options.OnDisconnect != nearcache.FailReads || r.bypassed&nearcache.BypassRedis != 0 || r.err != nil {
 		return ""
 	}
-	for _, e := range h.events {
-		during := (e.do == cut || e.do == cutLink) && e.node == r.node && e.began.at+h.margin() < r.began.at && r.ended.before(e.ended)
-		if during && !slices.ContainsFunc(h.events, func(other *event) bool {
-			return other != e && other.node == r.node && slices.Contains(with(networkFaults, untrack), other.do) && other.overlaps(e.began.at-h.aftermath(), r.ended.at)
-		}) {
-			return fmt.Sprintf("the tracking connection has been down since %v", e.began.at)
-		}
+	if e := h.outage(r, r.began.at, cut, cutLink); e != nil {
+		return fmt.Sprintf("the tracking connection has been down since %v", e.began.at)
+	}
+	return ""
+}
+
+// checkUnconfirmed is checkStaleness without the need for a write. A node that has heard nothing for longer than the bound must not answer from memory.
+func checkUnconfirmed(h *history, r *read) string {
+	limit, ok := h.boundOf(r)
+	since := r.began.at - limit - h.margin()
+	if r.err != nil || !ok {
+		return ""
+	}
+	if e := h.outage(r, since, cut, cutLink, freeze, freezeLink); e != nil && !h.askedSince(r, since) {
+		return fmt.Sprintf("the tracking connection has been silent since %v", e.began.at)
 	}
 	return ""
 }

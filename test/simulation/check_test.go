@@ -105,6 +105,12 @@ var mutants = map[string]mutant{
 		scenario{steps: []step{{do: cutLink, lasts: 300 * ms}, {after: 60 * ms, do: get}}},
 		func(h *history, _ []*read) { h.options.OnDisconnect = nearcache.FailReads },
 	},
+	"nothing is served past the bound": {
+		scenario{options: []string{"MaxStaleness 10s", "TTL 1m"}, steps: []step{
+			{do: get, repeat: 1, every: 60 * ms}, {after: 100 * ms, do: freezeLink, lasts: 1500 * ms}, {after: 1100 * ms, do: get},
+		}},
+		func(h *history, _ []*read) { h.options.MaxStaleness = time.Second },
+	},
 	"readers get clones": {repeated(0, "Clone"), func(_ *history, reads []*read) { reads[1].value.Copy = false }},
 
 	"a read waits for few loads": {repeated(60 * ms), repeatLoad},

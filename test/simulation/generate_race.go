@@ -105,7 +105,7 @@ func (r race) mainWrites() []step {
 	}
 	first, second := r.writeOn(r.node+1), r.writeOn(r.node)
 	first.thenRead, second.after = true, draw(r.t, 20*ms, 60*ms, second.after)
-	return []step{first, second}
+	return []step{{do: delayPushes, node: r.node, lasts: 2 * pushDelay}, first, second}[draw(r.t, 0, 0, 1):]
 }
 
 // pause lets a call begin within a round trip, a write-through or a load of the step before it.

@@ -214,6 +214,10 @@ var regressions = map[string]scenario{
 			{do: getItem, node: 1, cache: 1, deadline: 100 * ms, repeat: 2, every: 60 * ms}, {do: getItem, node: 1, key: 2, deadline: 100 * ms},
 		},
 	},
+	"a tagged write finds its item while a tag's push is late": {options: []string{"Tagged"}, steps: []step{
+		{do: get, repeat: 2, every: 100 * ms}, {after: 300 * ms, do: delayPushes, lasts: 300 * ms},
+		{do: invalidateTag, node: 1, thenRead: true}, {after: 60 * ms, do: invalidate},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
