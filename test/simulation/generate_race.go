@@ -22,7 +22,12 @@ type race struct {
 
 func (s style) race(t *rapid.T) []step {
 	r := race{s, t, draw(t, 0, 0, 1), item{s.cache(t), draw(t, s.key, 0)}}
-	state, during := r.state(), slices.Concat(r.faults(), r.calls(), r.mainWrites())
+	state, during := r.state(), r.faults()
+	overlap := append(r.calls(), r.mainWrites()...)
+	if oneIn(t, 4) { // the item gets its state under the faults
+		state, during, overlap[0].after = nil, append(during, state...), 250*ms
+	}
+	during = append(during, overlap...)
 	during[0].after = r.age()
 	var lasts time.Duration // of the faults, from the last write on
 	for _, st := range during {
