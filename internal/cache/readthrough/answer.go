@@ -105,7 +105,10 @@ func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
 	return Result[V]{Value: o.value, Err: o.err, Stale: o.err == nil, Age: o.stale.Age, Reason: o.stale.Reason}
 }
 
-func (r *read[V]) maySteal(f *flight[V]) bool { return f.Data.stealable && !f.Data.loaderless }
+// maySteal reports whether this read may load a flight that waits in another read's queue. Both need a loader.
+func (r *read[V]) maySteal(f *flight[V]) bool {
+	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless
+}
 
 // retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, or it left the queue.
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
