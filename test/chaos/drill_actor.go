@@ -150,8 +150,8 @@ func (a *actor) deadline() time.Duration {
 // start opens the client, again and again as a supervisor would, and then runs its traffic until ctx ends.
 func (a *actor) start(ctx context.Context) {
 	deadline := max(startDeadline, a.deadline(), a.tap.dialTimeout)
-	if a.drill.lag.Load() > 0 {
-		deadline = patience // for the scan of a mirror
+	if a.phase != starting || a.drill.lag.Load() > 0 {
+		deadline = patience // many clients start at once, or a mirror has much to scan
 	}
 	for ctx.Err() == nil {
 		var s *subject

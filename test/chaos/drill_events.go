@@ -37,7 +37,7 @@ const outage = 2500 * time.Millisecond
 
 // drillEvents begins with the slow ones, so that a run does not end with one of them alone.
 var drillEvents = []*drillEvent{
-	{name: "burst", topology: single, harmless: true, prepare: prepareBurst, do: burst},
+	{name: "burst", topology: single, prepare: prepareBurst, do: burst},
 	{name: "ring-changes", topology: ringed, goRedis: true, do: changeRing},
 	{name: "cluster-node-removed", topology: clustered, replicas: true, do: removeNode},
 	{name: "sentinel-failover", topology: watched, do: sentinelFailover},

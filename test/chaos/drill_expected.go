@@ -12,6 +12,7 @@ var (
 	outages = []string{
 		"restart", "loading", "busy", "write-pause", "frozen", "maxclients", "connections-killed", "restricted-user", "tokens-fail", "tokens-hang", "scale-in",
 		"name-failover", "name-crash", "cluster-failover", "cluster-crash", "cluster-node-removed", "sentinel-failover", "sentinel-no-events", "sentinel-crash", "sentinels-replaced",
+		"sentinel-address-reused", "slow-handshake",
 	}
 )
 
@@ -26,20 +27,11 @@ var expectedFailures = expectations{
 	{"a drop-in client does not retry its start as its plain client does", outages, dropIns, []check{failedStart}},
 	{"the start of a drop-in client waits for a test write", []string{"write-pause"}, dropIns, []check{lateStart}},
 	{"NewRueidis does not retry as rueidis does", outages, []string{"NewRueidis"}, []check{failedCall}},
-	{
-		"a refusal stays in Health after Redis accepts the calls again",
-		[]string{"loading", "busy", "maxclients", "full", "cluster-crash"}, typedClients, []check{slowRecovery},
-	},
-	{"Close waits for a server that does not answer", []string{"write-pause", "frozen"}, typedClients, []check{lateClose}},
-	{"a user without ROLE and INFO is refused", []string{"restricted-user"}, slices.Concat(typedClients, dropIns), []check{neverWorks}},
-	{"a large write fails small ones", []string{"large-value"}, append([]string{"NewRueidis"}, typedClients...), []check{needlessFailure, failedCall}},
-	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure}},
+	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure, slowRecovery}},
 	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
 	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},
 	{"a bus stays on a node that was removed from the cluster", []string{"cluster-node-removed"}, buses, []check{slowRecovery, moreConnections}},
-	{"a failed token renewal closes the connections of a bus", []string{"tokens-fail"}, buses, []check{needlessFailure}},
-	{"a bus renews an overdue token without a pause", []string{"tokens-overdue"}, buses, []check{moreCommands, moreTokens}},
-	{"a bus waits for a hanging token service beyond the caller's deadline", []string{"tokens-hang"}, buses, []check{lateStart, lateCall}},
+	{"the start of a bus waits for a hanging token service beyond its deadline", []string{"tokens-hang"}, buses, []check{lateStart}},
 	{"closing a Pub/Sub bus panics in rueidis while Redis answers BUSY", []string{"busy"}, buses[:2], []check{panicked}},
 	{"closing a Pub/Sub bus waits for a frozen server", []string{"frozen"}, buses[:2], []check{lateClose}},
 	{"a bus leaves connections open after Close", nil, buses, []check{leftBehind}},

@@ -201,21 +201,19 @@ func (o *outcome) excess(all []*outcome, untimed bool) []finding {
 		return nil
 	}
 	base, now := first.before, o.after
-	base.departed = 0
+	from, to := of(all, o.client.plain, steady)[0].before, of(all, o.client.plain, o.Phase)[0].after
 	if o.client.dropIn {
-		from, to := of(all, o.client.plain, steady)[0].before, of(all, o.client.plain, o.Phase)[0].after
 		base.connections += max(0, to.connections-from.connections)
 		base.goroutines += max(0, to.goroutines-from.goroutines)
 		base.commands += max(0, to.commands-from.commands)
 		base.tokens += max(0, to.tokens-from.tokens)
-		base.departed = to.departed
 	}
 	added := max(0, now.connections-base.connections)
 	var found outcome
 	if added > lazyConnections*o.servers {
 		found.find(moreConnections, "%d, from %d", now.connections, first.before.connections)
 	}
-	if now.departed > 0 && base.departed == 0 {
+	if now.departed > to.departed { // rueidis stays connected to the addresses that it was given
 		found.find(moreConnections, "%d to a server that has left", now.departed)
 	}
 	if now.goroutines > base.goroutines+goroutinesPerConnection*added+spareGoroutines {

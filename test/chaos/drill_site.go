@@ -95,7 +95,11 @@ func openSite(ctx context.Context, topology string, e *drillEvent, chosen settin
 		if err != nil {
 			return s, err
 		}
-		s.config.TLS, s.trust = &redistest.TLSConfig{Authority: authority}, &tls.Config{RootCAs: authority.Pool(), ServerName: loopback}
+		s.config.TLS = &redistest.TLSConfig{Authority: authority}
+		// Handshakes must be cheap, because all clients reconnect at once.
+		s.trust = &tls.Config{
+			RootCAs: authority.Pool(), ServerName: loopback, CurvePreferences: []tls.CurveID{tls.X25519}, ClientSessionCache: tls.NewLRUClientSessionCache(0),
+		}
 	}
 	if s.entry, err = ports.Reserve(0); err != nil {
 		return s, err
