@@ -25,10 +25,10 @@ func TestDeletedUnderAPrefix(t *testing.T) {
 func TestMarkerIsNotedOnce(t *testing.T) {
 	u := new(Undelivered)
 	u.markers, u.ended, u.wake = make(map[string]*pendingMarker), make(chan struct{}), background.NewSignal()
-	u.enqueueMarker("k", "marker")
+	u.enqueueMarker("k", "marker", 0)
 	<-u.wake
 	u.markers["marker"].remaining = 1
-	u.enqueueMarker("k", "marker")
+	u.enqueueMarker("k", "marker", 0)
 	select {
 	case <-u.wake:
 		t.Error("the next attempt comes at once")
