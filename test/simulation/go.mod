@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261226094534-de0cc06f987d
+	github.com/go-nearcache/nearcache v0.0.0-20261226145136-1c0c8e5003bd
 	pgregory.net/rapid v1.3.0
 )
 
