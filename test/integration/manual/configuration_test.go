@@ -224,9 +224,12 @@ func (p *rootPackage) text(expression ast.Expr) string {
 	case *ast.CallExpr:
 		if nameOf(e.Fun) == "Sprintf" {
 			arguments := e.Args
-			return formatVerb.ReplaceAllStringFunc(p.text(e.Args[0]), func(string) string {
+			return formatVerb.ReplaceAllStringFunc(p.text(e.Args[0]), func(verb string) string {
 				if arguments = arguments[1:]; p.info.Types[arguments[0]].Value == nil {
 					return ""
+				}
+				if text := p.text(arguments[0]); verb == " %q" && strings.Contains(text, "\x00") {
+					return fmt.Sprintf(" `%q`", text)
 				}
 				return " " + p.text(arguments[0])
 			})
