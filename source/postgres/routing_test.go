@@ -248,7 +248,7 @@ func TestSweepResumesOnAnotherRelay(t *testing.T) {
 			if other, err := stores[1-steps%2].TakeSweep(t.Context(), time.Hour); other != nil || err != nil {
 				t.Fatalf("a leased sweep was taken: %v, %v", other, err)
 			}
-			eventually(t, "a step", func() bool { return extension.RelayClientOf(client).Step(t.Context(), sweep, time.Time{}) == nil })
+			eventually(t, "a step", func() bool { return extension.RelayClientOf(client).Step(t.Context(), sweep, time.Now()) == nil })
 			check(t, store.SaveSweep(t.Context(), sweep, 0))
 			done = sweep.Done
 		}
