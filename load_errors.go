@@ -88,7 +88,7 @@ func mixesFailure(err error, keys int) bool {
 type notAnAbsence struct{ error }
 
 func (e notAnAbsence) Is(target error) bool {
-	return target != ErrNotFound && errors.Is(e.error, target) //nolint:errorlint // Is compares
+	return target != ErrNotFound && errors.Is(e.error, target)
 }
 
 func (e notAnAbsence) As(target any) bool { return errors.As(e.error, target) }

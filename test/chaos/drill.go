@@ -59,7 +59,7 @@ func runDrill(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 	e := eventNamed(request.Event)
 	d := &drill{event: e, clients: e.clientsOf(request.Clients), untimed: request.Untimed, stopPeers: func() {}}
 	d.site, err = openSite(ctx, cmp.Or(e.topology, request.Topology), e, settingsOf(request.Seed, e))
-	defer func() { err = errors.Join(err, d.site.close()) }()
+	defer func() { err = errors.Join(err, d.close()) }()
 	if err != nil {
 		return nil, err
 	}

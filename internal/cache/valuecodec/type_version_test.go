@@ -17,11 +17,11 @@ type (
 		Owner    *owner
 	}
 	owner struct {
-		Trees [2]*tree
-		Since time.Time
-		hiddenKey
-		binaryID
-		Count *big.Int
+		Trees     [2]*tree
+		Since     time.Time
+		hiddenKey //nolint:unused // VersionOf reads it by reflection
+		binaryID  //nolint:unused // VersionOf reads it by reflection
+		Count     *big.Int
 	}
 
 	ownJSON   struct{ Cents int }

@@ -76,7 +76,7 @@ func (e *redacted) As(target any) bool {
 		return false
 	}
 	found := reflect.ValueOf(target).Elem()
-	if reply, ok := found.Interface().(*rueidis.RedisError); ok && !reply.IsNil() {
+	if reply, ok := reflect.TypeAssert[*rueidis.RedisError](found); ok && !reply.IsNil() {
 		found.Set(reflect.ValueOf(errorReply(e.hide(reply.Error()))))
 	}
 	return true

@@ -111,7 +111,7 @@ func (v *Survey) summarize() {
 		}
 	}
 	for _, s := range v.asked {
-		if report := v.reports[s]; report != nil && !(report.Owned.Empty() && report.Imported.Empty()) {
+		if report := v.reports[s]; report != nil && (!report.Owned.Empty() || !report.Imported.Empty()) {
 			v.Holders, v.Servers = append(v.Holders, report.Holder), append(v.Servers, s)
 		}
 	}
