@@ -88,6 +88,7 @@ func newConnector(option rueidis.ClientOption, eager bool, dial func(context.Con
 	var err error
 	if c.Client, err = rueidis.NewClient(option); c.Client == nil {
 		c.cancel()
+		c.abort()
 		return nil, err
 	}
 	opened.Store(true)
@@ -247,12 +248,7 @@ func (c *connector) Dedicated(fn func(rueidis.DedicatedClient) error) error {
 }
 
 // Dedicate returns a dedicated connection.
-func (c *connector) Dedicate() (rueidis.DedicatedClient, func()) {
-	if !c.single {
-		return c.Client.Dedicate()
-	}
-	return c.pool.dedicate()
-}
+func (c *connector) Dedicate() (rueidis.DedicatedClient, func()) { return c.pool.dedicate() }
 
 // abort closes the connections, even if they are in use.
 func (c *connector) abort() {
@@ -273,5 +269,17 @@ func (c *connector) Close() {
 	c.Client.Close()
 	if handshaking { // rueidis would keep a connection whose handshake ends after Close
 		c.abort()
+	}
+	c.abortLeftovers()
+}
+
+// closeGrace is how long rueidis's Close waits for the last replies on a connection.
+const closeGrace = time.Second
+
+// abortLeftovers closes what a closed client of a cluster or of sentinels has left open. Such a client also dials on its own goroutines,
+// and Close misses those connections during their handshake. An exclusive connection that is in use stays until it is released.
+func (c *connector) abortLeftovers() {
+	if !c.single && c.ctx.Err() != nil && c.pool.busy.Load() == 0 {
+		time.AfterFunc(closeGrace, c.abort)
 	}
 }

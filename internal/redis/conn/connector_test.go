@@ -175,6 +175,31 @@ func TestCloseDuringEachPhaseOfADial(t *testing.T) {
 	}
 }
 
+// A client of a cluster or of sentinels also dials on its own goroutines. The test does so through the wrapped client.
+func TestCloseEndsAHandshakeOfRueidisItself(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		option := route.Option()
+		option.ForceSingleClient, option.DisableCache, option.PipelineMultiplex = false, true, -1
+		client, err := NewClient(option)
+		testutil.Check(t, err)
+		route.Cut(memoryredis.Data)
+		dedicated, release := client.Dedicate()
+		route.SetLatency(100 * time.Millisecond)
+		time.AfterFunc(50*time.Millisecond, client.Close)
+		wrapped := client.(*connector).Client
+		_ = wrapped.Do(context.Background(), wrapped.B().Get().Key("k").Build()) // it reconnects
+		time.Sleep(5 * time.Second)
+		if err := dedicated.Do(t.Context(), dedicated.B().Ping().Build()).Error(); err != nil {
+			t.Errorf("a dedicated connection fails before its release: %v", err)
+		}
+		release()
+		time.Sleep(5 * time.Second)
+		if n := route.Open(); n != 0 {
+			t.Errorf("%d connections are left", n)
+		}
+	})
+}
+
 // burst makes n concurrent reads that ask for exclusive connections.
 func burst(ctx context.Context, t *testing.T, client rueidis.Client, n int) {
 	var reading sync.WaitGroup

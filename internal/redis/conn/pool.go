@@ -60,7 +60,10 @@ func (p *pool) enter() {
 	}
 }
 
-func (p *pool) leave() { p.busy.Add(-1) }
+func (p *pool) leave() {
+	p.busy.Add(-1)
+	p.owner.abortLeftovers()
+}
 
 // send sends commands on an exclusive connection, on the caller's goroutine.
 func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
