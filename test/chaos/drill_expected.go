@@ -1,12 +1,9 @@
 package main
 
-import "slices"
-
 // Groups of clients and events that share a fault.
 var (
-	typedClients = []string{"cache", "loader", "probed", "mirror", "derived"}
-	buses        = []string{"pubsub", "sharded", "streams"}
-	dropIns      = []string{"NewRueidis", "Attach"}
+	buses   = []string{"pubsub", "sharded", "streams"}
+	dropIns = []string{"NewRueidis", "Attach"}
 
 	// outages are the events in which a server cannot be used for a moment.
 	outages = []string{
@@ -26,7 +23,6 @@ var expectedFailures = expectations{
 	{"Attach fails while one server of a ring is down", []string{"ring-server-down"}, []string{"Attach"}, []check{failedStart}},
 	{"a drop-in client does not retry its start as its plain client does", outages, dropIns, []check{failedStart}},
 	{"NewRueidis does not retry as rueidis does", outages, []string{"NewRueidis"}, []check{failedCall}},
-	{"an idle cache sends several times its usual commands long after a burst", []string{"burst"}, []string{"cache", "loader", "probed"}, []check{moreCommands}},
 	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure, slowRecovery}},
 	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
 	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},
@@ -35,5 +31,4 @@ var expectedFailures = expectations{
 	{"closing a Pub/Sub bus panics in rueidis while Redis answers BUSY", []string{"busy"}, buses[:2], []check{panicked}},
 	{"closing a Pub/Sub bus waits for a frozen server", []string{"frozen"}, buses[:2], []check{lateClose}},
 	{"a bus leaves connections open after Close", nil, buses, []check{leftBehind}},
-	{"a client leaves connections open after Close", nil, slices.Concat(typedClients, dropIns), []check{leftBehind}},
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"runtime/pprof"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -73,7 +74,10 @@ func (d *drill) awaitIdle(ctx context.Context, all outcomes) {
 		}
 		pending = lists.Filter(pending, func(a *actor) bool {
 			excess := all[a].excess(results, d.untimed)
-			return len(lists.Filter(excess, func(f finding) bool { return !f.Check.isRate() || time.Since(began) < rateLimit })) > 0
+			if slices.ContainsFunc(excess, func(f finding) bool { return !f.Check.isRate() }) {
+				began = time.Now() // rateLimit counts once the surplus connections, which send pings, are closed
+			}
+			return len(excess) > 0 && time.Since(began) < rateLimit
 		})
 		return len(pending) == 0
 	})
