@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -114,8 +115,15 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 	}
 }
 
+// survey probes under a tracked prefix if the sweep's is wider, because the user's ACL may allow only the tracked one.
 func (sc *Scanner) survey(ctx context.Context, w *Sweep) *servers.Survey {
-	return sc.store.Servers.Survey(ctx, w.Prefix+ReservedPrefix+"slot")
+	prefix := w.Prefix
+	for _, tracked := range sc.store.Servers.Tracked() {
+		if strings.HasPrefix(tracked, prefix) && !strings.ContainsAny(tracked, "{}") {
+			prefix = tracked
+		}
+	}
+	return sc.store.Servers.Survey(ctx, prefix+ReservedPrefix+"slot")
 }
 
 func (w *Sweep) expired() bool { return !w.Deadline.IsZero() && !time.Now().Before(w.Deadline) }

@@ -99,7 +99,7 @@ func TestSweepsWhileSlotsMove(t *testing.T) {
 	Check(t, err)
 	for _, s := range c.Nodes() {
 		s.Do(t, "CONFIG", "SET", "cluster-allow-replica-migration", "no") // a primary stays one without slots
-		s.Do(t, "ACL", "SETUSER", "least", "on", ">secret", "~*", "+@all")
+		s.Do(t, "ACL", "SETUSER", "least", "on", ">secret", "~"+Prefix+"*", "+@all")
 		if s.Version().AtLeast(7, 0) { // before, the ACL cannot deny a subcommand
 			s.Do(t, "ACL", "SETUSER", "least", "-cluster|nodes")
 		}
@@ -129,6 +129,9 @@ func TestSweepsWhileSlotsMove(t *testing.T) {
 			Check(t, c.MigrateSlot(t.Context(), c.slot, c.last))
 		})
 	}
+	run("a prefix that is wider than the user's keys", func(t *testing.T) {
+		Check(t, least.InvalidatePrefix(t.Context(), Prefix[:len(Prefix)-1]))
+	})
 	run("a migration begins", func(t *testing.T) {
 		clearAround(t, c.Cache, func() { c.open(t, c.first) })
 		c.finish(t, c.first)
