@@ -86,11 +86,38 @@ func secondLagTombstone(key string) []string {
 type tombstoneBatch struct {
 	names  []string
 	values []Setting
+	goneOf map[int]string // the key of each gone tombstone, by its index
 }
 
 func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 	m.names = append(m.names, name)
 	m.values = append(m.values, Setting{Data: strconv.AppendInt(nil, ttl.Milliseconds(), 10), TTL: ttl})
+}
+
+// write sets a batch, and returns the errors.
+//
+// A full Redis accepts deletions but no SET, so a script writes what it has refused. That exceeds maxmemory. To limit the excess, one
+// tombstone for a whole cache replaces the long-lived gone tombstones of its keys.
+func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []error) {
+	var again []string
+	var ttls map[string]time.Duration
+	for i, err := range t.store.setMany(ctx, m.names, m.values) {
+		if !reply.Is(err, reply.OutOfMemory) {
+			failures = append(failures, err)
+			continue
+		}
+		name := m.names[i]
+		if prefix := t.store.Caches.PrefixOf(m.goneOf[i]); prefix != "" {
+			name = prefix + GoneSuffix + EveryKey
+		}
+		if ttls[name] == 0 {
+			again = append(again, name)
+		}
+		lists.Put(&ttls, name, max(ttls[name], m.values[i].TTL))
+	}
+	return append(failures, lists.Map(t.store.each(ctx, true, "PIPELINE EVAL", again, func(redis rueidis.Client, i int) rueidis.Completed {
+		return redis.B().Eval().Script(lua.SetTombstone).Numkeys(1).Key(again[i]).Arg(milliseconds(ttls[again[i]])).Build()
+	}), rueidis.RedisResult.Error)...)
 }
 
 // writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to delete with them.
@@ -108,6 +135,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 		}
 		if ttl := max(wanted, gone); ttl > 0 {
 			note := tombstoneKey(key, NoteSuffix)
+			lists.Put(&m.goneOf, len(m.names), key)
 			m.add(tombstoneKey(key, GoneSuffix), ttl)
 			m.add(note, noteTTL)
 			withNotes = append(withNotes, note)
@@ -116,7 +144,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 	if len(m.names) == 0 {
 		return keys, nil
 	}
-	for _, err := range t.store.setMany(ctx, m.names, m.values) {
+	for _, err := range t.write(ctx, &m) {
 		if reply.IsError(err) && gone == 0 {
 			t.warnRefused(err)
 		} else if err != nil {
@@ -168,7 +196,7 @@ func (t *Tombstones) WriteForPrefixes(ctx context.Context, chosen func(prefix st
 			m.add(notes[len(notes)-1], noteTTL)
 		}
 	}
-	for _, err := range t.store.setMany(ctx, m.names, m.values) {
+	for _, err := range t.write(ctx, &m) {
 		if reply.IsError(err) {
 			t.warnRefused(err)
 		} else if err != nil {
@@ -187,7 +215,7 @@ func firstNetworkError(errs []error) error {
 	return nil
 }
 
-// warnRefused logs that Redis refuses a tombstone, because of maxmemory or the ACL. That must not prevent the deletion.
+// warnRefused logs that Redis refuses a tombstone, usually because of the ACL. That must not prevent the deletion.
 func (t *Tombstones) warnRefused(err error) {
 	if t.refusalLog.Allow(time.Second) {
 		t.store.Servers.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)

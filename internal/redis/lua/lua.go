@@ -49,6 +49,12 @@ local left = held and redis.call('PTTL', KEYS[1]) or 0
 redis.call('SET', KEYS[1], ARGV[1] .. '=' .. string.format('%d', ends + more) .. others, 'PX', math.max(left, ARGV[2] + more * 1000))
 return 1`
 
+// SetTombstone stores ARGV[1] for that many milliseconds, also in a full Redis. Redis lets a script go on writing once it has deleted a key.
+const SetTombstone = `
+local existed = redis.call('DEL', KEYS[1])
+redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[1])
+return existed`
+
 // Probe sets and deletes a key that does not exist, so that Redis sends an invalidation. The TTL is for a user who may not delete the key.
 const Probe = `
 if not redis.call('SET', KEYS[1], '', 'PX', 1, 'NX') then return 0 end

@@ -18,11 +18,12 @@ type script struct {
 
 // scripts are found by their exact text.
 var scripts = map[string]script{
-	lua.Replace:    {3, 1, replace},
-	lua.ReplaceDue: {4, 0, replaceDue},
-	lua.Touch:      {2, 0, touch},
-	lua.Note:       {3, 0, note},
-	lua.Probe:      {0, 0, probe},
+	lua.Replace:      {3, 1, replace},
+	lua.ReplaceDue:   {4, 0, replaceDue},
+	lua.Touch:        {2, 0, touch},
+	lua.Note:         {3, 0, note},
+	lua.SetTombstone: {1, 0, setTombstone},
+	lua.Probe:        {0, 0, probe},
 }
 
 func eval(c *connection, args []string) any {
@@ -134,6 +135,18 @@ func touch(c *connection, key string, args []string) any {
 		return 0
 	}
 	return expire(c, []string{key, args[1]}, 1)
+}
+
+// setTombstone stores args[0] for that many milliseconds, even if the server is full.
+func setTombstone(c *connection, key string, args []string) any {
+	_, existed := c.get(key)
+	full := c.server.full
+	c.server.full = false
+	defer func() { c.server.full = full }()
+	if reply := store(c, key, args[0], args[0]); existed || reply != 1 {
+		return reply
+	}
+	return 0
 }
 
 // probe sets and deletes a key that does not exist.

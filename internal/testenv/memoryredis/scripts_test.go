@@ -35,9 +35,10 @@ func TestScriptsInMemory(t *testing.T) {
 		lua.ReplaceDue: func(held string) []string {
 			return []string{pick(held, held, value()), value(), pick("0", ttl()), pick("1", "500000", "9000000")}
 		},
-		lua.Touch: func(string) []string { return []string{l2.ReservedPrefix, pick("0", ttl())} },
-		lua.Note:  func(string) []string { return []string{pick("*", "*&a"), ttl(), pick("1000", "5000")} },
-		lua.Probe: func(string) []string { return nil },
+		lua.Touch:        func(string) []string { return []string{l2.ReservedPrefix, pick("0", ttl())} },
+		lua.Note:         func(string) []string { return []string{pick("*", "*&a"), ttl(), pick("1000", "5000")} },
+		lua.SetTombstone: func(string) []string { return []string{ttl()} },
+		lua.Probe:        func(string) []string { return nil },
 	}
 	for _, script := range memoryredis.ScriptTexts() {
 		sha := fmt.Sprintf("%x", sha1.Sum([]byte(script)))

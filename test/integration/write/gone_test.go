@@ -86,6 +86,54 @@ func TestFailSafeOfNodeThatWasCutOff(t *testing.T) {
 	Want(t, remembering, "k", "personal data")
 }
 
+// A full Redis refuses SET but not DEL. A deletion still reaches FailSafe on a connected node and on one that was cut off.
+func TestDeletionOnFullRedisReachesFailSafe(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	failure := errors.New("the database is down")
+	var down atomic.Bool
+	config := nearcache.Config[string]{Codec: nearcache.String(), FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+		Load: func(context.Context, string) (string, error) {
+			if down.Load() {
+				return "", failure
+			}
+			return "personal data", nil
+		}}
+	proxy := StartProxy(t, server)
+	connected, cutOff, withoutCache := Open(t, OptionsFor(server)), Open(t, OptionsFor(proxy)), Open(t, OptionsFor(server))
+	deleting, onConnected, onCutOff := NewCache(t, Open(t, OptionsFor(server)), config), NewCache(t, connected, config), NewCache(t, cutOff, config)
+	for key, remove := range map[string]func(){
+		"deleted":   func() { Check(t, deleting.DeleteMany(t.Context(), []string{"deleted", "second", "third"})) },
+		"forgotten": func() { Check(t, withoutCache.Forget(t.Context(), Prefix+"forgotten")) },
+	} {
+		server.Do(t, "CONFIG", "SET", "maxmemory", "0")
+		server.Do(t, "FLUSHALL")
+		down.Store(false)
+		Check(t, deleting.Set(t.Context(), key, "personal data"))
+		Fence(t, connected)
+		Fence(t, cutOff)
+		Want(t, onConnected, key, "personal data")
+		Want(t, onCutOff, key, "personal data")
+		proxy.Refuse(true)
+		AwaitDown(t, cutOff)
+		server.Do(t, "CONFIG", "SET", "maxmemory", "1")
+		remove()
+		proxy.Refuse(false)
+		AwaitReady(t, cutOff)
+		Fence(t, connected)
+		down.Store(true)
+		for node, cache := range map[string]*nearcache.Cache[string]{"connected": onConnected, "cut off": onCutOff} {
+			if value, err := cache.Get(t.Context(), key); !errors.Is(err, failure) {
+				t.Errorf("%s, on the node that was %s: %q, %v", key, node, value, err)
+			}
+		}
+		size := server.Do(t, "DBSIZE")
+		if n, _ := size.AsInt64(); n != 1 {
+			t.Errorf("%s: a full Redis has gained %v keys, want 1", key, n)
+		}
+	}
+}
+
 // The same for a read of many items: it asks for all of them together, and returns those that were not deleted.
 func TestFailSafeOfManyItemsAfterACut(t *testing.T) {
 	t.Parallel()
