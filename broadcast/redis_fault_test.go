@@ -108,11 +108,11 @@ func TestRedisRefusal(t *testing.T) {
 // TestRedisMissingCommand: a server that lacks what a transport needs, as Redis 6.2 lacks sharded Pub/Sub, is named at once.
 func TestRedisMissingCommand(t *testing.T) {
 	t.Parallel()
-	server := redistest.Start(t, redistest.Config{Settings: []string{
-		`rename-command PUBLISH ""`, `rename-command SUBSCRIBE ""`,
-		`rename-command SPUBLISH ""`, `rename-command SSUBSCRIBE ""`,
-		`rename-command XADD ""`, `rename-command XINFO ""`,
-	}})
+	settings := []string{`rename-command PUBLISH ""`, `rename-command SUBSCRIBE ""`, `rename-command XADD ""`, `rename-command XINFO ""`}
+	if redistest.Start(t, redistest.Config{}).Version().AtLeast(7, 0) {
+		settings = append(settings, `rename-command SPUBLISH ""`, `rename-command SSUBSCRIBE ""`)
+	}
+	server := redistest.Start(t, redistest.Config{Settings: settings})
 	for name, make := range redisTransports {
 		t.Run(name, func(t *testing.T) {
 			bus := newBus(t, broadcast.Options{

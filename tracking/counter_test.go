@@ -128,6 +128,12 @@ func TestMarksCostLittle(t *testing.T) {
 // Fact: every change of the data changes the mark, and no read does.
 func TestFact07InfoCountsChanges(t *testing.T) {
 	s := redistest.Start(t, redistest.Config{})
+	if !s.Version().AtLeast(7, 0) { // then nothing is resumed
+		if err := s.Command(t.Context(), "INFO", "server", "stats").Error(); err == nil {
+			t.Errorf("INFO with two sections gave %v, want a refusal", err)
+		}
+		return
+	}
 	ask := func() changeCounter {
 		reply := s.Do(t, "INFO", "server", "persistence", "stats", "replication")
 		text, err := reply.ToString()

@@ -133,7 +133,7 @@ func TestSentinelsAreFound(t *testing.T) {
 func TestSentinelDegraded(t *testing.T) {
 	t.Parallel()
 	n := &sentinelNode{Sentinel: redistest.StartSentinel(t, redistest.SentinelConfig{
-		Server: redistest.Config{Users: []string{"poor on >secret ~* &* +@all -client|tracking"}},
+		Server: redistest.Config{Users: []string{"poor on >secret ~* &* +@all -client"}},
 	})}
 	options := sentinelOptions(n.Sentinel)
 	options.Redis.Username, options.Redis.Password = "poor", "secret"
@@ -151,7 +151,7 @@ func TestSentinelDegraded(t *testing.T) {
 	n.write(t, "k", "v")
 	Want(t, n.cache, "k", "v", nearcache.Fresh())
 	for _, s := range n.Servers {
-		s.Do(t, "ACL", "SETUSER", "poor", "+client|tracking")
+		s.Do(t, "ACL", "SETUSER", "poor", "+client")
 	}
 	AwaitMode(t, n.client, nearcache.ModeTracking)
 	n.lives(t)
