@@ -114,7 +114,7 @@ func (s *Server) start() {
 	}
 }
 
-// reconnectLoop notices without traffic that the server is reachable again, or that a refusal has ended.
+// reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name has moved.
 func (s *Server) reconnectLoop(ctx context.Context) {
 	for background.Pause(ctx, retryInterval) == nil {
 		s.Send.RecheckRefusals(ctx)
@@ -125,15 +125,24 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 		if failure == nil && !s.Unreachable() {
 			s.Send.Refusals.Record(ctx, send.Connections, "", nil)
 			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
-			continue
+			if !s.redialsName() {
+				continue
+			}
+		} else {
+			s.Send.Refusals.Record(ctx, send.Connections, "", failure)
 		}
-		s.Send.Refusals.Record(ctx, send.Connections, "", failure)
 		attempt, cancel := context.WithTimeout(ctx, max(s.pool.RemoteTimeout, s.pool.dialTimeout()))
 		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
 			s.Send.Circuit.Close()
 		}
 		cancel()
 	}
+}
+
+// redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name. Only a command replaces an expired
+// connection, so a node that only hits must send one.
+func (s *Server) redialsName() bool {
+	return s.pool.Redis.ConnLifetime > 0 && s.Node.ID == "" && s.pool.Redis.Sentinel.MasterSet == ""
 }
 
 // suspend stops L1 from serving anything of the server and its replicas. A replica that opens later finds the pool closed, or the server without keys.
