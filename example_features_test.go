@@ -18,7 +18,6 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // The value decides how long it lives: what changes often is kept for a short time.
@@ -723,9 +722,6 @@ func ExampleFromRueidis() {
 	option := server.ClientOption()
 	option.Dialer.Timeout = patience
 	redis, err := nearcache.NewRueidis(option, "user:")
-	for errors.Is(err, tracking.ErrLinkDown) { // Redis has not answered within a second
-		redis, err = nearcache.NewRueidis(option, "user:")
-	}
 	if err != nil {
 		log.Fatal(err)
 	}

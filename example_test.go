@@ -18,7 +18,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // User is what the examples cache.
@@ -449,9 +448,6 @@ func ExampleNewRueidis() {
 
 	// Before: client, err := rueidis.NewClient(option)
 	client, err := nearcache.NewRueidis(option, "user:")
-	for errors.Is(err, tracking.ErrLinkDown) { // Redis has not answered within a second
-		client, err = nearcache.NewRueidis(option, "user:")
-	}
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -47,8 +47,9 @@ type Options struct {
 	// Sentinels use Sentinel.TLSConfig, not TLSConfig. [ParseURL] fills this field from a URL.
 	//
 	// The client makes its data connections and its tracking connection from these options. It sets DisableCache and DisableRetry,
-	// because it has its own cache and its own retries. Where they are zero, it sets Dialer.Timeout, Sentinel.Dialer.Timeout and
-	// ConnWriteTimeout (2 × RemoteTimeout), Sentinel.TopologyRefreshInterval (5 s), ReadBufferEachConn and WriteBufferEachConn (64 KiB).
+	// because it has its own cache and its own retries. DisableRetry and RetryDelay apply only to [Client.Rueidis]. Where they are zero, the
+	// client sets Dialer.Timeout, Sentinel.Dialer.Timeout and ConnWriteTimeout (2 × RemoteTimeout), Sentinel.TopologyRefreshInterval (5 s),
+	// ReadBufferEachConn and WriteBufferEachConn (64 KiB).
 	//
 	// Connections are opened in the background within Dialer.Timeout, so a slow handshake serves later calls. Connections to one address
 	// share the result of AuthCredentialsFn until its RefreshAfter. A failed renewal closes no connection.

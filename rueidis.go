@@ -5,12 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -18,18 +22,25 @@ import (
 const rueidisName = "rueidis"
 
 // NewRueidis is rueidis.NewClient with L1 in place of rueidis's own cache: see [Client.Rueidis]. prefixes is Options.Prefixes, where
-// "user:*" means "user:". All other options have their defaults. To set them, call [Open] and [Client.Rueidis]. [FromRueidis] returns the Client behind the result.
+// "user:*" means "user:". All other options have their defaults: see [NewRueidisWithOptions]. [FromRueidis] returns the Client behind the result.
 func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client, error) {
-	if option.ConnWriteTimeout == 0 {
-		// This is rueidis's default. Its users' commands may be slow.
-		option.ConnWriteTimeout = 10 * max(option.Dialer.KeepAlive, rueidis.DefaultTCPKeepAlive)
-	}
-	prefixes, err := dropin.LiteralPrefixes(prefixes)
-	if err != nil {
+	return NewRueidisWithOptions(Options{Redis: option, Prefixes: prefixes})
+}
+
+// NewRueidisWithOptions is [NewRueidis] with all options. Options.Redis is the option of rueidis.NewClient. Unlike with [Open], its timeouts
+// have at least the defaults of rueidis.
+//
+// The start needs more of Redis than that of rueidis does. If it fails while rueidis.NewClient succeeds, it is retried until Dialer.Timeout has passed.
+func NewRueidisWithOptions(options Options) (_ rueidis.Client, err error) {
+	if options.Prefixes, err = dropin.LiteralPrefixes(options.Prefixes); err != nil {
 		return nil, err
 	}
+	redis, least := &options.Redis, 2*options.RemoteTimeout
+	redis.ConnWriteTimeout = cmp.Or(redis.ConnWriteTimeout, max(least, 10*redis.Dialer.KeepAlive, 10*rueidis.DefaultTCPKeepAlive))
+	redis.Dialer.Timeout = cmp.Or(redis.Dialer.Timeout, max(least, rueidis.DefaultDialTimeout))
+	redis.Sentinel.Dialer.Timeout = cmp.Or(redis.Sentinel.Dialer.Timeout, max(least, rueidis.DefaultDialTimeout))
 	ctx := context.Background()
-	client, err := Open(ctx, Options{Redis: option, Prefixes: prefixes})
+	client, err := openLikeRueidis(ctx, options)
 	if err != nil {
 		return nil, err
 	}
@@ -38,6 +49,35 @@ func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client
 		return nil, errors.Join(err, client.Close(ctx))
 	}
 	return wrapped, nil
+}
+
+// openLikeRueidis is Open that outlasts a failure which would not have stopped rueidis. It fails as promptly as rueidis if Redis is down.
+func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
+	timeout := options.Redis.Dialer.Timeout
+	until := time.Now().Add(timeout)
+	client, err := Open(ctx, options)
+	if errors.Is(err, conn.ErrSlowCredentials) { // rueidis does not count the time of AuthCredentialsFn
+		until = until.Add(timeout)
+	}
+	mayRetry := func() bool { return errors.Is(err, ErrUnavailable) && time.Now().Before(until) }
+	if mayRetry() && rueidisStarts(options.Redis) {
+		for backoff := (background.Backoff{Max: 200 * time.Millisecond}); mayRetry() && backoff.Wait(ctx); {
+			client, err = Open(ctx, options)
+		}
+	}
+	return client, err
+}
+
+// rueidisStarts reports whether rueidis.NewClient can connect to the primary.
+func rueidisStarts(option rueidis.ClientOption) bool {
+	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
+	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
+	option.ForceSingleClient = len(option.InitAddress) == 1 && option.Sentinel.MasterSet == "" // a cluster client leaves goroutines asleep
+	plain, err := conn.NewClient(conn.ShareCredentials(conn.BoundDials(usercode.Redis(option)), conn.Renewal{}))
+	if err == nil {
+		plain.Close()
+	}
+	return err == nil
 }
 
 // Rueidis returns a rueidis.Client on this client's connections, for code that already uses one. L1 serves its DoCache and DoMultiCache,
@@ -67,8 +107,15 @@ func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client
 //     anything may have changed. If ClientTrackingOptions include OPTOUT or BCAST, the data connections track as in rueidis, and it
 //     gets their invalidations.
 //
-// Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Read-only commands, and no others, are retried after a broken
-// connection, unless ClientOption.DisableRetry is set. Close also closes this client, and later calls fail with rueidis.ErrClosing.
+// Retries are those of rueidis, and obey ClientOption.DisableRetry and RetryDelay:
+//
+//   - Reads, subscriptions and commands marked with ToRetryable are retried until their context ends. That happens after a network error
+//     or LOADING, and in a cluster after TRYAGAIN or CLUSTERDOWN. Each attempt of a cached read counts as a miss.
+//   - They are also retried while the address leads to a replica, which rueidis would read.
+//   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first reached.
+//
+// Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later calls fail with
+// rueidis.ErrClosing.
 //
 // The error is ErrNoRedis on a client without Redis. Rueidis also fails if the client has a cache named "rueidis".
 func (c *Client) Rueidis() (rueidis.Client, error) {

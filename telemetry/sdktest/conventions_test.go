@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/rueidis"
 	"go.opentelemetry.io/otel/trace"
@@ -65,4 +66,25 @@ func TestConventions(t *testing.T) {
 		}
 		return len(seen) == len(wanted) || t.Failed()
 	})
+}
+
+// The span of one command has the command's name and no batch size, however many keys it has.
+func TestSpansOfTheDropInClient(t *testing.T) {
+	f := newFleet(t)
+	redis, err := f.node("a", nil).Rueidis()
+	check(t, err)
+	get := func(key string) rueidis.CacheableTTL {
+		return rueidis.CT(redis.B().Get().Key(key).Cache(), time.Minute)
+	}
+	for want, commands := range map[string][]rueidis.CacheableTTL{
+		"MGET":     {rueidis.CT(redis.B().Mget().Key("user:1", "user:2", "user:3").Cache(), time.Minute)},
+		"GET":      {get("user:4")},
+		"PIPELINE": {get("user:5"), get("user:6")},
+	} {
+		f.recorder.Reset()
+		check(t, redis.DoMultiCache(t.Context(), commands...)[0].NonRedisError())
+		if span := describeSpan(f.only(t)); span.name != want || strings.Contains(span.attributes, "db.operation.batch.size") != (len(commands) > 1) {
+			t.Errorf("%s: %+v", want, span)
+		}
+	}
 }

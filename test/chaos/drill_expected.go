@@ -2,8 +2,7 @@ package main
 
 // Groups of clients and events that share a fault.
 var (
-	buses   = []string{"pubsub", "sharded", "streams"}
-	dropIns = []string{"NewRueidis", "Attach"}
+	buses = []string{"pubsub", "sharded", "streams"}
 
 	// outages are the events in which a server cannot be used for a moment.
 	outages = []string{
@@ -21,8 +20,7 @@ var expectedFailures = expectations{
 	},
 	{"Attach lists the servers of a ring only once", []string{"ring-changes"}, []string{"Attach"}, []check{slowRecovery, moreConnections, moreGoroutines}},
 	{"Attach fails while one server of a ring is down", []string{"ring-server-down"}, []string{"Attach"}, []check{failedStart}},
-	{"a drop-in client does not retry its start as its plain client does", outages, dropIns, []check{failedStart}},
-	{"NewRueidis does not retry as rueidis does", outages, []string{"NewRueidis"}, []check{failedCall}},
+	{"Attach does not retry its start as its plain client does", outages, []string{"Attach"}, []check{failedStart}},
 	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure, slowRecovery}},
 	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
 	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},

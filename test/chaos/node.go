@@ -112,6 +112,9 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 			ReadBufferEachConn:  64 << 10,
 			WriteBufferEachConn: 64 << 10,
 			PipelineMultiplex:   1,
+			RetryDelay: func(attempts int, _ rueidis.Completed, _ error) time.Duration {
+				return time.Duration(3-attempts) * 5 * time.Millisecond // four attempts, so that a reader goes on to other keys
+			},
 		},
 	}
 	if config.StaleLimit > 0 {

@@ -110,16 +110,24 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 	if nested && inflight.InputsOf(ctx) != nil {
 		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // which records it
 	}
-	if at == 0 {
-		return r.doCacheSpecial(ctx, command, ttl)
-	}
-	if !nested {
+	if at != 0 && !nested {
 		if reply := r.hit(parts, at); reply != nil {
 			return rueidis.NewResult(reply.message, nil)
 		}
 	}
-	q := r.Query(ctx, -1)
-	return r.read(ctx, parts, at, ttl, &q)
+	return r.doCacheWithRetries(ctx, command, at, ttl)
+}
+
+// doCacheWithRetries is DoCache without the shortcut of hit. at is the index of the only key, or 0.
+// Each attempt starts over: it looks at L1 again, finds the key's current server, and takes a new token.
+func (r *Client) doCacheWithRetries(ctx context.Context, command rueidis.Cacheable, at int, ttl time.Duration) rueidis.RedisResult {
+	return r.retries().DoCache(ctx, command, func() rueidis.RedisResult {
+		if at == 0 {
+			return r.doCacheSpecial(ctx, command, ttl)
+		}
+		q := r.Query(ctx, -1)
+		return r.read(ctx, command.Commands(), at, ttl, &q)
+	})
 }
 
 // hit repeats the hit of lookup for the common case: the default bound, outside a loader. A Query would add a third to the time of a hit.
@@ -153,7 +161,7 @@ func (r *Client) read(ctx context.Context, parts []string, at int, ttl time.Dura
 		return rueidis.NewErrorResult(err)
 	}
 	var result [1]rueidis.RedisResult
-	r.flush(ctx, parts[0], &b, q, result[:])
+	r.flush(ctx, &b, q, result[:])
 	return result[0]
 }
 

@@ -3,7 +3,6 @@ package dropin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -31,13 +30,6 @@ type wanted struct {
 
 	result rueidis.RedisResult
 	shard  *localcache.Shard // of the server that replied: see servers.Server.ShardFor
-}
-
-// retry repeats a read after a network error, unless the user has disabled retries.
-func (r *Client) retry(ctx context.Context, do func() error) error {
-	return send.Retry(ctx, do, func(err error) bool {
-		return !r.config.DisableRetry && !errors.Is(err, rueidis.ErrClosing) && !send.Expired(ctx)
-	})
 }
 
 // build makes a command, anew for each attempt: rueidis reuses the memory of a command that was answered. The caller's command is never sent. It may be in use
@@ -79,16 +71,12 @@ func takeAnswers(results []rueidis.RedisResult, misses ...*Miss) []rueidis.Redis
 // send makes one round trip to s for some of the reads, and reports whether s has answered. After a redirection, the cluster's client repeats the round trip.
 func (r *Client) send(ctx context.Context, s *servers.Server, all []wanted, some []int) (direct bool) {
 	for attempt, redis := range []rueidis.Client{s.Send.Redis, r.Client} {
-		var results []rueidis.RedisResult
-		_ = r.retry(ctx, func() error {
-			commands := make(rueidis.Commands, 0, 2*len(some))
-			for _, i := range some {
-				w := &all[i]
-				commands = append(r.appendQuestions(r.appendQuestions(commands, w.miss), w.elements...), r.build(w.parts, w.at))
-			}
-			results = redis.DoMulti(ctx, commands...)
-			return unanswered(results)
-		})
+		commands := make(rueidis.Commands, 0, 2*len(some))
+		for _, i := range some {
+			w := &all[i]
+			commands = append(r.appendQuestions(r.appendQuestions(commands, w.miss), w.elements...), r.build(w.parts, w.at))
+		}
+		results := redis.DoMulti(ctx, commands...)
 		rest := results
 		for _, i := range some {
 			rest = takeAnswers(takeAnswers(rest, all[i].miss), all[i].elements...)
@@ -133,9 +121,12 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 	})
 }
 
-// fetch sends reads to Redis, sets their results and finishes them. operation names the span.
-func (r *Client) fetch(ctx context.Context, operation string, all []wanted) {
-	first := &all[0]
+// fetch sends reads to Redis, sets their results and finishes them.
+func (r *Client) fetch(ctx context.Context, all []wanted) {
+	first, operation := &all[0], "PIPELINE"
+	if len(all) == 1 {
+		operation = first.parts[0]
+	}
 	spanned, span := r.config.Servers.Telemetry.StartRedis(ctx, operation, r.config.Servers.Of("", first.parts[first.at]).Send.Name, len(all))
 	r.ask(spanned, all)
 	var failure error
@@ -190,13 +181,3 @@ func (r *Client) landMessage(m *Miss, message *rueidis.RedisMessage, err error, 
 
 // keepable reports whether a reply says something about its key. Other errors are about the command or the server.
 func keepable(err error) bool { return !reply.IsError(err) || reply.Is(err, reply.WrongType) }
-
-// unanswered returns an error that another attempt may not have: that of the network, or of a replica that refuses reads.
-func unanswered(results []rueidis.RedisResult) error {
-	for _, result := range results {
-		if err := result.Error(); err != nil && (result.NonRedisError() != nil || reply.IsFromReplica(err)) {
-			return err
-		}
-	}
-	return nil
-}

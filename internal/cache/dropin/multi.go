@@ -2,7 +2,7 @@ package dropin
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/retry"
 )
 
 // A batch collects the reads of one call that L1 did not answer.
@@ -37,9 +38,9 @@ func (r *Client) add(ctx context.Context, b *batch, w wanted, q *Query) error {
 }
 
 // flush answers the reads of a batch and empties it. The call's own flights end before it waits for others, so two calls never wait for each other.
-func (r *Client) flush(ctx context.Context, operation string, b *batch, q *Query, results []rueidis.RedisResult) {
+func (r *Client) flush(ctx context.Context, b *batch, q *Query, results []rueidis.RedisResult) {
 	if len(b.mine) > 0 {
-		r.fetch(ctx, operation, b.mine)
+		r.fetch(ctx, b.mine)
 	}
 	for _, w := range b.mine {
 		results[w.index] = w.result
@@ -62,8 +63,20 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 	if len(multi) == 0 {
 		return nil
 	}
+	results, hits := r.readAll(ctx, multi)
+	if hits == len(multi) {
+		return results
+	}
+	return r.retries().ContinueMultiCache(ctx, multi, results, func(some []rueidis.CacheableTTL) []rueidis.RedisResult {
+		again, _ := r.readAll(ctx, some)
+		return again
+	})
+}
+
+// readAll is one attempt of DoMultiCache. hits counts the commands with one key that L1 has answered.
+func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (results []rueidis.RedisResult, hits int) {
 	q := r.Query(ctx, -1)
-	results := make([]rueidis.RedisResult, len(multi))
+	results = make([]rueidis.RedisResult, len(multi))
 	if q.Inputs != nil {
 		defer r.record(&q, multi...).endWith(results...)
 	}
@@ -73,7 +86,7 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 		parts := multi[i].Cmd.Commands()
 		at := keyAt(parts)
 		if at == 0 {
-			r.flush(ctx, "PIPELINE", &b, &q, results)
+			r.flush(ctx, &b, &q, results)
 			results[i] = r.doCacheSpecial(ctx, multi[i].Cmd, multi[i].TTL)
 			continue
 		}
@@ -84,6 +97,7 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 		}
 		if reply != nil {
 			results[i] = rueidis.NewResult(reply.message, nil)
+			hits++
 			continue
 		}
 		if err == nil {
@@ -95,11 +109,11 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 			lists.Put(&b.keys, parts[at], true)
 		}
 	}
-	r.flush(ctx, "PIPELINE", &b, &q, results)
-	return results
+	r.flush(ctx, &b, &q, results)
+	return results, hits
 }
 
-// doCacheSpecial is DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
+// doCacheSpecial is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
 func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	parts := command.Commands()
 	each, keys := splitMany(parts)
@@ -107,7 +121,7 @@ func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, 
 	switch {
 	case len(keys) == 0:
 		r.counts.uncached.Add(1)
-		return r.Do(ctx, rueidis.Completed(command))
+		return r.doOnce(ctx, retry.Copy(r.B(), command))
 	case !r.oneSlot(keys):
 		return r.mgetAcrossSlots(ctx, each, keys, ttl)
 	}
@@ -173,20 +187,20 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*Miss,
 		return rueidis.NewErrorResult(err)
 	}
 	s := r.config.Servers.Of("", keys[0])
-	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, "PIPELINE", s.Send.Name, len(keys))
+	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, parts[0], s.Send.Name, 1)
 	if s.Shard.AsOf() < q.NotBefore {
 		ctx = conn.FromPrimary(ctx)
 	}
 	whole := []wanted{{parts: parts, at: 1, elements: misses}}
 	direct := r.send(ctx, s, whole, []int{0})
 	result := whole[0].result
-	span.End(unanswered([]rueidis.RedisResult{result}))
+	span.End(result.Error())
 	elements, err := result.ToArray()
 	if err != nil {
 		return result
 	}
 	if len(elements) != len(keys) {
-		return rueidis.NewErrorResult(errors.New("nearcache: MGET returned another number of values than it had keys"))
+		return rueidis.NewErrorResult(fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", retry.ErrFinal))
 	}
 	moment := r.stamp()
 	for i, m := range misses {
@@ -197,9 +211,9 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*Miss,
 
 // mgetAcrossSlots answers an MGET that a cluster would refuse, with one command for each key.
 func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl time.Duration) rueidis.RedisResult {
-	results := r.DoMultiCache(ctx, lists.Map(keys, func(key string) rueidis.CacheableTTL {
+	results, _ := r.readAll(ctx, lists.Map(keys, func(key string) rueidis.CacheableTTL {
 		return rueidis.CT(rueidis.Cacheable(r.B().Arbitrary(each[0]).Keys(key).Args(each[2:]...).ReadOnly()), ttl)
-	})...)
+	}))
 	values, hit := make([]rueidis.RedisMessage, len(keys)), true
 	for i, result := range results {
 		message, err := result.ToMessage()

@@ -1,14 +1,14 @@
 package dropin
 
 import (
-	"cmp"
 	"context"
-	"slices"
+	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/retry"
 )
 
 // writeThrough is a rueidis.Client that reports the Effects of its commands to L1.
@@ -24,40 +24,41 @@ func (w writeThrough) effectsOf(commands ...rueidis.Completed) (e Effects) {
 	return e
 }
 
-// Do sends one command. It repeats a read-only command if the connection broke, as every idle one does when a server restarts.
-func (w writeThrough) Do(ctx context.Context, command rueidis.Completed) (result rueidis.RedisResult) {
+func (w writeThrough) retries() retry.Policy {
+	return retry.Policy{Pool: w.cache.config.Servers, Client: w.Client, Disabled: w.cache.config.DisableRetry}
+}
+
+// Do sends one command.
+func (w writeThrough) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return w.retries().Do(ctx, command, w.doOnce)
+}
+
+func (w writeThrough) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	e := w.effectsOf(command)
 	if err := w.cache.before(ctx, &e); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
 	defer w.cache.After(&e)
-	if !command.IsReadOnly() {
-		return w.Client.Do(ctx, command)
-	}
-	// The command is not pinned, because other goroutines may be sending it. rueidis reuses its memory only after a reply.
-	_ = w.cache.retry(ctx, func() error {
-		result = w.Client.Do(ctx, command)
-		return result.NonRedisError()
-	})
-	return result
+	return w.Client.Do(ctx, command)
 }
 
 // DoMulti sends several.
 func (w writeThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	return w.retries().DoMulti(ctx, commands, w.doMultiOnce)
+}
+
+func (w writeThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := w.effectsOf(commands...)
 	if err := w.cache.before(ctx, &e); err != nil {
 		return conn.FailAll(err, len(commands))
 	}
 	defer w.cache.After(&e)
-	if !slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return !c.IsReadOnly() }) {
-		return w.againMulti(ctx, commands)
-	}
 	return w.Client.DoMulti(ctx, commands...)
 }
 
 // Receive passes messages to fn. A message synchronizes, since it may announce a write.
 func (w writeThrough) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	return w.Client.Receive(ctx, subscribe, w.synchronized(fn))
+	return w.retries().Receive(ctx, w.Client, subscribe, w.synchronized(fn))
 }
 
 func (w writeThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.PubSubMessage) {
@@ -70,32 +71,12 @@ func (w writeThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.
 	}
 }
 
-// againMulti sends read-only commands, and repeats those that a broken connection left without a reply.
-func (w writeThrough) againMulti(ctx context.Context, commands []rueidis.Completed) (results []rueidis.RedisResult) {
-	var failed []int
-	_ = w.cache.retry(ctx, func() (failure error) {
-		if results == nil {
-			results = w.Client.DoMulti(ctx, commands...)
-		} else {
-			for n, result := range w.Client.DoMulti(ctx, lists.Pick(commands, failed)...) {
-				results[failed[n]] = result
-			}
-		}
-		failed = nil
-		for i, result := range results {
-			if err := result.NonRedisError(); err != nil {
-				failed, failure = append(failed, i), cmp.Or(failure, err)
-			}
-		}
-		return failure
-	})
-	return results
-}
-
 // DoStream sends a command whose reply goes to a writer.
 func (w writeThrough) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
 	e := w.effectsOf(command)
-	_ = w.cache.before(ctx, &e) // a stream cannot be made of an error
+	if err := w.cache.before(ctx, &e); err != nil {
+		return w.retries().FailedStream(err)
+	}
 	defer w.cache.After(&e)
 	return w.Client.DoStream(ctx, command)
 }
@@ -103,7 +84,9 @@ func (w writeThrough) DoStream(ctx context.Context, command rueidis.Completed) r
 // DoMultiStream sends several commands whose replies go to writers.
 func (w writeThrough) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
 	e := w.effectsOf(commands...)
-	_ = w.cache.before(ctx, &e) // as in DoStream
+	if err := w.cache.before(ctx, &e); err != nil {
+		return w.retries().FailedStream(err)
+	}
 	defer w.cache.After(&e)
 	return w.Client.DoMultiStream(ctx, commands...)
 }
@@ -125,9 +108,29 @@ func (w writeThrough) Dedicate() (rueidis.DedicatedClient, func()) {
 func (w writeThrough) Nodes() map[string]rueidis.Client {
 	nodes := w.Client.Nodes()
 	for address, node := range nodes {
-		nodes[address] = writeThrough{Client: node, cache: w.cache}
+		nodes[address] = nodeClient{writeThrough{Client: node, cache: w.cache}}
 	}
 	return nodes
+}
+
+// A nodeClient is the client of one server. L1 does not answer its reads.
+type nodeClient struct{ writeThrough }
+
+func (n nodeClient) DoCache(ctx context.Context, command rueidis.Cacheable, _ time.Duration) rueidis.RedisResult {
+	return n.Do(ctx, retry.Copy(n.B(), command))
+}
+
+func (n nodeClient) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
+	return n.DoMulti(ctx, lists.Map(multi, func(c rueidis.CacheableTTL) rueidis.Completed { return retry.Copy(n.B(), c.Cmd) })...)
+}
+
+// Close closes the drop-in client if this is its only server, as in rueidis.
+func (n nodeClient) Close() {
+	if n.Client == n.cache.Client {
+		n.cache.Close()
+	} else {
+		n.Client.Close()
+	}
 }
 
 // dedicatedWriteThrough is writeThrough for a connection on which there may be transactions: what they write is written when EXEC is answered.
@@ -138,7 +141,17 @@ type dedicatedWriteThrough struct {
 	transaction Transaction
 }
 
+func (d *dedicatedWriteThrough) retries() retry.Policy {
+	p := d.through.retries()
+	p.Dedicated = true
+	return p
+}
+
 func (d *dedicatedWriteThrough) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return d.retries().Do(ctx, command, d.doOnce)
+}
+
+func (d *dedicatedWriteThrough) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	e := d.effectsOf(command)
 	if err := d.through.cache.before(ctx, &e); err != nil {
 		return rueidis.NewErrorResult(err)
@@ -148,6 +161,10 @@ func (d *dedicatedWriteThrough) Do(ctx context.Context, command rueidis.Complete
 }
 
 func (d *dedicatedWriteThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	return d.retries().DoMulti(ctx, commands, d.doMultiOnce)
+}
+
+func (d *dedicatedWriteThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := d.effectsOf(commands...)
 	if err := d.through.cache.before(ctx, &e); err != nil {
 		return conn.FailAll(err, len(commands))
@@ -157,7 +174,7 @@ func (d *dedicatedWriteThrough) DoMulti(ctx context.Context, commands ...rueidis
 }
 
 func (d *dedicatedWriteThrough) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	return d.DedicatedClient.Receive(ctx, subscribe, d.through.synchronized(fn))
+	return d.retries().Receive(ctx, d.DedicatedClient, subscribe, d.through.synchronized(fn))
 }
 
 func (d *dedicatedWriteThrough) SetPubSubHooks(hooks rueidis.PubSubHooks) <-chan error {

@@ -19,6 +19,9 @@ type breaking struct {
 	sent []string
 }
 
+func (*breaking) B() (builder rueidis.Builder) { return builder }
+func (*breaking) Mode() rueidis.ClientMode     { return rueidis.ClientModeStandalone }
+
 func (b *breaking) DoMulti(_ context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	results := make([]rueidis.RedisResult, len(commands))
 	whole := len(b.sent) > 0

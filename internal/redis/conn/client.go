@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -45,7 +46,7 @@ func (c *Client) Replace(redis rueidis.Client) {
 func (gen *generation) checkSlots(commands ...rueidis.Completed) error {
 	const noSlot = 1 << 15
 	if gen.cluster && slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.Slot() >= noSlot }) {
-		return &DialError{errors.New("the command was built before the cluster was known: build it anew")}
+		return &DialError{fmt.Errorf("%.0wthe command was built before the cluster was known: build it anew", rueidis.ErrNoSlot)}
 	}
 	return nil
 }

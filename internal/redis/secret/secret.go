@@ -77,13 +77,13 @@ func (e *redacted) As(target any) bool {
 	}
 	found := reflect.ValueOf(target).Elem()
 	if reply, ok := reflect.TypeAssert[*rueidis.RedisError](found); ok && !reply.IsNil() {
-		found.Set(reflect.ValueOf(errorReply(e.hide(reply.Error()))))
+		found.Set(reflect.ValueOf(ErrorReply(e.hide(reply.Error()))))
 	}
 	return true
 }
 
-// errorReply returns an error reply with a text. rueidis has no constructor for one, but decodes it from its cache format.
-func errorReply(text string) *rueidis.RedisError {
+// ErrorReply returns an error reply with a text. rueidis has no constructor for one, but decodes it from its cache format.
+func ErrorReply(text string) *rueidis.RedisError {
 	const ttlBytes = 7
 	encoded := binary.BigEndian.AppendUint64(append(make([]byte, ttlBytes), '-'), uint64(len(text)))
 	var message rueidis.RedisMessage

@@ -99,7 +99,7 @@ func TestRedactedErrorKeepsItsType(t *testing.T) {
 	if found, _ := errors.AsType[*net.OpError](k.Redact(fmt.Errorf("connect: %w", dial))); found != dial {
 		t.Errorf("the network error is %v", found)
 	}
-	err := k.Redact(fmt.Errorf("SET: %w", errorReply("NOSCRIPT redis")))
+	err := k.Redact(fmt.Errorf("SET: %w", ErrorReply("NOSCRIPT redis")))
 	if found, ok := errors.AsType[*rueidis.RedisError](err); !ok || found.Error() != "NOSCRIPT ***" || !found.IsNoScript() {
 		t.Errorf("the reply is %v", found)
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
 
+// ErrNotReached fails the commands between OpenLater and the first connection.
+var ErrNotReached = errors.New("nearcache: Redis has not been available yet")
+
 // OpenLater implements Options.StartWithoutRedis after Open has failed. It looks for Redis in the background.
 // Until then no key has an owner, so reads go to the loader and L1 keeps nothing.
 func (p *Pool) OpenLater(ctx context.Context, cause error) error {
@@ -30,7 +33,7 @@ func (p *Pool) OpenLater(ctx context.Context, cause error) error {
 	option := p.serverOption(p.Redis.InitAddress[0])
 	option.DialFn = nil
 	option.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
-		return nil, &conn.DialError{Cause: fmt.Errorf("nearcache: Redis has not been available yet: %w", p.unowned.Tracking.Status().LastError)}
+		return nil, &conn.DialError{Cause: fmt.Errorf("%w: %w", ErrNotReached, p.unowned.Tracking.Status().LastError)}
 	}
 	_ = p.unowned.Tracking.fail(cause)
 	placeholder, _ := rueidis.NewClient(option) // it returns a client despite the dial error

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"testing"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -22,6 +23,14 @@ func Texts(t testing.TB, result rueidis.RedisResult) []string {
 		}
 	}
 	return all
+}
+
+// FewRetries is a RetryDelay for a test in which the drop-in client must fail.
+func FewRetries(attempts int, _ rueidis.Completed, _ error) time.Duration {
+	if attempts > 3 {
+		return -1
+	}
+	return time.Millisecond
 }
 
 // Wrapped is a node with its rueidis.Client.

@@ -28,6 +28,7 @@ type Server struct {
 	changes     int
 	expired     int
 	full        bool
+	loading     bool
 	closed      bool
 }
 
@@ -62,6 +63,13 @@ func (s *Server) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
+}
+
+// SetLoading makes the server behave as one that reads its data after a restart: it accepts connections, and answers other commands with LOADING.
+func (s *Server) SetLoading(loading bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.loading = loading
 }
 
 // Disable makes commands such as "ROLE" or "CLIENT TRACKING" unknown, as managed services do. It replaces the previous list.

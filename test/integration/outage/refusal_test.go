@@ -173,7 +173,7 @@ func TestRefusedConnections(t *testing.T) {
 			t.Parallel()
 			server := redistest.Start(t, redistest.Config{Password: "old"})
 			options := OptionsAt(server.Addr()) // L1 keeps a result that Redis did not store for MaxStaleness
-			options.Redis.Password = "old"
+			options.Redis.Password, options.Redis.RetryDelay = "old", FewRetries
 			options.RemoteTimeout = time.Second
 			client := Open(t, options)
 			load, loads := counting()

@@ -248,7 +248,10 @@ func TestClusterSlotsOnTheMove(t *testing.T) {
 // again, the deletions that were made meanwhile arrive.
 func TestClusterSlotsWithoutOwner(t *testing.T) {
 	t.Parallel()
-	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, Impatient)
+	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, func(options *nearcache.Options) {
+		Impatient(options)
+		options.Redis.RetryDelay = FewRetries
+	})
 	redis, err := n.Client.Rueidis()
 	Check(t, err)
 	owned, owner := "owned", n.OwnerOf(t, "owned")

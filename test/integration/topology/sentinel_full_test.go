@@ -163,6 +163,7 @@ func TestSentinelsAwayDuringAFailover(t *testing.T) {
 	n := &sentinelNode{Sentinel: redistest.StartSentinel(t, redistest.SentinelConfig{})}
 	options := sentinelOptions(n.Sentinel)
 	options.RemoteTimeout = 2 * time.Second // after which each of five reads fails
+	options.Redis.RetryDelay = FewRetries
 	n.client = Open(t, options)
 	n.cache = StringCache(t, n.client, nil)
 	wrapped, err := n.client.Rueidis()

@@ -1,0 +1,91 @@
+package retry
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A savedCommand can be sent again. rueidis recycles the arguments of a command after any reply, also after an error reply.
+// Pinning would prevent that, but would write to a command that other goroutines may be sending.
+type savedCommand struct {
+	rueidis.Completed // for its flags and its slot
+	parts             []string
+}
+
+func save(command rueidis.Completed) savedCommand {
+	return savedCommand{command, slices.Clone(command.Commands())}
+}
+
+// saveAll is save with one allocation for all arguments.
+func saveAll(commands []rueidis.Completed) []savedCommand {
+	size := 0
+	for i := range commands {
+		size += len(commands[i].Commands())
+	}
+	all, saved := make([]string, 0, size), make([]savedCommand, len(commands))
+	for i, command := range commands {
+		from := len(all)
+		all = append(all, command.Commands()...)
+		saved[i] = savedCommand{command, all[from:]}
+	}
+	return saved
+}
+
+// saveRead is save for a cached read. Its command is never sent, so the arguments stay.
+func saveRead(command rueidis.Cacheable) savedCommand {
+	return savedCommand{rueidis.Completed(command).ToRetryable(), command.Commands()}
+}
+
+// Copy returns a command to send in place of a cached read.
+func Copy(b rueidis.Builder, command rueidis.Cacheable) rueidis.Completed {
+	return saveRead(command).build(b)
+}
+
+func (s savedCommand) is(name string) bool {
+	return len(s.parts) == 1 && strings.EqualFold(s.parts[0], name)
+}
+
+// build returns a copy with the same flags and slot. For a subscription it returns the original, because rueidis builds none from arguments.
+func (s savedCommand) build(b rueidis.Builder) (command rueidis.Completed) {
+	switch {
+	case s.NoReply():
+		return s.Completed
+	case s.IsBlock():
+		command = b.Arbitrary(s.parts...).Blocking()
+	case s.IsReadOnly():
+		command = b.Arbitrary(s.parts...).ReadOnly()
+	default:
+		command = b.Arbitrary(s.parts...).Build()
+	}
+	if s.IsRetryable() {
+		command = command.ToRetryable()
+	}
+	if s.IsPipe() {
+		command = command.ToPipe()
+	}
+	if s.IsUnblockOnCancel() {
+		command = command.UnblockOnCancel()
+	}
+	if s.Slot() >= tracking.Slots { // outside a cluster, or without a key
+		return command
+	}
+	return command.SetSlot(s.keyOfSlot())
+}
+
+// keyOfSlot returns a key in the command's slot. That is one of its arguments, unless the caller has used SetSlot.
+func (s savedCommand) keyOfSlot() string {
+	inSlot := func(key string) bool { return tracking.Slot(key) == int(s.Slot()) }
+	if i := slices.IndexFunc(s.parts, inSlot); i >= 0 {
+		return s.parts[i]
+	}
+	n := 0
+	for !inSlot(strconv.Itoa(n)) { // the first 110,000 numbers cover all slots
+		n++
+	}
+	return strconv.Itoa(n)
+}
