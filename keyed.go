@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 )
 
-// Keyed is a view of a cache with typed keys. A key is an integer, a string type, a type with MarshalText and UnmarshalText such as
+// Keyed is a view of a cache with typed keys. A key is an integer, a bool, a string type, a type with MarshalText and UnmarshalText such as
 // a UUID, or a struct of these, such as a tenant and an ID:
 //
 //	type OrderID struct {
@@ -24,7 +24,7 @@ import (
 //	orders, err := nearcache.NewKeyed[OrderID](cache)
 //	order, err := orders.Get(ctx, OrderID{"acme", 42}) // the key "order:acme:42" in Redis
 //
-// A key is encoded as most programs would by hand: a number in decimal, a string unchanged, and the fields of a struct joined by colons.
+// A key is encoded as most programs would by hand: a number in decimal, a bool as true or false, a string unchanged, and the fields of a struct joined by colons.
 // Within a field, a colon becomes %3A and a percent sign %25, so that no two keys collide. A struct that embeds a type with MarshalText
 // beside other fields is also encoded field by field, unless it declares its own MarshalText.
 //

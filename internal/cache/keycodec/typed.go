@@ -66,7 +66,7 @@ func CheckType(t reflect.Type, structs bool) error {
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer || kind == reflect.Interface:
 		return errors.New("it names a place in memory and not an item: use what it points to")
-	case isText(t), kind == reflect.String, kind >= reflect.Int && kind <= reflect.Uint64:
+	case isText(t), kind == reflect.String, kind == reflect.Bool, kind >= reflect.Int && kind <= reflect.Uint64:
 		return nil
 	case kind == reflect.Struct && (structs || dropsFields(t)):
 		for field := range t.Fields() {
@@ -81,7 +81,7 @@ func CheckType(t reflect.Type, structs bool) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%v is no integer, no string, no struct of these, and lacks MarshalText or UnmarshalText", t)
+	return fmt.Errorf("%v is no integer, no string, no bool, no struct of these, and lacks MarshalText or UnmarshalText", t)
 }
 
 // formatPart and parsePart are for types that CheckType has let pass.
@@ -92,6 +92,8 @@ func formatPart(v reflect.Value) (string, error) {
 		return string(text), err
 	case v.Kind() == reflect.String:
 		return v.String(), nil
+	case v.Kind() == reflect.Bool:
+		return strconv.FormatBool(v.Bool()), nil
 	case v.Kind() == reflect.Struct:
 		return formatFields(v)
 	case v.CanInt():
@@ -136,6 +138,10 @@ func parsePart(v reflect.Value, text string) error {
 	case v.Kind() == reflect.String:
 		v.SetString(text)
 		return nil
+	case v.Kind() == reflect.Bool:
+		b, err := strconv.ParseBool(text)
+		v.SetBool(b)
+		return err
 	case v.Kind() == reflect.Struct:
 		return parseFields(v, text)
 	case v.CanInt():

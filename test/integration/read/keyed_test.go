@@ -43,6 +43,11 @@ func TestTextsOfKeys(t *testing.T) {
 	wantText(t, orderID{"", 0}, ":0")
 	wantText(t, orderID{"a:b%3A c+d/é", -1}, "a%3Ab%253A c+d/é:-1")
 	wantText(t, mixed{netip.MustParseAddr("::1"), "k", 7}, "%3A%3A1:k:7")
+	type view struct {
+		Page          string
+		Admin, Mobile bool
+	}
+	wantText(t, view{"home", true, false}, "home:true:false")
 }
 
 func wantText[K comparable](t *testing.T, key K, want string) {
