@@ -15,26 +15,23 @@ const Header = "Nearcache-Token"
 // Middleware fences before a request that carries a token, in the cookie or in [Header]. It adds both to the response of a request
 // that wrote, or that Options.MayWrite selects. Put it outside all middleware that reads or writes Redis, such as a session manager.
 //
-// A handler may write to Redis after it has begun its response: the header waits until the handler returns, flushes, hijacks the
-// connection, or has written more than 4 KiB. A later write gets no token. A streaming handler sends [Guard.Token] in its own messages.
+// A handler may write to Redis until its response ends. The header waits until the handler returns, flushes, or has written more than
+// 4 KiB. The package comment describes longer responses. A handler that hijacks the connection sends [Guard.Token] in its own messages.
 func (g *Guard) Middleware(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := g.Begin(r.Context(), g.tokenOf(r))
+		received := g.tokenOf(r)
+		ctx, err := g.Begin(r.Context(), received)
 		if err != nil && g.options.OnFenceError != nil && !g.options.OnFenceError(w, r, err) {
 			return
 		}
 		if g.options.MayWrite(r) {
 			wrote.Note(ctx)
 		}
-		response := &response{ResponseWriter: w, guard: g, ctx: ctx}
+		request := request{outer: r, inner: r.WithContext(ctx)}
+		defer request.removeUploads(r.MultipartForm)
+		response := &response{ResponseWriter: w, guard: g, ctx: ctx, request: request, renews: received == g.long.text}
 		defer response.finish() // also after a panic, which an outer handler may answer
-		inner := r.WithContext(ctx)
-		defer func() {
-			if inner.MultipartForm != nil && inner.MultipartForm != r.MultipartForm {
-				_ = inner.MultipartForm.RemoveAll() // net/http does so only for its own request
-			}
-		}()
-		next.ServeHTTP(response, inner)
+		next.ServeHTTP(response, request.inner)
 	})
 }
 
@@ -48,9 +45,9 @@ func (g *Guard) tokenOf(r *http.Request) string {
 	return ""
 }
 
-func (g *Guard) addToken(header http.Header) {
-	header.Set(Header, g.token)
-	header.Add("Set-Cookie", g.cookie)
+func (t token) addTo(header http.Header) {
+	header.Set(Header, t.text)
+	header.Add("Set-Cookie", t.cookie)
 }
 
 func hasUnsafeMethod(r *http.Request) bool {
@@ -61,12 +58,11 @@ func hasUnsafeMethod(r *http.Request) bool {
 	return true
 }
 
-func completeCookie(cookie http.Cookie, token string, lifetime time.Duration) http.Cookie {
+func completeCookie(cookie http.Cookie) http.Cookie {
 	if reflect.ValueOf(cookie).IsZero() {
 		cookie.HttpOnly, cookie.SameSite = true, http.SameSiteLaxMode
 	}
 	cookie.Name, cookie.Path = cmp.Or(cookie.Name, "nearcache_wrote"), cmp.Or(cookie.Path, "/")
-	// Some cookie jars count Max-Age from the start of the current second. Expires would compare the clocks of two machines.
-	cookie.Value, cookie.MaxAge, cookie.Expires = token, roundUp(lifetime, time.Second)+1, time.Time{}
+	cookie.Value, cookie.Expires = "", time.Time{} // Expires would compare the clocks of two machines
 	return cookie
 }

@@ -7,37 +7,47 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
+	"strconv"
+	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
 // maxHeld is the longest body that a response holds back. net/http buffers about as much, so the user waits no longer.
 const maxHeld = 4 << 10
 
-// A response holds back the start of a response until it is known whether the header needs a token.
+// A response holds back the start of a response until it is known which token the header needs.
 type response struct {
 	http.ResponseWriter
-	guard *Guard
-	ctx   context.Context
+	guard   *Guard
+	ctx     context.Context
+	request request
+	renews  bool // the request has a long token, which a short one must not replace: its response may still run
 
-	begun    bool // the handler has called WriteHeader or Write
-	status   int  // 0 if it began with Write
+	begun    bool        // the handler has called WriteHeader or Write before the release
+	header   http.Header // as it was then
+	status   int         // 0 if it began with Write
 	body     []byte
-	released bool // nothing is held, and all calls pass through
+	left     int64 // the bytes until Content-Length, or -1 without one
+	released bool  // nothing is held, and all calls pass through
 	hasToken bool
 
-	// late takes changes of the header after the response has begun. As in net/http, they count only as trailers.
-	late http.Header
+	covered time.Time // the token covers the writes before this time
+	ended   bool      // the user has the whole response, or is about to get it
 }
 
-func (r *response) Header() http.Header {
-	if r.late == nil && r.begun && !r.released {
-		r.late = r.ResponseWriter.Header().Clone()
+// begin fixes the header. As in net/http, later changes count only as trailers.
+func (r *response) begin(status int) {
+	r.begun, r.status, r.header, r.left = true, status, r.Header().Clone(), contentLength(r.Header())
+}
+
+func contentLength(header http.Header) int64 {
+	if length, err := strconv.ParseInt(header.Get("Content-Length"), 10, 64); err == nil {
+		return length
 	}
-	if r.late != nil {
-		return r.late
-	}
-	return r.ResponseWriter.Header()
+	return -1
 }
 
 func (r *response) WriteHeader(status int) {
@@ -45,63 +55,135 @@ func (r *response) WriteHeader(status int) {
 	case r.released:
 		r.ResponseWriter.WriteHeader(status)
 	case r.begun: // net/http ignores a second status too
-	case status < http.StatusOK && status != http.StatusSwitchingProtocols: // informational: the final header follows
+	case status < http.StatusOK && status != http.StatusSwitchingProtocols || status > 999: // informational, or invalid
 		r.ResponseWriter.WriteHeader(status)
 	default:
-		r.begun, r.status = true, status
-		if status == http.StatusSwitchingProtocols || wrote.Any(r.ctx) {
-			_ = r.release() // there is no body to fail
+		if r.begin(status); status == http.StatusSwitchingProtocols {
+			_ = r.release(true) // there is no body to fail
 		}
 	}
 }
 
 func (r *response) Write(p []byte) (int, error) {
-	if !r.released && !wrote.Any(r.ctx) && len(r.body)+len(p) <= maxHeld {
-		if len(p) > 0 && (r.status == http.StatusNoContent || r.status == http.StatusNotModified) {
-			return 0, http.ErrBodyNotAllowed
-		}
-		r.begun, r.body = true, append(r.body, p...)
+	if !r.begun && !r.released && len(p) <= maxHeld {
+		r.begin(0)
+	}
+	size := int64(len(p))
+	if !r.released && size > 0 && r.forbidsBody() {
+		return 0, http.ErrBodyNotAllowed
+	}
+	if !r.released && len(r.body)+len(p) <= maxHeld && (r.left < 0 || size <= r.left) {
+		r.count(size)
+		r.body = append(r.body, p...)
 		return len(p), nil
 	}
-	if err := r.release(); err != nil {
+	if err := r.release(false); err != nil {
 		return 0, err
+	}
+	if r.count(size); r.left == 0 {
+		r.end()
 	}
 	return r.ResponseWriter.Write(p)
 }
 
-// release passes on what is held, with the token if the request has written.
-func (r *response) release() error {
+func (r *response) count(bytes int64) {
+	if r.left > 0 {
+		r.left = max(r.left-bytes, 0)
+	}
+}
+
+func (r *response) forbidsBody() bool {
+	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
+}
+
+// release passes on what is held, with a token if the request has written. last says that the response ends with that.
+func (r *response) release(last bool) (err error) {
 	if r.released {
 		return nil
 	}
-	r.released = true
-	r.offerToken()
+	if r.released = true; !r.begun {
+		r.left = contentLength(r.Header())
+	}
+	r.ended = last || r.left == 0 || r.forbidsBody() || r.request.inner.Method == http.MethodHead
+	r.request.copyBack() // an outer ResponseWriter may look at it
+	if !r.begun {
+		r.offerToken(r.ended, r.Header())
+		return nil
+	}
+	// The handler may hold the header's map, so its later changes are taken out of that map for a moment.
+	header := r.Header()
+	late := changes(r.header, header)
+	clear(header)
+	maps.Copy(header, r.header)
+	if _, replaces := late["Set-Cookie"]; replaces {
+		r.offerToken(r.ended, header, late) // an outer ResponseWriter may read the header only after finish
+	} else {
+		r.offerToken(r.ended, header)
+	}
 	if r.status != 0 {
 		r.ResponseWriter.WriteHeader(r.status)
 	}
-	if !r.begun || r.status != 0 && len(r.body) == 0 {
-		return nil
+	if len(r.body) > 0 || r.status == 0 {
+		_, err = r.ResponseWriter.Write(r.body)
 	}
-	_, err := r.ResponseWriter.Write(r.body)
-	r.body = nil
+	for name, values := range late {
+		if header[name] = values; values == nil {
+			delete(header, name)
+		}
+	}
+	r.header, r.body = nil, nil
 	return err
 }
 
-func (r *response) offerToken() {
+// changes returns the fields in which after differs from before. A deleted field is nil.
+func changes(before, after http.Header) http.Header {
+	changed := http.Header{}
+	for _, header := range [...]http.Header{before, after} {
+		for name := range header {
+			if !slices.Equal(before[name], after[name]) {
+				changed[name] = after[name]
+			}
+		}
+	}
+	return changed
+}
+
+// offerToken adds a token to the headers if the request has written. last says that no write can follow before the response ends.
+func (r *response) offerToken(last bool, headers ...http.Header) {
 	if r.hasToken || !wrote.Any(r.ctx) {
 		return
 	}
 	r.hasToken = true
-	r.guard.addToken(r.ResponseWriter.Header())
-	if r.late != nil {
-		r.guard.addToken(r.late) // an outer ResponseWriter may read the header only after finish
+	token := r.guard.short
+	if !last || r.renews {
+		token, r.covered = r.guard.long, time.Now().Add(streamTime)
+	}
+	for _, header := range headers {
+		token.addTo(header)
+	}
+}
+
+// end runs before the user can know that the response is complete.
+func (r *response) end() {
+	if !r.ended {
+		r.awaitBound()
+		r.ended = true
+	}
+}
+
+// awaitBound waits until the staleness bound covers the request's writes, unless a token does.
+func (r *response) awaitBound() {
+	if wrote.Any(r.ctx) && !time.Now().Before(r.covered) {
+		_ = r.FlushError()                                          // only the end has to wait
+		_ = background.Pause(r.ctx, r.guard.bound+time.Millisecond) // unless the user leaves
 	}
 }
 
 // finish runs when the handler has returned.
 func (r *response) finish() {
-	_ = r.release() // net/http has no one to tell either
-	maps.Copy(r.ResponseWriter.Header(), r.late)
+	_ = r.release(true) // net/http has no one to tell either
+	r.request.copyBack()
+	r.end()
 }
 
 // Unwrap lets http.ResponseController set deadlines.
@@ -109,7 +191,7 @@ func (r *response) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // FlushError is what http.ResponseController calls.
 func (r *response) FlushError() error {
-	if err := r.release(); err != nil {
+	if err := r.release(false); err != nil {
 		return err
 	}
 	return http.NewResponseController(r.ResponseWriter).Flush()
@@ -121,11 +203,21 @@ func (r *response) Flush() { _ = r.FlushError() }
 // Hijack implements http.Hijacker. The token is in the header by then, for a handler that writes the header itself.
 func (r *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if !r.begun {
-		r.offerToken() // no release: HTTP/2 refuses to hijack, and the handler then responds as usual
-	} else if err := r.release(); err != nil {
+		r.offerToken(false, r.Header()) // no release: HTTP/2 refuses to hijack, and the handler then responds as usual
+	} else if err := r.release(false); err != nil {
 		return nil, nil, err
 	}
-	return http.NewResponseController(r.ResponseWriter).Hijack()
+	conn, buffered, err := http.NewResponseController(r.ResponseWriter).Hijack()
+	r.ended = r.ended || err == nil
+	return conn, buffered, err
+}
+
+// Push implements http.Pusher.
+func (r *response) Push(target string, options *http.PushOptions) error {
+	if pusher, ok := r.ResponseWriter.(http.Pusher); ok {
+		return pusher.Push(target, options)
+	}
+	return http.ErrNotSupported
 }
 
 // ReadFrom implements io.ReaderFrom, so that net/http still sends large files with sendfile.
@@ -134,7 +226,12 @@ func (r *response) ReadFrom(source io.Reader) (int64, error) {
 	if err != nil || start <= maxHeld {
 		return start, err
 	}
+	if r.left > 0 && !r.ended { // the copy may complete the response
+		r.awaitBound()
+	}
 	rest, err := io.Copy(r.ResponseWriter, source)
+	r.count(rest)
+	r.ended = r.ended || r.left == 0
 	return start + rest, err
 }
 

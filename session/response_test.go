@@ -27,8 +27,9 @@ func hasToken(response *http.Response) bool {
 }
 
 // guardAndWrite returns a Guard, and a function that writes through its client.
+// The bound is short, because the end of some responses waits for it.
 func guardAndWrite(t *testing.T) (*session.Guard, func(context.Context)) {
-	client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{Prefix}, MaxStaleness: Lenient, RemoteTimeout: Slow})
+	client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{Prefix}, MaxStaleness: Bound, RemoteTimeout: Slow})
 	cache := StringCache(t, client, nil)
 	return newGuard(t, session.Options{}, client), func(ctx context.Context) {
 		if err := cache.Set(ctx, "k", "v"); err != nil {
@@ -96,6 +97,21 @@ func TestTheMiddlewareAddsTheTokenAndChangesNothingElse(t *testing.T) {
 			say(w, "<html>")
 			http.Error(w, "failed", http.StatusInternalServerError)
 		}},
+		"kept-header": {respond: func(w http.ResponseWriter, _ *http.Request) {
+			header := w.Header()
+			header.Set("Cache-Control", "no-store")
+			header.Set("Vary", "Cookie")
+			header.Set("Trailer", "Sum")
+			w.WriteHeader(http.StatusOK)
+			header["Cache-Control"][0] = "public"
+			header.Del("Vary")
+			header.Set("Set-Cookie", "id=7")
+			header.Set("Sum", "7")
+		}},
+		"pusher": {respond: func(w http.ResponseWriter, r *http.Request) {
+			_, pushes := w.(http.Pusher)
+			say(w, fmt.Sprint(pushes || r.ProtoMajor == 1))
+		}},
 		"trailers": {respond: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Trailer", "Sum")
 			say(w, "body")
@@ -161,7 +177,7 @@ func TestAFlushReachesTheUserWhileTheHandlerRuns(t *testing.T) {
 	Check(t, err)
 	defer response.Body.Close()
 	close(received)
-	if token, err := io.ReadAll(response.Body); string(token) != "10000" {
+	if token, err := io.ReadAll(response.Body); string(token) != "300" {
 		t.Errorf("the stream has the token %q (%v)", token, err)
 	}
 }

@@ -15,6 +15,9 @@
 // token is present. So no clocks are compared, and a forged, expired or oversized token costs one fence. Concurrent fences share
 // their round trips.
 //
+// A response may go on for long after its header, and so may its handler's writes. The token of such a response lasts a minute longer.
+// If that is not enough, or if the header has left without a token, the end of a response that wrote waits for MaxStaleness instead.
+//
 // # Limits
 //
 // A Guard orders a request after the requests whose responses the user has received. It does not serialize concurrent requests: those
@@ -45,7 +48,7 @@ type Options struct {
 	Cookie http.Cookie
 
 	// MayWrite reports whether a request gets a token even if no write was seen. The Guard cannot see a write that uses another context
-	// than the request's, that another service makes, that a script makes to an undeclared key, or that follows the response's header.
+	// than the request's, that another service makes, or that a script makes to an undeclared key.
 	// Default: true for all methods except GET, HEAD, OPTIONS and TRACE. Set it for an API that also reads with POST. It runs on the
 	// request's goroutine, before the handler.
 	MayWrite func(*http.Request) bool
@@ -59,9 +62,19 @@ type Options struct {
 // any goroutine.
 type Guard struct {
 	options Options
-	token   string
-	cookie  string // the value of Set-Cookie
+	bound   time.Duration // the longest MaxStaleness of the clients
+	short   token         // for a response that has ended
+	long    token         // for one that goes on after its header
 }
+
+// A token is how long the user's requests fence.
+type token struct {
+	text   string
+	cookie string // the value of Set-Cookie
+}
+
+// streamTime is how long after its header a response may end without a wait.
+const streamTime = time.Minute
 
 // New returns a Guard, or an error that names the invalid option.
 func New(options Options) (*Guard, error) {
@@ -69,23 +82,28 @@ func New(options Options) (*Guard, error) {
 		return nil, errors.New("session: Options.Clients is empty or has a nil element: list the clients that requests read from")
 	}
 	options.Clients = slices.Clone(options.Clients)
-	var lifetime time.Duration
+	var bound time.Duration
 	for i, client := range options.Clients {
-		bound := client.MaxStaleness()
-		if bound == 0 {
+		if client.MaxStaleness() == 0 {
 			return nil, fmt.Errorf("session: Options.Clients[%d] cannot fence: %w: leave it out, or open it with Options.Redis", i, nearcache.ErrNoRedis)
 		}
-		lifetime = max(lifetime, bound)
+		bound = max(bound, client.MaxStaleness())
 	}
 	if options.MayWrite == nil {
 		options.MayWrite = hasUnsafeMethod
 	}
-	token := strconv.Itoa(roundUp(lifetime, time.Millisecond))
-	options.Cookie = completeCookie(options.Cookie, token, lifetime)
+	options.Cookie = completeCookie(options.Cookie)
 	if err := options.Cookie.Valid(); err != nil {
 		return nil, fmt.Errorf("session: Options.Cookie: %w", err)
 	}
-	return &Guard{options: options, token: token, cookie: options.Cookie.String()}, nil
+	return &Guard{options: options, bound: bound, short: newToken(options.Cookie, bound), long: newToken(options.Cookie, bound+streamTime)}, nil
+}
+
+func newToken(cookie http.Cookie, lifetime time.Duration) token {
+	text := strconv.Itoa(roundUp(lifetime, time.Millisecond))
+	// Some cookie jars count Max-Age from the start of the current second.
+	cookie.Value, cookie.MaxAge = text, roundUp(lifetime, time.Second)+1
+	return token{text, cookie.String()}
 }
 
 // roundUp returns d in whole units.
@@ -123,7 +141,7 @@ func fence(ctx context.Context, client *nearcache.Client) error {
 // has received.
 func (g *Guard) Token(ctx context.Context) string {
 	if wrote.Any(ctx) {
-		return g.token
+		return g.short.text
 	}
 	return ""
 }
