@@ -96,7 +96,7 @@ func openTagged[V any](client *Client, config Config[V], tagsOf func(key string)
 	t := &Tagged[V]{items: new(Cache[V]), index: index}
 	role := tagRole{items: t}
 	if n.Bus == nil {
-		index.Redis, role.registry = n.Remote, index
+		index.Redis, index.Inputs, role.registry = n.Remote, &n.Inputs, index
 	}
 	var err error
 	if t.generations, err = openGenerations(client, index); err != nil {

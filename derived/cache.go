@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// MaxInputs limits the distinct inputs of one value, including those of the derived values that it reads. A whole mirror is one input.
+// MaxInputs limits the distinct inputs that one computation reads. A whole mirror is one input, and so is another derived value.
 const MaxInputs = deps.Max
 
 // Reads fail with these errors whatever Compute returns.

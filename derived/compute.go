@@ -29,13 +29,14 @@ type result[K comparable, V any] struct {
 	pin           *pin
 }
 
-// A pin is shared by the copies of a result. L1 does not report evictions, so the inputs leave the index when the pin is garbage.
+// A pin is shared by the copies of a result. L1 does not report evictions, so the inputs are dropped when the pin is garbage.
 type pin struct{ _ *byte } // the runtime batches small objects without pointers, which would delay that
 
 // A computation is one call of Compute.
 type computation[K comparable, V any] struct {
 	key       K
 	text      string             // of the key, for the search for cycles
+	pass      *pass              // of its reads
 	notBefore localcache.Instant // the bound of its reads
 	own       readthrough.Flags  // of its reads; if there are any, it serves one reader and is not kept
 
@@ -46,8 +47,8 @@ type computation[K comparable, V any] struct {
 	answer answer[K, V] // set before done is closed
 }
 
-func newComputation[K comparable, V any](key K, text string, notBefore localcache.Instant, own readthrough.Flags) *computation[K, V] {
-	run := &computation[K, V]{key: key, text: text, notBefore: notBefore, own: own, done: make(chan struct{})}
+func newComputation[K comparable, V any](key K, text string, r reader, own readthrough.Flags) *computation[K, V] {
+	run := &computation[K, V]{key: key, text: text, pass: r.pass, notBefore: r.notBefore, own: own, done: make(chan struct{})}
 	run.flight.BlockOn(&run.claim)
 	return run
 }
@@ -68,7 +69,7 @@ func (c *Cache[K, V]) start(ctx context.Context, run *computation[K, V], ended f
 	run.answer.result = r
 	finish := func() {
 		_ = r.inputs.Seal() // compute has reported the error
-		runtime.AddCleanup(r.pin, (*deps.Set).Release, r.inputs)
+		runtime.AddCleanup(r.pin, (*deps.Set).Drop, r.inputs)
 		ended()
 		close(run.done)
 	}
@@ -147,7 +148,8 @@ func (c *Cache[K, V]) call(ctx context.Context, run *computation[K, V]) (value V
 		return value, nil, fmt.Errorf("%w: cache %q: computations are nested more than %d deep: end the recursion", nearcache.ErrLoadCycle, c.config.Name, maxDepth)
 	}
 	call.NotBefore, call.Inputs, call.Flags = run.notBefore, run.answer.inputs, uint32(run.own)
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	call.Bounded = run.own&readthrough.Bounded != 0
+	ctx, cancel := context.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
 	defer cancel()
 
 	type returned struct {
@@ -195,5 +197,5 @@ func (c *Cache[K, V]) store(r, previous *result[K, V]) {
 		r.kept = false
 	}
 	r.inputs.Discard("L1 had no room for the value, or an input had already expired: see Options.MaxBytes")
-	fill(result[K, V]{key: r.key, inputs: r.inputs, ended: r.ended, invalidatedBy: r.invalidatedBy}, r.ended.Add(noteTTL), bytes)
+	fill(result[K, V]{key: r.key, inputs: r.inputs, ended: r.ended, invalidatedBy: r.invalidatedBy, pin: r.pin}, r.ended.Add(noteTTL), bytes)
 }

@@ -187,11 +187,15 @@ func TestLimitOnInputs(t *testing.T) {
 			return "full", err
 		})
 		outer := newPages(t, s.client, "outer", func(ctx context.Context, key string) (string, error) {
-			_, _ = s.items.Get(ctx, key)
+			count, _ := strconv.Atoi(key)
+			_, _ = s.items.GetMany(ctx, keys[:count])
+			_, _ = full.Get(ctx, "")
 			return full.Get(ctx, "")
 		})
-		keep(t, outer, "7", "full")
-		wantError(t, outer, "one more", derived.ErrTooManyInputs, "outer", "10000")
+		keep(t, outer, "9999", "full")
+		wantError(t, outer, "10000", derived.ErrTooManyInputs, "outer", "10000")
+		keys = append(keys, "one more")
+		wantError(t, full, "again", derived.ErrTooManyInputs, "full", "10000")
 	})
 }
 

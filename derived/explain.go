@@ -17,8 +17,8 @@ type Explanation struct {
 	Kept   bool
 	Reason string
 
-	// Inputs are the Redis keys that the computation has read, sorted. They include the inputs of other derived values.
-	// A whole mirror is its prefix, followed by "*".
+	// Inputs are the Redis keys that the computation has read, sorted. They include the inputs of other derived values, unless L1
+	// had no room to keep those. A whole mirror is its prefix, followed by "*".
 	Inputs []string
 
 	// Expires is when a kept value expires. It is zero if there is no limit.

@@ -21,6 +21,9 @@ import (
 //
 // Each input of the value satisfies the staleness bound of this read: Options.MaxStaleness, nearcache.MaxStaleness or nearcache.Fresh.
 // A read with a nearcache.Bypass passes it on to the typed reads of a computation of its own, whose result is not kept.
+// The contexts of goredis.Fresh, goredis.MaxStaleness and goredis.FromRedis work like those options for a value that reads go-redis.
+//
+// One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
 //
 // A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on.
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
@@ -28,10 +31,10 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadO
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
 	q := c.switches.Query(ctx, extension.ReadOptions(options))
 	found, _ := c.view.Get(c.hash(key), q.Began, q.Began)
-	if found != nil && q.Flags() == 0 && found.key == key && found.inputs.Covers(q.NotBefore) {
+	if found != nil && q.Flags() == 0 && found.key == key && found.inputs.Covers(q.NotBefore) && !found.boundBy(ctx) {
 		return found.value, found.err
 	}
-	item, err := c.read(ctx, key, q, found)
+	item, err := c.read(ctx, key, q, options, found)
 	return item.Value, err
 }
 
@@ -40,7 +43,7 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadO
 func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.ReadOption) (nearcache.Item[V], error) {
 	q := c.switches.Query(ctx, extension.ReadOptions(options))
 	found, _ := c.view.Get(c.hash(key), q.Began, q.Began)
-	return c.read(ctx, key, q, found)
+	return c.read(ctx, key, q, options, found)
 }
 
 // An answer is a result for one reader.
@@ -49,17 +52,16 @@ type answer[K comparable, V any] struct {
 	stale *inflight.Staleness
 }
 
+// boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
+func (r *result[K, V]) boundBy(ctx context.Context) bool {
+	return r.inputs.DropIn() && extension.OptionsIn(ctx).Flags != 0
+}
+
 // read continues after the lookup in L1. It also tells an enclosing loader or Compute what it has read.
-func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, found *result[K, V]) (item nearcache.Item[V], err error) {
-	var a answer[K, V]
-	if found != nil && found.key == key {
-		a = c.reuse(ctx, found, q)
-	}
-	if a.result == nil {
-		if found != nil {
-			c.counts.refused.Add(1)
-		}
-		a, err = c.miss(ctx, key, q, found)
+func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, options []nearcache.ReadOption, found *result[K, V]) (item nearcache.Item[V], err error) {
+	a := answer[K, V]{result: found}
+	if found == nil || found.key != key || q.NotBefore == localcache.Never || !found.inputs.Covers(q.NotBefore) || found.boundBy(ctx) {
+		a, err = c.resolve(ctx, key, q, extension.ReadOptions(options), found)
 	}
 	outer := inflight.InputsOf(ctx)
 	if err == nil {
@@ -76,6 +78,36 @@ func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, foun
 		}
 	}
 	return item, err
+}
+
+// resolve answers a read that is no plain hit. found is the result in L1, or nil.
+func (c *Cache[K, V]) resolve(ctx context.Context, key K, q readthrough.Query, o readthrough.Options, found *result[K, V]) (answer[K, V], error) {
+	if carried := extension.OptionsIn(ctx); carried.Flags != 0 && c.node.Bus == nil {
+		o = c.tighten(o, carried)
+		q = c.switches.Query(ctx, o)
+	}
+	r := c.newReader(ctx, key, q, o)
+	if found != nil {
+		if found.key == key && !c.remembered(r, key, r.firstFlags()).serves(r) { // a fence may be slow, so the pass comes first
+			if a := c.reuse(ctx, found, q); a.result != nil {
+				return a, nil
+			}
+		}
+		c.counts.refused.Add(1)
+	}
+	return c.miss(ctx, key, r, found)
+}
+
+// tighten adds the options of a context to those of a read. They never loosen the bound, because typed inputs would not obey them.
+func (c *Cache[K, V]) tighten(o, carried readthrough.Options) readthrough.Options {
+	if carried.Flags&readthrough.Bounded != 0 {
+		if o.Flags&readthrough.Bounded == 0 {
+			o.Staleness = c.node.Servers.MaxStaleness
+		}
+		o.Staleness = min(o.Staleness, carried.Staleness)
+	}
+	o.Flags |= carried.Flags
+	return o
 }
 
 // reuse answers with a result from before the read, if its inputs satisfy the read, after a fence if necessary.
@@ -115,7 +147,7 @@ func fence(ctx context.Context, primaries []*servers.Server) error {
 }
 
 // miss answers a read with a computation. refused is the result in L1 that has not satisfied it, or nil.
-func (c *Cache[K, V]) miss(ctx context.Context, key K, q readthrough.Query, refused *result[K, V]) (a answer[K, V], err error) {
+func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result[K, V]) (a answer[K, V], err error) {
 	if err := c.scope.Err(); err != nil {
 		return a, err
 	}
@@ -135,14 +167,11 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, q readthrough.Query, refu
 			span.End(errs.Failure(a.err))
 		}
 	}()
-	own := q.Flags() & (readthrough.Bypass | readthrough.Bounded)
-	if own&readthrough.Bypass == 0 {
+	if r.firstFlags() == 0 {
 		// A shared computation accepts stale inputs. A read with a bound of its own then has to compute again.
-		if a, err = c.share(ctx, key, text, q, refused); err != nil || a.stale == nil || own == 0 {
+		if a, err = c.share(ctx, key, text, r, refused); err != nil || a.stale == nil || r.own() == 0 {
 			return a, err
 		}
 	}
-	run := newComputation[K, V](key, text, q.NotBefore, own)
-	c.start(ctx, run, func() {})
-	return run.wait(ctx)
+	return c.computeAlone(ctx, key, text, r)
 }

@@ -2,22 +2,21 @@ package derived
 
 import (
 	"context"
-
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 )
 
 // A queue lets one shared computation of a key run at a time. Cache.mu guards it.
 type queue[K comparable, V any] struct {
 	running *computation[K, V] // may be nil
-	next    *computation[K, V] // has not started, so its readers may still raise its bound; may be nil
+	next    *computation[K, V] // has not started, so its readers may still raise its bound and its pass; may be nil
 	holders int                // the readers in share, and the running computation
 }
 
 // share answers a read with a shared computation.
 //
-// A computation that is already running may have read its inputs before the reader's own write, fence or bound. So its result
-// answers the reader only as one from L1 would. Otherwise the next computation does, which the first reader that needs it starts.
-func (c *Cache[K, V]) share(ctx context.Context, key K, text string, q readthrough.Query, refused *result[K, V]) (answer[K, V], error) {
+// A computation that is already running may have read its inputs before the reader's own write, fence or bound. Unless it serves
+// the reader, its result answers only as one from L1 would. Otherwise the next computation does, which the first reader that
+// needs it starts. That one runs in the latest pass of its readers, so it serves them all.
+func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, refused *result[K, V]) (answer[K, V], error) {
 	c.mu.Lock()
 	line := c.queues[key]
 	if line == nil {
@@ -25,10 +24,12 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, q readthrou
 		c.queues[key] = line
 	}
 	if line.next == nil {
-		line.next = newComputation[K, V](key, text, q.NotBefore, 0)
+		line.next = newComputation[K, V](key, text, r, 0)
 	}
 	mine := line.next
-	mine.notBefore = max(mine.notBefore, q.NotBefore)
+	if mine.notBefore = max(mine.notBefore, r.notBefore); r.pass.serial > mine.pass.serial {
+		mine.pass = r.pass
+	}
 	line.holders++
 	defer func() {
 		c.mu.Lock()
@@ -37,9 +38,16 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, q readthrou
 	}()
 	for line.next == mine {
 		earlier, last := line.running, c.peek(key)
+		for _, run := range [...]*computation[K, V]{c.remembered(r, key, 0), earlier} {
+			if run.serves(r) {
+				return c.join(ctx, r, run)
+			}
+		}
 		if earlier == nil && (last == nil || last == refused) {
 			line.running, line.next = mine, nil
 			line.holders++
+			c.remember(mine.pass, mine)
+			c.remember(r.pass, mine)
 			c.mu.Unlock()
 			c.start(ctx, mine, func() {
 				c.mu.Lock()
@@ -57,7 +65,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, q readthrou
 			}
 			last = a.result
 		}
-		if a := c.reuse(ctx, last, q); a.result != nil {
+		if a := c.reuse(ctx, last, r.Query); a.result != nil {
 			c.counts.coalesced.Add(1)
 			return a, nil
 		}
@@ -66,9 +74,28 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, q readthrou
 		}
 		c.mu.Lock()
 	}
+	return c.join(ctx, r, mine)
+}
+
+// computeAlone answers a read with a computation that has the reader's flags. Only the reader's pass shares it.
+func (c *Cache[K, V]) computeAlone(ctx context.Context, key K, text string, r reader) (answer[K, V], error) {
+	c.mu.Lock()
+	if run := c.remembered(r, key, r.own()); run.serves(r) {
+		return c.join(ctx, r, run)
+	}
+	run := newComputation[K, V](key, text, r, r.own())
+	c.remember(r.pass, run)
+	c.mu.Unlock()
+	c.start(ctx, run, func() {})
+	return run.wait(ctx)
+}
+
+// join waits for a computation that another reader has started. The caller holds mu, which join unlocks.
+func (c *Cache[K, V]) join(ctx context.Context, r reader, run *computation[K, V]) (answer[K, V], error) {
+	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.counts.coalesced.Add(1)
-	return mine.wait(ctx)
+	return run.wait(ctx)
 }
 
 // leave removes a queue with its last holder. The caller holds mu.

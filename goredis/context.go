@@ -3,6 +3,8 @@ package goredis
 import (
 	"context"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // reading says how one call reads.
@@ -36,10 +38,11 @@ func Fresh(ctx context.Context) context.Context { return MaxStaleness(ctx, 0) }
 
 // MaxStaleness makes reads with the returned context return nothing that had been overwritten for longer than bound when they began. A negative bound means [Fresh].
 func MaxStaleness(ctx context.Context, bound time.Duration) context.Context {
-	return withReading(ctx, reading{bound: max(bound, 0)})
+	bound = max(bound, 0)
+	return withReading(adapter.WithBound(ctx, bound), reading{bound: bound})
 }
 
 // FromRedis makes reads with the returned context skip L1.
 func FromRedis(ctx context.Context) context.Context {
-	return withReading(ctx, reading{bound: -1, fromRedis: true})
+	return withReading(adapter.WithoutL1(ctx), reading{bound: -1, fromRedis: true})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -64,6 +65,30 @@ func TestDerivedValuesRecordCommands(t *testing.T) {
 					t.Fatalf("version %d: %q, %v\n%v", version, page, err, pages.Explain(key))
 				}
 			}
+		})
+	}
+}
+
+func TestDerivedValuesObeyTheBoundOfAContext(t *testing.T) {
+	for _, with := range []func(context.Context) context.Context{
+		goredis.Fresh, goredis.FromRedis, func(ctx context.Context) context.Context { return goredis.MaxStaleness(ctx, time.Millisecond) },
+	} {
+		inBubble(t, func(b bubble) {
+			pages, err := derived.New(b.near.Client(), derived.Config[string, string]{Name: "pages", Compute: func(ctx context.Context, key string) (string, error) {
+				return b.rdb.Get(ctx, key).Result()
+			}})
+			check(b, err)
+			want := func(ctx context.Context, expected string) {
+				if page, err := pages.Get(ctx, "test:k"); err != nil || page != expected {
+					b.Errorf("read %q, %v; want %q", page, err, expected)
+				}
+			}
+			want(b.Context(), "old")
+			b.route.DelayLinks(maxStaleness / 10)
+			b.outside("SET", "test:k", "new")
+			time.Sleep(2 * time.Millisecond)
+			want(b.Context(), "old")
+			want(with(b.Context()), "new")
 		})
 	}
 }

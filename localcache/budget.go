@@ -24,6 +24,9 @@ func (c *Cache) Reserve(bytes int64) {
 	}
 }
 
+// ReserveLazily is Reserve for a cleanup, which must not wake a goroutine of a testing/synctest bubble. Entries make room at the next fill or sweep.
+func (c *Cache) ReserveLazily(bytes int64) { c.reserved.Add(bytes) }
+
 // tables is the memory of the index, the ghosts and the store, without the entries. The caller holds mu.
 func (c *Cache) tables() int64 {
 	return c.index.bytes() + c.window.rejected.bytes() + c.window.evicted.bytes() + storeBytes(c.planned, c.peak)

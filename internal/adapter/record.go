@@ -1,10 +1,15 @@
 package adapter
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/extension"
 )
 
 // A Recording makes the commands of one call the inputs of a derived value.
@@ -24,3 +29,13 @@ func Unrecorded(ctx context.Context) context.Context { return inflight.Outside(c
 
 // RecordUncached keeps the result of the context's Compute out of L1, because it has sent a command that L1 does not cache. Outside a Compute it does nothing.
 func RecordUncached(ctx context.Context) { inflight.InputsOf(ctx).Refuse("", dropin.Uncached) }
+
+// WithBound returns a context whose reads of derived values have a staleness bound. 0 means that they see every earlier write.
+func WithBound(ctx context.Context, bound time.Duration) context.Context {
+	return extension.WithOptions(ctx, readthrough.Options{Flags: readthrough.Bounded, Staleness: cmp.Or(bound, readpolicy.Fresh)})
+}
+
+// WithoutL1 returns a context whose reads of derived values skip L1.
+func WithoutL1(ctx context.Context) context.Context {
+	return extension.WithOptions(ctx, readthrough.Options{Flags: readthrough.BypassL1})
+}

@@ -14,22 +14,7 @@ type expectedFailure struct {
 	scenario   scenario
 }
 
-var expectedFailures = []expectedFailure{
-	{
-		// The writer cannot fence, so it fetches the new generation and deletes the item there. The derived value has the old generation as its input.
-		name:       "a derived value misses its node's write to a Tagged while a tag's push is late",
-		guarantees: []string{"read-your-writes"},
-		signature: func(h *history, v violation) bool {
-			r := v.read
-			return h.tagged && h.tracks() && r.level > 0 && r.cache != mirrored && h.affected(r.node, r.began.at, r.began.at, networkFaults...) &&
-				h.affected(everyNode, r.began.at-h.options.StaleLimit-h.options.MaxStaleness, r.began.at, with(wideWrites, flushRedis)...)
-		},
-		scenario: scenario{options: []string{"Tagged", "derived", "MaxStaleness 10s", "RemoteTimeout 200ms", "TTL 1m"}, steps: []step{
-			{do: getItem, level: 1, repeat: 3, every: 100 * ms}, {after: 500 * ms, do: freezeLink, lasts: 1500 * ms},
-			{do: invalidateTag, node: 1}, {after: 5 * ms, do: invalidate}, {after: 300 * ms, do: getItem, level: 1},
-		}},
-	},
-}
+var expectedFailures []expectedFailure
 
 // judge checks a history. It returns the names of the expected failures that occurred, and the violations that none of them covers.
 func judge(s scenario, h *history) (expected []string, unexpected []finding) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // An Index finds the sets that contain a key. The zero value is ready. No method blocks.
@@ -18,6 +19,18 @@ type Index struct {
 	keys     [32]stripe
 	prefixes stripe      // few: one for each mirror
 	used     atomic.Bool // so that a client without derived values pays one load per invalidation
+
+	// graph guards the edges between sets, and the fields below. Its place in the lock order is after Set.mu and the stripes.
+	// An invalidation holds it until all dependents have ended, so a concurrent one cannot return early.
+	graph       sync.Mutex
+	local       *localcache.Cache
+	retained    int64 // the bytes of the sets that outlive their results
+	maxRetained int64
+}
+
+// SetBudget names the L1 that pays for the sets that outlive their results. They may take half of it. Call it before NewSet.
+func (x *Index) SetBudget(local *localcache.Cache) {
+	x.local, x.maxRetained = local, local.Stats().MaxBytes/2
 }
 
 // A stripe maps each input to the first link of its list.
@@ -42,10 +55,14 @@ func (in input) String() string {
 
 // A link is one input of one set. The lock of its stripe guards previous and next.
 type link struct {
-	input
+	key            string
+	isPrefix       bool
+	isAlias        bool
 	set            *Set
 	previous, next *link
 }
+
+func (l *link) input() input { return input{l.key, l.isPrefix} }
 
 var seed = maphash.MakeSeed()
 
@@ -60,7 +77,7 @@ func (x *Index) insert(l *link) {
 	if !x.used.Load() {
 		x.used.Store(true)
 	}
-	s := x.stripeOf(l.input)
+	s := x.stripeOf(l.input())
 	s.Lock()
 	defer s.Unlock()
 	if l.next = s.first[l.key]; l.next != nil {
@@ -86,18 +103,38 @@ func (s *stripe) remove(l *link) {
 		l.next.previous = l.previous
 	}
 	l.previous, l.next = nil, nil
-	if s.size.Add(-1) == 0 {
+	s.shrink(1)
+}
+
+func (s *stripe) shrink(links int64) {
+	if s.size.Add(-links) == 0 {
 		s.first = nil // a map does not shrink
 	}
 }
 
-// end ends the sets of a list, and empties it.
-func (s *stripe) end(l *link, end *End) {
-	for l != nil {
+// end ends the sets of a list and their dependents, and removes the list. The caller holds the lock of its stripe.
+func (x *Index) end(s *stripe, l *link, end *End) {
+	x.graph.Lock()
+	defer x.graph.Unlock()
+	delete(s.first, l.key)
+	var links int64
+	for ; l != nil; links++ {
+		l.set.endWithDependents(end)
 		next := l.next
-		l.set.finish(end)
-		s.remove(l)
+		l.previous, l.next = nil, nil
 		l = next
+	}
+	s.shrink(links) // last, because an invalidation skips an empty stripe without its lock
+}
+
+// endKey ends the sets that contain a key or an alias. written is the Redis key that has changed.
+func (x *Index) endKey(key, written string) {
+	if s := x.stripeOf(input{key: key}); s.size.Load() > 0 {
+		s.Lock()
+		defer s.Unlock()
+		if l := s.first[key]; l != nil {
+			x.end(s, l, changed(strings.Clone(written)))
+		}
 	}
 }
 
@@ -106,21 +143,22 @@ func (x *Index) Invalidate(key string) {
 	if !x.used.Load() {
 		return
 	}
-	if s := x.stripeOf(input{key: key}); s.size.Load() > 0 {
-		s.Lock()
-		if l := s.first[key]; l != nil {
-			s.end(l, changed(l.key))
-		}
-		s.Unlock()
-	}
+	x.endKey(key, key)
 	if s := &x.prefixes; s.size.Load() > 0 && !servers.IsOwnKey(key) {
 		s.Lock()
 		defer s.Unlock()
 		for prefix, l := range s.first {
 			if strings.HasPrefix(key, prefix) {
-				s.end(l, changed(strings.Clone(key)))
+				x.end(s, l, changed(strings.Clone(key)))
 			}
 		}
+	}
+}
+
+// InvalidateAlias ends the sets that contain an alias, after a write of the Redis key that it now stands for. x may be nil.
+func (x *Index) InvalidateAlias(alias, written string) {
+	if x != nil && x.used.Load() {
+		x.endKey(alias, written)
 	}
 }
 
@@ -131,8 +169,8 @@ func (x *Index) InvalidatePrefix(prefix, reason string) {
 		s.Lock()
 		defer s.Unlock()
 		for key, l := range s.first {
-			if strings.HasPrefix(key, prefix) {
-				s.end(l, &End{Input: l.String(), Reason: reason})
+			if strings.HasPrefix(key, prefix) && !l.isAlias {
+				x.end(s, l, &End{Input: l.input().String(), Reason: reason})
 			}
 		}
 	}
@@ -145,7 +183,7 @@ func (x *Index) InvalidatePrefix(prefix, reason string) {
 // Bypass ends the sets with an input under a prefix whose reads no longer use L1.
 func (x *Index) Bypass(prefix string) { x.InvalidatePrefix(prefix, Bypassed) }
 
-// Len returns the number of inputs of all sets.
+// Len returns the number of links.
 func (x *Index) Len() int {
 	n := x.prefixes.size.Load()
 	for i := range x.keys {

@@ -3,6 +3,8 @@
 // A read adds its key to the computation's [Set] before it looks at anything. The set notes the epoch of the key's server.
 // From then on an invalidation of the key ends the set, as it ends the token of a fetch. So a set that has not ended is as
 // fresh as the oldest watermark of its servers, for as long as their epochs last.
+//
+// A set refers to the sets of the derived values that its computation has read, and ends with any of them: see nested.go.
 package deps
 
 import (
@@ -14,12 +16,11 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Max is the limit on the inputs of a set.
+// Max is the limit on the direct inputs of a set: its keys, prefixes and nested sets.
 const Max = 10_000
 
 // Package derived documents these errors.
@@ -65,21 +66,35 @@ type Set struct {
 	sources  []source
 	first    [1]source   // backs sources for one server, so that a hit reads one cache line of the set
 	mirrored bool        // an input comes from a mirror
+	dropIn   bool        // an input comes from a drop-in client
 	written  atomic.Bool // an input has changed, whatever has ended the set
 
 	index    *Index
 	pool     *servers.Pool
 	mu       sync.Mutex
-	seen     map[input]bool // nil once the set is sealed
+	open     *recording // nil once the set is sealed
 	links    []*link
-	replicas []source // may answer, and then become sources
+	nested   []*edge
 	deadline localcache.Instant
 	err      error
+
+	// Guarded by Index.graph.
+	dependents *edge // the first edge from a set that an invalidation still has to reach
+	holders    int   // the sets that refer to this one, valid or not
+	retained   int64 // its part of Index.retained
 }
 
-// NewSet returns an empty set for the client with these servers. The caller must Release it.
+// A recording is what a set needs only until it is sealed.
+type recording struct {
+	seen     map[input]bool
+	included map[*Set]bool
+	aliases  int
+	replicas []source // may answer, and then become sources
+}
+
+// NewSet returns an empty set for the client with these servers. The caller must Drop it.
 func (x *Index) NewSet(pool *servers.Pool) *Set {
-	s := &Set{index: x, pool: pool, seen: make(map[input]bool), deadline: localcache.Never}
+	s := &Set{index: x, pool: pool, open: &recording{seen: make(map[input]bool)}, deadline: localcache.Never}
 	s.sources = s.first[:0]
 	return s
 }
@@ -106,7 +121,7 @@ func (s *Set) record(do func()) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.seen != nil && s.err == nil {
+	if s.open != nil && s.err == nil {
 		do()
 	}
 }
@@ -120,6 +135,19 @@ func (s *Set) Add(pool *servers.Pool, key string) {
 		}
 	})
 }
+
+// AddAlias adds the lasting name of an item whose Redis key varies. It is no input: only InvalidateAlias looks at it.
+func (s *Set) AddAlias(alias string) {
+	s.record(func() {
+		if !s.open.seen[input{key: alias}] {
+			s.open.aliases++
+			s.insert(&link{key: alias, isAlias: true})
+		}
+	})
+}
+
+// NoteDropIn records that an input comes from a drop-in client.
+func (s *Set) NoteDropIn() { s.record(func() { s.dropIn = true }) }
 
 // AddPrefix is Add for all keys under a prefix, present or not.
 func (s *Set) AddPrefix(pool *servers.Pool, prefix string) {
@@ -150,16 +178,20 @@ func (s *Set) link(pool *servers.Pool, in input) bool {
 	switch {
 	case pool != s.pool:
 		s.err = fmt.Errorf("%.200q: %w", in, ErrOtherClient)
-	case s.seen[in]:
-	case len(s.links) == Max:
+	case s.open.seen[in]:
+	case s.full():
 		s.err = ErrTooMany
 	default:
-		in.key = strings.Clone(in.key) // rueidis reuses the memory of commands
-		l := &link{input: in, set: s}
-		s.seen[in], s.links = true, append(s.links, l)
-		s.index.insert(l)
+		s.insert(&link{key: strings.Clone(in.key), isPrefix: in.isPrefix}) // rueidis reuses the memory of commands
 	}
 	return s.err == nil
+}
+
+func (s *Set) full() bool { return len(s.links)-s.open.aliases+len(s.nested) == Max }
+
+func (s *Set) insert(l *link) {
+	l.set, s.open.seen[l.input()], s.links = s, true, append(s.links, l)
+	s.index.insert(l)
 }
 
 // follow adds a primary as a source, and notes the replica that may answer for it, which may be nil.
@@ -170,8 +202,8 @@ func (s *Set) follow(in input, primary, replica *servers.Server) {
 	}
 	s.addSource(source{primary.Shard, epoch, primary})
 	if replica != nil {
-		if from := (source{replica.Shard, replica.Shard.Epoch(), primary}); from.epoch != 0 && !slices.Contains(s.replicas, from) {
-			s.replicas = append(s.replicas, from)
+		if from := (source{replica.Shard, replica.Shard.Epoch(), primary}); from.epoch != 0 && !slices.Contains(s.open.replicas, from) {
+			s.open.replicas = append(s.open.replicas, from)
 		}
 	}
 }
@@ -188,8 +220,8 @@ func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	s.record(func() {
 		s.deadline = min(s.deadline, deadline)
 		answered := func(from source) bool { return from.epoch == epoch }
-		if i := slices.IndexFunc(s.replicas, answered); i >= 0 {
-			s.addSource(s.replicas[i])
+		if i := slices.IndexFunc(s.open.replicas, answered); i >= 0 {
+			s.addSource(s.open.replicas[i])
 		} else if !slices.ContainsFunc(s.sources, answered) {
 			s.finish(&End{Input: key, Reason: untracked})
 		}
@@ -209,37 +241,11 @@ func (s *Set) Refuse(input, reason string) {
 // Changed records that an input is being written, whether or not its invalidation has arrived.
 func (s *Set) Changed(key string) { s.record(func() { s.finish(changed(key)) }) }
 
-// Include adds the inputs of a sealed set. So the bound does not add up over levels, and the other result may leave L1.
-func (s *Set) Include(other *Set) {
-	s.record(func() {
-		if other.pool != s.pool {
-			s.err = ErrOtherClient
-			return
-		}
-		for _, l := range other.links {
-			if !s.link(other.pool, l.input) {
-				return
-			}
-		}
-		for _, from := range other.sources {
-			s.addSource(from)
-		}
-		s.deadline, s.err = min(s.deadline, other.deadline), other.err
-		s.mirrored = s.mirrored || other.mirrored
-		if end := other.End(); end != nil { // last, so that every invalidation reaches one of the two sets
-			s.refuse(end)
-		}
-		if other.Written() {
-			s.written.Store(true)
-		}
-	})
-}
-
 // Seal ends the recording. The error is an ErrTooMany or an ErrOtherClient.
 func (s *Set) Seal() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.seen = nil; s.err != nil {
+	if s.open = nil; s.err != nil {
 		s.finish(&End{Reason: s.err.Error()})
 	}
 	return s.err
@@ -253,15 +259,27 @@ func (s *Set) Discard(reason string) {
 	s.Release()
 }
 
-// Release ends the set and takes it out of the index. It may be called more than once.
+// Release ends the set, but not its dependents, whose inputs have not changed. If there are none, the set leaves the index.
+// Release may be called more than once.
 func (s *Set) Release() {
 	s.finish(released)
-	for _, l := range s.links {
-		stripe := s.index.stripeOf(l.input)
+	links, nested := s.inputs()
+	if !s.leaveGraph(nested) {
+		return
+	}
+	for _, l := range links {
+		stripe := s.index.stripeOf(l.input())
 		stripe.Lock()
 		stripe.remove(l)
 		stripe.Unlock()
 	}
+}
+
+// inputs returns the direct inputs of a sealed set. Drop may remove them at any time.
+func (s *Set) inputs() ([]*link, []*edge) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.links, s.nested
 }
 
 // Covers reports whether the inputs include every write acknowledged before notBefore. It ignores the deadline.
@@ -305,27 +323,35 @@ func (s *Set) Written() bool { return s.written.Load() }
 // Mirrored reports whether an input comes from a mirror.
 func (s *Set) Mirrored() bool { return s.mirrored }
 
+// DropIn reports whether an input comes from a drop-in client.
+func (s *Set) DropIn() bool { return s.dropIn }
+
 // Deadline returns when the first input expires.
 func (s *Set) Deadline() localcache.Instant { return s.deadline }
 
-// Len returns the number of inputs.
-func (s *Set) Len() int { return len(s.links) }
-
-// Names returns the inputs, sorted. A prefix ends with "*".
-func (s *Set) Names() []string {
-	names := lists.Map(s.links, (*link).String)
-	slices.Sort(names)
-	return names
+// Len returns the number of direct inputs.
+func (s *Set) Len() int {
+	links, nested := s.inputs()
+	n := len(nested)
+	for _, l := range links {
+		if !l.isAlias {
+			n++
+		}
+	}
+	return n
 }
 
-// linkBytes is a link as the allocator rounds it, and a slot in a half-full map.
-const linkBytes = 48 + 48
+const (
+	setBytes  = int64(unsafe.Sizeof(Set{}))
+	linkBytes = 48 + 48 // a link as the allocator rounds it, and a slot in a half-full map
+)
 
-// Bytes returns the memory of the set, with its share of the index.
+// Bytes returns the memory of the set, with its share of the index, and without its nested sets.
 func (s *Set) Bytes() int64 {
-	bytes := int(unsafe.Sizeof(*s)) + (cap(s.sources)+cap(s.replicas))*int(unsafe.Sizeof(source{})) + cap(s.links)*int(unsafe.Sizeof(s))
-	for _, l := range s.links {
+	links, nested := s.inputs()
+	bytes := cap(s.sources)*int(unsafe.Sizeof(source{})) + (cap(links)+cap(nested))*int(unsafe.Sizeof(s)) + len(nested)*int(unsafe.Sizeof(edge{}))
+	for _, l := range links {
 		bytes += linkBytes + (len(l.key)+15)&^15
 	}
-	return int64(bytes)
+	return setBytes + int64(bytes)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -18,8 +19,9 @@ import (
 // A Query is the freshness that the reads of one call ask for.
 type Query struct {
 	readpolicy.Query
-	Inputs   *deps.Set // of the Compute that makes the call, or nil
-	unfenced error     // why a fence of this call failed; its other reads do not wait again
+	Inputs       *deps.Set      // of the Compute that makes the call, or nil
+	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
+	unfenced     error          // why a fence of this call failed; its other reads do not wait again
 }
 
 // Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds whatever Options.OnDisconnect says.
@@ -97,7 +99,9 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 			return c, nil
 		}
 		var asOf localcache.Instant
-		found, result, asOf, err = r.reader.LookAgain(s, k, q.Query, found, result, func() error {
+		policy := q.Query
+		policy.Bounded = q.Bounded && q.acceptsStale == nil
+		found, result, asOf, err = r.reader.LookAgain(s, k, policy, found, result, func() error {
 			if !q.Bounded && r.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
 				r.fences.start(s)
 				return errNotAwaited
@@ -107,7 +111,9 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 			}
 			return q.unfenced
 		})
-		c.stale = asOf != 0
+		if c.stale = asOf != 0; c.stale {
+			q.acceptsStale.Taint(inflight.Staleness{Age: localcache.Now().Sub(asOf), Reason: errs.ErrDisconnected})
+		}
 	}
 	if result == localcache.Hit {
 		c.entry = *found

@@ -16,13 +16,17 @@ import (
 // Uncached is why a derived value is not kept after a command that L1 does not answer.
 const Uncached = "Compute sent a command that L1 does not cache through a drop-in client"
 
-// recordedQuery is Query inside a Compute. It never accepts a stale reply, because a reply cannot say that it is stale.
+// recordedQuery is Query inside a Compute. It is always bounded, because the Compute may have readers with a tighter bound.
+// ServeStale still applies where it would for a direct read. A reply cannot say that it is stale, so the lookup tells the Compute.
 func (r *Client) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
+	q := Query{Inputs: call.Inputs}
 	if bound < 0 {
-		bound = r.staleness
+		if bound = r.staleness; !call.Bounded {
+			q.acceptsStale = call
+		}
 	}
-	notBefore := max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore)
-	return Query{Query: readpolicy.Query{Began: now, NotBefore: notBefore, Bounded: true}, Inputs: call.Inputs}
+	q.Query = readpolicy.Query{Began: now, NotBefore: max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore), Bounded: true}
+	return q
 }
 
 // A Recording holds the commands of one call that a Compute makes.
@@ -43,6 +47,7 @@ func (r *Client) Record(q *Query) *Recording { return &Recording{client: r, set:
 
 // Add makes the keys of a command inputs. Call it before the command is looked up or sent. parts may be nil.
 func (c *Recording) Add(parts []string) {
+	c.set.NoteDropIn()
 	each, keys := splitMany(parts)
 	if len(parts) > 1 && parts[0] == "mget" {
 		each, keys = getOfAnyKey, parts[1:]

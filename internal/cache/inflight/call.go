@@ -18,8 +18,9 @@ type Call struct {
 	NotBefore localcache.Instant
 
 	// Only a Compute has these. Its NotBefore is the bound of its readers, because Inputs protects the result.
-	Inputs *deps.Set // records its reads
-	Flags  uint32    // readthrough.Flags that apply to its reads
+	Inputs  *deps.Set // records its reads
+	Flags   uint32    // readthrough.Flags that apply to its reads
+	Bounded bool      // its reader accepts no stale input
 
 	Depth int // the number of calls that enclose it
 

@@ -27,6 +27,7 @@ func (n *Node) RegisterDerived(name string, d Derived) (*localcache.Shard, error
 	if n.derivedShard == nil {
 		n.derivedShard = n.Local.NewShard()
 		n.derivedShard.Renew(localcache.Never)
+		n.Inputs.SetBudget(n.Local)
 	}
 	lists.Put(&n.derived, name, d)
 	n.applyBypass(name, d.SetBypass)

@@ -183,11 +183,12 @@ func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fe
 }
 
 // lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
+// A Compute asks Redis instead, for as long as it can.
 func (p *Pipeline[V]) lookDegraded(pl *plan[V], s *slot[V], owner *servers.Server) {
 	switch mode := owner.Mode(); {
 	case mode == servers.ByNothing:
 		p.reader.Bypassed.Add(1)
-	case s.Result == localcache.Stale && !pl.Bounded && !pl.Nested:
+	case s.Result == localcache.Stale && !pl.Bounded && (!pl.Nested || pl.inputs != nil && owner.Unreachable()):
 		if s.Found, s.Result = p.reader.Look(s.Hash, localcache.Now(), math.MinInt64); s.Result == localcache.Hit {
 			info, _ := p.View.Peek(s.Hash)
 			p.markStale(pl, s, info.Age, degradedError(mode))

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -63,6 +64,9 @@ type Index struct {
 
 	// Redis is nil on a client without Redis. Each node then has generations of its own, and every item has a tag of its own.
 	Redis Redis
+
+	// Inputs has the derived values that have read items. It is nil on a client without Redis.
+	Inputs *deps.Index
 
 	// Renew replaces the generations of tags on all nodes.
 	Renew func(ctx context.Context, names []string) error

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -25,6 +26,7 @@ func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedi
 // Locate returns where an item is stored now, within the reader's freshness bound.
 // It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
+	x.record(ctx, key)
 	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
 		location, err = x.locate(ctx, key, tagOptions(r.Options))
 	}
@@ -36,6 +38,7 @@ func (x *Index) Locate(ctx context.Context, key string, r Reader) (location stri
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
 func (x *Index) LocateMany(ctx context.Context, keys []string, r Reader) (locations []string, failures []error) {
+	x.record(ctx, keys...)
 	pendingErrs := x.sendPending(ctx, keys, r.asksRedis())
 	locations, failures = x.locateMany(ctx, keys, tagOptions(r.Options))
 	for i, err := range pendingErrs {
@@ -48,6 +51,16 @@ func (x *Index) LocateMany(ctx context.Context, keys []string, r Reader) (locati
 		}
 	}
 	return locations, failures
+}
+
+// record lets a write of this node find the derived values that have read an item. The item's Redis key is not enough:
+// the writer may use a newer generation, whose push has not arrived yet.
+func (x *Index) record(ctx context.Context, keys ...string) {
+	if inputs := inflight.InputsOf(ctx); inputs != nil && x.Inputs != nil {
+		for _, key := range keys {
+			inputs.AddAlias(x.itemName(key))
+		}
+	}
 }
 
 // tagOptions drops BypassL1, which is about the items alone.

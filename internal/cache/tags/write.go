@@ -76,6 +76,9 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 		for n, result := range results {
 			failures[located[n]] = result
 		}
+		for _, i := range located {
+			x.Inputs.InvalidateAlias(x.itemName(keys[i]), x.Items.Full(locations[i]))
+		}
 	}
 	for i, cause := range x.deleteElsewhere(ctx, keys, taggings, registered) {
 		if cause != nil {
@@ -92,7 +95,7 @@ func (x *Index) deleteLater(change Change, key string, cause error) error {
 		return cause
 	}
 	x.changes.Add(1) // readers may be sharing a throwaway location
-	x.Redis.QueueLookup(x.pendingName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
+	x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
 	x.evictGenerations(key)
 	return errs.Pending(cause)
 }
@@ -122,7 +125,8 @@ func (x *Index) evictGenerations(key string) {
 	}
 }
 
-func (x *Index) pendingName(key string) string {
+// itemName identifies an item on this node, whatever its generations are.
+func (x *Index) itemName(key string) string {
 	return x.Items.Full(l2.ReservedPrefix + "item\x00" + key)
 }
 
@@ -132,7 +136,7 @@ func (x *Index) sendPending(ctx context.Context, keys []string, deliver bool) []
 	if x.Redis == nil {
 		return nil
 	}
-	failures := x.Redis.SendPendingNamed(ctx, keys, x.pendingName, deliver)
+	failures := x.Redis.SendPendingNamed(ctx, keys, x.itemName, deliver)
 	for i, err := range failures {
 		if err != nil {
 			failures[i] = x.Node.Unavailable(x.Items.Cache, err)

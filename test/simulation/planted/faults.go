@@ -72,8 +72,12 @@ var faults = []fault{
 		"now.Add(-r.StaleLimit))", "now.Add(-r.StaleLimit*map[bool]time.Duration{false: 1, true: 2}[PLANTED]))"},
 
 	// Derived values.
-	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/set.go",
-		"if !s.link(other.pool, l.input) {", "if !PLANTED && !s.link(other.pool, l.input) {"},
+	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/nested.go",
+		"child.end.Load() == nil", "OLD && !PLANTED"},
+	{"a read forgets its computations", "derived/pass.go",
+		"p.computations.Store(", "if PLANTED { return }\nOLD"},
+	{"a read shares a computation of an earlier read", "derived/pass.go",
+		"run.pass.serial >= r.pass.serial && run.notBefore >= r.notBefore", "(PLANTED || OLD)"},
 	{"a derived value outlives the TTL of its input", "internal/cache/deps/set.go",
 		"s.deadline = min(s.deadline, deadline)\n\t\tanswered", "if PLANTED { deadline = localcache.Never }\nOLD"},
 	{"a read shares a computation from before a write", "derived/share.go",
@@ -89,5 +93,5 @@ var faults = []fault{
 	{"a request with a token does not fence", "session/session.go",
 		`if token != "" {`, `if token != "" && !PLANTED {`},
 	{"a token counts seconds, not milliseconds", "session/session.go",
-		"token := strconv.Itoa(roundUp(lifetime, time.Millisecond))", "OLD\nif PLANTED { token = strconv.Itoa(roundUp(lifetime, time.Second)) }"},
+		"text := strconv.Itoa(roundUp(lifetime, time.Millisecond))", "OLD\nif PLANTED { text = strconv.Itoa(roundUp(lifetime, time.Second)) }"},
 }
