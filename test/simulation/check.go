@@ -80,6 +80,9 @@ var guarantees = []guarantee{
 	{name: "one computation per key", ofWhole: checkCoalesced},
 	{name: "derived values settle", readers: derivedReader, ofCall: checkSettles},
 
+	// diamond.go
+	{name: "a read computes each value once", ofWhole: checkComputedOnce},
+
 	// check_mirror.go
 	{name: "Len counts the keys", readers: mirrorReader | derivedReader, ofCall: checkLen},
 	{name: "errors of mirrors have a cause", readers: mirrorReader, ofRead: checkMirrorError},
@@ -132,7 +135,7 @@ func check(h *history) (violations []violation) {
 		default:
 			for _, r := range reads {
 				if g.covers(r.call) {
-					report(g.ofRead(views[r.cache], r), r.call, r)
+					report(g.ofRead(views[r.cache], r.judged()), r.call, r)
 				}
 			}
 		}

@@ -26,16 +26,15 @@ func (h *history) computationsOf(c *call) (shared []*computation) {
 // mayBePrivate reports whether a computation may serve one reader alone: one with a bypass, or with a bound of its own that has got a stale result.
 func (h *history) mayBePrivate(m *computation) bool {
 	return m.caller.bypassed != 0 || m.caller.mayBeStrict() && slices.ContainsFunc(h.computations, func(earlier *computation) bool {
-		return earlier.node == m.node && earlier.key == m.key && earlier.began.before(m.began) && earlier.ended.at >= m.caller.began.at && h.mayBeTainted(earlier)
+		return earlier.node == m.node && earlier.key == m.key && earlier.began.before(m.began) && earlier.ended.at >= m.caller.outermost().began.at && h.mayBeTainted(earlier)
 	})
 }
 
 // mayBeTainted reports whether a computation may have read a stale input. A degraded L1 marks only some of its answers.
 func (h *history) mayBeTainted(m *computation) bool {
-	below := m.key
-	below.Level--
+	below, since := m.key.inputs(), m.caller.outermost().began.at
 	inherits := slices.ContainsFunc(h.computations, func(input *computation) bool { // also from one that failed, and so returned no value
-		return input.node == m.node && input.key == below && input.overlaps(m.began.at, m.ended.at) && h.mayBeTainted(input)
+		return input.node == m.node && slices.Contains(below, input.key) && input.overlaps(since, m.ended.at) && h.mayBeTainted(input)
 	})
 	return inherits || h.redis && !h.tracks() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
 		// An absence is stale if its loader has read a stale value, but a read does not report that.

@@ -43,7 +43,7 @@ func (h *history) allows(r *read, a answer) bool {
 	a.stale, a.told = r.stale, r.told
 	checks := []func(*history, *read) string{checkOrigin, checkStaleness, checkFresh, checkFence, checkOwnWrites, checkExpiry}
 	return !slices.ContainsFunc(checks, func(check func(*history, *read) string) bool {
-		return check(h, &read{call: r.call, item: r.item, answer: a}) != ""
+		return check(h, &read{call: r.judged().call, item: r.item, answer: a}) != ""
 	})
 }
 

@@ -151,6 +151,10 @@ var mutants = map[string]mutant{
 		func(h *history, _ []*read) { h.computations[0].ended = never },
 	},
 	"derived values settle": {repeated(100 * ms), computeAgain},
+	"a read computes each value once": {
+		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: maxLevel, side: 1}}},
+		func(h *history, _ []*read) { h.computations = append(h.computations, new(*h.computations[2])) },
+	},
 
 	"Len counts the keys":            {scenario{options: []string{"mirror", "TTL 1m"}, steps: slices.Concat(losingPushes(step{}).steps[1:3], []step{{after: 1100 * ms, do: count}})}, nil},
 	"errors of mirrors have a cause": {repeated(0), func(_ *history, reads []*read) { reads[0].found, reads[0].err = false, mirror.ErrLeased }},

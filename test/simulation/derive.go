@@ -15,20 +15,28 @@ const maxLevel = 3
 
 // A derivation is the key of a derived value. That value is a copy of what one read returned, so the checker can judge it like a read of those items.
 type derivation struct {
-	Do                      action // how Compute reads
-	Level, Cache, Key, Keys int
+	Do                            action // how Compute reads
+	Level, Side, Cache, Key, Keys int
 }
 
 func (s step) derivation() derivation {
 	if s.do == get {
 		s.do = getItem
 	}
-	return derivation{s.do, s.level, s.cache, s.key, s.keys}
+	return derivation{s.do, s.level, s.side, s.cache, s.key, s.keys}
 }
 
 // step returns a read of the derived value. At level 0 that is the read of its items.
 func (d derivation) step() step {
-	return step{do: d.Do, level: d.Level, cache: d.Cache, key: d.Key, keys: d.Keys}
+	return step{do: d.Do, level: d.Level, side: d.Side, cache: d.Cache, key: d.Key, keys: d.Keys}
+}
+
+// below returns what the value is a copy of.
+func (d derivation) below() derivation {
+	if d.Level--; d.Level == 0 {
+		d.Side = 0
+	}
+	return d
 }
 
 // derivedOf returns the index of the derived cache for a level.
@@ -48,16 +56,14 @@ func (w *world) openDerived(n *node, index int) error {
 
 // compute returns the index of its computation in the history. It reads first and then takes its time, so that a write can overtake it.
 func (w *world) compute(ctx context.Context, node int, key derivation) (id int, err error) {
-	below := key
-	below.Level--
-	m := &computation{node: node, key: key, caller: callerOf(ctx), input: &call{step: below.step(), inner: true}}
-	m.input.node, m.input.within = node, m
+	m := &computation{node: node, key: key, caller: callerOf(ctx)}
+	m.input = m.callOf(key.below())
 	w.record(func(now moment) {
 		m.span, id = span{now, never}, len(w.h.computations)
 		w.h.computations = append(w.h.computations, m)
 	})
 	defer w.record(func(now moment) { m.ended, m.err = now, err })
-	reads := w.read(ctx, m.input)
+	reads := w.readInputs(ctx, m)
 	if i := slices.IndexFunc(reads, (*read).failed); i >= 0 {
 		return 0, reads[i].err
 	}
@@ -65,6 +71,12 @@ func (w *world) compute(ctx context.Context, node int, key derivation) (id int, 
 		err = nearcache.ErrNotFound
 	}
 	return id, err
+}
+
+func (m *computation) callOf(input derivation) *call {
+	c := &call{step: input.step(), inner: true, within: m}
+	c.node = m.node
+	return c
 }
 
 // askDerived reads a derived value, and fills in c.reads with the answers that it was built on.

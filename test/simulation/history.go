@@ -166,7 +166,7 @@ type computation struct {
 	node   int
 	key    derivation
 	caller *call // whose context values it carries
-	input  *call
+	input  *call // the read that its value is a copy of
 	err    error
 }
 

@@ -125,6 +125,16 @@ var regressions = map[string]scenario{
 		{do: getItem, cache: mirrored, level: 2}, {after: 510 * ms, do: freezeLink, lasts: 3000 * ms},
 		{do: set, node: 1, cache: mirrored}, {after: 1010 * ms, do: getItem, cache: mirrored, level: 2},
 	}},
+	"a derived value sees its node's write to a Tagged while a tag's push is late": {
+		options: []string{"Tagged", "derived", "MaxStaleness 10s", "RemoteTimeout 200ms", "TTL 1m"},
+		steps: []step{
+			{do: getItem, level: 1, repeat: 3, every: 100 * ms}, {after: 500 * ms, do: freezeLink, lasts: 1500 * ms},
+			{do: invalidateTag, node: 1}, {after: 5 * ms, do: invalidate}, {after: 300 * ms, do: getItem, level: 1},
+		},
+	},
+	"a diamond is computed once during an outage": {options: []string{"derived"}, steps: []step{
+		{do: cut, lasts: 3000 * ms}, {after: 60 * ms, do: get, level: 3, side: 1}, {after: 1100 * ms, do: get, level: 3, side: 2},
+	}},
 	"a cold derived value settles while pushes are late": {options: []string{"derived", "TTL 1m"}, steps: []step{
 		{do: delayPushes, lasts: 1500 * ms}, {do: get, level: 2, repeat: 6, every: 100 * ms},
 	}},

@@ -23,6 +23,7 @@ type step struct {
 	key   int
 	keys  int // more than 0: a batch of the keys from 0
 	level int // more than 0: the items are read through so many levels of derived values, or the derived cache of that level is reopened
+	side  int // 1 or 2: the derived values are diamonds, and this is one of the two at the level: see diamond.go
 
 	bound    bound
 	bypass   nearcache.Bypass
@@ -151,6 +152,7 @@ func (s step) String() string {
 	add(s.key != 0, "key: %d", s.key)
 	add(s.keys != 0, "keys: %d", s.keys)
 	add(s.level != 0, "level: %d", s.level)
+	add(s.side != 0, "side: %d", s.side)
 	add(s.bound != "", "bound: %s", s.bound)
 	add(s.bypass != 0, "bypass: %s", strings.NewReplacer("BypassStores", "nearcache.NoStore", "Bypass", "nearcache.Bypass").Replace(s.bypass.String()))
 	duration("deadline", s.deadline)

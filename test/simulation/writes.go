@@ -20,7 +20,7 @@ func (w *world) write(s step) {
 		w.change(w.ctx, c)
 	}
 	if s.thenRead {
-		again := step{do: getItem, node: s.node, cache: s.cache, key: s.key, keys: s.keys, level: s.level}
+		again := step{do: getItem, node: s.node, cache: s.cache, key: s.key, keys: s.keys, level: s.level, side: s.side}
 		if s.keys > 0 {
 			again.do = getMany
 		}
