@@ -62,6 +62,7 @@ func derivedHits(ctx context.Context, server *redistest.Server, rounds int) ([]r
 	objects := allocations(contenders[3])
 	return []row{
 		{what: "a plain hit", figure: thousandths(times["plain"])},
+		{what: "a derived hit with 1 input", figure: thousandths(times["one"])},
 		atMost("plain hit while a Compute runs, against a plain hit", ratio(times["computing"], times["plain"]), 1.05, ""),
 		atMost("derived hit with 1 input, against a plain hit", ratio(times["one"], times["plain"]), 1.2, " (required: 2×)"),
 		atMost("derived hit with 100 inputs, against a plain hit", ratio(times["hundred"], times["plain"]), 1.2, " (required: 2×)"),

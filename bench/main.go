@@ -39,6 +39,7 @@ var suites = []suite{
 	{"hit", hits},
 	{"features", features},
 	{"derived", derivedHits},
+	{"nested", nestedValues},
 	{"mirror", mirrors},
 	{"miss", misses},
 	{"getmany", getMany},
