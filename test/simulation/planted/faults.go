@@ -31,7 +31,7 @@ var faults = []fault{
 	{"a load with a stale input is stored", pipeline + "store.go",
 		"result.ok = err == nil && a.stale == nil", "OLD || PLANTED && err == nil"},
 	{"a degraded L1 answers Fresh", pipeline + "local.go",
-		"!pl.Bounded && !pl.Nested", "(PLANTED || !pl.Bounded) && !pl.Nested"},
+		"!pl.Bounded && (!pl.Nested", "(PLANTED || !pl.Bounded) && (!pl.Nested"},
 
 	// Fail-safe.
 	{"FailSafe ignores deletion markers", failSafe,
