@@ -27,6 +27,19 @@ func (c *Cache) Reserve(bytes int64) {
 // ReserveLazily is Reserve for a cleanup, which must not wake a goroutine of a testing/synctest bubble. Entries make room at the next fill or sweep.
 func (c *Cache) ReserveLazily(bytes int64) { c.reserved.Add(bytes) }
 
+// SetMaxBytes changes Options.MaxBytes. Entries above a smaller budget are evicted in the background. The fixed tables keep their size, and count against the new budget.
+func (c *Cache) SetMaxBytes(maxBytes int64) error {
+	if err := (Options{MaxBytes: maxBytes}).validate(); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.budget.capacity = max(maxBytes-c.budget.stripes*stripeBytes-recentBytes, 0)
+	c.maxBytes = maxBytes
+	signal(c.drainRequests)
+	return nil
+}
+
 // tables is the memory of the index, the ghosts and the store, without the entries. The caller holds mu.
 func (c *Cache) tables() int64 {
 	return c.index.bytes() + c.window.rejected.bytes() + c.window.evicted.bytes() + storeBytes(c.planned, c.peak)

@@ -185,3 +185,23 @@ func TestDeadEpochsAreSwept(t *testing.T) {
 		checkBooks(t, c)
 	})
 }
+
+func TestSetMaxBytes(t *testing.T) {
+	c, s := open(t, Options{MaxBytes: 2 << 20})
+	v := NewView[[]byte](c, "v")
+	for _, maxBytes := range []int64{4 << 20, 1 << 20} {
+		if err := c.SetMaxBytes(maxBytes); err != nil {
+			t.Fatal(err)
+		}
+		if c.Wait(); c.Stats().Bytes > maxBytes {
+			t.Errorf("%d bytes are left of a larger budget than %d", c.Stats().Bytes, maxBytes)
+		}
+		write(v, s, 20_000)
+		if stats := c.Stats(); stats.MaxBytes != maxBytes || stats.Bytes > maxBytes || stats.Bytes < maxBytes*3/4 {
+			t.Errorf("a budget of %d has %d of %d bytes", maxBytes, stats.Bytes, stats.MaxBytes)
+		}
+	}
+	if c.SetMaxBytes(1) == nil {
+		t.Error("a budget of one byte is accepted")
+	}
+}
