@@ -39,7 +39,9 @@ type Client struct {
 //
 // If the server, a proxy or the ACL does not allow tracking, the error wraps ErrNoTracking, unless Options.Tracking is Degrade.
 // If the server is unreachable, the error says why, unless Options.StartWithoutRedis is set.
-func Open(ctx context.Context, options Options) (*Client, error) {
+func Open(ctx context.Context, options Options) (*Client, error) { return open(ctx, options, false) }
+
+func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 	disableRetry := options.Redis.DisableRetry
 	options = options.withDefaults()
 	if err := options.validate(); err != nil {
@@ -51,7 +53,9 @@ func Open(ctx context.Context, options Options) (*Client, error) {
 	if slices.Contains(options.Prefixes, AllKeys) {
 		options.Prefixes = []string{""} // every key begins with it
 	}
-	n, err := node.Open(ctx, options.nodeConfig())
+	config := options.nodeConfig()
+	config.Servers.BriefProbe = dropIn // the plain client reads during a write pause
+	n, err := node.Open(ctx, config)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +100,15 @@ func (c *Client) Close(ctx context.Context) error { return c.node.Close(ctx) }
 
 // Fence returns once L1 has applied every write that Redis had acknowledged when Fence was called. Later reads see those writes
 // without Fresh. A fence costs two small round trips to each server, shared by all callers. Without Redis it fails with ErrNoRedis.
-func (c *Client) Fence(ctx context.Context) error { return c.node.Fence(ctx) }
+func (c *Client) Fence(ctx context.Context) error {
+	c.wrapping.Lock()
+	wrapped := c.wrapped
+	c.wrapping.Unlock()
+	if wrapped != nil {
+		return wrapped.Fence(ctx, c.node.Fence)
+	}
+	return c.node.Fence(ctx)
+}
 
 // MaxStaleness returns Options.MaxStaleness or its default. It returns 0 for a client without Redis, which has no staleness bound.
 func (c *Client) MaxStaleness() time.Duration {

@@ -1,6 +1,8 @@
 package nearcache
 
 import (
+	"context"
+
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
@@ -9,6 +11,7 @@ import (
 
 func init() {
 	extension.NodeOf = func(client any) *node.Node { return client.(*Client).node }
+	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) { return open(ctx, options.(Options), true) }
 	extension.Apply = func(option any, o readthrough.Options) readthrough.Options { return option.(ReadOption).apply(o) }
 	extension.RelayClientOf = func(target any) relay.Client {
 		if client, ok := target.(interface{ forRelay() relay.Client }); ok {

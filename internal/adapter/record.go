@@ -27,6 +27,9 @@ func (r Recording) End(failed bool) { r.recording.End(failed) }
 // Unrecorded returns a context whose commands belong to no Compute or loader.
 func Unrecorded(ctx context.Context) context.Context { return inflight.Outside(ctx) }
 
+// InCall reports whether a context belongs to a running Compute or loader.
+func InCall(ctx context.Context) bool { return inflight.CallOf(ctx) != nil }
+
 // RecordUncached keeps the result of the context's Compute out of L1, because it has sent a command that L1 does not cache. Outside a Compute it does nothing.
 func RecordUncached(ctx context.Context) { inflight.InputsOf(ctx).Refuse("", dropin.Uncached) }
 

@@ -27,6 +27,9 @@ func (c Cache) Tracking() Tracking {
 // RunID returns the server's run ID, or "" if that is unknown.
 func (c Cache) RunID() string { return c.client.Server().RunID() }
 
+// Peer returns the peer address of the latest tracking connection, or "".
+func (c Cache) Peer() string { return c.client.Server().Tracking.Peer() }
+
 // Process returns a comparable value that changes when another process takes the server's place.
 func (c Cache) Process() any { return c.client.Server().Process() }
 

@@ -3,6 +3,8 @@
 package extension
 
 import (
+	"context"
+
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/relay"
@@ -11,6 +13,9 @@ import (
 var (
 	// NodeOf returns the node of a *nearcache.Client.
 	NodeOf func(client any) *node.Node
+
+	// OpenForDropIn takes nearcache.Options, and returns a *nearcache.Client: see adapter.Open.
+	OpenForDropIn func(ctx context.Context, options any) (any, error)
 
 	// RelayClientOf returns the relay.Client of a target that is or embeds a *nearcache.Client, and otherwise nil.
 	RelayClientOf func(target any) relay.Client

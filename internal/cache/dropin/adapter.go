@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // The methods in this file are for package adapter, whose client library sends its own misses. It gives a command as its parts: the name that CacheableName returns, then the key.
@@ -38,9 +39,11 @@ func (r *Client) Lookup(ctx context.Context, parts []string, q *Query) (value an
 }
 
 // Hit is a shortcut of Lookup for GET with the default bound. If it returns nil, Lookup decides.
-func (r *Client) Hit(ctx context.Context, key string) (value any) {
+func (r *Client) Hit(ctx context.Context, key string) any { return r.hitOfGet(ctx, key, forever) }
+
+func (r *Client) hitOfGet(ctx context.Context, key string, confirmed localcache.Instant) any {
 	if inflight.CallOf(ctx) == nil {
-		if reply := r.hit([]string{"get", key}, 1); reply != nil {
+		if reply := r.hit([]string{"get", key}, 1, confirmed); reply != nil {
 			return reply.value
 		}
 	}
@@ -104,6 +107,9 @@ func (r *Client) Database() int { return r.config.Servers.Redis.SelectDB }
 
 // Server returns the server of a client that is not for a cluster.
 func (r *Client) Server() *servers.Server { return r.config.Servers.Of("", "") }
+
+// Local returns L1.
+func (r *Client) Local() *localcache.Cache { return r.config.Servers.Local }
 
 // Closed reports whether the nearcache client is closed.
 func (r *Client) Closed() bool { return r.config.Servers.IsClosed() }

@@ -47,6 +47,8 @@ type Client struct {
 
 	order
 	fences       fences
+	witnesses    witnesses
+	wrapFence    atomic.Pointer[func(context.Context, Fence) error] // see WrapFence
 	reader       readpolicy.Reader[*entry]
 	flights      inflight.Table[flightResult]
 	admission    admission
@@ -111,7 +113,7 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // which records it
 	}
 	if at != 0 && !nested {
-		if reply := r.hit(parts, at); reply != nil {
+		if reply := r.hit(parts, at, forever); reply != nil {
 			return rueidis.NewResult(reply.message, nil)
 		}
 	}
@@ -131,9 +133,14 @@ func (r *Client) doCacheWithRetries(ctx context.Context, command rueidis.Cacheab
 }
 
 // hit repeats the hit of lookup for the common case: the default bound, outside a loader. A Query would add a third to the time of a hit.
-func (r *Client) hit(parts []string, at int) *cachedReply {
+// confirmed is that of the reader's Witness.
+func (r *Client) hit(parts []string, at int, confirmed localcache.Instant) *cachedReply {
 	k, now := r.view.Key(parts[at]), localcache.Now()
-	if found, result := r.view.Get(k, now, now.Add(-r.staleness)); result == localcache.Hit {
+	notBefore := now.Add(-r.staleness)
+	if confirmed < notBefore {
+		return nil
+	}
+	if found, result := r.view.Get(k, now, notBefore); result == localcache.Hit {
 		e := *found
 		if reply := e.find(parts, at, now); reply != nil && reply.cover.Load() >= r.required(e) && !r.bypassesL1.Load() {
 			if e.use.Load()&wasHit == 0 || r.touch.Wants(&e.lastTouch) {
@@ -200,6 +207,7 @@ func (r *Client) Flushed(servers.FlushReason) {
 // Shutdown ends the background work when the node closes.
 func (r *Client) Shutdown() {
 	r.fences.close()
+	r.witnesses.close()
 	if i := r.config.Invalidations; i != nil {
 		i.close()
 	}

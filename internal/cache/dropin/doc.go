@@ -9,5 +9,6 @@
 //   - An invalidation names a key. So L1 has one entry for all replies about a key, and stores a reply only if it depends on that key alone.
 //   - L1 evicts the keys of a write before it is sent and again after its reply, because the reply can overtake the invalidation.
 //   - Every reply from Redis can show a write whose invalidation has not arrived. L1 must not answer from before that write: see order.go.
+//   - L1 answers a client with its own connections only while those reach the tracked server: see witness.go.
 //   - A caller's command is never pinned or changed, since it may be in use elsewhere.
 package dropin

@@ -22,6 +22,10 @@ type Query struct {
 	Inputs       *deps.Set      // of the Compute that makes the call, or nil
 	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
 	unfenced     error          // why a fence of this call failed; its other reads do not wait again
+
+	Witness          *Witness // nil for a client on the node's own connections
+	round            *round   // the check of the Witness that this call has asked for
+	checked, vouched bool     // the call has waited for that check; the check has succeeded
 }
 
 // Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds whatever Options.OnDisconnect says.
@@ -47,7 +51,7 @@ func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (
 	found, result := r.view.Get(k, q.Began, q.NotBefore)
 	if result == localcache.Hit {
 		e := *found
-		if reply := e.find(parts, at, q.Began); reply != nil && reply.cover.Load() >= r.required(e) && r.allows(reply, q) {
+		if reply := e.find(parts, at, q.Began); reply != nil && reply.cover.Load() >= r.required(e) && r.allows(ctx, reply, q) {
 			r.served(key, k, e)
 			return reply, nil
 		}
@@ -64,7 +68,7 @@ func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (
 	} else if reply = c.find(parts, at, q.Began); reply != nil && !r.covered(c, &reply.cover) {
 		reply = nil
 	}
-	if reply == nil || !r.allows(reply, q) {
+	if reply == nil || !r.allows(ctx, reply, q) {
 		r.counts.refused.Add(1)
 		return nil, nil
 	}
@@ -73,8 +77,8 @@ func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (
 }
 
 // allows applies the rules that do not depend on order.
-func (r *Client) allows(reply *cachedReply, q *Query) bool {
-	return !r.bypassesL1.Load() && (!q.Bounded || !reply.brief)
+func (r *Client) allows(ctx context.Context, reply *cachedReply, q *Query) bool {
+	return !r.bypassesL1.Load() && (!q.Bounded || !reply.brief) && q.Witness.vouches(ctx, q)
 }
 
 // A candidate is an entry within the bound of a read, or one that ServeStale allows. The view has counted it as a hit.
@@ -107,6 +111,7 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 				return errNotAwaited
 			}
 			if q.unfenced == nil {
+				q.Witness.prepare(q)
 				q.unfenced = s.FenceForRead(ctx)
 			}
 			return q.unfenced
@@ -192,7 +197,7 @@ func (r *Client) lookupMany(ctx context.Context, parts, keys []string, q *Query)
 		}
 		candidates = append(candidates, c)
 		reply := c.find(parts, 1, q.Began)
-		if reply == nil || !r.allows(reply, q) {
+		if reply == nil || !r.allows(ctx, reply, q) {
 			break
 		}
 		if replies = append(replies, reply); i == 0 {

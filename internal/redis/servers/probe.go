@@ -85,11 +85,11 @@ func (t *Tracking) mayOwn(key string) bool {
 }
 
 // probe proves that the server pushes. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
-// There is only a warning if the user may not write, or if the server pauses writes for longer than Dialer.Timeout.
+// There is only a warning if the user may not write, or if the server pauses writes for longer than the probe waits.
 func (t *Tracking) probe(ctx context.Context) error {
 	s, p := t.server, t.server.pool
 	timeout := p.dialTimeout() // a late proof is better than none
-	if s.Primary != nil {
+	if s.Primary != nil || p.BriefProbe {
 		timeout = p.trackingTimeout()
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)

@@ -42,6 +42,7 @@ type Tracking struct {
 	mu      sync.Mutex
 	failure error // why there is no source
 	since   time.Time
+	peer    string // see Peer
 }
 
 // SetSource gives the server its own source.
@@ -100,7 +101,7 @@ func (t *Tracking) options(redis rueidis.ClientOption, handler tracking.Handler)
 // open connects to a primary. With Degrade, a server that refuses tracking is degraded.
 func (t *Tracking) open(ctx context.Context) error {
 	s := t.server
-	options := t.options(s.pinned.TrackingOption(), t)
+	options := t.options(reportingPeer(s.pinned.TrackingOption(), t.setPeer), t)
 	if options.Node = s.Node.ID; s.Node.ID != "" {
 		options.Topology = t.onTopology
 	}

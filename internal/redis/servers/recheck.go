@@ -1,0 +1,81 @@
+package servers
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+)
+
+// dialsToFollow is how many dials in a row must reach the same other primary before tracking moves there. A load balancer leads to a different one each time.
+const dialsToFollow = 3
+
+// Recheck acts on a sign that the server's address now leads elsewhere. If new connections reach another primary, it drops the tracking connection, which then follows.
+// It reports whether the tracking connection is live and has no reason to move. Without a run ID, the peer address identifies a server.
+func (s *Server) Recheck(ctx context.Context) (settled bool) {
+	s.pool.Refresh()
+	if s.pinned == nil || !s.Shard.Live() {
+		return false
+	}
+	connection, _ := s.mode.connection()
+	run := s.RunID()
+	tracked, other := run, ""
+	if run == "" {
+		tracked = s.Tracking.Peer()
+	}
+	for dial := range dialsToFollow {
+		id, reached, err := s.identify(ctx)
+		if err != nil {
+			return false
+		}
+		if run != "" {
+			reached = id.Run
+		}
+		if id.Replica || reached == tracked || dial > 0 && reached != other {
+			return true
+		}
+		other = reached
+	}
+	if latest, _ := s.mode.connection(); latest == connection {
+		s.Tracking.doubt(fmt.Errorf("%s: %w", s.Node.Address, conn.ErrWrongServer))
+	}
+	return false
+}
+
+// identify dials the server's address, and returns what it has reached.
+func (s *Server) identify(ctx context.Context) (id conn.ID, peer string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.pool.dialTimeout())
+	defer cancel()
+	id, err = conn.Identify(ctx, reportingPeer(s.pool.serverOption(s.Node.Address), func(address string) { peer = address }))
+	return id, peer, err
+}
+
+// Peer returns the peer address of the latest tracking connection to the primary, or "".
+func (t *Tracking) Peer() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.peer
+}
+
+func (t *Tracking) setPeer(address string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.peer = address
+}
+
+// reportingPeer returns an option that reports the peer address of each connection. The option must have DialCtxFn.
+func reportingPeer(option rueidis.ClientOption, report func(address string)) rueidis.ClientOption {
+	dial := option.DialCtxFn
+	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		c, err := dial(ctx, address, dialer, secure)
+		if err == nil {
+			report(fmt.Sprint(c.RemoteAddr()))
+		}
+		return c, err
+	}
+	return option
+}
