@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,52 +15,46 @@ import (
 
 // A Near is the cache of one go-redis client.
 type Near struct {
-	clients []*nearcache.Client
-	closed  atomic.Bool
-	own     bool // the clients are closed with it
+	client *nearcache.Client // nil for a ring
+	ring   *ring
+	closed atomic.Bool
+	own    bool // the client is closed with it
 }
 
 // Attach makes a go-redis client answer reads from L1 if their keys begin with one of the prefixes. "user:*" means "user:". It takes a *redis.Client, also of NewFailoverClient,
-// a *redis.ClusterClient or a *redis.Ring, and connects as that client does. The options are nearcache's defaults: for others, see [Options] and [AttachTo].
+// a *redis.ClusterClient or a *redis.Ring, and connects as that client does. The options are nearcache's defaults: for others, see [AttachWithOptions].
 //
 // Attach adds a hook that stays below all other hooks, including those that are added later. So they see every command, as they do without it. go-redis cannot remove
 // a hook: after Close, it passes everything on.
 //
 // Attach refuses a client that reads from replicas, has a cache of its own, or selects another database in OnConnect. Other errors are those of [nearcache.Open].
+// If Redis is unavailable, Attach sends PING through the client, and tries again if that succeeds within the client's retries. A ring needs one server that answers.
 //
 // Call Attach before WithTimeout, Conn or any other use of the client. A client that was derived earlier lacks the hook, and so does any client from WithTimeout before
 // go-redis 9.24. The cache does not see its writes and locks in time, unless it is attached with [AttachTo] and [Near.Client].
 func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) (*Near, error) {
-	prefixes, err := adapter.LiteralPrefixes(prefixes)
-	if err != nil {
+	return AttachWithOptions(ctx, rdb, nearcache.Options{Prefixes: prefixes})
+}
+
+// AttachWithOptions is [Attach] with all options. Options.Prefixes is required.
+//
+// Options.Redis may stay empty: the addresses, database, credentials, dialer and timeouts then come from the client. A field that is set takes precedence,
+// and a TLSConfig or dial function replaces the client's dialer. With InitAddress, which a ring refuses, nothing comes from the client.
+//
+// The servers of a ring share Options.MaxBytes equally, with at least 1 MiB each. Their addresses are appended to Options.Name.
+func AttachWithOptions(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (_ *Near, err error) {
+	if options.Prefixes, err = adapter.LiteralPrefixes(options.Prefixes); err != nil {
 		return nil, err
 	}
-	targets := []redis.UniversalClient{rdb}
-	ring, isRing := rdb.(*redis.Ring)
-	if isRing {
-		if targets, err = shardsOf(ctx, ring); err != nil {
-			return nil, err
-		}
-	}
 	near := &Near{own: true}
-	for _, target := range targets {
-		options, err := Options(target)
-		if err != nil {
-			return nil, errors.Join(err, near.Close(ctx))
-		}
-		if options.Prefixes = prefixes; isRing {
-			options.MaxBytes, options.Name = nearcache.DefaultMaxBytes/int64(len(targets)), options.Redis.InitAddress[0]
-		}
-		client, err := nearcache.Open(ctx, options)
-		if err != nil {
-			if single, ok := target.(*redis.Client); ok && adapter.IsClusterNode(err) { // Options sets ForceSingleClient
-				err = partOfCluster(single)
-			}
-			return nil, errors.Join(err, near.Close(ctx))
-		}
-		near.clients = append(near.clients, client)
+	if ring, ok := rdb.(*redis.Ring); ok {
+		near.ring, err = attachRing(ctx, ring, options, &near.closed)
+	} else if near.client, err = open(ctx, rdb, options); err != nil {
+		return nil, err
+	} else {
+		err = near.attach(rdb)
 	}
-	if err := near.attach(targets); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, near.Close(ctx))
 	}
 	return near, nil
@@ -71,8 +63,8 @@ func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) 
 // AttachTo is [Attach] with a nearcache client that the caller has opened, and closes after the Near. Both clients must use the same servers and the same database.
 // The prefixes are those of the nearcache client.
 func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error) {
-	near := &Near{clients: []*nearcache.Client{client}}
-	if err := near.attach([]redis.UniversalClient{rdb}); err != nil {
+	near := &Near{client: client}
+	if err := near.attach(rdb); err != nil {
 		near.closed.Store(true)
 		return nil, err
 	}
@@ -81,8 +73,9 @@ func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error
 
 // NewHook returns the cache as a plain hook, for frameworks that accept a redis.Hook and hide their client. Prefer [AttachTo] where the client is accessible.
 //
-// Add the hook to one *redis.Client or *redis.ClusterClient, without wrapping it, and after all other hooks. It answers once a miss has shown that the client reads the same
+// Add the hook to a *redis.Client or *redis.ClusterClient, without wrapping it, and after all other hooks. It answers a client once a miss has shown that this client reads the same
 // server and database as the nearcache client. Otherwise, or if another hook follows it, it passes every command on and logs a warning. It stops when the nearcache client is closed.
+// If several clients share the hook, their clones and automatic pipelines get no hits.
 //
 // The hook cannot reach the nodes of a cluster. So it keeps their replies for at most a second, and does not see the commands inside ClusterClient.Watch.
 func NewHook(client *nearcache.Client) (redis.Hook, error) {
@@ -104,35 +97,43 @@ func cacheOf(client *nearcache.Client) (adapter.Cache, error) {
 	return cache, checkVersion(cache)
 }
 
-// attach adds a hook to each target, for the nearcache client at the same index.
-func (n *Near) attach(targets []redis.UniversalClient) error {
-	caches := make([]adapter.Cache, len(targets))
-	for i, target := range targets {
-		if err := checkClient(target); err != nil {
-			return err
-		}
-		var err error
-		if caches[i], err = cacheOf(n.clients[i]); err != nil {
-			return err
-		}
+func (n *Near) attach(rdb redis.UniversalClient) error {
+	h, err := hookFor(n.client, rdb, &n.closed)
+	if err != nil {
+		return err
 	}
-	for i, target := range targets {
-		h := newHook(caches[i], &n.closed)
-		h.peers, h.addAgain = slices.Delete(slices.Clone(caches), i, i+1), target.AddHook
-		switch rdb := target.(type) {
-		case *redis.Client:
-			if err := h.attachSingle(rdb); err != nil {
-				return err
-			}
-		case *redis.ClusterClient:
-			h.nodes = hookNodes(rdb, h)
-			h.trusted.Store(true)
-			rdb.AddHook(h)
-		default:
-			return unknownClient(rdb)
-		}
+	return h.attach(rdb)
+}
+
+// hookFor returns the hook for one client, or why that client cannot have one.
+func hookFor(client *nearcache.Client, rdb redis.UniversalClient, closed *atomic.Bool) (*hook, error) {
+	if err := checkClient(rdb); err != nil {
+		return nil, err
 	}
-	return nil
+	cache, err := cacheOf(client)
+	if err != nil {
+		return nil, err
+	}
+	return newHook(cache, closed), nil
+}
+
+// attach adds the hook to its client.
+func (h *hook) attach(rdb redis.UniversalClient) error {
+	switch rdb := rdb.(type) {
+	case *redis.Client:
+		h.addAgain = rdb.AddHook
+		err := h.attachSingle(rdb)
+		if err == nil && rdb.Options().Addr == failoverAddress {
+			h.witness.CheckAlways() // typed caches follow the sentinels through it
+		}
+		return err
+	case *redis.ClusterClient:
+		h.addAgain, h.nodes = rdb.AddHook, hookNodes(rdb, h)
+		h.trusted.Store(true)
+		rdb.AddHook(h)
+		return nil
+	}
+	return unknownClient(rdb)
 }
 
 func (h *hook) attachSingle(rdb *redis.Client) error {
@@ -154,7 +155,7 @@ func (h *hook) attachSingle(rdb *redis.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	info, err := rdb.ClientInfo(ctx).Result()
-	if err == nil && info.DB != database || err != nil && h.selects.Load() {
+	if err == nil && info.DB != database || err != nil && h.family.selects.Load() {
 		return errors.New("goredis: redis.Options.OnConnect selects another database than redis.Options.DB: set DB instead")
 	}
 	h.trusted.Store(err == nil)
@@ -167,37 +168,31 @@ func partOfCluster(rdb *redis.Client) error {
 	return fmt.Errorf("goredis: %s is a node of a Redis Cluster, and a *redis.Client reaches the keys of that node alone: use redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{%q}}), or set IsClusterMode in the options of redis.NewUniversalClient", address, address)
 }
 
-func shardsOf(ctx context.Context, ring *redis.Ring) (shards []redis.UniversalClient, err error) {
-	var mu sync.Mutex
-	err = ring.ForEachShard(ctx, func(_ context.Context, shard *redis.Client) error {
-		mu.Lock()
-		defer mu.Unlock()
-		shards = append(shards, shard)
-		return nil
-	})
-	if len(shards) == 0 && err == nil {
-		err = errors.New("goredis: no server of the ring answers: try again when they do")
+// Client returns the nearcache client, for typed caches and statistics. For a ring it is the first of [Near.Clients], and is closed when its server is removed.
+// It is nil while a ring that has started without Redis has had no server.
+func (n *Near) Client() *nearcache.Client {
+	if n.ring != nil {
+		return n.ring.first.Load()
 	}
-	return shards, err
+	return n.client
 }
 
-// Client returns the nearcache client, for typed caches and statistics. For a ring it is that of the first server: see Clients.
-func (n *Near) Client() *nearcache.Client { return n.clients[0] }
-
-// Clients returns one client for each server of a ring, and one otherwise.
-func (n *Near) Clients() []*nearcache.Client { return slices.Clone(n.clients) }
-
-// Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 still answers hits until Close.
-func (n *Near) Close(ctx context.Context) (err error) {
-	n.closed.Store(true)
-	if n.own {
-		failures := make([]error, len(n.clients))
-		var closing sync.WaitGroup
-		for i, client := range n.clients {
-			closing.Go(func() { failures[i] = client.Close(ctx) }) // each may outlast ctx
-		}
-		closing.Wait()
-		err = errors.Join(failures...)
+// Clients returns one client for each current server of a ring, and one otherwise. Fencing all of them covers the ring even after it has changed.
+func (n *Near) Clients() []*nearcache.Client {
+	if n.ring != nil {
+		return n.ring.clients()
 	}
-	return err
+	return []*nearcache.Client{n.client}
+}
+
+// Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 may still answer hits until Close.
+func (n *Near) Close(ctx context.Context) error {
+	n.closed.Store(true)
+	switch {
+	case n.ring != nil:
+		return n.ring.close(ctx)
+	case n.own:
+		return n.client.Close(ctx)
+	}
+	return nil
 }

@@ -22,6 +22,7 @@ type chain struct {
 	position    position
 	stacked     []*hook              // the hooks of this package that follow directly
 	automatic   bool                 // built for one batch
+	handshake   bool                 // of a new connection, which it identifies
 	transaction *adapter.Transaction // of a dedicated connection
 	generation  int32                // hook.moves when it was built
 	repeated    atomic.Bool          // the same hook appears again below, and does the work
@@ -76,10 +77,14 @@ func (c *chain) process(ctx context.Context, cmd redis.Cmder) (err error) {
 		return nil
 	}
 	if !c.answers(ctx, how) {
-		return c.relay(ctx, how, []redis.Cmder{cmd}, func(ctx context.Context) error { return c.next(ctx, cmd) })
+		return c.relayOne(ctx, how, cmd)
 	}
-	if get, key, ok := keyOfGet(cmd); ok && how == &usual && c.trusted.Load() && adapter.UnderOneOf(key, c.prefixes) {
-		value := c.cache.Hit(ctx, key)
+	wants := demandOf(ctx, how, cmd, c.automatic)
+	if wants.fromRedis && wants.bound < 0 {
+		return c.relayOne(ctx, how, cmd)
+	}
+	if get, key, ok := keyOfGet(cmd); ok && wants == &usual && c.trusted.Load() && adapter.UnderOneOf(key, c.prefixes) {
+		value := c.witness.Hit(ctx, key)
 		if text, ok := value.(string); ok {
 			get.SetVal(strings.Clone(text))
 			return nil
@@ -89,13 +94,13 @@ func (c *chain) process(ctx context.Context, cmd redis.Cmder) (err error) {
 			return redis.Nil
 		}
 	}
-	q := c.cache.Query(ctx, how.bound)
+	q := c.witness.Query(ctx, wants.bound)
 	if q.Recorded() {
 		var end func(error)
 		ctx, end = c.record(ctx, &q, cmd)
 		defer func() { end(err) }()
 	}
-	if c.trusted.Load() {
+	if c.trusted.Load() && !wants.fromRedis {
 		if answered, err := c.lookup(ctx, cmd, &q); answered {
 			return err
 		}
@@ -112,7 +117,7 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	if !c.answers(ctx, how) {
 		return c.relay(ctx, how, cmds, func(ctx context.Context) error { return c.nextPipeline(ctx, cmds) })
 	}
-	q := c.cache.Query(ctx, how.bound)
+	q, call := c.witness.Query(ctx, how.bound), ctx
 	if q.Recorded() {
 		var end func(error)
 		ctx, end = c.record(ctx, &q, cmds...)
@@ -120,14 +125,19 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	}
 	rest := cmds
 	if c.trusted.Load() {
-		rest = c.lookupAll(ctx, cmds, &q)
+		rest = c.lookupAll(call, how, cmds, &q)
+	}
+	for _, cmd := range rest { // a replica must not answer a read with its own bound
+		if wants := demandOf(call, how, cmd, true); wants.bound >= 0 && !q.Bounded() {
+			q = c.witness.Query(call, wants.bound)
+		}
 	}
 	if len(rest) > 0 {
 		err = c.send(ctx, &q, rest, false)
 	} else if c.automatic {
 		return nil // go-redis would give an error to every command of the batch
 	}
-	if len(rest) < len(cmds) && err == firstError(rest) { //nolint:errorlint // any other error is about the pipeline as a whole
+	if len(rest) < len(cmds) && (err == nil || isReply(err) && firstError(rest) != nil) { // any other error is about the pipeline as a whole
 		err = firstError(cmds)
 	}
 	return err
@@ -164,17 +174,22 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (
 }
 
 // lookupAll answers the reads of a pipeline that no earlier command of it can affect, and returns the commands to send.
-func (c *chain) lookupAll(ctx context.Context, cmds []redis.Cmder, q *adapter.Query) (rest []redis.Cmder) {
+func (c *chain) lookupAll(ctx context.Context, how *reading, cmds []redis.Cmder, shared *adapter.Query) (rest []redis.Cmder) {
+	var own queries
 	var sent map[string]bool // keys
 	for i, cmd := range cmds {
-		if !namesAny(cmd, sent) {
+		if wants := demandOf(ctx, how, cmd, true); !wants.fromRedis && !namesAny(cmd, sent) {
+			q := shared
+			if wants != how {
+				q = own.of(ctx, c.witness, wants.bound)
+			}
 			if answered, err := c.lookup(ctx, cmd, q); answered {
 				cmd.SetErr(err)
 				continue
 			}
 		}
 		var e adapter.Effects
-		if c.addEffects(&e, cmd); e.Opaque() || i+1 == len(cmds) {
+		if addEffects(&e, cmd, c.prefixes); e.Opaque() || i+1 == len(cmds) {
 			return append(rest, cmds[i:]...)
 		}
 		rest = append(rest, cmd)
@@ -198,6 +213,16 @@ func namesAny(cmd redis.Cmder, keys map[string]bool) bool {
 		}
 	}
 	return false
+}
+
+// relayOne is relay for a single command.
+func (c *chain) relayOne(ctx context.Context, how *reading, cmd redis.Cmder) error {
+	return c.relay(ctx, how, []redis.Cmder{cmd}, func(ctx context.Context) error {
+		if err := c.next(ctx, cmd); err != nil || !c.handshake || nameOf(cmd) != "hello" {
+			return err
+		}
+		return c.identifyConnection(ctx)
+	})
 }
 
 // relay sends commands that this chain does not answer.
@@ -241,7 +266,7 @@ func (c *chain) observe(ctx context.Context, cmds []redis.Cmder, send func(conte
 				return
 			}
 			for _, cmd := range cmds { // a hook below may have changed the keys
-				c.addEffects(&e, cmd)
+				addEffects(&e, cmd, c.prefixes)
 			}
 		}
 		c.after(&e)
@@ -255,10 +280,10 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 			c.noteSelect(c.transaction == nil)
 		}
 		if c.transaction == nil {
-			c.addEffects(&all, cmd)
+			addEffects(&all, cmd, c.prefixes)
 		} else {
 			var e adapter.Effects
-			c.addEffects(&e, cmd)
+			addEffects(&e, cmd, c.prefixes)
 			c.transaction.Pass(nameOf(cmd), e, &all)
 		}
 	}
@@ -268,9 +293,7 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 // after reports commands that have returned. A lock on one shard of a ring also orders the reads of the others.
 func (c *chain) after(e *adapter.Effects) {
 	c.cache.After(e)
-	if e.Synchronizes() {
-		for _, peer := range c.peers {
-			peer.Synchronize()
-		}
+	if c.ring != nil && e.Synchronizes() {
+		c.ring.synchronize()
 	}
 }

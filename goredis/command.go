@@ -1,6 +1,7 @@
 package goredis
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -84,7 +85,7 @@ func textOf(arg any) (text string, ok bool) {
 }
 
 // addEffects adds the effects of a command. Arguments that can be neither a cached key nor an option stay empty, because values may be large.
-func (h *hook) addEffects(e *adapter.Effects, cmd redis.Cmder) {
+func addEffects(e *adapter.Effects, cmd redis.Cmder, prefixes []string) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)
 	for i, arg := range cmd.Args() {
@@ -98,7 +99,7 @@ func (h *hook) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 			}
 		case []byte:
 			if i == 0 || len(arg) <= longestOption ||
-				slices.ContainsFunc(h.prefixes, func(prefix string) bool { return len(arg) >= len(prefix) && string(arg[:len(prefix)]) == prefix }) {
+				slices.ContainsFunc(prefixes, func(prefix string) bool { return len(arg) >= len(prefix) && string(arg[:len(prefix)]) == prefix }) {
 				text = string(arg)
 			}
 		default:
@@ -108,7 +109,7 @@ func (h *hook) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 		}
 		parts = append(parts, text)
 	}
-	e.Add(parts, h.prefixes)
+	e.Add(parts, prefixes)
 }
 
 // selectsAnother reports whether a command selects another database than that of the cache.
@@ -118,6 +119,12 @@ func (h *hook) selectsAnother(cmd redis.Cmder) bool {
 		return database != strconv.Itoa(h.cache.Database())
 	}
 	return false
+}
+
+// isReply reports whether an error is a reply of Redis, such as redis.Nil.
+func isReply(err error) bool {
+	_, replied := errors.AsType[redis.Error](err)
+	return replied
 }
 
 func firstError(cmds []redis.Cmder) error {

@@ -4,11 +4,13 @@
 //	near, err := goredis.Attach(ctx, rdb, "user:", "product:")    // reads under these prefixes now use L1
 //	defer near.Close(ctx)
 //
-// [NewHook] offers the same cache to frameworks that hide their client.
+// [AttachWithOptions] takes all options. [NewHook] offers the same cache to frameworks that hide their client.
 //
 // # Guarantees
 //
-//   - A hit had not been overwritten for longer than MaxStaleness (1 s) when the read began. [Fresh], [MaxStaleness] and [FromRedis] change that for one call.
+//   - A hit had not been overwritten for longer than MaxStaleness (1 s) when the read began. [Fresh], [MaxStaleness] and [FromRedis] change that for one call,
+//     or for one command of a pipeline.
+//   - L1 answers only for the server that the client uses. After a failover or a moved name, hits end and tracking follows.
 //   - The process reads its own writes, and its reads of one key never go back in time. MGET answers from one moment.
 //   - After a lock, a pop, a stream read, a script or a transaction, reads see every write that preceded that command. See nearcache.Options.UnorderedReads.
 //   - A miss is the user's own command, with the same hooks, limiter, timeouts, retries, protocol and database.
@@ -26,6 +28,9 @@
 //
 // A miss that fills L1 adds PTTL and INFO server to its round trip, and for hashes and sets a question about the expiry of fields. Other misses add nothing. Keys that
 // are invalidated before they are hit are no longer filled, until they are read repeatedly.
+//
+// For ten minutes after the last fill, the client also sends INFO server at each heartbeat, on each new connection, and for a hit with [Fresh]. That shows where it is connected.
+// A client of NewFailoverClient always does. Other hooks do not see these commands, but a limiter does.
 //
 // After a failover behind one address, go-redis may still have connections to the demoted server. So reads under the prefixes also ask for the role while the tracking connection
 // is down, and for a minute after it has moved. Reads with [Fresh] or [MaxStaleness] always do. If a replica answers, go-redis drops the connection and retries.

@@ -67,7 +67,8 @@ func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, 
 	}
 	err := x.roundTrip(ctx, cmds, &effects, alone, asksRole)
 	if len(x.reads) > 0 {
-		x.land(ctx, c.judge(proof, verifies))
+		tracked := c.judge(proof, verifies)
+		x.land(ctx, tracked && (c.cluster || c.witness.Confirm(q.Began())), verifies && !tracked)
 	}
 	return err
 }
@@ -168,7 +169,7 @@ func (x *exchange) begin(ctx context.Context, cmds []redis.Cmder) (others adapte
 			r.questions = x.batch[from:]
 			x.reads = append(x.reads, r)
 		} else {
-			x.addEffects(&others, cmd)
+			addEffects(&others, cmd, x.prefixes)
 		}
 		x.batch = append(x.batch, cmd)
 	}
@@ -211,11 +212,11 @@ func (x *exchange) identified(r read) bool {
 		!slices.ContainsFunc(r.questions, func(question redis.Cmder) bool { return x.sentTo[question] != node })
 }
 
-// land passes the replies to the cache. It stores them only if they are from the tracked server and database.
-func (x *exchange) land(ctx context.Context, tracked bool) {
+// land passes the replies to the cache. It stores them only if they are from the tracked server and database. Foreign replies say nothing about those in L1.
+func (x *exchange) land(ctx context.Context, tracked, foreign bool) {
 	for _, r := range x.reads {
 		err := r.cmd.Err()
-		if _, replied := errors.AsType[redis.Error](err); err != nil && !replied {
+		if err != nil && !isReply(err) {
 			continue
 		}
 		r.takeAnswers()
@@ -225,7 +226,12 @@ func (x *exchange) land(ctx context.Context, tracked bool) {
 		} else if x.cluster && len(r.questions) > 0 && !x.identified(r) {
 			origin = adapter.Unidentified
 		}
-		r.misses.Deliver(origin, func(i int) (any, int64) { return r.reply(i, err) })
+		r.misses.Deliver(origin, func(i int) (any, int64) {
+			if foreign {
+				return nil, 0
+			}
+			return r.reply(i, err)
+		})
 		x.nodes.hookExisting(ctx)
 	}
 }

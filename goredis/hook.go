@@ -22,11 +22,15 @@ import (
 type hook struct {
 	cache    adapter.Cache
 	prefixes []string
-	peers    []adapter.Cache // the caches of the other shards of a ring
-	single   *redis.Client   // nil for a cluster, and for the result of NewHook
-	nodes    *nodeHooks      // of an attached cluster
-	node     *redis.Client   // set if the hook is on a node of a cluster, and only observes
+	witness  adapter.Witness
+	family   *family
+	ring     *ring         // set on a shard of a ring
+	single   *redis.Client // nil for a cluster, and for the result of NewHook
+	nodes    *nodeHooks    // of an attached cluster
+	node     *redis.Client // set if the hook is on a node of a cluster, and only observes
 	closed   *atomic.Bool
+
+	anonymous bool // see family.unknown
 
 	identity
 	failing atomic.Bool // see noteOutcome
@@ -43,24 +47,22 @@ type hook struct {
 }
 
 func newHook(cache adapter.Cache, closed *atomic.Bool) *hook {
-	return &hook{cache: cache, prefixes: cache.Prefixes(), closed: closed}
+	return new(family).newHook(cache, closed)
 }
-
-// DialHook implements redis.Hook.
-func (h *hook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook implements redis.Hook.
 func (h *hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	c := &chain{hook: h, next: next, generation: h.moves.Load()}
 	callers := goRedisCallers(maxCallers)
+	c := &chain{hook: h.ownerOf(callers, next), next: next, generation: h.moves.Load()}
 	switch {
 	case slices.ContainsFunc(callers, makesDedicated):
 		c.transaction = new(adapter.Transaction)
+		c.handshake = slices.Contains(callers, initConn) && isLast(next)
 		h.dedicated.Add(1)
 	case len(callers) > 0 && callers[0] == rebuild:
 		c.place(next, func(ctx context.Context) { _ = next(ctx, nil) })
-	case isAutoPipeline(callers) && h.first.Load() != nil:
-		c.nextPipeline = h.first.Load().nextPipeline
+	case isAutoPipeline(callers) && c.first.Load() != nil:
+		c.nextPipeline, c.automatic = c.first.Load().nextPipeline, true
 		c.place(next, func(ctx context.Context) { _ = next(ctx, nil) })
 	}
 	if len(callers) > 0 && callers[0] == rebuild {
@@ -74,7 +76,7 @@ func (h *hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 func (h *hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	inquire := func(ctx context.Context) { _ = next(ctx, nil) }
 	if !slices.Equal(goRedisCallers(1), []string{rebuild}) {
-		c := &chain{hook: h, nextPipeline: next, generation: h.moves.Load(), automatic: true}
+		c := &chain{hook: h.ownerOf(nil, next), nextPipeline: next, generation: h.moves.Load(), automatic: true}
 		if h.node == nil && isAutoPipeline(goRedisCallers(maxCallers)) {
 			c.place(next, inquire)
 		}
@@ -85,8 +87,8 @@ func (h *hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 		if c.nextPipeline = next; c.position == innermost {
 			c.place(next, inquire)
 		}
-		if h.first.CompareAndSwap(nil, c) && h.node == nil {
-			h.recognize(functionName(next))
+		if !c.anonymous && c.first.CompareAndSwap(nil, c) && h.node == nil {
+			c.recognize(functionName(next))
 		}
 		return c.pipeline
 	}
@@ -105,7 +107,9 @@ func (h *hook) recognize(pipeline string) {
 		h.warn("add it to a *redis.Client or a *redis.ClusterClient; for a ring, use Attach")
 		return
 	}
-	h.cluster = cluster
+	if h.cluster = cluster; cluster {
+		h.witness.Exempt()
+	}
 	h.recognized.Store(true)
 }
 
@@ -130,6 +134,8 @@ func (h *hook) moveDown(generation int32) {
 const (
 	goRedisPackage = "github.com/redis/go-redis/v9."
 	rebuild        = "(*hooksState).rebuild"
+	addHook        = "(*hooksMixin).AddHook"
+	initConn       = "(*baseClient).initConn"
 	maxCallers     = 32
 )
 
@@ -166,6 +172,12 @@ func functionName(function any) string {
 	return runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name()
 }
 
+// isLast reports whether no hook of another package is directly below a chain.
+func isLast(next any) bool {
+	name := functionName(next)
+	return strings.HasPrefix(name, goRedisPackage) || strings.HasPrefix(name, ownFunctions)
+}
+
 // checkVersion fails if this version of go-redis builds its chains in an unknown way. It sends nothing.
 func checkVersion(cache adapter.Cache) error {
 	h := newHook(cache, new(atomic.Bool))
@@ -173,7 +185,7 @@ func checkVersion(cache adapter.Cache) error {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0"})
 	defer rdb.Close()
 	unknown := fmt.Errorf("goredis: this version of go-redis (%s) is not known: update nearcache/goredis, or use go-redis v9.23 or v9.24", redis.Version())
-	if rdb.AddHook(h); h.unbuilt != nil || !h.recognized.Load() || h.first.Load().position != innermost {
+	if rdb.AddHook(h); h.unbuilt != nil || h.family.clients != 1 || !h.recognized.Load() || h.first.Load().position != innermost {
 		return unknown
 	}
 	err := rdb.Watch(context.Background(), func(*redis.Tx) error { return nil })

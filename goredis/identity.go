@@ -24,7 +24,6 @@ type identity struct {
 	// trusted says that the client reads the same data as the cache. Until then, L1 answers nothing.
 	trusted    atomic.Bool
 	nextVerify atomic.Int64 // a localcache.Instant
-	selects    atomic.Bool  // some connection has selected another database, and may be back in the pool
 
 	lacksInfo, lacksRole atomic.Bool // the server refuses the command
 
@@ -42,9 +41,16 @@ func (h *hook) verificationDue() bool {
 
 // noteSelect records a SELECT of another database. pooled says that it ran on a connection that other commands use too.
 func (h *hook) noteSelect(pooled bool) {
-	h.selects.Store(true)
-	if pooled {
-		h.trusted.Store(false)
+	h.family.selects.Store(true)
+	if !pooled {
+		return
+	}
+	hooks := []*hook{h}
+	if h.anonymous {
+		hooks, _ = h.family.all()
+	}
+	for _, each := range hooks {
+		each.trusted.Store(false)
 	}
 }
 
@@ -56,12 +62,12 @@ type proof struct {
 }
 
 func (h *hook) askIdentity(ctx context.Context, verifies bool) (p proof) {
-	if p.run = h.cache.RunID(); p.run != "" && !h.lacksInfo.Load() {
+	if p.run = h.runID(); p.run != "" {
 		p.info = redis.NewStringCmd(ctx, "info", "server")
 	} else {
 		p.role = h.roleCommand(ctx)
 	}
-	if verifies || h.selects.Load() {
+	if verifies || h.family.selects.Load() {
 		p.database = redis.NewStringCmd(ctx, "client", "info")
 	}
 	return p
@@ -91,12 +97,15 @@ func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 		return false
 	}
 	server, certain := h.sameServer(p)
+	if verifies && p.info == nil && h.dialsElsewhere() {
+		server = false
+	}
 	database := true
 	if p.database != nil {
 		if info, err := p.database.Result(); err == nil {
 			database = strings.Contains(info, " db="+strconv.Itoa(h.cache.Database())+" ")
 		} else {
-			database = adapter.IsRefusal(err) && !h.selects.Load()
+			database = adapter.IsRefusal(err) && !h.family.selects.Load()
 		}
 	}
 	tracking := h.cache.Tracking()
@@ -104,6 +113,7 @@ func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 	case !verifies:
 		if certain && !server {
 			h.doubt()
+			h.witness.Doubt()
 		}
 	case !certain || !tracking.Live || tracking.Degraded:
 		return false

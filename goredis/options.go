@@ -57,16 +57,24 @@ func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 		if o.ClusterSlots != nil {
 			return nearcache.Options{}, errors.New("goredis: the client has redis.ClusterOptions.ClusterSlots, as one of NewFailoverClusterClient does: nearcache must read the slots from the servers: attach it to a redis.NewFailoverClient, or leave ClusterSlots out")
 		}
-		option := rueidis.ClientOption{InitAddress: slices.Clone(o.Addrs), ClientName: nameFor(o.ClientName)}
-		credentials(&option, o.Username, o.Password, o.CredentialsProvider, o.CredentialsProviderContext, o.StreamingCredentialsProvider)
-		dialer := o.Dialer
-		if dialer == nil {
-			dialer = redis.NewDialer(&redis.Options{DialTimeout: 5 * time.Second, TLSConfig: o.TLSConfig})
+		node := &redis.Options{
+			ClientName: o.ClientName, Dialer: o.Dialer, ReadTimeout: o.ReadTimeout, Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
+			CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
 		}
-		dialAs(&option, dialer, "tcp", "")
-		return optionsFor(option, o.ReadTimeout), nil
+		if node.Dialer == nil {
+			node.Dialer = redis.NewDialer(&redis.Options{DialTimeout: 5 * time.Second, TLSConfig: o.TLSConfig})
+		}
+		return optionsOfNodes(rdb, node), nil
 	}
 	return nearcache.Options{}, unknownClient(rdb)
+}
+
+// optionsOfNodes connects to every node of a cluster as o says.
+func optionsOfNodes(cluster *redis.ClusterClient, o *redis.Options) nearcache.Options {
+	option := rueidis.ClientOption{InitAddress: slices.Clone(cluster.Options().Addrs), ClientName: nameFor(o.ClientName)}
+	credentials(&option, o.Username, o.Password, o.CredentialsProvider, o.CredentialsProviderContext, o.StreamingCredentialsProvider)
+	dialAs(&option, o.Dialer, "tcp", "")
+	return optionsFor(option, o.ReadTimeout)
 }
 
 // optionsFor has single commands take as long as go-redis lets them.

@@ -50,10 +50,19 @@ func (h *hook) roleCommand(ctx context.Context) *redis.Cmd {
 }
 
 // checkRoleCommand finds out whether the server offers ROLE. If Redis is unavailable, the first question for the role does.
+// It waits only briefly for the answer, because during a write pause the connection is still blocked by the test write of Open.
 func (h *hook) checkRoleCommand() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	h.noteRoleError(h.cache.SendRole(ctx))
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		h.noteRoleError(h.cache.SendRole(ctx))
+	}()
+	select {
+	case <-answered:
+	case <-time.After(250 * time.Millisecond):
+	}
 }
 
 func (h *hook) noteRoleError(err error) {

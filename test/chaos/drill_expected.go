@@ -1,26 +1,10 @@
 package main
 
-// Groups of clients and events that share a fault.
-var (
-	buses = []string{"pubsub", "sharded", "streams"}
-
-	// outages are the events in which a server cannot be used for a moment.
-	outages = []string{
-		"restart", "loading", "busy", "write-pause", "frozen", "maxclients", "connections-killed", "restricted-user", "tokens-fail", "tokens-hang", "scale-in",
-		"name-failover", "name-crash", "cluster-failover", "cluster-crash", "cluster-node-removed", "sentinel-failover", "sentinel-no-events", "sentinel-crash", "sentinels-replaced",
-		"sentinel-address-reused", "slow-handshake",
-	}
-)
+// buses are clients that share their faults.
+var buses = []string{"pubsub", "sharded", "streams"}
 
 // expectedFailures are the known faults of availability. Remove an entry with its fault, and extend docs/guarantees.md.
 var expectedFailures = expectations{
-	{
-		"Attach keeps tracking the old primary after go-redis has moved",
-		[]string{"sentinel-failover", "sentinel-no-events", "sentinels-replaced", "name-moves"}, []string{"Attach"}, []check{staleRead},
-	},
-	{"Attach lists the servers of a ring only once", []string{"ring-changes"}, []string{"Attach"}, []check{slowRecovery, moreConnections, moreGoroutines}},
-	{"Attach fails while one server of a ring is down", []string{"ring-server-down"}, []string{"Attach"}, []check{failedStart}},
-	{"Attach does not retry its start as its plain client does", outages, []string{"Attach"}, []check{failedStart}},
 	{"a mirror fails its reads while it scans", []string{"tracking-killed", "resharding", "scale-out", "prefix-invalidated"}, []string{"mirror"}, []check{needlessFailure, slowRecovery}},
 	{"a bus stays on the old primary after a planned failover", []string{"sentinel-failover"}, buses[:2], []check{slowRecovery}},
 	{"a bus that gets no events from its sentinels never leaves the old primary", []string{"sentinel-no-events"}, buses, []check{slowRecovery}},

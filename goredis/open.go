@@ -1,0 +1,158 @@
+package goredis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/adapter"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+const (
+	// retryTime is how long Open is retried after go-redis has reached Redis.
+	retryTime = time.Second
+
+	// longestAsk limits the wait for go-redis, whose default retries take minutes if the network drops all packets.
+	longestAsk = 10 * time.Second
+)
+
+// open opens the nearcache client for a *redis.Client or a *redis.ClusterClient. It outlasts the outages that the client's own first command would.
+func open(ctx context.Context, rdb redis.UniversalClient, given nearcache.Options) (*nearcache.Client, error) {
+	options, err := optionsWith(rdb, given)
+	if err != nil {
+		return nil, err
+	}
+	client, works, err := openWhileItWorks(ctx, rdb, options)
+	if cluster, ok := rdb.(*redis.ClusterClient); ok && makesOwnNodes(cluster) && len(given.Redis.InitAddress) == 0 &&
+		(works || errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
+		if node := anyNode(ctx, cluster); node != nil {
+			options = combine(optionsOfNodes(cluster, node.Options()), given, node.Options().DialTimeout)
+			client, works, err = openWhileItWorks(ctx, rdb, options)
+		}
+	}
+	switch {
+	case works && adapter.ReachedRedis(err): // for example, Redis is at its limit of clients
+		options.StartWithoutRedis = true
+		return adapter.Open(ctx, options)
+	case works:
+		return nil, fmt.Errorf("goredis: go-redis reaches Redis, but nearcache does not with the same options: if a hook's DialHook or NewClient changes how it connects, "+
+			"set Dialer in the options of go-redis, or Redis.DialCtxFn in those of AttachWithOptions: %w", err)
+	}
+	return client, explain(rdb, err)
+}
+
+// openOnce is open without retries.
+func openOnce(ctx context.Context, rdb redis.UniversalClient, given nearcache.Options) (*nearcache.Client, error) {
+	options, err := optionsWith(rdb, given)
+	if err != nil {
+		return nil, err
+	}
+	client, err := adapter.Open(ctx, options)
+	return client, explain(rdb, err)
+}
+
+// openWhileItWorks retries Open while Redis is unavailable to it, but not to go-redis. works reports that this has not ended, and that the server is no replica.
+func openWhileItWorks(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (client *nearcache.Client, works bool, err error) {
+	var backoff background.Backoff
+	for until := (time.Time{}); ; {
+		last := !until.IsZero() && time.Now().After(until)
+		client, err = adapter.Open(ctx, options)
+		works = errors.Is(err, nearcache.ErrUnavailable) && ask(ctx, func(ctx context.Context) error { return rdb.Ping(ctx).Err() })
+		if !works || last {
+			return client, works && !errors.Is(err, tracking.ErrNotPrimary), err
+		}
+		if until.IsZero() {
+			until = time.Now().Add(retryTime)
+		}
+		if !backoff.Wait(ctx) {
+			return nil, false, err
+		}
+	}
+}
+
+// ask reports whether a call of go-redis gets through to Redis. It returns when ctx ends, which go-redis does only with ContextTimeoutEnabled.
+func ask(ctx context.Context, call func(context.Context) error) bool {
+	ctx, cancel := context.WithTimeout(ctx, longestAsk)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- call(ctx) }()
+	select {
+	case err := <-result:
+		return err == nil || adapter.IsRefusal(err)
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// makesOwnNodes reports whether ClusterOptions.NewClient is set. The options of the nodes may then differ from those of the cluster.
+func makesOwnNodes(cluster *redis.ClusterClient) bool {
+	return functionName(cluster.Options().NewClient) != functionName(redis.NewClient)
+}
+
+// anyNode returns the client of a primary, or nil. It makes the cluster create its nodes, so it is only for a start that has failed.
+func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
+	var found atomic.Pointer[redis.Client]
+	ask(ctx, func(ctx context.Context) error {
+		return cluster.ForEachMaster(ctx, func(_ context.Context, node *redis.Client) error { found.Store(node); return nil })
+	})
+	return found.Load()
+}
+
+// explain adds the remedy in terms of go-redis to an error of Open, which may be nil.
+func explain(rdb redis.UniversalClient, err error) error {
+	onConnect := false
+	switch rdb := rdb.(type) {
+	case *redis.Client:
+		if adapter.IsClusterNode(err) { // Options sets ForceSingleClient
+			return partOfCluster(rdb)
+		}
+		onConnect = rdb.Options().OnConnect != nil
+	case *redis.ClusterClient:
+		onConnect = rdb.Options().OnConnect != nil
+	}
+	if onConnect && (errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
+		return fmt.Errorf("%w; nearcache does not run OnConnect: if that authenticates, set Username and Password or a CredentialsProvider in the options of go-redis, "+
+			"or Redis.Username and Redis.Password in those of AttachWithOptions", err)
+	}
+	return err
+}
+
+// optionsWith completes the options of AttachWithOptions from those of the client.
+func optionsWith(rdb redis.UniversalClient, given nearcache.Options) (nearcache.Options, error) {
+	own, err := Options(rdb)
+	var dialTimeout time.Duration
+	switch rdb := rdb.(type) {
+	case *redis.Client:
+		dialTimeout = rdb.Options().DialTimeout
+	case *redis.ClusterClient:
+		dialTimeout = rdb.Options().DialTimeout
+	}
+	return combine(own, given, dialTimeout), err
+}
+
+// combine fills the empty parts of given.Redis from own.Redis. Options with addresses are complete.
+func combine(own, given nearcache.Options, dialTimeout time.Duration) nearcache.Options {
+	from, to := own.Redis, &given.Redis
+	if len(to.InitAddress) > 0 {
+		return given
+	}
+	to.InitAddress, to.ForceSingleClient = from.InitAddress, from.ForceSingleClient
+	to.SelectDB, to.ClientName = cmp.Or(to.SelectDB, from.SelectDB), cmp.Or(to.ClientName, from.ClientName)
+	to.ConnWriteTimeout = cmp.Or(to.ConnWriteTimeout, from.ConnWriteTimeout)
+	to.Dialer.Timeout = cmp.Or(to.Dialer.Timeout, max(dialTimeout, 2*cmp.Or(given.RemoteTimeout, nearcache.DefaultRemoteTimeout)))
+	if to.Username == "" && to.Password == "" && to.AuthCredentialsFn == nil {
+		to.Username, to.Password, to.AuthCredentialsFn = from.Username, from.Password, from.AuthCredentialsFn
+	}
+	if to.DialCtxFn == nil && to.DialFn == nil && to.TLSConfig == nil {
+		to.DialCtxFn = from.DialCtxFn
+	}
+	return given
+}

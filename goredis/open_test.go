@@ -1,0 +1,141 @@
+package goredis_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+func TestAttachWithOptions(t *testing.T) {
+	inBubble(t, func(b bubble) {
+		b.rdb = redis.NewClient(b.options())
+		defer b.rdb.Close()
+		b.route.Refuse(memoryredis.All)
+		b.near = attachWithOptions(b.T, b.rdb, nearcache.Options{Prefixes: []string{"test:*"}, MaxStaleness: time.Minute, StartWithoutRedis: true})
+		b.route.Refuse(memoryredis.None)
+		time.Sleep(5 * time.Second)
+		untilHit(b, b.near, func() { b.want(b.Context(), "old") })
+		if got := b.near.Client().MaxStaleness(); got != time.Minute {
+			b.Errorf("MaxStaleness is %v", got)
+		}
+	})
+}
+
+// Attach outlasts the outages that go-redis's first command would, and no others.
+func TestStartRetriesAsGoRedis(t *testing.T) {
+	for outage, want := range map[time.Duration]error{300 * time.Millisecond: nil, time.Hour: nearcache.ErrUnavailable} {
+		withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+			h := newHost(1, "old")
+			rdb, options := dialing(t, func() *host { return h })
+			h.refuse(memoryredis.All)
+			defer time.AfterFunc(outage, func() { h.refuse(memoryredis.None) }).Stop()
+			near, err := goredis.AttachWithOptions(t.Context(), rdb, options)
+			if !errors.Is(err, want) {
+				t.Errorf("an outage of %v: %v", outage, err)
+			}
+			if err == nil {
+				check(t, near.Close(t.Context()))
+			}
+		})
+	}
+}
+
+// pausing is a connection whose server answers nothing from the first script on.
+type pausing struct {
+	net.Conn
+	paused bool
+}
+
+func (c *pausing) Write(data []byte) (int, error) {
+	if c.paused = c.paused || bytes.Contains(data, []byte("EVAL")); c.paused {
+		_, err := c.Conn.Write(nil) // it fails after Close
+		return len(data), err
+	}
+	return c.Conn.Write(data)
+}
+
+// The test write of the start waits for RemoteTimeout, not for the dial timeout of go-redis.
+func TestStartDuringAWritePause(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		h := newHost(1, "old")
+		rdb, options := dialing(t, func() *host { return h })
+		dial := options.Redis.DialCtxFn
+		options.Redis.DialCtxFn = func(ctx context.Context, to string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+			conn, err := dial(ctx, to, dialer, secure)
+			return &pausing{Conn: conn}, err
+		}
+		began := time.Now()
+		attachWithOptions(t, rdb, options)
+		if took := time.Since(began); took > nearcache.DefaultRemoteTimeout*3/2 {
+			t.Errorf("the start took %v", took)
+		}
+	})
+}
+
+// redirecting is a hook that dials by itself.
+type redirecting struct {
+	counting
+	to *host
+}
+
+func (r *redirecting) DialHook(redis.DialHook) redis.DialHook {
+	return func(context.Context, string, string) (net.Conn, error) { return r.to.dial(r.to.client) }
+}
+
+func TestDialHookIsNamed(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		nobody, h := newHost(1, ""), newHost(2, "old")
+		nobody.refuse(memoryredis.All)
+		rdb, _ := dialing(t, func() *host { return nobody })
+		rdb.AddHook(&redirecting{to: h})
+		if _, err := goredis.Attach(t.Context(), rdb, "test:"); err == nil || !strings.Contains(err.Error(), "DialHook") || !strings.Contains(err.Error(), "DialCtxFn") {
+			t.Errorf("got %v; want an error with the remedy", err)
+		}
+		_, options := dialing(t, func() *host { return h })
+		untilHit(t, attachWithOptions(t, rdb, options), func() { bubble{T: t, rdb: rdb}.want(t.Context(), "old") })
+	})
+}
+
+func TestAuthenticationInOnConnectIsNamed(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "ACL", "SETUSER", "default", "resetpass", ">secret")
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr(), ReadTimeout: slow, OnConnect: func(ctx context.Context, conn *redis.Conn) error {
+		return conn.Auth(ctx, "secret").Err()
+	}})
+	defer rdb.Close()
+	options := nearcache.Options{Prefixes: []string{"test:"}, RemoteTimeout: slow}
+	if _, err := goredis.AttachWithOptions(ctx, rdb, options); err == nil || !strings.Contains(err.Error(), "OnConnect") || !strings.Contains(err.Error(), "Redis.Password") {
+		t.Errorf("got %v; want an error with the remedy", err)
+	}
+	options.Redis.Password = "secret"
+	untilHit(t, attachWithOptions(t, rdb, options), func() { check(t, rdb.Get(ctx, "test:k").Err(), redis.Nil) })
+}
+
+func TestClusterWithItsOwnNewClient(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	for _, node := range cluster.Nodes() {
+		node.Do(t, "ACL", "SETUSER", "default", "resetpass", ">secret")
+	}
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addresses()[:1], ReadTimeout: slow, NewClient: func(o *redis.Options) *redis.Client {
+		o.Password = "secret"
+		return redis.NewClient(o)
+	}})
+	defer rdb.Close()
+	near := attachWithOptions(t, rdb, nearcache.Options{Prefixes: []string{"test:"}, RemoteTimeout: slow})
+	untilHit(t, near, func() { check(t, rdb.Get(t.Context(), "test:k").Err(), redis.Nil) })
+}

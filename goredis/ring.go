@@ -1,0 +1,289 @@
+package goredis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+const (
+	// ringInterval is how often a ring is compared with its members. go-redis announces only added servers.
+	ringInterval = 500 * time.Millisecond
+
+	// leastShare is the smallest Options.MaxBytes.
+	leastShare = 1 << 20
+)
+
+// A ring keeps one nearcache client for each server of a *redis.Ring. They share Options.MaxBytes equally.
+type ring struct {
+	rdb     *redis.Ring
+	options nearcache.Options
+	closed  *atomic.Bool // of the Near
+
+	ctx     context.Context // ends with close
+	cancel  context.CancelFunc
+	working sync.WaitGroup
+
+	cached atomic.Pointer[[]*member]        // the members with a cache, oldest first
+	first  atomic.Pointer[nearcache.Client] // that of the oldest such member, or of the last one that there was
+	up     atomic.Int64                     // how many servers were up when they were last listed
+
+	mu      sync.Mutex
+	members map[*redis.Client]*member
+	started bool // new members open in the background
+	joined  int  // how many have
+}
+
+// attachRing opens the caches of the servers that answer. The others follow in the background. It fails if a server refuses, or if none answers.
+func attachRing(ctx context.Context, rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) (*ring, error) {
+	r := &ring{rdb: rdb, options: options, closed: closed, members: make(map[*redis.Client]*member)}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.cached.Store(new([]*member))
+	if len(options.Redis.InitAddress) > 0 {
+		return r, errors.New("goredis: Options.Redis.InitAddress is set for a ring: leave it empty, because the ring names its servers")
+	}
+	rdb.OnNewNode(func(shard *redis.Client) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.add(shard)
+	})
+	r.list()
+	members := r.all()
+	if err := r.openAll(ctx, members); err != nil {
+		return r, err
+	}
+	if !listsAll(rdb, members) {
+		rdb.AddHook(lister{r})
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.started = true
+	for _, m := range r.members {
+		r.working.Go(m.run)
+	}
+	r.working.Go(r.follow)
+	return r, nil
+}
+
+// openAll opens the first members side by side. Only if none answers does it outlast an outage as go-redis does.
+func (r *ring) openAll(ctx context.Context, members []*member) error {
+	if len(members) == 0 && !r.options.StartWithoutRedis {
+		return errors.New("goredis: no server of the ring answers: try again when they do, or set StartWithoutRedis in the options of AttachWithOptions")
+	}
+	failures := make([]error, len(members))
+	for _, how := range []opener{openOnce, open} {
+		var opening sync.WaitGroup
+		for i, m := range members {
+			opening.Go(func() { failures[i] = m.open(ctx, how, r.options.StartWithoutRedis) })
+		}
+		opening.Wait()
+		if slices.ContainsFunc(failures, func(err error) bool { return err != nil && !errors.Is(err, nearcache.ErrUnavailable) }) {
+			break
+		}
+		if len(members) == 0 || slices.Contains(failures, nil) {
+			return nil
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// all returns the members.
+func (r *ring) all() (members []*member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, m := range r.members {
+		members = append(members, m)
+	}
+	return members
+}
+
+// add makes a server a member, unless it is one. The caller holds mu.
+func (r *ring) add(shard *redis.Client) {
+	if r.members[shard] != nil || r.ctx.Err() != nil {
+		return
+	}
+	m := &member{ring: r, shard: shard}
+	m.ctx, m.leave = context.WithCancel(r.ctx)
+	shard.AddHook(m)
+	r.members[shard] = m
+	r.synchronize() // it may have granted a lock already
+	r.publish()
+	if r.started {
+		r.working.Go(m.run)
+	}
+}
+
+// list adds the servers that are up, and returns them.
+func (r *ring) list() []*redis.Client {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	up := r.rdb.GetShardClients()
+	for _, shard := range up {
+		r.add(shard)
+	}
+	r.up.Store(int64(len(up)))
+	return up
+}
+
+// follow adds and removes members, until the Near or the ring is closed. A server that is only down keeps its cache.
+func (r *ring) follow() {
+	for background.Pause(r.ctx, ringInterval) == nil {
+		up := r.list()
+		removed := slices.DeleteFunc(r.all(), func(m *member) bool { return slices.Contains(up, m.shard) || !m.shardClosed() })
+		if _, err := r.rdb.GetShardClientForKey("any"); errors.Is(err, redis.ErrClosed) {
+			return
+		}
+		for _, m := range removed {
+			r.remove(m)
+		}
+	}
+}
+
+func (r *ring) remove(m *member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m.removed.Store(true)
+	m.leave()
+	delete(r.members, m.shard)
+	r.publish()
+}
+
+// share returns the budget of one member. The caller holds mu. An invalid Options.MaxBytes stays, so that Open refuses it.
+func (r *ring) share() int64 {
+	total := cmp.Or(r.options.MaxBytes, nearcache.DefaultMaxBytes)
+	return min(total, max(total/int64(max(len(r.members), 1)), leastShare))
+}
+
+// publish lists the members with a cache, and divides the budget anew. The caller holds mu.
+func (r *ring) publish() {
+	var cached []*member
+	for _, m := range r.members {
+		if m.client != nil {
+			_ = m.cache.SetMaxBytes(r.share()) // Open has accepted a share of the same budget
+			cached = append(cached, m)
+		}
+	}
+	slices.SortFunc(cached, func(a, b *member) int {
+		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.shard.Options().Addr, b.shard.Options().Addr))
+	})
+	if r.cached.Store(&cached); len(cached) > 0 {
+		r.first.Store(cached[0].client)
+	}
+}
+
+func (r *ring) clients() (clients []*nearcache.Client) {
+	for _, m := range *r.cached.Load() {
+		clients = append(clients, m.client)
+	}
+	return clients
+}
+
+// synchronize makes a lock on one server order the reads of all.
+func (r *ring) synchronize() {
+	for _, m := range *r.cached.Load() {
+		m.cache.Synchronize()
+	}
+}
+
+type ownFenceKey struct{}
+
+// fence is Client.Fence of a member. A list from Near.Clients, as a session.Guard holds one, must cover the ring after it has changed.
+// So a removed server needs no fence, and each member also fences those that came after it.
+func (r *ring) fence(ctx context.Context, m *member, own func(context.Context) error) error {
+	if ctx.Value(ownFenceKey{}) != nil || r.ctx.Err() != nil {
+		return own(ctx)
+	}
+	later := slices.DeleteFunc(slices.Clone(*r.cached.Load()), func(other *member) bool { return other.rank <= m.rank })
+	failures := make([]error, len(later))
+	var fencing sync.WaitGroup
+	for i, other := range later {
+		fencing.Go(func() {
+			err := other.client.Fence(context.WithValue(ctx, ownFenceKey{}, true))
+			if !other.removed.Load() && !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNoTracking) { // L1 does not vouch for such a server
+				failures[i] = err
+			}
+		})
+	}
+	err := own(ctx)
+	if fencing.Wait(); err != nil && !m.removed.Load() {
+		return err
+	}
+	return errors.Join(failures...)
+}
+
+// close closes all clients side by side, because each may outlast ctx. It waits for the background work until ctx ends.
+func (r *ring) close(ctx context.Context) error {
+	r.mu.Lock()
+	r.cancel()
+	clients := r.clients()
+	r.mu.Unlock()
+	failures := make([]error, len(clients))
+	var closing sync.WaitGroup
+	for i, client := range clients {
+		closing.Go(func() { failures[i] = client.Close(ctx) })
+	}
+	ended := make(chan struct{})
+	go func() {
+		r.working.Wait()
+		close(ended)
+	}()
+	_ = background.Wait(ctx, ended) // what is left ends by itself
+	closing.Wait()
+	return errors.Join(failures...)
+}
+
+func (r *ring) warn(shard *redis.Client, err error) {
+	if logger := r.options.Logger; logger != nil {
+		logger.Warn("nearcache: the go-redis hook does not cache", slog.String("server", shard.Options().Addr), slog.String("error", err.Error()))
+	}
+}
+
+// listsAll reports whether members are the configured servers of a ring. Otherwise some may be down, and go-redis does not list those.
+func listsAll(rdb *redis.Ring, members []*member) bool {
+	configured := rdb.Options().Addrs
+	for _, address := range configured {
+		if !slices.ContainsFunc(members, func(m *member) bool { return m.shard.Options().Addr == address }) {
+			return false
+		}
+	}
+	return len(members) == len(configured)
+}
+
+// A lister is a hook on a ring that may have unlisted servers. It finds one that has come up before the next command, which may depend on a lock from there.
+type lister struct{ ring *ring }
+
+func (l lister) refresh() {
+	if r := l.ring; !r.closed.Load() && int64(r.rdb.Len()) != r.up.Load() {
+		r.list()
+	}
+}
+
+// DialHook implements redis.Hook.
+func (lister) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+// ProcessHook implements redis.Hook.
+func (l lister) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		l.refresh()
+		return next(ctx, cmd)
+	}
+}
+
+// ProcessPipelineHook implements redis.Hook.
+func (l lister) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		l.refresh()
+		return next(ctx, cmds)
+	}
+}
