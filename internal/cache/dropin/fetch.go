@@ -151,10 +151,12 @@ func (r *Client) fetch(ctx context.Context, all []wanted) {
 // deliver passes the result of a miss to L1 and to the other readers of its flight.
 func (r *Client) deliver(ctx context.Context, w *wanted) {
 	shared := flightResult{err: w.result.NonRedisError(), answered: true}
-	if shared.err != nil {
+	switch message, err := w.result.ToMessage(); {
+	case shared.err != nil:
 		shared.answered = !send.Expired(ctx)
-	} else {
-		message, err := w.result.ToMessage()
+	case reply.IsBusy(err) || reply.Is(err, reply.TryAgain, reply.ClusterDown, reply.MasterDown):
+		shared.message = message // no wasted fill: otherwise each retry would keep the key out of L1 for longer
+	default:
 		held := r.landMessage(w.miss, &message, err, w.shard, r.stamp())
 		w.result, shared.message = rueidis.NewResult(message, nil), message
 		if held != nil {

@@ -93,6 +93,20 @@ func TestRueidisRetriesThroughARestart(t *testing.T) {
 	}
 }
 
+func TestRueidisFillsAfterItsRetries(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		server.Do(t, "SET", retriedKey, "v")
+		_, client := Wrapped(t, OptionsFor(server))
+		server.Server.SetLoading(true)
+		time.AfterFunc(3*time.Second, func() { server.Server.SetLoading(false) })
+		cachedGet(t, client, retriedKey)
+		if _, hit := cachedGet(t, client, retriedKey); !hit {
+			t.Error("the failed attempts have kept the reply out of L1")
+		}
+	})
+}
+
 func TestRueidisObeysRetryDelay(t *testing.T) {
 	t.Parallel()
 	for name, call := range retriedCalls {
