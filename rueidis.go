@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -55,29 +56,46 @@ func NewRueidisWithOptions(options Options) (_ rueidis.Client, err error) {
 func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	timeout := options.Redis.Dialer.Timeout
 	until := time.Now().Add(timeout)
-	client, err := Open(ctx, options)
+	client, err := openUnlessBusy(ctx, options)
 	if errors.Is(err, conn.ErrSlowCredentials) { // rueidis does not count the time of AuthCredentialsFn
 		until = until.Add(timeout)
 	}
 	mayRetry := func() bool { return errors.Is(err, ErrUnavailable) && time.Now().Before(until) }
-	if mayRetry() && rueidisStarts(options.Redis) {
+	if mayRetry() && startRueidis(options.Redis) == nil {
 		for backoff := (background.Backoff{Max: 200 * time.Millisecond}); mayRetry() && backoff.Wait(ctx); {
-			client, err = Open(ctx, options)
+			client, err = open(ctx, options, true)
 		}
 	}
 	return client, err
 }
 
-// rueidisStarts reports whether rueidis.NewClient can connect to the primary.
-func rueidisStarts(option rueidis.ClientOption) bool {
+// openUnlessBusy shortens the wait of Open for a server that runs a script or loads its data, if that fails the start of rueidis.
+func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	if !options.StartWithoutRedis {
+		defer time.AfterFunc(max(options.RemoteTimeout, DefaultRemoteTimeout)*3/2, func() {
+			if reply.IsBusy(startRueidis(options.Redis)) {
+				giveUp(fmt.Errorf("%w: it runs a script or loads its data: try again, or set Options.StartWithoutRedis", ErrUnavailable))
+			}
+		}).Stop()
+	}
+	client, err := open(ctx, options, true)
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return client, err
+}
+
+// startRueidis returns the error of rueidis.NewClient, without its cache and its replicas.
+func startRueidis(option rueidis.ClientOption) error {
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
 	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
-	option.ForceSingleClient = len(option.InitAddress) == 1 && option.Sentinel.MasterSet == "" // a cluster client leaves goroutines asleep
 	plain, err := conn.NewClient(conn.ShareCredentials(conn.BoundDials(usercode.Redis(option)), conn.Renewal{}))
 	if err == nil {
 		plain.Close()
 	}
-	return err == nil
+	return err
 }
 
 // Rueidis returns a rueidis.Client on this client's connections, for code that already uses one. L1 serves its DoCache and DoMultiCache,

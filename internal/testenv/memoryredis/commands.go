@@ -73,7 +73,7 @@ func (c *connection) execute(words []string) any {
 		return failure(fmt.Sprintf("ERR wrong number of arguments for '%s' command", strings.ToLower(name)))
 	case len(args) > 0 && len(c.server.disabled) > 0 && c.server.disabled[name+" "+strings.ToUpper(args[0])]:
 		return failure(fmt.Sprintf("ERR unknown subcommand '%s'", args[0]))
-	case c.server.loading && !slices.Contains([]string{"HELLO", "AUTH", "CLIENT", "SELECT", "QUIT", "INFO", "ROLE", "CLUSTER"}, name):
+	case c.server.loading && !slices.Contains([]string{"HELLO", "AUTH", "CLIENT", "SELECT", "QUIT", "INFO", "ROLE"}, name):
 		return failure("LOADING Redis is loading the dataset in memory")
 	default:
 		return command.do(c, args)

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestNewRueidisWithOptions(t *testing.T) {
@@ -51,7 +52,8 @@ func TestNewRueidisStartsWhereRueidisDoes(t *testing.T) {
 			server.Refuse(memoryredis.Links)
 			time.AfterFunc(3*time.Second, func() { server.Refuse(memoryredis.None) })
 		},
-		"Redis loads its data": func(server *Memory, _ *rueidis.ClientOption) {
+		"Redis loads its data": func(server *Memory, option *rueidis.ClientOption) {
+			option.ForceSingleClient = true // so rueidis sends no command that is refused
 			server.Server.SetLoading(true)
 			time.AfterFunc(3*time.Second, func() { server.Server.SetLoading(false) })
 		},
@@ -82,6 +84,7 @@ func TestNewRueidisGivesUp(t *testing.T) {
 		after   time.Duration
 	}{
 		"Redis is down":                {(*Memory).Kill, 0},
+		"Redis loads its data":         {func(server *Memory) { server.Server.SetLoading(true) }, 0},
 		"Redis never answers":          {func(server *Memory) { server.Freeze(memoryredis.All) }, rueidis.DefaultDialTimeout},
 		"no tracking connection lasts": {func(server *Memory) { server.Refuse(memoryredis.Links) }, rueidis.DefaultDialTimeout},
 	} {
@@ -158,5 +161,27 @@ func TestRueidisReadsOfALoaderAreFresh(t *testing.T) {
 			})
 			Want(t, cache, "1", "new")
 		})
+	}
+}
+
+func TestNewRueidisDoesNotOutwaitAScript(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "CONFIG", "SET", "lua-time-limit", "1")
+	option := server.AdminOption()
+	option.ForceSingleClient = true
+	looping, err := rueidis.NewClient(option)
+	Check(t, err)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer looping.Close()
+	defer server.Kill()
+	running.Go(func() { looping.Do(t.Context(), looping.B().Eval().Script("while true do end").Numkeys(0).Build()) })
+	Eventually(t, "Redis is busy", func() bool { return server.Command(t.Context(), "PING").Error() != nil })
+	options := OptionsFor(server)
+	options.RemoteTimeout, options.Redis.Dialer.Timeout = time.Second, time.Hour
+	_, err = nearcache.NewRueidisWithOptions(options)
+	if !errors.Is(err, nearcache.ErrUnavailable) {
+		t.Errorf("%v", err)
 	}
 }
