@@ -30,7 +30,7 @@ func TestMiniredis(t *testing.T) {
 		refused := errors.Is(attachErr, nearcache.ErrNoTracking) && errors.Is(rueidisErr, nearcache.ErrNoTracking)
 		return refused || time.Since(began) < nearcache.DefaultRemoteTimeout
 	})
-	for call, err := range map[string]error{"goredis.AttachTo": attachErr, "Client.Rueidis": rueidisErr} {
+	for call, err := range map[string]error{"goredis.AttachWithOptions": attachErr, "NewRueidisWithOptions": rueidisErr} {
 		for _, word := range []string{"miniredis", "Options.Tracking", "Degrade", "NoLocal", call} {
 			if !errors.Is(err, nearcache.ErrNoTracking) || !strings.Contains(err.Error(), word) {
 				t.Errorf("want ErrNoTracking that names %s: %v", word, err)

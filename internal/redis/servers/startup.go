@@ -60,7 +60,7 @@ func diagnose(ctx context.Context, c *Config, err error) error {
 	switch {
 	case errors.Is(err, tracking.ErrNoTracking) && !c.Degrade:
 		return fmt.Errorf("%w; or set Options.Tracking to Degrade, to run without tracking: with a test server such as miniredis, also set DegradedTTL to NoLocal; "+
-			"for a drop-in client, pass these options to Open and call goredis.AttachTo or Client.Rueidis", err)
+			"for a drop-in client, pass these options to goredis.AttachWithOptions or NewRueidisWithOptions", err)
 	case errors.Is(err, tracking.ErrNoTracking), errors.Is(err, tracking.ErrCredentials):
 		return err // it has its remedy
 	}
