@@ -28,8 +28,8 @@ func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client
 	return NewRueidisWithOptions(Options{Redis: option, Prefixes: prefixes})
 }
 
-// NewRueidisWithOptions is [NewRueidis] with all options. Options.Redis is the option of rueidis.NewClient. Unlike with [Open], its timeouts
-// have at least the defaults of rueidis.
+// NewRueidisWithOptions is [NewRueidis] with all options. Options.Redis is the option of rueidis.NewClient. Its timeouts default to
+// those of rueidis, or to 2 × RemoteTimeout if that is longer.
 //
 // The start needs more of Redis than that of rueidis does. If it fails while rueidis.NewClient succeeds, it is retried until Dialer.Timeout has passed.
 func NewRueidisWithOptions(options Options) (_ rueidis.Client, err error) {
@@ -69,14 +69,14 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	return client, err
 }
 
-// openUnlessBusy shortens the wait of Open for a server that runs a script or loads its data, if that fails the start of rueidis.
+// openUnlessBusy shortens the wait of Open for a server that runs a script, if that fails the start of rueidis.
 func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	if !options.StartWithoutRedis {
 		defer time.AfterFunc(max(options.RemoteTimeout, DefaultRemoteTimeout)*3/2, func() {
-			if reply.IsBusy(startRueidis(options.Redis)) {
-				giveUp(fmt.Errorf("%w: it runs a script or loads its data: try again, or set Options.StartWithoutRedis", ErrUnavailable))
+			if reply.Is(startRueidis(options.Redis), reply.Busy) {
+				giveUp(fmt.Errorf("%w: it is busy with a script: try again, or set Options.StartWithoutRedis", ErrUnavailable))
 			}
 		}).Stop()
 	}

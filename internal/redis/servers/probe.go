@@ -102,6 +102,10 @@ func (t *Tracking) probe(ctx context.Context) error {
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis pauses the test write", err)
 		return nil
 	}
+	if p.BriefProbe && reply.Is(err, reply.Loading) {
+		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)
+		return nil
+	}
 	return err
 }
 

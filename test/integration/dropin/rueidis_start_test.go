@@ -55,7 +55,7 @@ func TestNewRueidisStartsWhereRueidisDoes(t *testing.T) {
 		"Redis loads its data": func(server *Memory, option *rueidis.ClientOption) {
 			option.ForceSingleClient = true // so rueidis sends no command that is refused
 			server.Server.SetLoading(true)
-			time.AfterFunc(3*time.Second, func() { server.Server.SetLoading(false) })
+			time.AfterFunc(10*time.Second, func() { server.Server.SetLoading(false) })
 		},
 		"Redis is frozen": func(server *Memory, _ *rueidis.ClientOption) {
 			server.Freeze(memoryredis.All)
@@ -84,7 +84,6 @@ func TestNewRueidisGivesUp(t *testing.T) {
 		after   time.Duration
 	}{
 		"Redis is down":                {(*Memory).Kill, 0},
-		"Redis loads its data":         {func(server *Memory) { server.Server.SetLoading(true) }, 0},
 		"Redis never answers":          {func(server *Memory) { server.Freeze(memoryredis.All) }, rueidis.DefaultDialTimeout},
 		"no tracking connection lasts": {func(server *Memory) { server.Refuse(memoryredis.Links) }, rueidis.DefaultDialTimeout},
 	} {
