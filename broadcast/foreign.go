@@ -15,7 +15,7 @@ type foreign struct {
 
 func guarded(transport Transport) Transport {
 	switch transport.(type) {
-	case *redisPubSub, *redisSharded, *redisStreams, *absentRedis, *memoryTransport:
+	case *redisPubSub, *redisStreams, *absentRedis, *memoryTransport:
 		return transport // those of this package are called directly
 	}
 	_, direct := transport.(Direct)

@@ -11,6 +11,6 @@ import (
 func TestMain(m *testing.M) {
 	testutil.Parallel(6)
 	goleak.VerifyTestMain(m,
-		// A cluster client of rueidis that was about to look at the topology sleeps out its second after Close.
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*call).DelayDo.func1"))
+		// After a REDIRECT, rueidis sleeps for 5 s before it closes its former connection.
+		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*standalone).redirectToPrimary.func1"))
 }

@@ -3,10 +3,8 @@ package broadcast
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 	"unsafe"
 
@@ -24,11 +22,15 @@ type RedisOptions struct {
 	// makes connections of its own from it, and separate ones for publishing and for subscribing. Subscriptions that share a
 	// connection with commands would stall them, and fall under the server's output limit for subscribers.
 	//
-	// A single address may be a name that leads to another server after a failover, while the old one lives on as a replica. All
-	// connections follow it to the new primary, and subscribers are told of a gap.
+	// The transport follows failovers and changes of a cluster as a cache does, and subscribers are told of a gap. It uses only
+	// primaries. A single address may be a name that leads to another server after a failover.
 	//
-	// Client.AuthCredentialsFn is asked at each connection. When credentials end, messages wait in the outbox until there are new
-	// ones. Credentials that are wrong from the start are refused at once.
+	// On a cluster the user also needs +cluster|slots. The sentinels' user needs +sentinel|get-master-addr-by-name, +sentinel|master,
+	// +sentinel|sentinels and +sentinel|myid. Without +subscribe on the channel "+switch-master", a failover is noticed up to a second later.
+	//
+	// The connections to a server share the result of Client.AuthCredentialsFn until its RefreshAfter. A failed renewal closes no
+	// connection. When credentials end, messages wait in the outbox until there are new ones. Credentials that are wrong from the start
+	// are refused at once.
 	//
 	// A connection that has silently died is noticed after Client.Dialer.KeepAlive and Client.ConnWriteTimeout together. The
 	// defaults are 1 s and 3 s here, instead of rueidis's 1 s and 10 s.
@@ -43,7 +45,8 @@ type RedisOptions struct {
 	JoinDatabases bool
 
 	// StartWithoutRedis lets the transport be made while the server is away. Until the server is there, messages wait in the
-	// outbox, and Subscribe waits. Default: the constructor fails.
+	// outbox, and Subscribe waits. Default: the constructor fails. Unless Client.Dialer.Timeout is set, it waits at most 2 s for
+	// a slow server. The attempt then goes on, and Subscribe returns its error.
 	StartWithoutRedis bool
 }
 
@@ -53,33 +56,23 @@ const (
 	defaultConnTimeout  = 3 * time.Second
 	subscriberBuffer    = 64 << 10 // bytes of rueidis's read and write buffers; its default of 512 KiB each is for bulk traffic
 	subscriberRingScale = 8        // 2^8 commands in flight; few commands are sent on these connections
-
-	guardPatience = time.Second // the bus tries again by itself
 )
 
-// redis is what the Redis transports share: two clients, which are one if there is a guard, a prefix, and the life of the goroutines that read.
+// redis is what the Redis transports share: the servers, a prefix, and the life of the goroutines that read.
 type redis struct {
-	primary
 	sizeLimit
 	capabilities Capabilities
 	prefix       string
-	connTimeout  time.Duration // Client.ConnWriteTimeout
-	publisher    rueidis.Client
-	subscriber   rueidis.Client
+	router       *router
 
 	ctx     context.Context // ends with Close
-	stop    context.CancelFunc
-	running sync.WaitGroup
-
-	// mu is held while a goroutine is started, and while ctx is ended: no goroutine starts afterwards. Each transport says what else mu guards.
-	mu sync.RWMutex
+	running plumbing.Group
 }
 
-func newRedis(options RedisOptions) (*redis, error) {
+// newRedis connects. ctx bounds only that.
+func newRedis(ctx context.Context, options RedisOptions) (*redis, error) {
 	option := options.Client
-	if len(option.InitAddress) == 0 {
-		return nil, errors.New("broadcast: RedisOptions.Client.InitAddress is empty: it needs at least one address of a server")
-	}
+	option.Dialer.Timeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	option.Dialer.KeepAlive = cmp.Or(option.Dialer.KeepAlive, defaultKeepAlive)
 	option.ConnWriteTimeout = cmp.Or(option.ConnWriteTimeout, defaultConnTimeout)
 	option.ReadBufferEachConn = cmp.Or(option.ReadBufferEachConn, subscriberBuffer)
@@ -89,59 +82,40 @@ func newRedis(options RedisOptions) (*redis, error) {
 	option.OnInvalidations = nil
 	option.PipelineMultiplex = -1 // one connection: frames of a topic must not overtake each other
 	option.DisableRetry = true    // the bus tries again by itself, and must see every loss
-	option.ConnLifetime = 0       // rueidis would resubscribe without a word
-	option = conn.BoundDials(usercode.Redis(option))
-
-	r := &redis{prefix: cmp.Or(options.Prefix, defaultRedisPrefix), connTimeout: option.ConnWriteTimeout}
-	r.ctx, r.stop = context.WithCancel(context.Background())
-	var err error
-	if r.publisher, err = rueidis.NewClient(option); err != nil {
+	option.ConnLifetime = 0       // a subscription would have a gap each time
+	option.ReplicaOnly, option.SendToReplicas = false, nil
+	router, err := newRouter(ctx, conn.ShareCredentials(conn.BoundDials(usercode.Redis(option)), conn.Renewal{}))
+	if err != nil {
 		if reply.Is(err, reply.BadCredentials) {
 			err = fmt.Errorf("%w: %w", ErrRejected, err)
 		}
 		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), redisError(err))
 	}
-	if len(option.InitAddress) == 1 && r.publisher.Mode() == rueidis.ClientModeStandalone && option.Sentinel.MasterSet == "" &&
-		!option.Standalone.EnableRedirect && len(option.Standalone.ReplicaAddress) == 0 {
-		r.publisher.Close()
-		if r.guard, err = conn.New(conn.Options{Redis: option, Timeout: guardPatience}); err != nil {
-			return nil, fmt.Errorf("broadcast: RedisOptions.Client: %w", err)
-		}
-		r.publisher, r.subscriber = r.guard.Client(), r.guard.Client()
-		return r, nil
-	}
-	if r.subscriber, err = rueidis.NewClient(option); err != nil {
-		r.publisher.Close()
-		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), err)
-	}
-	return r, nil
+	return &redis{prefix: cmp.Or(options.Prefix, defaultRedisPrefix), router: router, ctx: router.ctx}, nil
 }
 
 // Capabilities implements [Transport].
 func (r *redis) Capabilities() Capabilities { return r.capabilities }
 
-// Close implements [Transport]. A client whose connection hangs takes until its timeout to close; Close does not wait for it.
+// Close implements [Transport]. It aborts the connections, because the bus has already waited for what it has sent.
 func (r *redis) Close(ctx context.Context) error {
-	r.mu.Lock()
-	r.stop()
-	r.mu.Unlock()
+	r.router.stop()
 	return plumbing.Within(ctx, "broadcast: connections to Redis are still closing", func() {
-		r.publisher.Close()
-		r.subscriber.Close()
-		r.running.Wait()
+		r.running.Close()
+		r.router.close()
 	})
 }
 
 // redisError wraps ErrRejected around an error reply that a retry cannot cure. Other replies, such as LOADING or OOM, may be temporary.
 // That includes bad credentials once the transport has connected: they have expired, and may be renewed.
 func redisError(err error) error {
-	if reply.IsError(err) && (reply.IsDenied(err) || reply.Is(err, reply.WrongType, reply.UnknownCommand)) {
+	if reply.IsDenied(err) || reply.Is(err, reply.WrongType, reply.UnknownCommand) {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return err
 }
 
-// frameBytes gives a frame to a receiver without copying it: rueidis makes a new string of each message and keeps none.
+// frameBytes gives a frame to a receiver without copying it: each message is a new string that nobody else keeps.
 func frameBytes(message string) []byte {
 	return unsafe.Slice(unsafe.StringData(message), len(message))
 }

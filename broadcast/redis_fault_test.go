@@ -3,6 +3,8 @@ package broadcast_test
 import (
 	"context"
 	"errors"
+	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,46 +41,86 @@ func must1[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-// TestRedisPermissions runs each transport as a user who may do what its documentation says and nothing else.
+// documentedRights returns the ACL rules in the sentence of a doc comment that begins with lead.
+func documentedRights(t *testing.T, file, lead string) []string {
+	t.Helper()
+	source := strings.ReplaceAll(string(must1[[]byte](t)(os.ReadFile(file))), "\t", "")
+	sentence := regexp.MustCompile(`(?s)` + lead + `(.*?)\.\s`).FindStringSubmatch(source)
+	if sentence == nil {
+		t.Fatalf("%s does not say %q", file, lead)
+	}
+	return regexp.MustCompile(`[+&~][^\s,]+`).FindAllString(sentence[1], -1)
+}
+
+// TestRedisPermissions runs each transport on each topology, as a user who may do what its documentation says and nothing else.
+// Redis must have refused nothing but the commands that every connection tries and does not need.
 func TestRedisPermissions(t *testing.T) {
 	t.Parallel()
-	connect := "+hello +ping +cluster|slots +cluster|shards "
-	users := map[string]string{
-		"pubsub":  connect + "+publish +subscribe +unsubscribe &nearcache:bus:*",
-		"sharded": connect + "+spublish +ssubscribe +sunsubscribe &nearcache:bus:*",
-		"streams": connect + "+xadd +xread +xinfo|stream +multi +exec +client|unblock ~{nearcache:bus:}*",
+	const needs = `.*?A user with ACLs needs`
+	users := map[string][]string{
+		"pubsub":  documentedRights(t, "redis_pubsub.go", "NewRedisPubSub makes"+needs),
+		"sharded": documentedRights(t, "redis_pubsub.go", "NewRedisSharded makes"+needs),
+		"streams": documentedRights(t, "redis_streams.go", "NewRedisStreams makes"+needs),
 	}
-	server := redistest.Start(t, redistest.Config{})
-	if !server.Version().AtLeast(7, 0) { // it has neither sharded Pub/Sub nor the commands that go with it
-		delete(users, "sharded")
-		connect := strings.ReplaceAll(connect, "+cluster|shards ", "")
-		users["pubsub"] = connect + "+publish +subscribe +unsubscribe &nearcache:bus:*"
-		users["streams"] = connect + "+xadd +xread +xinfo +multi +exec +client|unblock ~{nearcache:bus:}*"
-	}
-	for name, rights := range users {
-		t.Run(name, func(t *testing.T) {
-			server.Do(t, append([]string{"ACL", "SETUSER", "bus", "reset", "on", ">secret", "resetchannels"}, strings.Fields(rights)...)...)
-			option := server.ClientOption()
+	for topology, start := range map[string]func(*testing.T) (*redistest.Server, rueidis.ClientOption, []string){
+		"single": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
+			server := redistest.Start(t, redistest.Config{})
+			return server, server.ClientOption(), nil
+		},
+		"cluster": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
+			server := startCluster(t, 1)[0]
+			return server, server.ClientOption(), documentedRights(t, "redis.go", "On a cluster the user also needs")
+		},
+		"sentinel": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
+			server := redistest.Start(t, redistest.Config{})
+			sentinel, option := startSentinel(t, server)
+			addUser(t, sentinel, documentedRights(t, "redis.go", "The sentinels' user needs"))
+			option.Sentinel.Username, option.Sentinel.Password = "bus", "secret"
+			return server, option, nil
+		},
+	} {
+		t.Run(topology, func(t *testing.T) {
+			t.Parallel()
+			server, option, further := start(t)
 			option.Username, option.Password = "bus", "secret"
-			node := func() *broadcast.Bus {
-				return newBus(t, broadcast.Options{
-					Transport: must1[broadcast.Transport](t)(redisTransports[name](broadcast.RedisOptions{Client: option})),
-				})
+			for name, rights := range users {
+				if name != "sharded" || server.Version().AtLeast(7, 0) {
+					addUser(t, server, slices.Concat(rights, further))
+					t.Run(name, func(t *testing.T) { useEverything(t, server, option, redisTransports[name]) })
+				}
 			}
-			publisher, subscriber := node(), node()
-			r := broadcasttest.NewRecorder(nil)
-			s := subscribe(t, subscriber, r.Handler())
-			publish(t, publisher, "one")
-			r.AwaitPayload(t, patience, "one")
-			server.Do(t, "CLIENT", "KILL", "USER", "bus")
-			r.Await(t, patience, "the link to be live again", func() bool { return len(r.Gaps()) > 0 && s.Live() })
-			publish(t, publisher, "two")
-			r.AwaitPayload(t, patience, "two")
-			if err := s.Close(t.Context()); err != nil {
-				t.Error(err)
+			for _, entry := range must1[[]rueidis.RedisMessage](t)(new(server.Do(t, "ACL", "LOG", "100")).ToArray()) {
+				object := must1[map[string]rueidis.RedisMessage](t)(entry.AsMap())["object"]
+				refused := must1[string](t)(object.ToString())
+				if !slices.Contains([]string{"info", "cluster", "cluster|slots", "client", "client|setinfo", "pexpire"}, refused) {
+					t.Errorf("Redis has refused %q, which the documentation does not list", refused)
+				}
 			}
 		})
 	}
+}
+
+// addUser replaces the user "bus".
+func addUser(t *testing.T, server *redistest.Server, rights []string) {
+	t.Helper()
+	server.Do(t, append([]string{"ACL", "SETUSER", "bus", "reset", "on", ">secret", "resetchannels"}, rights...)...)
+}
+
+// useEverything subscribes, publishes, reconnects and unsubscribes.
+func useEverything(t *testing.T, server *redistest.Server, option rueidis.ClientOption, make_ redisConstructor) {
+	publisher, subscriber := busOn(t, make_, option), busOn(t, make_, option)
+	r := broadcasttest.NewRecorder(nil)
+	s := subscribe(t, subscriber, r.Handler())
+	publish(t, publisher, "one")
+	r.AwaitPayload(t, patience, "one")
+	server.Do(t, "CLIENT", "KILL", "USER", "bus")
+	r.Await(t, patience, "the link to be live again", func() bool { return len(r.Gaps()) > 0 && s.Live() })
+	publish(t, publisher, "two")
+	r.AwaitPayload(t, patience, "two")
+	testutil.Check(t, s.Close(t.Context()))
+	eventually(t, "Redis to end the subscription", func() bool {
+		return !regexp.MustCompile(`\bs?sub=1 .*user=bus`).MatchString(must1[string](t)(new(server.Do(t, "CLIENT", "LIST")).ToString()))
+	})
 }
 
 // TestRedisRefusal: a user without the rights is told so at once, instead of being tried again.
@@ -199,13 +241,13 @@ func TestRedisSlowConsumerKill(t *testing.T) {
 }
 
 // startCluster starts servers that form a cluster, all slots on the first.
-func startCluster(t *testing.T, size int) []*redistest.Server {
+func startCluster(t testing.TB, size int) []*redistest.Server {
 	t.Helper()
 	servers := make([]*redistest.Server, size)
 	for i := range servers {
 		servers[i] = redistest.Start(t, redistest.Config{Settings: []string{"cluster-enabled yes", "cluster-node-timeout 5000"}})
 	}
-	servers[0].Do(t, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	addAllSlots(t, servers[0])
 	for _, s := range servers[1:] {
 		host, port, _ := strings.Cut(s.Addr(), ":")
 		servers[0].Do(t, "CLUSTER", "MEET", host, port)
@@ -219,6 +261,16 @@ func startCluster(t *testing.T, size int) []*redistest.Server {
 		})
 	}
 	return servers
+}
+
+// addAllSlots does without ADDSLOTSRANGE, which Redis 6.2 lacks.
+func addAllSlots(t testing.TB, server *redistest.Server) {
+	t.Helper()
+	command := []string{"CLUSTER", "ADDSLOTS"}
+	for slot := range redistest.ClusterSlots {
+		command = append(command, strconv.Itoa(slot))
+	}
+	server.Do(t, command...)
 }
 
 var eventually = testutil.Eventually

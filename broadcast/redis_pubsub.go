@@ -3,28 +3,33 @@ package broadcast
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
-	"time"
-
-	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// redisPubSub carries frames over Redis Pub/Sub, one channel a topic. All subscriptions live on one connection that this
-// transport holds by itself, because rueidis's Receive resubscribes after a lost connection without telling.
+var errDemoted = errors.New("broadcast: the server has become a replica: what is published there reaches nobody else")
+
+// redisPubSub carries frames over Redis Pub/Sub, one channel a topic. The subscriptions on one server share a connection.
 type redisPubSub struct {
 	*redis
-	sharded bool // the same with other commands
-	start   sync.Once
+	sharded bool
 
-	// Under mu, which is held for reading while a receiver is called: closing a listener waits for that.
-	listeners map[string]*pubSubListener
-	link      rueidis.DedicatedClient // nil while the connection is down
-	trouble   error                   // why it is down
+	linksMu sync.Mutex
+	links   map[*redisServer]link
+	changed chan struct{} // closed and renewed when a link changes
+}
+
+// A link is the connection for the subscriptions on one server, or why there is none. Both are nil during the first dial.
+type link struct {
+	conn    *subscriberConn
+	trouble error
 }
 
 // NewRedisPubSub makes the transport over Redis Pub/Sub, the default one: at most once, in order, no replay. What is published
@@ -34,228 +39,115 @@ type redisPubSub struct {
 // On a cluster the servers pass PUBLISH on to each other, and may lose it without notice. Sequence numbers and heartbeats find
 // that. [NewRedisSharded] avoids it.
 //
-// It connects at once and fails if it cannot, unless RedisOptions.StartWithoutRedis is set. A user with ACLs needs +publish,
-// +subscribe, +unsubscribe, +ping and &nearcache:bus:* (the prefix).
+// It connects at once: see RedisOptions.StartWithoutRedis.
+//
+// A user with ACLs needs +publish, +subscribe, +unsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
+// RedisOptions.Client lists what a cluster and sentinels add.
 func NewRedisPubSub(options RedisOptions) (Transport, error) {
-	return startRedis(options, Capabilities{}, func(r *redis) Transport { return newPubSub(r, false) })
+	return startRedis(options, Capabilities{}, func(r *redis) (Transport, error) { return newPubSub(r, false), nil })
+}
+
+// NewRedisSharded makes the transport over sharded Pub/Sub (Redis 7, Valkey). It is as [NewRedisPubSub], but each topic lives on
+// one shard of a cluster. So the load spreads over the shards, and nothing is passed on between servers. When a topic's slot
+// moves to another shard, its subscriptions are down for a moment, as after a lost connection, and that is reported likewise.
+//
+// A user with ACLs needs +spublish, +ssubscribe, +sunsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
+// RedisOptions.Client lists what a cluster and sentinels add.
+func NewRedisSharded(options RedisOptions) (Transport, error) {
+	return startRedis(options, Capabilities{Signals: true}, func(r *redis) (Transport, error) { return newPubSub(r, true), nil })
 }
 
 func newPubSub(r *redis, sharded bool) *redisPubSub {
-	r.capabilities.Signals = sharded || r.subscriber.Mode() != rueidis.ClientModeCluster
-	return &redisPubSub{redis: r, sharded: sharded, listeners: make(map[string]*pubSubListener)}
+	r.capabilities.Signals = sharded || r.router.kind != topology.Cluster
+	return &redisPubSub{redis: r, sharded: sharded, links: make(map[*redisServer]link), changed: make(chan struct{})}
+}
+
+// serverOf returns the server for a channel.
+func (t *redisPubSub) serverOf(channel string) (*redisServer, error) {
+	if t.sharded {
+		return t.router.owner(tracking.Slot(channel))
+	}
+	return t.router.anyPrimary()
 }
 
 // Send implements [Transport].
 func (t *redisPubSub) Send(ctx context.Context, frame Frame) error {
 	// The data is copied, since rueidis may still hold the command after ctx has ended.
-	channel, data := t.prefix+frame.Topic, string(frame.Data)
-	command := t.publisher.B().Publish().Channel(channel).Message(data).Build()
+	channel, data, verb := t.prefix+frame.Topic, string(frame.Data), "PUBLISH"
 	if t.sharded {
-		command = t.publisher.B().Spublish().Channel(channel).Message(data).Build()
+		verb = "SPUBLISH"
 	}
-	if t.guard == nil {
-		return t.published(frame, t.publisher.Do(ctx, command).Error())
-	}
-	sent := time.Now()
-	answers := t.publisher.DoMulti(ctx, command, askRole(t.publisher))
-	if err := answers[0].Error(); err != nil {
-		return t.published(frame, err)
-	}
-	return t.check(sent, answers[1])
-}
-
-func (t *redisPubSub) subscription(b rueidis.Builder, channels ...string) rueidis.Completed {
-	if t.sharded {
-		return b.Ssubscribe().Channel(channels...).Build()
-	}
-	return b.Subscribe().Channel(channels...).Build()
-}
-
-// pubSubListener is one channel.
-type pubSubListener struct {
-	transport *redisPubSub
-	channel   // of the reading goroutine and serve, which take turns
-}
-
-// Listen implements [Transport].
-func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
-	l := &pubSubListener{transport: t, channel: newChannel(t.prefix+topic, receiver)}
-	t.mu.Lock()
-	if t.ctx.Err() != nil {
-		t.mu.Unlock()
-		return nil, ErrClosed
-	}
-	t.listeners[l.name] = l
-	t.start.Do(func() { t.running.Go(t.run) })
-	t.mu.Unlock()
-	err := t.subscribe(ctx, l)
-	if err == nil {
-		err = l.await(ctx, t.ctx, t.why)
-	}
+	server, err := t.serverOf(channel)
 	if err != nil {
-		t.forget(l)
-		return nil, err
+		return err
 	}
-	return l, nil
+	// A replica accepts the message too, but tells only its own subscribers.
+	err = server.Client().Do(conn.FromPrimary(ctx), t.router.builder.Arbitrary(verb).Args(channel, data).Build()).Error()
+	t.router.observe(server, err)
+	return t.published(frame, err)
 }
 
-// why returns what keeps the connection down.
-func (t *redisPubSub) why() error {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.trouble
-}
-
-// subscribe asks for a channel on the link, if there is one. If the link is lost meanwhile, nothing has to be done: the next one
-// subscribes to every listener. subscribe fails only if the server refuses for good.
-func (t *redisPubSub) subscribe(ctx context.Context, l *pubSubListener) error {
-	var pause background.Backoff
-	for {
-		t.mu.RLock()
-		link := t.link
-		t.mu.RUnlock()
-		if link == nil {
-			return nil
-		}
-		err := link.Do(ctx, t.subscription(link.B(), l.name)).Error()
-		if !reply.IsError(err) {
-			return nil
-		}
-		if err := redisError(err); errors.Is(err, ErrRejected) || !pause.Wait(ctx) {
-			return err
-		}
+// linkTo returns the link to a server, and a channel that is closed when it may have changed. The first call starts to connect.
+func (t *redisPubSub) linkTo(server *redisServer) (link, <-chan struct{}) {
+	t.linksMu.Lock()
+	defer t.linksMu.Unlock()
+	if _, started := t.links[server]; !started && t.running.Go(func() { t.keepLink(server) }) {
+		t.links[server] = link{}
 	}
+	return t.links[server], t.changed
 }
 
-// forget removes a listener; its receiver is not called any more. It returns the link to unsubscribe on, if there is one.
-func (t *redisPubSub) forget(l *pubSubListener) rueidis.DedicatedClient {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.listeners[l.name] != l {
-		return nil
-	}
-	delete(t.listeners, l.name)
-	return t.link
+func (t *redisPubSub) changeLinks(change func()) {
+	t.linksMu.Lock()
+	defer t.linksMu.Unlock()
+	change()
+	close(t.changed)
+	t.changed = make(chan struct{})
 }
 
-// Close implements [Listener].
-func (l *pubSubListener) Close(ctx context.Context) error {
-	if link := l.transport.forget(l); link != nil {
-		// If this fails the connection is broken, and with it the subscription.
-		command := link.B().Unsubscribe().Channel(l.name).Build()
-		if l.transport.sharded {
-			command = link.B().Sunsubscribe().Channel(l.name).Build()
+// keepLink reconnects to a server until it is retired.
+func (t *redisPubSub) keepLink(server *redisServer) {
+	defer t.changeLinks(func() { delete(t.links, server) })
+	for pause := new(background.Backoff); ; {
+		c, err := openSubscriber(server, t.router.option)
+		if err == nil {
+			t.changeLinks(func() { t.links[server] = link{conn: c} })
+			err = t.watch(server, c, pause.Reset)
+			c.close(err)
 		}
-		_ = link.Do(ctx, command).Error()
-	}
-	return nil
-}
-
-// run keeps the subscribing connection up.
-func (t *redisPubSub) run() {
-	var pause background.Backoff
-	for t.ctx.Err() == nil {
-		err := t.serve(pause.Reset)
-		t.mu.Lock()
-		t.trouble = err
-		t.mu.Unlock()
-		if !pause.Wait(t.ctx) {
+		t.router.observe(server, err)
+		t.changeLinks(func() { t.links[server] = link{trouble: err} })
+		if !pause.Wait(server.ctx) {
 			return
 		}
 	}
 }
 
-// serve holds one connection until it is lost. It calls up when everything is subscribed.
-func (t *redisPubSub) serve(up func()) error {
-	link, release := t.subscriber.Dedicate()
-	defer release()
-	lost := link.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: t.message, OnSubscription: t.confirm})
-	t.mu.Lock()
-	t.link = link
-	channels := slices.Collect(maps.Keys(t.listeners))
-	t.mu.Unlock()
-
-	refused, err := t.subscribeAll(link, channels)
-	if err == nil {
+// watch sends heartbeats until the connection ends or its server is no primary. It calls up after each one.
+// The heartbeat is HELLO, which names the role and needs no permission.
+func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (err error) {
+	witness, version := c, "3"
+	if !c.resp3 { // a subscribed connection refuses HELLO
+		if witness, err = openSubscriber(server, t.router.option); err != nil {
+			return err
+		}
+		defer witness.close(nil)
+		version = "2"
+	}
+	for background.Pause(c.ctx, heartbeatInterval(t.router.option)) == nil {
+		// Any reply shows that a connection works, also an error reply.
+		hello, _ := witness.do(c.ctx, "HELLO", version)
+		if witness != c {
+			_, _ = c.do(c.ctx, "PING")
+		}
+		if witness.ctx.Err() != nil {
+			return context.Cause(witness.ctx)
+		}
+		if reply.ParseRole(lists.Map(hello.Elements, func(v resp.Value) any { return v.Text })) == reply.Replica {
+			server.Lost(true)
+			return errDemoted
+		}
 		up()
 	}
-	for err == nil && len(refused) > 0 { // an operator may grant the permission
-		ctx, cancel := context.WithTimeout(t.ctx, roleInterval*3/2)
-		if err = t.watch(ctx, link, lost); err == nil {
-			refused, err = t.subscribeAll(link, refused)
-		}
-		cancel()
-	}
-	if err == nil {
-		err = t.watch(t.ctx, link, lost)
-	}
-	t.mu.Lock()
-	t.link = nil
-	t.mu.Unlock()
-	link.Close()
-	for range lost { // once it is closed the hooks are not called any more
-	}
-	if t.ctx.Err() == nil {
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		for _, l := range t.listeners {
-			l.lose()
-		}
-	}
-	return err
-}
-
-// subscribeAll subscribes to channels and returns those that the server refuses. One refused channel fails the whole command, so
-// they are then tried one by one.
-func (t *redisPubSub) subscribeAll(link rueidis.DedicatedClient, channels []string) (refused []string, err error) {
-	if len(channels) == 0 {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(t.ctx, sendTimeout)
-	defer cancel()
-	if err = redisError(link.Do(ctx, t.subscription(link.B(), channels...)).Error()); !errors.Is(err, ErrRejected) {
-		return nil, err
-	}
-	if len(channels) == 1 {
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		if l := t.listeners[channels[0]]; l != nil {
-			l.refuse(err)
-			return channels, nil
-		}
-		return nil, nil
-	}
-	for one := range slices.Chunk(channels, 1) {
-		if one, err = t.subscribeAll(link, one); err != nil {
-			return nil, err
-		}
-		refused = append(refused, one...)
-	}
-	return refused, nil
-}
-
-// message is called on the connection's reading goroutine.
-func (t *redisPubSub) message(m rueidis.PubSubMessage) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if l := t.listeners[m.Channel]; l != nil {
-		l.receiver.Frame(frameBytes(m.Message))
-	}
-}
-
-// confirm is called on the connection's reading goroutine, in order with messages.
-func (t *redisPubSub) confirm(s rueidis.PubSubSubscription) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if l := t.listeners[s.Channel]; l != nil && (s.Kind == "subscribe" || s.Kind == "ssubscribe") {
-		l.confirm()
-	}
-}
-
-// Close implements [Transport].
-func (t *redisPubSub) Close(ctx context.Context) error {
-	t.mu.Lock()
-	clear(t.listeners)
-	t.mu.Unlock()
-	return t.redis.Close(ctx)
+	return context.Cause(c.ctx)
 }

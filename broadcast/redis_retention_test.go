@@ -86,7 +86,7 @@ func TestRetention(t *testing.T) {
 func shortLived(t *testing.T, server *redistest.Server, bytes int64, age time.Duration) *redisStreams {
 	t.Helper()
 	option := server.ClientOption()
-	option.ConnWriteTimeout = time.Minute // a busy machine must not look like a dead connection
+	option.ConnWriteTimeout, option.Dialer.Timeout = time.Minute, time.Minute // a busy machine must not look like a dead connection
 	transport, err := NewRedisStreams(RedisStreamsOptions{RedisOptions: RedisOptions{Client: option}})
 	if err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func (t *redisStreams) testInfo(ctx context.Context, topic string) (streamInfo, 
 	if err != nil {
 		return info, 0, err
 	}
-	memory, err := t.publisher.Do(ctx, t.publisher.B().MemoryUsage().Key(t.dataKey(topic)).Samples(0).Build()).AsInt64()
+	memory, err := t.client.Do(ctx, t.client.B().MemoryUsage().Key(t.dataKey(topic)).Samples(0).Build()).AsInt64()
 	if rueidis.IsRedisNil(err) {
 		err = nil
 	}

@@ -10,11 +10,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// firstAttempt is how long a start waits for a server that does not answer.
-const firstAttempt = time.Second
+// A constructor has no context. It waits this long for a server that does not answer, and leaves the rest to Subscribe.
+const (
+	firstAttempt = time.Second     // with StartWithoutRedis
+	startWait    = 2 * time.Second // without it, unless Client.Dialer.Timeout is set
+)
 
 // startRedis makes a transport, at once or, if the options allow it, when the server is there.
-func startRedis(options RedisOptions, capabilities Capabilities, over func(*redis) Transport) (Transport, error) {
+func startRedis(options RedisOptions, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
 	capabilities.System, capabilities.Ordered, capabilities.Echo = "redis", true, true
 	if len(options.Client.InitAddress) > 0 && options.Client.Sentinel.MasterSet == "" {
 		capabilities.Address = options.Client.InitAddress[0]
@@ -25,30 +28,37 @@ func startRedis(options RedisOptions, capabilities Capabilities, over func(*redi
 	case !capabilities.Replay && !options.JoinDatabases:
 		capabilities.database = uint64(options.Client.SelectDB) + 1
 	}
-	connect := func() (Transport, error) {
-		r, err := newRedis(options)
-		if err != nil {
-			return nil, err
-		}
-		r.capabilities = capabilities
-		return over(r), nil
-	}
-	if !options.StartWithoutRedis || len(options.Client.InitAddress) == 0 {
-		return connect()
+	if len(options.Client.InitAddress) == 0 {
+		return nil, errors.New("broadcast: RedisOptions.Client.InitAddress is empty: it needs at least one address of a server")
 	}
 	t := &absentRedis{capabilities: capabilities, connected: make(chan struct{}), failed: make(chan struct{}), refused: make(chan error, 1)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
-	t.running.Go(func() { t.run(connect) })
-	patience := time.After(firstAttempt)
+	t.running.Go(func() {
+		t.run(!options.StartWithoutRedis, func() (Transport, error) {
+			r, err := newRedis(t.ctx, options)
+			if err != nil {
+				return nil, err
+			}
+			r.capabilities = capabilities
+			return over(r)
+		})
+	})
+	var patience <-chan time.Time
+	if options.StartWithoutRedis {
+		patience = time.After(firstAttempt)
+	} else if options.Client.Dialer.Timeout == 0 {
+		patience = time.After(startWait)
+	}
 	select {
 	case <-t.connected:
+		t.stop()
 		return t.transport, nil
 	case <-t.failed:
 	case <-patience:
 	}
 	select {
 	case err := <-t.refused:
-		t.stop()
+		_ = t.Close(context.Background()) // a retry may have begun
 		return nil, err
 	default:
 		return t, nil
@@ -64,17 +74,22 @@ type absentRedis struct {
 	connected    chan struct{} // closed when transport is set
 	transport    Transport
 	failed       chan struct{} // closed after the first attempt, if it fails
-	refused      chan error    // takes what trying again cannot cure
+	refused      chan error    // takes a failure that the caller must learn of
 
 	mu      sync.Mutex
 	trouble error
 }
 
-func (t *absentRedis) run(connect func() (Transport, error)) {
+// run connects until that succeeds. If the server is required, every failure counts as a refusal.
+func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 	var pause background.Backoff
 	for first := true; ; first = false {
 		transport, err := connect()
 		if err == nil {
+			select {
+			case <-t.refused: // it is outdated
+			default:
+			}
 			t.transport = transport
 			close(t.connected)
 			return
@@ -82,7 +97,7 @@ func (t *absentRedis) run(connect func() (Transport, error)) {
 		t.mu.Lock()
 		t.trouble = err
 		t.mu.Unlock()
-		if errors.Is(err, ErrRejected) {
+		if required || errors.Is(err, ErrRejected) {
 			select {
 			case t.refused <- err:
 			default:

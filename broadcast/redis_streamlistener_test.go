@@ -126,7 +126,7 @@ func TestABusyTopicSilencesNoOther(t *testing.T) {
 
 // narrowLink is a client over a link that carries few entries in time.
 type narrowLink struct {
-	rueidis.Client
+	commander
 	entries int
 }
 
@@ -137,18 +137,18 @@ func (c *narrowLink) DoMulti(ctx context.Context, commands ...rueidis.Completed)
 			if count, _ := strconv.Atoi(words[at+1]); count > c.entries {
 				late, cancel := context.WithDeadline(ctx, time.Now())
 				defer cancel()
-				return c.Client.DoMulti(late, commands...)
+				return c.commander.DoMulti(late, commands...)
 			}
 		}
 	}
-	return c.Client.DoMulti(ctx, commands...)
+	return c.commander.DoMulti(ctx, commands...)
 }
 
 // TestCatchUpOverASlowLink: a node asks for fewer messages at once if a full batch does not come in time.
 func TestCatchUpOverASlowLink(t *testing.T) {
 	const frames = 2 * streamBatch
 	streams := shortLived(t, redistest.Start(t, redistest.Config{}), defaultStreamBytes, time.Hour)
-	streams.subscriber = &narrowLink{Client: streams.subscriber, entries: streamBatch / 8}
+	streams.client = &narrowLink{commander: streams.client, entries: streamBatch / 8}
 	l, heard := streamOf(t, streams, "topic", frames)
 	l.verify = true
 	for range frames {
@@ -166,7 +166,7 @@ func TestCatchUpOverASlowLink(t *testing.T) {
 
 // timedReads is a client that notes the deadline of the last blocking command.
 type timedReads struct {
-	rueidis.Client
+	commander
 	deadline time.Time
 }
 
@@ -174,14 +174,14 @@ func (c *timedReads) Do(ctx context.Context, command rueidis.Completed) rueidis.
 	if command.IsBlock() {
 		c.deadline, _ = ctx.Deadline()
 	}
-	return c.Client.Do(ctx, command)
+	return c.commander.Do(ctx, command)
 }
 
 // TestReadsWaitForConnWriteTimeout: the option says when a silent connection counts as dead, also while a read blocks.
 func TestReadsWaitForConnWriteTimeout(t *testing.T) {
 	streams := shortLived(t, redistest.Start(t, redistest.Config{}), defaultStreamBytes, time.Hour)
-	client := &timedReads{Client: streams.subscriber}
-	streams.subscriber = client
+	client := &timedReads{commander: streams.client}
+	streams.client = client
 	l, _ := streamOf(t, streams, "topic", 1)
 	began := time.Now()
 	if err := streams.read(t.Context(), []*streamListener{l}); err != nil {

@@ -18,6 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // RedisStreamsOptions configure [NewRedisStreams].
@@ -55,20 +57,22 @@ const (
 // push messages out. One goroutine reads all of them with one blocking XREAD.
 type redisStreams struct {
 	*redis
+	client  commander
+	slot    int // of all streams
 	options RedisStreamsOptions
 	silence time.Duration // see streamSilence
 	lasting atomic.Bool   // the user may not set an end of life
 	start   sync.Once
 
-	// Under mu.
+	mu        sync.Mutex
 	listeners map[*streamListener]struct{}
 	retained  map[string]*retention // by topic
 	interrupt context.CancelFunc    // ends the read under way, so that a changed set of topics takes effect
 
 	// Of the reading goroutine.
-	asked   time.Time // when the last read of the tail began
-	checked time.Time // when the server was last known to be a primary
-	batch   int       // entries per topic and verified read: fewer while the link is too slow for a full batch
+	asked  time.Time    // when the last read of the tail began
+	server *redisServer // of the last read
+	batch  int          // entries per topic and verified read: fewer while the link is too slow for a full batch
 }
 
 // NewRedisStreams makes the transport over Redis Streams: at least once from the moment of Subscribe, in order, stored. A node
@@ -77,7 +81,8 @@ type redisStreams struct {
 //
 // All streams of one prefix live in one slot of a cluster, since one XREAD reads them: "{nearcache:bus:}stream:topic".
 //
-// A user with ACLs needs +xadd, +xread, +xinfo|stream, +multi, +exec, +client|unblock, +ping and ~{nearcache:bus:}* (the prefix).
+// A user with ACLs needs +xadd, +xread, +xinfo|stream, +multi, +exec, +client|unblock, +asking, +ping, +role and ~{nearcache:bus:}* (the prefix).
+// RedisOptions.Client lists what a cluster and sentinels add.
 // With +pexpire too, the streams of a topic that nobody uses any longer are deleted.
 func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 	if err := cmp.Or(
@@ -87,14 +92,26 @@ func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 	); err != nil {
 		return nil, err
 	}
-	return startRedis(options.RedisOptions, Capabilities{Replay: true, Signals: true}, func(r *redis) Transport {
+	return startRedis(options.RedisOptions, Capabilities{Replay: true, Signals: true}, func(r *redis) (Transport, error) {
 		if !strings.Contains(r.prefix, "{") {
 			r.prefix = "{" + r.prefix + "}"
 		}
-		return &redisStreams{
-			redis: r, options: options, silence: streamSilence, batch: streamBatch,
+		t := &redisStreams{
+			redis: r, slot: tracking.Slot(r.prefix), options: options, silence: streamSilence, batch: streamBatch,
 			listeners: make(map[*streamListener]struct{}), retained: make(map[string]*retention),
 		}
+		t.client = slotClient{r.router, t.slot}
+		t.server, _ = r.router.owner(t.slot)          // without an owner, Listen waits
+		if options.Client.Standalone.EnableRedirect { // a replica of Valkey names its primary, and rueidis follows
+			client, err := conn.NewClient(r.router.option)
+			if err != nil {
+				r.router.close()
+				return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", options.Client.InitAddress[0], redisError(err))
+			}
+			t.client = client
+			r.running.Go(func() { <-r.ctx.Done(); client.Close() })
+		}
+		return t, nil
 	})
 }
 
@@ -111,7 +128,7 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) error {
 		key, length, excess = t.controlKey(frame.Topic), controlLength, 0
 	}
 	// The data is copied, since rueidis may still hold the command after ctx has ended.
-	data, add := string(frame.Data), t.publisher.B().Xadd().Key(key)
+	data, add := string(frame.Data), t.client.B().Xadd().Key(key)
 	var command rueidis.Completed
 	switch {
 	case excess == 0:
@@ -121,7 +138,7 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) error {
 	default:
 		command = add.Minid().Almost().Threshold(from).Id("*").FieldValue().FieldValue(streamField, data).Build()
 	}
-	id, err := t.publisher.Do(ctx, command).ToString()
+	id, err := t.client.Do(ctx, command).ToString()
 	if err != nil {
 		return t.published(frame, err)
 	}
@@ -155,7 +172,7 @@ func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention)
 	}
 	for _, key := range []string{t.dataKey(topic), t.controlKey(topic)} {
 		// If it fails, the next renewal is soon enough. A user without the right keeps the streams.
-		err := redisError(t.publisher.Do(ctx, t.publisher.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
+		err := redisError(t.client.Do(ctx, t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
 		if errors.Is(err, ErrRejected) {
 			t.lasting.Store(true)
 			return
@@ -168,13 +185,18 @@ func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiv
 	l := &streamListener{
 		transport: t, data: t.dataKey(topic), control: t.controlKey(topic), receiver: receiver, retention: t.retention(topic),
 	}
-	err := plumbing.Retry(ctx, func() error { return t.locate(ctx, l) }, ErrRejected, rueidis.ErrClosing)
-	if err != nil && !errors.Is(err, rueidis.ErrClosing) {
+	err := plumbing.Retry(ctx, func() error {
+		if t.ctx.Err() != nil {
+			return ErrClosed
+		}
+		return t.locate(ctx, l)
+	}, ErrRejected, ErrClosed)
+	if err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err != nil || t.ctx.Err() != nil {
+	if t.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
 	t.listeners[l] = struct{}{}
@@ -184,24 +206,31 @@ func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiv
 }
 
 // locate finds the concrete position of the streams' ends. Each read would resolve the ID "$" anew, and miss what is added
-// between two reads.
+// between two reads. It also reads once, because a user who may run XINFO may still lack XREAD.
 func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
 	data, err := t.info(ctx, l.data)
 	if err != nil {
 		return err
 	}
 	control, err := t.info(ctx, l.control)
-	if err == nil {
-		l.position, l.index, l.controlAfter = data.lastID, data.added, control.lastID
-		l.retention.found(data)
+	if err != nil {
+		return err
 	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	err = t.client.Do(ctx, t.client.B().Xread().Count(1).Streams().Key(l.data, l.control).Id("$", "$").Build()).Error()
+	if err != nil && !rueidis.IsRedisNil(err) {
+		return redisError(err)
+	}
+	l.position, l.index, l.controlAfter = data.lastID, data.added, control.lastID
+	l.retention.found(data)
+	return nil
 }
 
 func (t *redisStreams) info(ctx context.Context, key string) (streamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	answer := t.subscriber.Do(ctx, t.subscriber.B().XinfoStream().Key(key).Build())
+	answer := t.client.Do(ctx, t.client.B().XinfoStream().Key(key).Build())
 	if err := answer.NonRedisError(); err != nil {
 		return streamInfo{}, err
 	}
@@ -221,7 +250,7 @@ func (t *redisStreams) run() {
 	for t.ctx.Err() == nil {
 		listeners, ctx, cancel := t.next()
 		err := t.read(ctx, listeners)
-		interrupted := ctx.Err() != nil
+		interrupted := ctx.Err() != nil && errors.Is(err, context.Canceled)
 		cancel()
 		switch {
 		case t.ctx.Err() != nil:
@@ -229,7 +258,6 @@ func (t *redisStreams) run() {
 		case err == nil:
 			pause.Reset()
 		case !interrupted:
-			t.checked = time.Time{}
 			for _, l := range listeners {
 				l.lost()
 			}
@@ -256,8 +284,9 @@ func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) er
 		<-ctx.Done()
 		return nil
 	}
-	if err := t.checkRole(); err != nil {
-		return err
+	if server, _ := t.router.owner(t.slot); server != t.server { // the new one may lack the end of a stream
+		t.server = server
+		return errReplaced
 	}
 	refused := func(l *streamListener) bool { return !l.refused.IsZero() }
 	due := lists.Filter(listeners, func(l *streamListener) bool { return refused(l) && time.Since(l.refused) >= streamBlock })
@@ -293,25 +322,6 @@ func (t *redisStreams) readEach(listeners []*streamListener) error {
 	return nil
 }
 
-// checkRole makes sure now and then that the server is a primary: a replica may have fallen behind, or apart.
-func (t *redisStreams) checkRole() error {
-	now := time.Now()
-	if t.guard == nil || now.Sub(t.checked) < roleInterval {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(t.ctx, sendTimeout)
-	defer cancel()
-	answer := t.subscriber.Do(ctx, askRole(t.subscriber))
-	if err := answer.NonRedisError(); err != nil {
-		return err
-	}
-	if err := t.check(now, answer); err != nil {
-		return err
-	}
-	t.checked = now
-	return nil
-}
-
 // readTail waits for entries on all streams.
 func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener) error {
 	keys := make([]string, 0, 2*len(listeners))
@@ -321,13 +331,13 @@ func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener
 		positions = append(positions, l.position, l.controlAfter)
 	}
 	// The time limit is what notices a connection that has silently died: rueidis does not ping while a command blocks.
-	reading, cancel := context.WithTimeout(ctx, streamBlock+t.connTimeout)
+	reading, cancel := context.WithTimeout(ctx, streamBlock+t.router.option.ConnWriteTimeout)
 	defer cancel()
 	before := t.asked
 	t.asked = time.Now()
-	command := t.subscriber.B().Xread().Count(streamBatch).Block(streamBlock.Milliseconds()).
+	command := t.client.B().Xread().Count(streamBatch).Block(streamBlock.Milliseconds()).
 		Streams().Key(keys...).Id(positions...).Build().UnblockOnCancel()
-	entries, err := t.subscriber.Do(reading, command).AsXReadSlices()
+	entries, err := t.client.Do(reading, command).AsXReadSlices()
 	if err != nil && !rueidis.IsRedisNil(err) {
 		return redisError(err)
 	}
@@ -359,8 +369,8 @@ func behind(batch []rueidis.XRangeSlice) bool {
 func (t *redisStreams) readVerified(ctx context.Context, l *streamListener) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	began, b := time.Now(), t.subscriber.B
-	answers := t.subscriber.DoMulti(ctx,
+	began, b := time.Now(), t.client.B
+	answers := t.client.DoMulti(ctx,
 		b().Multi().Build(),
 		b().XinfoStream().Key(l.data).Build(),
 		b().Xread().Count(int64(t.batch)).Streams().Key(l.data, l.control).Id(l.position, l.controlAfter).Build(),

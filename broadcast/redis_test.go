@@ -171,6 +171,17 @@ func (h *redisHarness) Forbid(t testing.TB, _ string) (allow func()) {
 	return func() { h.server.Do(t, "ACL", "SETUSER", "bus", "allchannels", "allkeys") }
 }
 
+// ForbidReading takes the commands that read. A subscription outlasts that, so its connection is ended.
+func (h *redisHarness) ForbidReading(t testing.TB, _ string) (allow func()) {
+	t.Helper()
+	h.server.Do(t, "ACL", "SETUSER", "bus", "-@pubsub", "+publish", "-xread")
+	if h.server.Version().AtLeast(7, 0) {
+		h.server.Do(t, "ACL", "SETUSER", "bus", "+spublish")
+	}
+	h.server.Do(t, "CLIENT", "KILL", "TYPE", "pubsub")
+	return func() { h.server.Do(t, "ACL", "SETUSER", "bus", "+@all") }
+}
+
 // leastLimit is the least that the server takes for proto-max-bulk-len.
 const leastLimit = 1 << 20
 
@@ -200,6 +211,9 @@ func TestConformanceRedisPubSub(t *testing.T) {
 		Name: "redis-pubsub",
 		Start: func(t testing.TB) broadcasttest.Harness {
 			testutil.ParallelScenario(t)
+			if h := takeoverHarness(t, broadcast.NewRedisPubSub); h != nil {
+				return h
+			}
 			return namedHarness{newRedisHarness(t, redistest.Config{}, broadcast.NewRedisPubSub)}
 		},
 	})
@@ -225,6 +239,15 @@ type shardedHarness struct{ *redisHarness }
 func (h shardedHarness) Upgrade(t testing.TB) {
 	t.Helper()
 	old, next := h.server, redistest.Start(t, redistest.Config{Settings: clusterSettings, Users: busUsers, Binary: os.Getenv(nextServerVariable)})
+	handOver(t, old, next)
+	h.lead(next)
+	shutDown(t, old)
+	t.Logf("%v took the place of %v", next.Version(), old.Version())
+}
+
+// handOver adds a server to a cluster as the replica of its only primary, and lets it take over.
+func handOver(t testing.TB, old, next *redistest.Server) {
+	t.Helper()
 	next.Do(t, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(old.Port()))
 	primary := must1[string](t)(new(old.Do(t, "CLUSTER", "MYID")).ToString())
 	eventually(t, "the next server to know whose the slots are", func() bool {
@@ -238,9 +261,6 @@ func (h shardedHarness) Upgrade(t testing.TB) {
 	})
 	next.Do(t, "CLUSTER", "FAILOVER")
 	awaitInfo(t, next, "role", "master")
-	h.lead(next)
-	shutDown(t, old)
-	t.Logf("%v took the place of %v", next.Version(), old.Version())
 }
 
 func TestConformanceRedisSharded(t *testing.T) {
@@ -248,6 +268,9 @@ func TestConformanceRedisSharded(t *testing.T) {
 		Name: "redis-sharded",
 		Start: func(t testing.TB) broadcasttest.Harness {
 			testutil.ParallelScenario(t)
+			if h := takeoverHarness(t, broadcast.NewRedisSharded); h != nil {
+				return h
+			}
 			return shardedHarness{startSharded(t)}
 		},
 	})
@@ -313,6 +336,11 @@ func conformStreams(t *testing.T, name string, config redistest.Config) {
 		Name: name,
 		Start: func(t testing.TB) broadcasttest.Harness {
 			testutil.ParallelScenario(t)
+			if config.Persistent { // once is enough
+				if h := takeoverHarness(t, redisTransports["streams"]); h != nil {
+					return h
+				}
+			}
 			return streamsHarness{namedHarness{newRedisHarness(t, config, redisTransports["streams"])}}
 		},
 	})

@@ -482,9 +482,7 @@ func (s *suite) close() {
 	ignored := []goleak.Option{before, goleak.IgnoreAnyFunction(proxy + "accept"), goleak.IgnoreAnyFunction(proxy + "join"),
 		goleak.IgnoreAnyFunction(proxy + "copy"),
 		// memberlist lets a probe that is under way end by itself.
-		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),
-		// rueidis lets a refresh of a cluster's topology sleep for up to a second, whatever is closed meanwhile.
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*call).DelayDo.func1")}
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")}
 	// A broker in this process ends its side of the connections a moment later.
 	for deadline := time.Now().Add(s.config.ReconnectWithin); goleak.Find(ignored...) != nil; {
 		if s.config.VirtualTime || time.Now().After(deadline) {

@@ -10,7 +10,7 @@
 //
 // A [Harness] gives transports, and may be a [Gatherer]. The faults it can cause are optional interfaces that it implements: [Stopper],
 // [Breaker], [Isolator], [BlackHoler], [Mover], [Alarmer], [Narrower], [Expirer], [Upgrader], [Skewer], [Trimmer], [Disturber], [Forbidder],
-// [Misconfigurer]. A fault that is not offered is not run, and the log says so.
+// [ReadForbidder], [Promoter], [Remover], [Misconfigurer]. A fault that is not offered is not run, and the log says so.
 // Every fault writes an accounting line: what was published, delivered and reported lost, and unreported, which must be 0. A fault that only one
 // transport has is run in the same way with [RunFault].
 package broadcasttest
@@ -205,8 +205,11 @@ func Run(t *testing.T, config Config) {
 		{"Trim", offered("trim", (*suite).trim)},
 		{"DepartedPublisher", offered("departed-publisher", (*suite).departedPublisher)},
 		{"RefusedTopic", offered("refused-topic", (*suite).refusedTopic)},
+		{"RefusedRead", offered("refused-read", (*suite).refusedRead)},
 		{"WrongSetup", offered("wrong-setup", (*suite).wrongSetup)},
 		{"NameMoves", offered("name-moves", (*suite).nameMoves)},
+		{"PlannedFailover", offered("planned-failover", (*suite).plannedFailover)},
+		{"ServerRemoved", offered("server-removed", (*suite).serverRemoved)},
 		{"Alarm", offered("alarm", (*suite).alarm)},
 		{"TooLarge", offered("too-large", (*suite).tooLarge)},
 		{"CredentialsEnd", offered("credentials-end", (*suite).credentialsEnd)},

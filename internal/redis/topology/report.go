@@ -120,6 +120,14 @@ func cutPort(address string) (host, port string) {
 	return strings.Trim(address[:max(colon, 0)], "[]"), address[colon+1:]
 }
 
+// AskTarget returns the address to which a node's ASK reply redirects.
+func AskTarget(ask error, from tracking.Node) string {
+	text, _ := reply.Text(ask) // ASK slot address
+	host, port := cutPort(text[strings.LastIndexByte(text, ' ')+1:])
+	ownHost, _ := cutPort(from.Address)
+	return net.JoinHostPort(cmp.Or(host, ownHost), port)
+}
+
 // ProbeSlots is AskNodes for a user who may not run CLUSTER NODES. It unlinks a key that does not exist in each of the node's slots,
 // because a migrating slot redirects that to its target. The keys begin with unused. The report has no epoch, and is empty
 // unless the node owns slots.
@@ -148,10 +156,7 @@ func ProbeSlots(ctx context.Context, redis rueidis.Client, node tracking.Node, u
 	for i, result := range redis.DoMulti(ctx, commands...) {
 		switch err := result.Error(); reply.Classify(err) {
 		case reply.Ask:
-			text, _ := reply.Text(err) // ASK slot address
-			host, port := cutPort(text[strings.LastIndexByte(text, ' ')+1:])
-			ownHost, _ := cutPort(node.Address)
-			r.Targets.add(tracking.Node{Address: net.JoinHostPort(cmp.Or(host, ownHost), port)}, probed[i], probed[i])
+			r.Targets.add(tracking.Node{Address: AskTarget(err, node)}, probed[i], probed[i])
 		case reply.Moved:
 			lost.Add(probed[i], probed[i])
 		case reply.KeyDenied:

@@ -1,0 +1,146 @@
+package broadcast
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
+)
+
+// A pubSubListener keeps one channel subscribed, on whichever server is the right one. Its goroutine never waits for a server.
+type pubSubListener struct {
+	transport *redisPubSub
+	channel   string
+	receiver  Receiver
+
+	ctx     context.Context // ends with Close
+	stop    context.CancelFunc
+	done    chan struct{} // closed when its goroutine has ended
+	outcome chan error    // takes the result of Listen
+	trouble atomic.Pointer[error]
+
+	// Of the connection's reader while the channel is subscribed, and of run otherwise.
+	started bool // the channel has been live
+	down    bool // an open gap has been reported
+	pause   background.Backoff
+}
+
+// Listen implements [Transport].
+func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
+	l := &pubSubListener{transport: t, channel: t.prefix + topic, receiver: receiver, done: make(chan struct{}), outcome: make(chan error, 1)}
+	l.trouble.Store(new(error))
+	l.ctx, l.stop = context.WithCancel(t.ctx)
+	if !t.running.Go(l.run) {
+		l.stop()
+		return nil, ErrClosed
+	}
+	var err error
+	select {
+	case err = <-l.outcome:
+	case <-ctx.Done():
+		err = plumbing.Overdue(ctx, *l.trouble.Load())
+	case <-t.ctx.Done():
+		err = ErrClosed
+	}
+	if err != nil {
+		_ = l.Close(ctx)
+		return nil, err
+	}
+	return l, nil
+}
+
+func (l *pubSubListener) run() {
+	defer close(l.done)
+	t := l.transport
+	for l.ctx.Err() == nil {
+		moved := t.router.changed()
+		server, err := t.serverOf(l.channel)
+		if err != nil {
+			l.cutOff(err)
+			l.pause.Wait(l.ctx)
+			continue
+		}
+		link, changed := t.linkTo(server)
+		if link.conn != nil && link.conn.ctx.Err() == nil {
+			l.cutOff(l.serve(server, link.conn, moved))
+			l.pause.Wait(l.ctx)
+			continue
+		}
+		if link.trouble != nil {
+			l.cutOff(link.trouble)
+		}
+		select {
+		case <-changed:
+		case <-moved:
+		case <-l.ctx.Done():
+		}
+	}
+}
+
+// serve holds one subscription, and returns why it has ended. moved is closed when the channel may have another server.
+func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-chan struct{}) error {
+	t := l.transport
+	ended, leave := c.subscribe(l, t.sharded)
+	defer leave()
+	for {
+		select {
+		case err := <-ended:
+			if !errors.Is(redisError(err), ErrRejected) {
+				t.router.doubt.Give()
+			}
+			return err
+		case <-moved:
+			moved = t.router.changed()
+			if owner, _ := t.serverOf(l.channel); t.sharded && owner != server {
+				return errReplaced
+			}
+		case <-c.ctx.Done():
+			return context.Cause(c.ctx)
+		case <-l.ctx.Done():
+			return ErrClosed
+		}
+	}
+}
+
+// confirm notes that the server sends what is published from now on.
+func (l *pubSubListener) confirm() {
+	l.pause.Reset()
+	if !l.started {
+		l.started = true
+		l.settle(nil)
+	}
+	if l.down {
+		l.down = false
+		l.receiver.Gap(Gap{Reason: Reconnect})
+	}
+}
+
+// cutOff notes that it does not. Before the channel has been live, a permanent refusal ends Listen.
+func (l *pubSubListener) cutOff(cause error) {
+	cause = redisError(cause)
+	l.trouble.Store(&cause)
+	switch {
+	case l.ctx.Err() != nil:
+	case l.started && !l.down:
+		l.down = true
+		l.receiver.Gap(Gap{Reason: Reconnect, Open: true})
+	case !l.started && errors.Is(cause, ErrRejected):
+		l.settle(cause)
+	}
+}
+
+func (l *pubSubListener) settle(outcome error) {
+	select {
+	case l.outcome <- outcome:
+	default:
+	}
+}
+
+// Close implements [Listener]. It does not wait for the server.
+func (l *pubSubListener) Close(context.Context) error {
+	l.stop()
+	<-l.done
+	return nil
+}

@@ -1,0 +1,326 @@
+package broadcast
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+const (
+	checkInterval  = time.Second            // between two checks that the servers in use are still the right ones
+	queryTimeout   = time.Second            // of such a check, and of the commands in flight on a demoted server
+	discoveryPause = 200 * time.Millisecond // at least, between two discoveries
+)
+
+var errReplaced = errors.New("broadcast: another Redis server has taken over")
+
+// A router keeps a Redis transport on the primaries that the sentinels or the cluster name. A former primary still accepts PUBLISH and
+// SUBSCRIBE, but no longer exchanges messages with the others. So the router closes its connections.
+type router struct {
+	option  rueidis.ClientOption
+	kind    topology.Kind
+	source  topology.Source   // nil for one server behind a name, which conn.Pinned follows by itself
+	doubt   background.Signal // the view may be outdated
+	builder rueidis.Builder
+
+	ctx     context.Context // ends with close
+	stop    context.CancelFunc
+	running plumbing.Group
+
+	mu       sync.Mutex
+	view     tracking.Topology
+	replaced chan struct{} // closed and renewed when the view changes
+	servers  map[tracking.Node]*redisServer
+	chosen   *redisServer // see anyPrimary
+}
+
+// A redisServer is a server in use.
+type redisServer struct {
+	*conn.Pinned
+	node   tracking.Node
+	ctx    context.Context // ends when the server is retired, which closes its connections
+	retire context.CancelCauseFunc
+}
+
+// newRouter discovers the deployment and checks that it accepts the options. ctx bounds only that.
+func newRouter(ctx context.Context, option rueidis.ClientOption) (*router, error) {
+	r := &router{option: option, doubt: background.NewSignal(), replaced: make(chan struct{}), servers: make(map[tracking.Node]*redisServer)}
+	r.ctx, r.stop = context.WithCancel(context.Background())
+	err := r.discover(ctx)
+	if err == nil {
+		err = r.reach(ctx)
+	}
+	if err != nil {
+		r.close()
+		return nil, err
+	}
+	if r.source != nil {
+		r.running.Go(r.follow)
+	}
+	return r, nil
+}
+
+// discover finds the kind of the deployment and the first view.
+func (r *router) discover(ctx context.Context) (err error) {
+	addresses := r.option.InitAddress
+	switch standalone := r.option.Standalone; {
+	case r.option.Sentinel.MasterSet != "":
+		r.kind, r.source = topology.Sentinel, topology.NewSentinel(topology.Options{Redis: r.option, Timeout: r.option.Dialer.Timeout, Changed: r.doubt.Give})
+		r.view, err = r.source.Discover(ctx, nil)
+		return err
+	case !r.option.ForceSingleClient && !standalone.EnableRedirect && len(standalone.ReplicaAddress) == 0:
+		r.kind, r.source = topology.Cluster, topology.NewCluster(topology.Options{Redis: r.discoveryOption(), Timeout: queryTimeout})
+		if r.view, err = r.source.Discover(ctx, nil); len(addresses) > 1 || !errors.Is(err, tracking.ErrNoTracking) {
+			return err
+		}
+	}
+	r.kind, r.source = topology.Name, nil
+	r.view.Slots = []tracking.SlotRange{{Last: tracking.Slots - 1, Primary: tracking.Node{Address: addresses[0]}}}
+	return nil
+}
+
+// discoveryOption is for the queries of a cluster's nodes, which need RESP3.
+func (r *router) discoveryOption() rueidis.ClientOption {
+	option := r.option
+	option.AlwaysRESP2 = false
+	return option
+}
+
+// reach connects to the primary. A cluster has already answered, and may lack some primaries. A replica may be promoted in a moment.
+func (r *router) reach(ctx context.Context) error {
+	s, err := r.anyPrimary()
+	if err != nil {
+		return err
+	}
+	if r.builder = s.Client().B(); r.kind == topology.Cluster {
+		return nil
+	}
+	if err := s.Reach(ctx); !conn.Misdirected(err) {
+		return err
+	}
+	return nil
+}
+
+// follow renews the view until the router is closed.
+func (r *router) follow() {
+	tick := time.Tick(checkInterval)
+	for discovered := time.Now(); ; {
+		select {
+		case <-r.ctx.Done():
+			return
+		case <-r.doubt:
+		case <-tick:
+			if r.kind == topology.Cluster && r.slotsUnchanged() && time.Since(discovered) < r.kind.RefreshInterval() {
+				continue
+			}
+		}
+		known := r.nodes()
+		rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] }) // a node that is cut off keeps its old view
+		if view, err := r.source.Discover(r.ctx, known); err == nil {                        // otherwise the servers in use are the best guess
+			r.adopt(view)
+		}
+		discovered = time.Now()
+		_ = background.Pause(r.ctx, discoveryPause)
+	}
+}
+
+// slotsUnchanged asks the cluster nodes in use for their slots. It retires one that has none left, even if no other node can be asked.
+func (r *router) slotsUnchanged() bool {
+	r.mu.Lock()
+	servers, slots := slices.Collect(maps.Values(r.servers)), r.view.Slots
+	r.mu.Unlock()
+	unchanged := true
+	for _, s := range servers {
+		ctx, cancel := context.WithTimeout(r.ctx, queryTimeout)
+		owned, err := topology.AskSlots(ctx, s.Client(), s.node)
+		cancel()
+		if err == nil && *owned == *topology.OwnSlots(tracking.Topology{Self: s.node.ID, Slots: slots}) {
+			continue
+		}
+		if unchanged = false; err == nil && owned.Empty() {
+			r.mu.Lock()
+			r.retireLocked(s)
+			r.mu.Unlock()
+		}
+	}
+	return unchanged
+}
+
+// adopt routes by a new view, and retires the servers that are no primaries in it.
+func (r *router) adopt(view tracking.Topology) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	primaries := topology.Primaries(view)
+	for node, s := range r.servers {
+		if !slices.Contains(primaries, node) {
+			r.retireLocked(s)
+		}
+	}
+	if !view.Equal(r.view) {
+		close(r.replaced)
+		r.view, r.replaced = view, make(chan struct{})
+	}
+}
+
+func (r *router) retireLocked(s *redisServer) {
+	s.retire(errReplaced)
+	delete(r.servers, s.node)
+}
+
+func (r *router) nodes() []tracking.Node {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return topology.Nodes(r.view)
+}
+
+// changed returns a channel that is closed when the view changes.
+func (r *router) changed() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.replaced
+}
+
+// owner returns the primary of a slot.
+func (r *router) owner(slot int) (*redisServer, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, slots := range r.view.Slots {
+		if slots.First <= slot && slot <= slots.Last && slots.Primary.Address != "" {
+			return r.serverLocked(slots.Primary)
+		}
+	}
+	r.doubt.Give()
+	return nil, fmt.Errorf("broadcast: no node of the cluster owns the slot %d: run redis-cli --cluster fix", slot)
+}
+
+// anyPrimary returns a random primary, and then the same one until it fails or is retired.
+func (r *router) anyPrimary() (_ *redisServer, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.chosen == nil || r.chosen.ctx.Err() != nil {
+		primaries := topology.Primaries(r.view)
+		if len(primaries) == 0 {
+			return nil, errors.New("broadcast: the cluster names no address of a primary: set cluster-announce-ip or cluster-announce-hostname")
+		}
+		r.chosen, err = r.serverLocked(primaries[rand.IntN(len(primaries))])
+	}
+	return r.chosen, err
+}
+
+// at returns the cluster node at an address. It need not own slots.
+func (r *router) at(address string) (*redisServer, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, node := range topology.Primaries(r.view) {
+		if node.Address == address {
+			return r.serverLocked(node)
+		}
+	}
+	return r.serverLocked(tracking.Node{Address: address})
+}
+
+// serverLocked returns the server of a node. It connects at its first use.
+func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
+	if s := r.servers[node]; s != nil {
+		return s, nil
+	}
+	// With Fixed, no command moves to another server unnoticed. The bus retries by itself.
+	options := conn.Options{Redis: topology.ServerOption(r.option, node.Address), Timeout: queryTimeout, Fixed: true}
+	if r.kind == topology.Cluster {
+		options.Verify = func(ctx context.Context) error {
+			return topology.CheckMember(ctx, r.discoveryOption(), node.Address, r.nodes())
+		}
+	}
+	pinned, err := conn.New(options)
+	if err != nil {
+		return nil, fmt.Errorf("broadcast: RedisOptions.Client: %w", err)
+	}
+	s := &redisServer{Pinned: pinned, node: node}
+	s.ctx, s.retire = context.WithCancelCause(r.ctx)
+	if !r.running.Go(func() { <-s.ctx.Done(); pinned.CloseWithin(s.ctx) }) {
+		pinned.Close()
+		return nil, ErrClosed
+	}
+	r.servers[node] = s
+	return s, nil
+}
+
+// observe takes the outcome of a command or a connection. Some failures suggest that another server has taken over.
+func (r *router) observe(s *redisServer, err error) {
+	unreachable := reply.IsNetworkError(err) && !errors.Is(err, context.Canceled)
+	if !unreachable && !reply.Is(err, reply.Moved, reply.ClusterDown, reply.ReadOnly, reply.MasterDown) {
+		return
+	}
+	r.doubt.Give()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.chosen == s {
+		r.chosen = nil
+	}
+}
+
+// close aborts all connections.
+func (r *router) close() {
+	r.stop()
+	r.running.Close()
+	if r.source != nil {
+		r.source.Close()
+	}
+}
+
+// A commander sends commands. A rueidis.Client is one.
+type commander interface {
+	B() rueidis.Builder
+	Do(context.Context, rueidis.Completed) rueidis.RedisResult
+	DoMulti(context.Context, ...rueidis.Completed) []rueidis.RedisResult
+}
+
+// A slotClient sends commands to the primary of one slot. During the slot's migration it follows ASK.
+type slotClient struct {
+	router *router
+	slot   int
+}
+
+func (c slotClient) B() rueidis.Builder { return c.router.builder }
+
+func (c slotClient) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return c.DoMulti(ctx, command)[0]
+}
+
+func (c slotClient) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	s, err := c.router.owner(c.slot)
+	if err != nil {
+		return conn.FailAll(err, len(commands))
+	}
+	switch c.router.kind {
+	case topology.Name:
+		ctx = conn.FromPrimary(ctx) // nobody else tells of a demotion, and a replica answers reads
+	case topology.Cluster:
+		for _, command := range commands {
+			command.Pin() // it may be sent again
+		}
+	}
+	results := s.Client().DoMulti(ctx, commands...)
+	for _, result := range results {
+		if err := result.Error(); !reply.Is(err, reply.Ask) {
+			c.router.observe(s, err)
+		} else if target, err := c.router.at(topology.AskTarget(err, s.node)); err == nil {
+			return target.Client().DoMulti(ctx, slices.Insert(commands, 0, c.B().Asking().Build())...)[1:]
+		}
+	}
+	return results
+}

@@ -1,0 +1,283 @@
+package broadcast
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
+)
+
+var (
+	errUnsubscribed = errors.New("broadcast: Redis has ended the subscription, because its slot has moved")
+	errOutOfStep    = errors.New("broadcast: a reply of Redis matches no command")
+)
+
+// A subscriberConn is a connection for Redis Pub/Sub. It does not use rueidis, which panics if an UNSUBSCRIBE meets BUSY, MISCONF or
+// MASTERDOWN. Messages and replies are handled in the order of their arrival. Only do waits for the server.
+type subscriberConn struct {
+	socket  net.Conn
+	silence time.Duration // after which the connection counts as dead; 0 for never
+	resp3   bool
+	wake    background.Signal // there is something to write
+
+	ctx     context.Context // ends with the connection; its cause says why
+	fail    context.CancelCauseFunc
+	running sync.WaitGroup
+
+	mu       sync.Mutex // held while a channel's listener is called
+	unsent   []byte
+	pending  []pendingReply // oldest first
+	channels map[string]*channelState
+}
+
+// A pendingReply belongs to a command without a reply yet.
+type pendingReply struct {
+	push, channel string // of the push that answers the command, if a push does
+	answered      func(resp.Value, error)
+}
+
+// A channelState is one subscription to a channel.
+type channelState struct {
+	listener  *pubSubListener
+	confirmed bool
+	ended     chan error
+}
+
+// openSubscriber connects to a server. The connection lasts until the server is retired, it fails, or close is called.
+func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscriberConn, error) {
+	socket, err := server.Dial(server.ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &subscriberConn{socket: socket, wake: background.NewSignal(), channels: make(map[string]*channelState)}
+	if option.ConnWriteTimeout > 0 {
+		c.silence = max(option.Dialer.KeepAlive, heartbeatInterval(option)) + option.ConnWriteTimeout
+	}
+	c.ctx, c.fail = context.WithCancelCause(server.ctx)
+	c.running.Go(func() { c.fail(c.read(bufio.NewReaderSize(c, option.ReadBufferEachConn))) })
+	c.running.Go(func() { c.fail(c.write()) })
+	c.running.Go(func() {
+		<-c.ctx.Done()
+		if secure, ok := socket.(interface{ NetConn() net.Conn }); ok {
+			_ = secure.NetConn().Close() // TLS would wait for a peer that may be gone
+		}
+		_ = socket.Close()
+	})
+	if err := c.handshake(option); err != nil {
+		c.close(err)
+		return nil, err
+	}
+	return c, nil
+}
+
+// heartbeatInterval is how often a subscriberConn must be sent a command, so that silence means a dead connection.
+func heartbeatInterval(option rueidis.ClientOption) time.Duration {
+	return min(cmp.Or(max(option.Dialer.KeepAlive, 0), checkInterval), checkInterval)
+}
+
+// close ends the connection, and waits for its goroutines.
+func (c *subscriberConn) close(cause error) {
+	c.fail(cause)
+	c.running.Wait()
+}
+
+// handshake authenticates and names the connection, in RESP3 if possible.
+func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
+	user := rueidis.AuthCredentials{Username: option.Username, Password: option.Password}
+	if option.AuthCredentialsFn != nil {
+		if user, err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()}); err != nil {
+			return err
+		}
+	}
+	hello := []string{"HELLO", "3"}
+	var further [][]string // the same without HELLO
+	if auth := authCommand(user); auth != nil {
+		hello, further = append(hello, "AUTH", cmp.Or(user.Username, "default"), user.Password), append(further, auth)
+	}
+	if option.ClientName != "" {
+		hello, further = append(hello, "SETNAME", option.ClientName), append(further, []string{"CLIENT", "SETNAME", option.ClientName})
+	}
+	if !option.AlwaysRESP2 {
+		if _, err = c.do(c.ctx, hello...); err == nil {
+			c.resp3, further = true, nil
+		} else if !reply.Is(err, reply.UnknownCommand, reply.NoProtocol) {
+			return err
+		}
+	}
+	if option.ClientNoEvict {
+		further = append(further, []string{"CLIENT", "NO-EVICT", "ON"})
+	}
+	for _, command := range further {
+		if _, err := c.do(c.ctx, command...); err != nil {
+			return err
+		}
+	}
+	c.running.Go(func() { c.renew(option, user.RefreshAfter) })
+	return nil
+}
+
+// authCommand returns nil for empty credentials.
+func authCommand(user rueidis.AuthCredentials) []string {
+	switch {
+	case user.Username != "":
+		return []string{"AUTH", user.Username, user.Password}
+	case user.Password != "":
+		return []string{"AUTH", user.Password}
+	}
+	return nil
+}
+
+// renew sends new credentials when they are due. conn.ShareCredentials decides when, and handles failed renewals.
+func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
+	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
+		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
+		if auth := authCommand(user); auth != nil {
+			if _, err := c.do(c.ctx, auth...); reply.Is(err, reply.BadCredentials) {
+				conn.Rejected(c.socket.RemoteAddr(), err)
+			}
+		}
+		due = user.RefreshAfter
+	}
+}
+
+// do sends a command and waits for its reply. All messages that the server has sent before the reply have then been handled.
+func (c *subscriberConn) do(ctx context.Context, words ...string) (resp.Value, error) {
+	var value resp.Value
+	answered := make(chan error, 1)
+	c.mu.Lock()
+	c.sendLocked(pendingReply{answered: func(v resp.Value, err error) { value = v; answered <- err }}, words...)
+	c.mu.Unlock()
+	select {
+	case err := <-answered:
+		return value, err
+	case <-c.ctx.Done():
+		return resp.Value{}, context.Cause(c.ctx)
+	case <-ctx.Done():
+		return resp.Value{}, context.Cause(ctx)
+	}
+}
+
+// subscribe delivers a channel to its listener until leave is called. ended tells that the server has refused or ended the subscription.
+func (c *subscriberConn) subscribe(l *pubSubListener, sharded bool) (ended <-chan error, leave func()) {
+	begin, end := "subscribe", "unsubscribe"
+	if sharded {
+		begin, end = "ssubscribe", "sunsubscribe"
+	}
+	state := &channelState{listener: l, ended: make(chan error, 1)}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.channels[l.channel] = state
+	c.sendLocked(pendingReply{begin, l.channel, func(_ resp.Value, err error) {
+		switch {
+		case c.channels[l.channel] != state:
+		case err != nil:
+			c.endLocked(state, err)
+		default:
+			state.confirmed = true
+			l.confirm()
+		}
+	}}, strings.ToUpper(begin), l.channel)
+	return state.ended, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.channels[l.channel] == state {
+			delete(c.channels, l.channel) // if the server refuses, the channel's messages are dropped here
+			c.sendLocked(pendingReply{end, l.channel, func(resp.Value, error) {}}, strings.ToUpper(end), l.channel)
+		}
+	}
+}
+
+func (c *subscriberConn) endLocked(state *channelState, cause error) {
+	delete(c.channels, state.listener.channel)
+	state.ended <- cause
+}
+
+func (c *subscriberConn) sendLocked(expected pendingReply, words ...string) {
+	c.unsent, c.pending = resp.AppendCommand(c.unsent, words...), append(c.pending, expected)
+	c.wake.Give()
+}
+
+// write sends commands until the connection ends.
+func (c *subscriberConn) write() error {
+	for background.Wait(c.ctx, c.wake) == nil {
+		c.mu.Lock()
+		commands := c.unsent
+		c.unsent = nil
+		c.mu.Unlock()
+		if _, err := c.socket.Write(commands); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Read reads from the socket. Only silence times out, so a backlog of messages may delay a reply.
+func (c *subscriberConn) Read(b []byte) (int, error) {
+	if c.silence > 0 {
+		if err := c.socket.SetReadDeadline(time.Now().Add(c.silence)); err != nil {
+			return 0, err
+		}
+	}
+	return c.socket.Read(b)
+}
+
+// read handles what arrives until the connection ends.
+func (c *subscriberConn) read(from *bufio.Reader) error {
+	for {
+		value, err := resp.Read(from, math.MaxInt32)
+		if err == nil {
+			err = c.handle(value)
+		}
+		if err != nil {
+			return fmt.Errorf("broadcast: the connection to Redis for subscriptions: %w", err)
+		}
+	}
+}
+
+// handle takes one push or reply. In RESP2 only the first word tells them apart.
+func (c *subscriberConn) handle(value resp.Value) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var push, channel string
+	if len(value.Elements) == 3 {
+		push, channel = value.Elements[0].Text, value.Elements[1].Text
+	}
+	state := c.channels[channel]
+	awaited := len(c.pending) > 0 && c.pending[0].push == push && c.pending[0].channel == channel
+	var refusal error
+	switch {
+	case push == "message", push == "smessage":
+		if state != nil && state.confirmed {
+			state.listener.receiver.Frame(frameBytes(value.Elements[2].Text))
+		}
+		return nil
+	case value.Kind == '-', value.Kind == '!':
+		refusal, awaited = reply.HandshakeError(value.Text), len(c.pending) > 0
+	case !awaited && strings.HasSuffix(push, "unsubscribe"):
+		if state != nil && state.confirmed {
+			c.endLocked(state, errUnsubscribed)
+		}
+		return nil
+	case value.Kind == '>' && !strings.HasSuffix(push, "subscribe"):
+		return nil
+	}
+	if !awaited {
+		return cmp.Or(refusal, errOutOfStep)
+	}
+	c.pending[0].answered(value, refusal)
+	c.pending = c.pending[1:]
+	return nil
+}
