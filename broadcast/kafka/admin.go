@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ type view struct {
 	id         [16]byte
 	start, end int64
 	epoch      int32 // of the leader, at the end
+	leader     int32
 }
 
 var (
@@ -38,7 +40,8 @@ var (
 // answer is what inspect found out about one topic.
 type answer struct {
 	view
-	err error
+	err    error
+	unread bool // nobody has tried to fetch
 }
 
 // inspect asks for the identity of topics and for the ends of their logs.
@@ -72,7 +75,13 @@ func identify(ctx context.Context, client *kgo.Client, topics []string, answers 
 	}
 	for _, about := range response.Topics {
 		if about.Topic != nil {
-			answers[*about.Topic] = answer{view: view{id: about.TopicID}, err: kerr.ErrorForCode(about.ErrorCode)}
+			a := answer{view: view{id: about.TopicID, leader: -1}, err: kerr.ErrorForCode(about.ErrorCode), unread: true}
+			for _, p := range about.Partitions {
+				if p.Partition == partition {
+					a.leader = p.Leader
+				}
+			}
+			answers[*about.Topic] = a
 		}
 	}
 }
@@ -118,6 +127,52 @@ func listOffsets(
 	}
 }
 
+// tryFetch fetches at the end of the topics that inspect has found. Only that needs the permission to read, and the consuming client
+// does not tell when a fetch has succeeded without records. The publishing client sends it, because it has no fetch to wait behind.
+func (t *transport) tryFetch(ctx context.Context, answers map[string]answer) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	requests, names := make(map[int32]*kmsg.FetchRequest), make(map[[16]byte]string) // by leader; by ID
+	for topic, a := range answers {
+		if a.err != nil {
+			continue
+		}
+		if requests[a.leader] == nil {
+			requests[a.leader] = kmsg.NewPtrFetchRequest()
+			requests[a.leader].ReplicaID, requests[a.leader].MaxBytes = -1, 1
+		}
+		askedPartition := kmsg.NewFetchRequestTopicPartition()
+		askedPartition.Partition, askedPartition.FetchOffset, askedPartition.PartitionMaxBytes = partition, a.end, 1
+		asked := kmsg.NewFetchRequestTopic()
+		asked.Topic, asked.TopicID, asked.Partitions = topic, a.id, []kmsg.FetchRequestTopicPartition{askedPartition}
+		requests[a.leader].Topics = append(requests[a.leader].Topics, asked)
+		a.err, a.unread = errSilent, false
+		answers[topic], names[a.id] = a, topic
+	}
+	note := func(topic string, err error) {
+		a := answers[topic]
+		a.err = err
+		answers[topic] = a
+	}
+	for leader, request := range requests {
+		response, err := request.RequestWith(ctx, t.sender.client.Broker(int(leader)))
+		if err == nil {
+			err = kerr.ErrorForCode(response.ErrorCode)
+		}
+		if err != nil {
+			for _, asked := range request.Topics {
+				note(asked.Topic, err)
+			}
+			continue
+		}
+		for _, about := range response.Topics {
+			for _, p := range about.Partitions {
+				note(cmp.Or(about.Topic, names[about.TopicID]), kerr.ErrorForCode(p.ErrorCode))
+			}
+		}
+	}
+}
+
 // ensure makes a topic if it is missing and may be made.
 func (t *transport) ensure(ctx context.Context, client *kgo.Client, h *health, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -151,8 +206,9 @@ var refusals = []error{
 
 // remedies say what to do about refusals that do not say it themselves.
 var remedies = map[error]string{
-	kerr.InvalidTimestamp: "the clock of this node is wrong: correct it, or set message.timestamp.type=LogAppendTime on the topic",
-	kerr.InvalidRecord:    "the topic must have cleanup.policy=delete: a compacted one takes no messages without a key",
+	kerr.TopicAuthorizationFailed: "grant the user Describe, Read and Write on the topic",
+	kerr.InvalidTimestamp:         "the clock of this node is wrong: correct it, or set message.timestamp.type=LogAppendTime on the topic",
+	kerr.InvalidRecord:            "the topic must have cleanup.policy=delete: a compacted one takes no messages without a key",
 }
 
 // rejection marks errors that do not go away by trying again.

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -79,7 +80,29 @@ type realHarness struct{ *harness }
 // Alarm demands more replicas than there are.
 func (h realHarness) Alarm(t testing.TB) (end func()) {
 	t.Helper()
-	return h.configure(t, "min.insync.replicas", "2")
+	h.configure(t, "min.insync.replicas", "2")
+	return func() { h.configure(t, "min.insync.replicas", "1") } // Kafka 4.1 refuses to delete this setting
+}
+
+// ForbidReading gives the topic an ACL that allows only writing. Without any, everything is allowed.
+func (h realHarness) ForbidReading(t testing.TB, topic string) (allow func()) {
+	t.Helper()
+	grant := func(operation kmsg.ACLOperation) {
+		request := kmsg.NewPtrCreateACLsRequest()
+		request.Creations = []kmsg.CreateACLsRequestCreation{{
+			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: prefix + topic, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Principal: "User:*", Host: "*", Operation: operation, PermissionType: kmsg.ACLPermissionTypeAllow,
+		}}
+		h.administer(t, func(ctx context.Context, client *kgo.Client) error {
+			response, err := request.RequestWith(ctx, client)
+			if err != nil {
+				return err
+			}
+			return kerr.ErrorForCode(response.Results[0].ErrorCode)
+		})
+	}
+	grant(kmsg.ACLOperationWrite)
+	return func() { grant(kmsg.ACLOperationRead) }
 }
 
 // Upgrade stops the broker in good order, and starts the version of NEARCACHE_KAFKA_NEXT_JARS, if that is set, on its data.
@@ -133,6 +156,8 @@ func (b *realBroker) prepare(t testing.TB) {
 		"transaction.state.log.min.isr=1",
 		"transaction.state.log.num.partitions=1",
 		"group.initial.rebalance.delay.ms=0",
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"allow.everyone.if.no.acl.found=true",
 		"auto.create.topics.enable=false",
 		"broker.session.timeout.ms=2000", // how long the controller remembers a broker that was killed
 		"broker.heartbeat.interval.ms=500",

@@ -14,7 +14,8 @@
 //
 // # Loss detection
 //
-// The client reconnects and resets positions without notice, so the transport watches it. An unanswered fetch opens a gap. After an
+// The client reconnects and resets positions without notice, so the transport watches it. A fetch that fails or gets no answer
+// opens a gap, which lasts until a fetch succeeds and the node has caught up. After an
 // error, and every five seconds, the transport compares its positions with the topics' IDs and offsets. It reports [broadcast.Trimmed]
 // and reads on if:
 //
@@ -24,7 +25,7 @@
 //
 // # On the cluster
 //
-// Every node needs every message, so partitions are consumed directly. If your tools or permissions need groups, set Options.Group;
-// the committed offsets are then only informational. Topics are created on first use, with one partition and the broker's timestamps,
+// Every node needs every message, so partitions are consumed directly. If your tools need groups, set Options.Group;
+// the committed offsets are only informational. Topics are created on first use, with one partition and the broker's timestamps,
 // so a node's wrong clock does no harm. Tested with Apache Kafka 3.9 and 4.1 in KRaft mode.
 package kafka

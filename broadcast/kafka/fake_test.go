@@ -20,6 +20,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // startCluster starts what the tests run on. With the build tag kafkabroker that is a real broker.
@@ -113,6 +114,32 @@ func (h *fakeHarness) Expire(t testing.TB) (renew func()) {
 // Forbid refuses every request about the topic.
 func (h *fakeHarness) Forbid(_ testing.TB, topic string) (allow func()) {
 	return h.fake().live.Fault(kfake.Fault{Topic: "nearcache.bus." + topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
+}
+
+// ForbidReading refuses only fetches, as a broker does for a user who may write.
+func (h *fakeHarness) ForbidReading(_ testing.TB, topic string) (allow func()) {
+	return h.fake().live.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: prefix + topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
+}
+
+// Promote adds a broker, and makes it the leader of the topic.
+func (h *fakeHarness) Promote(t testing.TB, topic string) {
+	t.Helper()
+	next, _, err := h.fake().live.AddNode(-1, ports.ForTest(t).Number)
+	testutil.Check(t, err)
+	testutil.Check(t, h.fake().live.MoveTopicPartition(prefix+topic, 0, next))
+}
+
+// Remove takes the leader of the topic out of the cluster. Its connections stay open.
+func (h *fakeHarness) Remove(t testing.TB, topic string) {
+	t.Helper()
+	h.Promote(t, topic) // the first broker stays, because new nodes start there
+	old := h.fake().live.LeaderFor(prefix+topic, 0)
+	fetched := h.fake().live.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Nodes: []int32{old}, Observe: true, Count: -1})
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience)
+	defer cancel()
+	testutil.Check(t, fetched.Wait(ctx, 20))
+	h.Promote(t, topic)
+	testutil.Check(t, h.fake().live.RemoveNode(old))
 }
 
 // Misconfigure answers as a broker does for a compacted topic, which takes no record without a key.

@@ -50,7 +50,10 @@ func (h *harness) Transport(t testing.TB) broadcast.Transport {
 	options := kafka.Options{
 		Brokers: []string{h.Addr()},
 		// A client learns the brokers' own addresses, so the proxy is put below the dialling.
-		Client: append([]kgo.Opt{kgo.Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		Client: append([]kgo.Opt{kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address != h.Addr() { // a broker that was added
+				return new(net.Dialer).DialContext(ctx, network, address)
+			}
 			return proxy.Dial(ctx, new(net.Dialer))
 		})}, h.login...),
 	}

@@ -96,6 +96,7 @@ func (l *listener) apply(a answer, before standing, began time.Time) {
 		l.lose()
 		l.moveTo(a.end)
 	case stuck:
+		l.cutOff(began)
 		l.moveTo(l.next.Load())
 	case sound:
 		if a.id != noID {
@@ -104,7 +105,7 @@ func (l *listener) apply(a answer, before standing, began time.Time) {
 		if l.disturbed {
 			l.moveTo(l.next.Load())
 		}
-		if l.down && began.After(l.lost) {
+		if l.down && !a.unread && began.After(l.lost) {
 			l.target, l.asked = a.end, began
 		}
 	}
@@ -122,15 +123,19 @@ func (l *listener) offset() kgo.Offset {
 	return kgo.NewOffset().At(l.next.Load()).WithEpoch(l.epoch)
 }
 
-// disturb takes an error that the client has met. The next inspection shows what the error means.
-func (l *listener) disturb(err error) {
+// disturb takes an error that the client has met, and reports whether it stops the reading. The next inspection shows what the error means.
+func (l *listener) disturb(err error) (stopped bool) {
 	l.disturbed = true
-	if loss, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
-		// Brokers agreed on a log without what was read last. The client goes on from where they differ.
-		l.lose()
-		l.moves.Add(1)
-		l.next.Store(loss.ResetTo)
+	loss, ok := errors.AsType[*kgo.ErrDataLoss](err)
+	if !ok {
+		l.cutOff(time.Now())
+		return true
 	}
+	// Brokers agreed on a log without what was read last. The client goes on from where they differ.
+	l.lose()
+	l.moves.Add(1)
+	l.next.Store(loss.ResetTo)
+	return false
 }
 
 // take hands over one record.

@@ -170,14 +170,14 @@ func TestStuck(t *testing.T) {
 	if l.assigned {
 		t.Error("a topic that makes no progress is not consumed anew")
 	}
-	r.expect(t, "100")
+	r.expect(t, "100", "reconnect open")
 }
 
 func TestErrors(t *testing.T) {
 	l, r := testListener()
 	l.disturb(errors.New("something"))
 	l.apply(answer{view: view{id: l.id, end: 100}}, l.standing(), time.Now())
-	r.expect(t)
+	r.expect(t, "reconnect open")
 	if l.assigned || l.disturbed {
 		t.Error("after an error of the client a sound topic is not consumed anew")
 	}

@@ -16,8 +16,8 @@ type Options struct {
 	// Brokers are addresses of some of the cluster's brokers, "host:port"; the others are learned from them. Required.
 	Brokers []string
 
-	// Client holds further options of the client, such as kgo.DialTLSConfig, kgo.SASL or kgo.WithLogger. Two clients
-	// are made with them, one to publish and one to consume. What to consume, from where, and how to acknowledge is the
+	// Client holds further options of the client, such as kgo.DialTLSConfig, kgo.SASL or kgo.WithLogger. All clients
+	// of the transport are made with them. What to consume, from where, and how to acknowledge is the
 	// transport's own.
 	Client []kgo.Opt
 
@@ -43,9 +43,9 @@ type Options struct {
 	Retention      time.Duration
 	RetentionBytes int64
 
-	// Group makes this node consume as the only member of the consumer group by that name, so that tools show its lag. The name
-	// must be another one on every node. The group begins at the end, whatever it had committed before. Joining takes the broker
-	// seconds. Default: partitions are consumed directly, without a group.
+	// Group makes this node the only member of the consumer group by that name, and commits its positions there, so that tools show
+	// its lag. The name must be another one on every node. Delivery never depends on the group, whose errors only kgo.WithLogger shows.
+	// Default: no group.
 	Group string
 }
 

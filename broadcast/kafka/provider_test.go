@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/go-nearcache/nearcache/broadcast"
@@ -49,7 +50,11 @@ func roundTrip(t *testing.T, transport broadcast.Transport) {
 	if err := transport.Send(ctx, broadcast.Frame{Topic: "topic", Data: []byte("frame")}); err != nil {
 		t.Fatal(err)
 	}
-	<-r.frames
+	select {
+	case <-r.frames:
+	case <-ctx.Done():
+		t.Fatal("the frame has not arrived")
+	}
 }
 
 // TestRefusedConfigurations: providers let users set few configurations of a topic, or none.
@@ -97,6 +102,49 @@ func TestCompactedTopic(t *testing.T) {
 	if !errors.Is(err, broadcast.ErrRejected) || !strings.Contains(err.Error(), "cleanup.policy=delete") {
 		t.Errorf("send gave %v, want ErrRejected and the remedy", err)
 	}
+}
+
+// TestPermissions: the documented ACLs are enough, and a subscriber without Read is told so.
+func TestPermissions(t *testing.T) {
+	user := func(name string, operations ...kmsg.ACLOperation) kfake.Opt {
+		acls := []kfake.ACL{{Resource: kmsg.ACLResourceTypeGroup, Name: "web-0", Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: kmsg.ACLOperationRead, Allow: true}}
+		for _, operation := range append(operations, kmsg.ACLOperationDescribe, kmsg.ACLOperationWrite, kmsg.ACLOperationCreate) {
+			acls = append(acls, kfake.ACL{Resource: kmsg.ACLResourceTypeTopic, Name: prefix, Pattern: kmsg.ACLResourcePatternTypePrefixed, Operation: operation, Allow: true})
+		}
+		return kfake.User("PLAIN", name, "secret", acls...)
+	}
+	as := func(name string) kgo.Opt { return kgo.SASL(plain.Auth{User: name, Pass: "secret"}.AsMechanism()) }
+	cluster, writer := provided(t, []kgo.Opt{as("writer")}, kfake.EnableSASL(), kfake.EnableACLs(), user("writer"), user("reader", kmsg.ACLOperationRead))
+	if _, err := writer.Listen(t.Context(), "topic", newCounter()); !errors.Is(err, broadcast.ErrRejected) || !strings.Contains(err.Error(), "Read") {
+		t.Errorf("listen without Read gave %v, want ErrRejected and the remedy", err)
+	}
+	roundTrip(t, member(t, cluster, as("reader")))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err := cluster.WaitGroupInfo(ctx, "web-0", func(group *kfake.GroupInfo) bool {
+		return group != nil && len(group.Members) == 1 && group.Commits[prefix+"topic"][0].Offset == 1
+	})
+	if err != nil {
+		t.Errorf("the group does not show the node's position: %v", err)
+	}
+}
+
+// member makes a node with the group "web-0".
+func member(t *testing.T, cluster *kfake.Cluster, client ...kgo.Opt) broadcast.Transport {
+	t.Helper()
+	transport, err := kafka.New(kafka.Options{Brokers: cluster.ListenAddrs(), Client: client, Group: "web-0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = transport.Close(context.Background()) })
+	return transport
+}
+
+// TestGroupWithoutAssignment: a node receives while its group gives it no partition, as after a crash under the same name.
+func TestGroupWithoutAssignment(t *testing.T) {
+	cluster, _ := provided(t, nil)
+	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}, TopLevel: true, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+	roundTrip(t, member(t, cluster))
 }
 
 // TestSecured: SASL over TLS, and a rack, as a provider's cluster in several zones wants them.

@@ -70,6 +70,9 @@ func (s *subscriber) add(l *listener) error {
 		if !s.transport.running.Go(s.run) || !s.transport.running.Go(s.inspectAll) {
 			return broadcast.ErrClosed
 		}
+		if s.transport.group != nil {
+			s.transport.running.Go(s.showLag)
+		}
 		s.started = true
 	}
 	s.listeners[l.topic] = l
@@ -163,11 +166,12 @@ func (s *subscriber) take(fetches kgo.Fetches) {
 	fetches.EachError(func(topic string, p int32, err error) {
 		switch {
 		case errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed):
-		case topic == "": // the group is lost
+		case topic == "": // it concerns all topics
 			s.cutOffAll(time.Now())
 		case s.listeners[topic] != nil && p <= partition: // a negative one means the topic
-			s.listeners[topic].disturb(err)
-			s.amiss.Give()
+			if s.listeners[topic].disturb(err) {
+				s.client.PauseFetchTopics(topic) // until an inspection has succeeded: the client would retry at once
+			}
 		}
 	})
 	fetches.EachRecord(func(r *kgo.Record) {
@@ -181,7 +185,10 @@ func (s *subscriber) take(fetches kgo.Fetches) {
 func (s *subscriber) apply(found *inspection) {
 	for l, before := range found.before {
 		if s.listeners[l.topic] == l {
-			l.apply(found.answers[l.topic], before, found.began)
+			a := found.answers[l.topic]
+			if l.apply(a, before, found.began); a.err == nil {
+				s.client.ResumeFetchTopics(l.topic)
+			}
 		}
 	}
 }
@@ -205,6 +212,7 @@ func (s *subscriber) assign() {
 	if len(unwanted) > 0 {
 		// The client forgets all it knows of the topic, so that it learns anew which topic that is.
 		s.client.PurgeTopicsFromConsuming(unwanted...)
+		s.client.ResumeFetchTopics(unwanted...)
 		for _, topic := range unwanted {
 			delete(s.consumed, topic)
 		}
@@ -212,36 +220,13 @@ func (s *subscriber) assign() {
 	if len(wanted) == 0 {
 		return
 	}
-	topics := make([]string, 0, len(wanted))
 	offsets := make(map[string]map[int32]kgo.Offset, len(wanted))
 	for _, l := range wanted {
 		l.assigned = true
 		s.consumed[l.topic] = true
-		topics = append(topics, l.topic)
 		offsets[l.topic] = map[int32]kgo.Offset{partition: l.offset()}
 	}
-	if s.transport.options.Group != "" {
-		s.client.AddConsumeTopics(topics...)
-	} else {
-		s.client.AddConsumePartitions(offsets)
-	}
-}
-
-// adjustOffsets makes a group that has been joined go on from the listeners' positions instead of those it has committed.
-func (s *subscriber) adjustOffsets(
-	_ context.Context, offsets map[string]map[int32]kgo.Offset,
-) (map[string]map[int32]kgo.Offset, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for topic, partitions := range offsets {
-		for p := range partitions {
-			partitions[p] = kgo.NewOffset().AtEnd()
-			if l := s.listeners[topic]; l != nil && p == partition {
-				partitions[p] = kgo.NewOffset().At(l.next.Load())
-			}
-		}
-	}
-	return offsets, nil
+	s.client.AddConsumePartitions(offsets)
 }
 
 // inspectAll asks the cluster about the topics until the transport is closed.
@@ -277,6 +262,9 @@ func (s *subscriber) inspectAll() {
 				// It was deleted. With a new one the publishers can go on; what is in it the next inspection tells.
 				_ = makeTopic(s.transport.ctx, s.client, topic, s.transport.options)
 			}
+		}
+		if s.unsettled.Load() {
+			s.transport.tryFetch(s.transport.ctx, found.answers)
 		}
 		s.wake(func() { s.found = found })
 	}

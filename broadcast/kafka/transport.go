@@ -28,6 +28,7 @@ type transport struct {
 	options    Options
 	sender     *sender
 	subscriber *subscriber
+	group      *kgo.Client // the member of Options.Group; nil without one
 	known      atomic.Bool // the cluster has taken the credentials before
 
 	ctx     context.Context
@@ -86,14 +87,20 @@ func (t *transport) connect() error {
 		kgo.FetchMaxWait(fetchWait),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // a position that is gone is to be told, not mended
 		kgo.KeepControlRecords(),                    // without them there would be holes where nothing is lost
+		kgo.KeepRetryableFetchErrors(),              // nothing is read while the client retries, which is a gap
 		kgo.WithHooks(t.subscriber.health),
-	}
-	if t.options.Group != "" {
-		consuming = append(consuming,
-			kgo.ConsumerGroup(t.options.Group), kgo.AdjustFetchOffsetsFn(t.subscriber.adjustOffsets))
 	}
 	if t.subscriber.client, err = kgo.NewClient(slices.Concat(defaults, t.options.Client, own, consuming)...); err != nil {
 		t.sender.client.Close()
+		return fmt.Errorf("kafka: Options.Client: %w", err)
+	}
+	if t.options.Group == "" {
+		return nil
+	}
+	member := []kgo.Opt{kgo.ConsumerGroup(t.options.Group), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}
+	if t.group, err = kgo.NewClient(slices.Concat(defaults, t.options.Client, own, member)...); err != nil {
+		t.sender.client.Close()
+		t.subscriber.client.Close()
 		return fmt.Errorf("kafka: Options.Client: %w", err)
 	}
 	return nil
@@ -119,7 +126,7 @@ func (t *transport) FrameLimit(topic string) int {
 	return t.sender.outgoing(t.options.TopicName(topic)).limit.Bytes()
 }
 
-// Listen implements [broadcast.Transport]. The topic is live as soon as the end of its log is known: what is added after that
+// Listen implements [broadcast.Transport]. The topic is live as soon as the end of its log is known and readable: what is added after that
 // will be read. A client that is told to begin at the end finds out only later where that is, and misses what comes meanwhile.
 func (t *transport) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	l := &listener{subscriber: t.subscriber, topic: t.options.TopicName(topic), receiver: receiver, target: -1}
@@ -139,9 +146,11 @@ func (t *transport) locate(ctx context.Context, l *listener) error {
 	if err := t.ensure(ctx, t.subscriber.client, t.subscriber.health, l.topic); err != nil {
 		return err
 	}
-	found := inspect(ctx, t.subscriber.client, []string{l.topic})[l.topic]
+	answers := inspect(ctx, t.subscriber.client, []string{l.topic})
+	t.tryFetch(ctx, answers)
+	found := answers[l.topic]
 	if found.err != nil {
-		return t.rejection(found.err)
+		return t.rejection(fmt.Errorf("kafka: read topic %s: %w", l.topic, found.err))
 	}
 	l.id, l.epoch = found.id, found.epoch
 	l.next.Store(found.end)
@@ -153,8 +162,14 @@ func (t *transport) Close(ctx context.Context) error {
 	t.subscriber.end()
 	defer t.stop()
 	return plumbing.Within(ctx, "kafka: clients are still closing", func() {
-		t.subscriber.client.CloseAllowingRebalance() // before the context ends, so that it can leave its group
+		t.subscriber.client.Close()
 		t.sender.client.Close()
+		if t.group != nil {
+			leaving, cancel := context.WithTimeout(ctx, leaveTimeout)
+			_ = t.group.LeaveGroupContext(leaving) // otherwise the member expires
+			cancel()
+			defer t.group.Close()
+		}
 		t.stop()
 		t.running.Close()
 	})

@@ -1,0 +1,60 @@
+package kafka
+
+import (
+	"context"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	commitPeriod = 5 * time.Second // how often the group learns the positions
+	leaveTimeout = time.Second     // a member cannot leave before it has joined, which may take a minute
+)
+
+// showLag keeps this node in Options.Group and commits its positions, until the transport is closed. The group's client fetches nothing.
+// So no subscription waits for a rebalance, or for the session of a crashed member to expire.
+func (s *subscriber) showLag() {
+	ctx, group := s.transport.ctx, s.transport.group
+	joined := make(map[string]bool)
+	for tick := time.Tick(commitPeriod); ; {
+		positions := s.positions()
+		for topic := range joined {
+			if positions[topic] == nil {
+				delete(joined, topic)
+				group.PurgeTopicsFromConsuming(topic)
+				group.ResumeFetchTopics(topic)
+			}
+		}
+		for topic := range positions {
+			if !joined[topic] {
+				joined[topic] = true
+				group.PauseFetchTopics(topic)
+				group.AddConsumeTopics(topic)
+			}
+		}
+		// The client logs its errors and rejoins by itself. They only delay the next commit, and must not pile up.
+		group.PollFetches(nil) //nolint:staticcheck // a nil context means not to wait
+		if _, generation := group.GroupMetadata(); generation > 0 {
+			committing, cancel := context.WithTimeout(ctx, requestTimeout)
+			group.CommitOffsetsSync(committing, positions, nil)
+			cancel()
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// positions returns the next offset of each topic.
+func (s *subscriber) positions() map[string]map[int32]kgo.EpochOffset {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	positions := make(map[string]map[int32]kgo.EpochOffset, len(s.listeners))
+	for topic, l := range s.listeners {
+		positions[topic] = map[int32]kgo.EpochOffset{partition: {Epoch: -1, Offset: l.next.Load()}}
+	}
+	return positions
+}
