@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -40,12 +41,12 @@ func (t *fanout) serve(up func()) error {
 	if err := s.claimQueue(); err != nil {
 		return err
 	}
-	// What is bound anew is told so before anything is delivered.
-	if err := s.reconcile(); err != nil {
-		return err
-	}
+	// Consuming comes first, because a topic is live once it is bound. What is bound anew is told so before deliver begins.
 	deliveries, err := s.consume()
 	if err != nil {
+		return err
+	}
+	if err := s.reconcile(); err != nil {
 		return err
 	}
 	up()
@@ -93,7 +94,7 @@ func (s *session) count() (int, error) {
 	})
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("rabbitmq: look into the queue of the node: %w", err)
+		return 0, fmt.Errorf("rabbitmq: look into the queue of the node: %w", rejection(err))
 	case queue.Consumers > 0 && s.channel == nil:
 		return 0, errConsumed
 	}
@@ -116,6 +117,9 @@ func (s *session) consume() (<-chan amqp.Delivery, error) {
 	const autoAck, exclusive, noLocal, noWait = false, true, false, false
 	deliveries, err := s.channel.Consume(s.queue, "", autoAck, exclusive, noLocal, noWait, nil)
 	if err != nil {
+		if hasCode(err, amqp.AccessRefused) && !strings.Contains(err.Error(), "exclusive") { // that is the dead connection
+			err = rejection(err)
+		}
 		return nil, fmt.Errorf("rabbitmq: consume the queue of the node: %w", err)
 	}
 	return deliveries, nil
@@ -249,7 +253,7 @@ func (s *session) reconcile() error {
 		if started, _ := l.Status(); !started && s.bound[l.exchange] {
 			l.Flowing(broadcast.Resumed)
 		}
-		if number, ok := l.overdue(); ok && s.channel != nil {
+		if number, ok := l.overdue(); ok {
 			left, err := s.count()
 			if err != nil {
 				return err

@@ -50,23 +50,34 @@ func newLogin(t testing.TB) *login {
 	l := &login{user: "node-" + rand.Text()}
 	l.password.Store(new("first"))
 	eval(t, `rabbit_auth_backend_internal:add_user(<<"`+l.user+`">>, <<"first">>, <<"test">>)`)
-	l.permit(t, ".*")
+	l.permit(t, documented, documented)
 	t.Cleanup(func() { eval(t, `rabbit_auth_backend_internal:delete_user(<<"`+l.user+`">>, <<"test">>)`) })
 	return l
 }
 
-// permit lets the user write to the names that match a pattern, and configure and read all.
-func (l *login) permit(t testing.TB, write string) {
+// documented is the pattern that the constructors name, as an Erlang string.
+const documented = `nearcache\\.bus\\..*`
+
+// permit lets the user write to and read the names that match the patterns, and configure those of the bus.
+func (l *login) permit(t testing.TB, write, read string) {
 	t.Helper()
-	eval(t, `rabbit_auth_backend_internal:set_permissions(<<"`+l.user+`">>, <<"/">>, <<".*">>, <<"`+write+`">>, <<".*">>, <<"test">>)`)
+	eval(t, `rabbit_auth_backend_internal:set_permissions(<<"`+l.user+`">>, <<"/">>, <<"`+documented+`">>, <<"`+write+`">>, <<"`+read+`">>, <<"test">>)`)
 }
 
 // Forbid takes the permission to write to the topic. It ends the connections, because channels cache permissions.
 func (h *harness) Forbid(t testing.TB, _ string) (allow func()) {
 	t.Helper()
-	h.login.permit(t, "conformance-|bus.node.")
+	h.login.permit(t, "conformance-|bus.node.", documented)
 	h.Break(t)
-	return func() { h.login.permit(t, ".*") }
+	return func() { h.login.permit(t, documented, documented) }
+}
+
+// ForbidReading takes the permission to read queues and streams. A queue can still be bound. Consumers outlast that, so it ends the connections.
+func (h *harness) ForbidReading(t testing.TB, _ string) (allow func()) {
+	t.Helper()
+	h.login.permit(t, documented, "bus.topic.")
+	h.Break(t)
+	return func() { h.login.permit(t, documented, documented) }
 }
 
 // Misconfigure gives the topic an exchange of another type.
