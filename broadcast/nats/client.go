@@ -51,6 +51,9 @@ type link struct {
 	ctx       context.Context // ends with it
 	end       context.CancelFunc
 	jetStream func() (jetstream.JetStream, error)
+	since     time.Time
+	reconnect sync.Once
+	deaf      atomic.Pointer[error] // the server has refused the subscription on which all replies arrive
 }
 
 func newClient(options nats.Options) *client {
@@ -72,7 +75,12 @@ func newClient(options nats.Options) *client {
 	o.DisconnectedErrCB = func(conn *nats.Conn, err error) { c.down(err); tellError(disconnected, conn, err) }
 	o.ReconnectErrCB = func(conn *nats.Conn, err error) { c.down(err); tellError(reconnectErr, conn, err) }
 	o.AsyncErrorCB = func(conn *nats.Conn, subscription *nats.Subscription, err error) {
-		c.refusals.tell(err)
+		if operation, subject := refusedSubject(err); operation == "Subscription" && strings.HasSuffix(subject, ".*") { // only that one has a wildcard
+			if link, _, _ := c.state(); link != nil {
+				link.deaf.Store(new(deniedError(operation, subject, err)))
+			}
+		}
+		c.refusals.tell(subscription, err)
 		if asyncErr != nil {
 			asyncErr(conn, subscription, err)
 		}
@@ -122,7 +130,7 @@ func (c *client) up(conn *nats.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endLocked()
-	c.link, c.trouble, c.known = &link{client: c, conn: conn}, nil, true
+	c.link, c.trouble, c.known = &link{client: c, conn: conn, since: time.Now()}, nil, true
 	c.link.jetStream = sync.OnceValues(func() (jetstream.JetStream, error) { return jetstream.NewWithAPIPrefix(conn, c.apiPrefix) })
 	c.link.ctx, c.link.end = context.WithCancel(c.ctx)
 	c.changedLocked()
@@ -259,6 +267,21 @@ func (l *link) confirm(ctx context.Context, operation, subject string, perform f
 	return fmt.Errorf("natsbus: an error came while the server was being asked: %w", after)
 }
 
+// deafRetry is how long a link that gets no replies is kept.
+const deafRetry = time.Second
+
+// checkReplies returns an error if no reply can arrive. nats.go subscribes to replies once for each connection, so it then reconnects now and then.
+func (l *link) checkReplies() error {
+	refusal := l.deaf.Load()
+	if refusal == nil {
+		return nil
+	}
+	if time.Since(l.since) > deafRetry {
+		l.reconnect.Do(func() { _ = l.conn.ForceReconnect() }) // it fails only if the connection is closed
+	}
+	return *refusal
+}
+
 // explain says why an answer did not come.
 func (l *link) explain(ctx context.Context, err error) error {
 	switch {
@@ -316,15 +339,22 @@ func (r *refusals) watch(concerns func(operation, subject string) bool, tell fun
 	}
 }
 
-func (r *refusals) tell(err error) {
+// deniedError is of a permission that the user lacks.
+func deniedError(operation, subject string, err error) error {
+	verb := map[string]string{"Publish": "publish", "Subscription": "subscribe"}[operation]
+	return fmt.Errorf("natsbus: %w: the user needs permission to %s on %q: %w", broadcast.ErrRejected, verb, subject, err)
+}
+
+func (r *refusals) tell(subscription *nats.Subscription, err error) {
 	operation, subject := refusedSubject(err)
 	var refusal error
 	switch {
 	case operation != "":
-		verb := map[string]string{"Publish": "publish", "Subscription": "subscribe"}[operation]
-		refusal = fmt.Errorf("natsbus: %w: the user needs permission to %s on %q: %w", broadcast.ErrRejected, verb, subject, err)
+		refusal = deniedError(operation, subject, err)
 	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded): // the server does not say which one
 		operation, refusal = "Subscription", fullError(err)
+	case errors.Is(err, nats.ErrSlowConsumer) && subscription != nil: // nats.go drops messages
+		operation, subject, refusal = "Delivery", subscription.Subject, fmt.Errorf("natsbus: %w", err)
 	default:
 		return
 	}

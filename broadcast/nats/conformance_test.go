@@ -3,6 +3,7 @@
 package natsbus_test
 
 import (
+	"path"
 	"testing"
 	"time"
 
@@ -19,6 +20,9 @@ func TestConformanceCore(t *testing.T) {
 		Name: "nats",
 		Start: func(t testing.TB) broadcasttest.Harness {
 			testutil.ParallelScenario(t)
+			if path.Base(t.Name()) == "PlannedFailover" {
+				return startPair(t)
+			}
 			return conforming(t, server.Options{}, natsbus.New)
 		},
 	})

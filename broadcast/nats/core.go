@@ -72,7 +72,7 @@ const (
 func subscribe(l *listener, link *link) error {
 	refused, began := make(chan error, 1), time.Now()
 	defer l.client.refusals.watch(func(operation, subject string) bool {
-		return operation == "Subscription" && (subject == l.subject || subject == "" && time.Since(began) < refusalLimit)
+		return operation != "Publish" && (subject == l.subject || subject == "" && time.Since(began) < refusalLimit)
 	}, func(err error) {
 		select {
 		case refused <- err:
@@ -105,7 +105,7 @@ func subscribe(l *listener, link *link) error {
 		return errLost
 	case <-l.Ctx.Done():
 		return broadcast.ErrClosed
-	case err := <-refused: // the permissions have changed
+	case err := <-refused: // the permissions have changed, or messages were dropped
 		return err
 	}
 }

@@ -188,18 +188,28 @@ func (h *harness) Narrow(t testing.TB, bytes int) (restore func()) {
 	}
 }
 
-// Forbid denies the nodes' user the subjects of a topic. Like Expire it starts the server anew.
+// permit sets the permissions of the nodes' user. Like Expire it starts the server anew.
+func (h *harness) permit(t testing.TB, permissions *server.Permissions) {
+	t.Helper()
+	h.Stop(t)
+	h.options.Users = users("first")
+	h.options.Users[0].Permissions = permissions
+	h.Start(t)
+}
+
+// Forbid denies the nodes' user the subjects of a topic.
 func (h *harness) Forbid(t testing.TB, topic string) (allow func()) {
 	t.Helper()
-	permit := func(permissions *server.Permissions) {
-		h.Stop(t)
-		h.options.Users = users("first")
-		h.options.Users[0].Permissions = permissions
-		h.Start(t)
-	}
 	deny := &server.SubjectPermission{Deny: []string{"nearcache.bus.*." + topic, "$JS.API.CONSUMER.CREATE.*.*.nearcache.bus.stream." + topic}}
-	permit(&server.Permissions{Publish: deny, Subscribe: deny})
-	return func() { permit(nil) }
+	h.permit(t, &server.Permissions{Publish: deny, Subscribe: deny})
+	return func() { h.permit(t, nil) }
+}
+
+// ForbidReading denies the nodes' user every subscription, also those to JetStream's replies.
+func (h *harness) ForbidReading(t testing.TB, _ string) (allow func()) {
+	t.Helper()
+	h.permit(t, &server.Permissions{Subscribe: &server.SubjectPermission{Deny: []string{">"}}})
+	return func() { h.permit(t, nil) }
 }
 
 // storedHarness adds dropping what is stored.

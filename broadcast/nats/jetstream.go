@@ -73,6 +73,9 @@ func (t *stored) ask(ctx context.Context, link *link, own func(subject string) b
 	defer cancel(nil)
 	defer context.AfterFunc(link.ctx, func() { cancel(errLost) })()
 	defer t.refusals.watch(func(operation, subject string) bool { return operation == "Subscription" || own(subject) }, cancel)()
+	if err := link.checkReplies(); err != nil {
+		return err
+	}
 	return t.explain(ctx, link, requests(ctx, js))
 }
 

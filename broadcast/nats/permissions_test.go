@@ -69,6 +69,26 @@ func TestPermissions(t *testing.T) {
 	}
 }
 
+// TestRepliesRefused: without the permission for JetStream's replies every call is rejected. The node recovers when it is granted.
+func TestRepliesRefused(t *testing.T) {
+	b := startBroker(t, server.Options{JetStream: true, Users: []*server.User{limited([]string{">"}, []string{"other"})}})
+	transport, err := makeStored(natsbus.Options{URLs: []string{b.URL()}, Client: []nats.Option{nats.UserInfo("service", "secret")}})
+	bus := newBus(t, transport, err)
+	subscribe := func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience)
+		defer cancel()
+		_, err := bus.Subscribe(ctx, "topic", broadcasttest.NewRecorder(nil).Handler())
+		return err
+	}
+	for range 2 {
+		if err := subscribe(); !errors.Is(err, broadcast.ErrRejected) {
+			t.Fatalf("subscribe gave %v, want ErrRejected", err)
+		}
+	}
+	b.reload(t, func(o *server.Options) { o.Users = []*server.User{limited([]string{">"}, []string{"_INBOX.>"})} })
+	testutil.Eventually(t, "a subscription", func() bool { return subscribe() == nil })
+}
+
 // TestExisting: a stream that somebody else makes is waited for.
 func TestExisting(t *testing.T) {
 	b := startBroker(t, server.Options{JetStream: true})

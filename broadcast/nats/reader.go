@@ -54,6 +54,7 @@ type session struct {
 	reader *reader
 	conn   *nats.Conn
 	name   string
+	inbox  string        // where the consumer delivers
 	ready  chan struct{} // closed when it is known how much waits
 	broken chan error
 
@@ -69,6 +70,7 @@ type session struct {
 // serve serves a listener.
 func (r *reader) serve(l *listener, link *link) error {
 	s := &session{listener: l, reader: r, conn: link.conn, name: "nearcache-" + rand.Text(), ready: make(chan struct{}), broken: make(chan error, 1)}
+	s.inbox = link.conn.NewInbox()
 	ready := sync.OnceFunc(func() { close(s.ready) })
 	defer ready()
 	defer s.stop()
@@ -77,7 +79,7 @@ func (r *reader) serve(l *listener, link *link) error {
 		return err
 	}
 	config := jetstream.ConsumerConfig{
-		Name: s.name, DeliverSubject: link.conn.NewInbox(), FilterSubject: l.subject, DeliverPolicy: jetstream.DeliverByStartSequencePolicy,
+		Name: s.name, DeliverSubject: s.inbox, FilterSubject: l.subject, DeliverPolicy: jetstream.DeliverByStartSequencePolicy,
 		OptStartSeq: s.place(info), AckPolicy: jetstream.AckNonePolicy, MaxDeliver: 1, FlowControl: true, IdleHeartbeat: idleHeartbeat,
 		InactiveThreshold: min(lingering, cmp.Or(info.Config.ConsumerLimits.InactiveThreshold, lingering)), MemoryStorage: true, Replicas: 1,
 		MaxAckPending: -1, // with 0 the stream's limit applies, which the server refuses for a consumer that acknowledges nothing
@@ -113,8 +115,10 @@ func (r *reader) serve(l *listener, link *link) error {
 	return s.watch(link)
 }
 
-// owns reports whether a subject is one by which the session's consumer is created or kept going.
-func (s *session) owns(subject string) bool { return strings.Contains(subject, s.name) }
+// owns reports whether a subject is one by which the session's consumer is created, delivers or is kept going.
+func (s *session) owns(subject string) bool {
+	return subject == s.inbox || strings.Contains(subject, s.name)
+}
 
 // place compares the stream with the position, and returns the sequence number at which the consumer starts.
 func (s *session) place(info *jetstream.StreamInfo) uint64 {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
@@ -26,6 +27,7 @@ type cluster struct {
 func startPair(t testing.TB) *cluster {
 	t.Helper()
 	options := server.Options{Cluster: server.ClusterOpts{Name: "bus", Host: "127.0.0.1", Port: server.RANDOM_PORT}}
+	options.LameDuckDuration, options.LameDuckGracePeriod = 200*time.Millisecond, 100*time.Millisecond
 	c := &cluster{}
 	c.servers[0] = startBroker(t, options)
 	options.Routes = server.RoutesFromStr("nats://" + c.servers[0].live.ClusterAddr().String())
@@ -40,6 +42,12 @@ func (c *cluster) Transport(t testing.TB) broadcast.Transport {
 	t.Helper()
 	c.nodes++
 	return must[broadcast.Transport](t)(natsbus.New(natsbus.Options{URLs: []string{c.servers[c.nodes%2].URL()}}))
+}
+
+// Promote drains a server, which sends its clients to the other.
+func (c *cluster) Promote(testing.TB, string) {
+	c.servers[1].live.LameDuckShutdown()
+	c.servers[1] = c.servers[0]
 }
 
 // TestFaultClusterLosesServer: the nodes of the server that is gone go on with the other.
