@@ -64,11 +64,15 @@ func (h *host) dial(route *memoryredis.Route) (net.Conn, error) {
 
 // dialing returns a client, and the options of its cache. Both dial the host that target returns.
 func dialing(t *testing.T, target func() *host) (*redis.Client, nearcache.Options) {
-	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Dialer: func(context.Context, string, string) (net.Conn, error) { return target().dial(target().client) }})
+	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Dialer: func(context.Context, string, string) (net.Conn, error) {
+		h := target()
+		return h.dial(h.client)
+	}})
 	t.Cleanup(func() { _ = rdb.Close() })
 	options := nearcache.Options{Prefixes: []string{"test:"}}
 	options.Redis.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
-		return target().dial(target().near)
+		h := target()
+		return h.dial(h.near)
 	}
 	return rdb, options
 }
@@ -161,6 +165,26 @@ func TestUnansweredChecksEndHits(t *testing.T) {
 		m.old.client.Freeze(memoryredis.All)
 		time.Sleep(maxStaleness + time.Millisecond)
 		m.want(m.Context(), "new")
+	})
+}
+
+// Checks fail during an outage, which must not end ServeStale. A sign of a move does.
+func TestServeStaleEndsWithAMove(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		old, next := newHost(1, "old"), newHost(2, "new")
+		var target atomic.Pointer[host]
+		target.Store(old)
+		rdb, options := dialing(t, target.Load)
+		options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, time.Hour
+		b := bubble{T: t, rdb: rdb, near: attachWithOptions(t, rdb, options)}
+		untilHit(t, b.near, func() { b.want(t.Context(), "old") })
+		old.refuse(memoryredis.All)
+		time.Sleep(time.Minute)
+		b.want(t.Context(), "old")
+		next.near.Refuse(memoryredis.All)
+		target.Store(next)
+		time.Sleep(5 * time.Second)
+		b.want(t.Context(), "new")
 	})
 }
 

@@ -30,12 +30,12 @@ func open(ctx context.Context, rdb redis.UniversalClient, given nearcache.Option
 	if err != nil {
 		return nil, err
 	}
-	client, works, err := openWhileItWorks(ctx, rdb, options)
+	client, works, err := openWhileItWorks(ctx, rdb, options, given.Redis.Dialer.Timeout)
 	if cluster, ok := rdb.(*redis.ClusterClient); ok && makesOwnNodes(cluster) && len(given.Redis.InitAddress) == 0 &&
 		(works || errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
 		if node := anyNode(ctx, cluster); node != nil {
 			options = combine(optionsOfNodes(cluster, node.Options()), given, node.Options().DialTimeout)
-			client, works, err = openWhileItWorks(ctx, rdb, options)
+			client, works, err = openWhileItWorks(ctx, rdb, options, given.Redis.Dialer.Timeout)
 		}
 	}
 	switch {
@@ -60,11 +60,15 @@ func openOnce(ctx context.Context, rdb redis.UniversalClient, given nearcache.Op
 }
 
 // openWhileItWorks retries Open while Redis is unavailable to it, but not to go-redis. works reports that this has not ended, and that the server is no replica.
-func openWhileItWorks(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (client *nearcache.Client, works bool, err error) {
+//
+// The first attempt has the caller's own Dialer.Timeout, by default less than that of go-redis. Open would wait that long for a busy server, on which go-redis fails at once.
+func openWhileItWorks(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options, firstTimeout time.Duration) (client *nearcache.Client, works bool, err error) {
 	var backoff background.Backoff
-	for until := (time.Time{}); ; {
+	attempt := options
+	attempt.Redis.Dialer.Timeout = firstTimeout
+	for until := (time.Time{}); ; attempt = options {
 		last := !until.IsZero() && time.Now().After(until)
-		client, err = adapter.Open(ctx, options)
+		client, err = adapter.Open(ctx, attempt)
 		works = errors.Is(err, nearcache.ErrUnavailable) && ask(ctx, func(ctx context.Context) error { return rdb.Ping(ctx).Err() })
 		if !works || last {
 			return client, works && !errors.Is(err, tracking.ErrNotPrimary), err

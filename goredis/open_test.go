@@ -52,6 +52,36 @@ func TestStartRetriesAsGoRedis(t *testing.T) {
 	}
 }
 
+func TestStartWaitsForADialAsGoRedisDoes(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		h := newHost(1, "old")
+		rdb, options := dialing(t, func() *host { time.Sleep(3 * time.Second); return h })
+		untilHit(t, attachWithOptions(t, rdb, options), func() { bubble{T: t, rdb: rdb}.want(t.Context(), "old") })
+	})
+}
+
+// A Redis at its limit of clients still answers the connections that go-redis has. L1 starts when there is room.
+func TestStartWithoutRoomForConnections(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		h, room := newHost(1, "old"), time.Now().Add(10*time.Second)
+		rdb, options := dialing(t, func() *host { return h })
+		dial := options.Redis.DialCtxFn
+		options.Redis.DialCtxFn = func(ctx context.Context, to string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+			if time.Now().After(room) {
+				return dial(ctx, to, dialer, secure)
+			}
+			conn, server := net.Pipe()
+			go func() {
+				defer server.Close()
+				_, _ = server.Read(make([]byte, 1024))
+				_, _ = server.Write([]byte("-ERR max number of clients reached\r\n"))
+			}()
+			return conn, nil
+		}
+		untilHit(t, attachWithOptions(t, rdb, options), func() { bubble{T: t, rdb: rdb}.want(t.Context(), "old") })
+	})
+}
+
 // pausing is a connection whose server answers nothing from the first script on.
 type pausing struct {
 	net.Conn
@@ -66,7 +96,7 @@ func (c *pausing) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
-// The test write of the start waits for RemoteTimeout, not for the dial timeout of go-redis.
+// The test write of the start waits for RemoteTimeout, not for the dial timeout.
 func TestStartDuringAWritePause(t *testing.T) {
 	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
 		h := newHost(1, "old")
@@ -76,6 +106,7 @@ func TestStartDuringAWritePause(t *testing.T) {
 			conn, err := dial(ctx, to, dialer, secure)
 			return &pausing{Conn: conn}, err
 		}
+		options.Redis.Dialer.Timeout = time.Minute
 		began := time.Now()
 		attachWithOptions(t, rdb, options)
 		if took := time.Since(began); took > nearcache.DefaultRemoteTimeout*3/2 {

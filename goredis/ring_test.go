@@ -40,7 +40,8 @@ func inRing(t *testing.T, servers int, test func(testRing)) {
 		hosts := map[string]*host{r.a.address.String(): r.a, r.b.address.String(): r.b}
 		r.Ring = redis.NewRing(&redis.RingOptions{
 			Addrs: addressesOf([]*host{r.a, r.b}[:servers]...), HeartbeatFrequency: 70 * time.Millisecond, DialerRetries: 1,
-			Dialer: func(_ context.Context, _, to string) (net.Conn, error) { return hosts[to].dial(hosts[to].client) },
+			PoolSize: 1000, // after as many failed dials, go-redis pauses for a second
+			Dialer:   func(_ context.Context, _, to string) (net.Conn, error) { return hosts[to].dial(hosts[to].client) },
 		})
 		t.Cleanup(func() { _ = r.Close() })
 		r.options.Redis.DialCtxFn = func(_ context.Context, to string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
@@ -154,8 +155,8 @@ func TestRingWithAServerDown(t *testing.T) {
 				time.Sleep(time.Second)
 				key := r.overwriteUnseen(near, r.a)
 				r.b.refuse(memoryredis.None)
-				for r.Len() < 2 {
-					time.Sleep(time.Millisecond)
+				if time.Sleep(100 * time.Millisecond); r.Len() < 2 {
+					r.Fatal("the server is not back while the invalidation is late")
 				}
 				check(r, r.SetNX(r.Context(), r.keyOn(r.b, "lock:"), "v", 0).Err())
 				r.wantNew(key)

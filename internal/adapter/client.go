@@ -6,7 +6,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -20,7 +19,7 @@ func Open(ctx context.Context, options nearcache.Options) (*nearcache.Client, er
 // ReachedRedis reports whether a failed Open has talked to Redis, so that its address and its dialer are right.
 func ReachedRedis(err error) bool {
 	failure, ok := errors.AsType[*tracking.LinkError](err)
-	return reply.Classify(err) != reply.None || ok && (failure.Step == conn.StepConnection || failure.Step == conn.StepHeartbeat)
+	return reply.Classify(err) != reply.None || ok && failure.Step != "connect" // that step ends with the first reply
 }
 
 // SetMaxBytes changes the budget of L1. It fails for a value that Options.MaxBytes cannot have.
