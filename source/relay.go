@@ -74,6 +74,7 @@ const (
 	delivering activity = iota
 	sweeping
 	monitoring
+	housekeeping
 	activities
 )
 

@@ -25,10 +25,13 @@ const (
 
 	// A slow read, such as with thousands of partitions, lengthens the pause to this many times its duration.
 	statusIdleFactor = 20
+
+	// Housekeeping pauses after each step for as long as that took, and at least this long.
+	shortestHousekeepingPause = 5 * time.Millisecond
 )
 
-// A router is the part of a relay that delivers by claims. Prefix deletions and the status have a goroutine each, so that neither
-// holds up single keys.
+// A router is the part of a relay that delivers by claims. Prefix deletions, the status and housekeeping have a goroutine each,
+// so that none of them holds up single keys.
 type router struct {
 	*Relay
 	store  relay.Store
@@ -37,6 +40,7 @@ type router struct {
 	claims     []relay.Claim // as last registered
 	registered time.Time     // zero before the first registration
 	sweepsDue  background.Signal
+	claimed    background.Signal // new claims may have unclaimed changes
 	running    sync.WaitGroup
 }
 
@@ -46,7 +50,7 @@ func newRouter(r *Relay, client relay.Client) *router {
 	if !ok {
 		return nil
 	}
-	return &router{Relay: r, store: outbox.Routing(), client: client, sweepsDue: background.NewSignal()}
+	return &router{Relay: r, store: outbox.Routing(), client: client, sweepsDue: background.NewSignal(), claimed: background.NewSignal()}
 }
 
 // register renews the claims when they change or are due. The first success starts the goroutines, which run until ctx ends.
@@ -66,7 +70,11 @@ func (r *router) register(ctx context.Context) error {
 	if r.registered.IsZero() {
 		r.running.Go(func() { r.sweep(ctx) })
 		r.running.Go(func() { r.monitor(ctx) })
+		if store, ok := r.store.(relay.Housekeeper); ok {
+			r.running.Go(func() { r.housekeep(ctx, store) })
+		}
 	}
+	r.claimed.Give()
 	r.claims, r.registered = claims, time.Now()
 	return nil
 }
@@ -135,6 +143,31 @@ func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	return sweep, cmp.Or(err, r.store.SaveSweep(query, sweep, lease))
 }
 
+func (r *router) statusPause() time.Duration {
+	return min(max(2*r.options.Poll, shortestStatusPause), longestStatusPause)
+}
+
+// housekeep makes steps of housekeeping until ctx ends.
+func (r *router) housekeep(ctx context.Context, store relay.Housekeeper) {
+	for {
+		began := time.Now()
+		query, cancel := context.WithTimeout(ctx, queryTimeout)
+		more, err := store.Housekeep(query)
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		r.note(housekeeping, 0, err)
+		pause := r.statusPause()
+		if more {
+			pause = max(time.Since(began), shortestHousekeepingPause)
+		}
+		idle, cancel := context.WithTimeout(ctx, pause)
+		_ = background.Wait(idle, r.claimed)
+		cancel()
+	}
+}
+
 // monitor reads the state of the database until ctx ends.
 func (r *router) monitor(ctx context.Context) {
 	for {
@@ -145,7 +178,7 @@ func (r *router) monitor(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		pause := min(max(2*r.options.Poll, shortestStatusPause), longestStatusPause)
+		pause := r.statusPause()
 		if err == nil {
 			r.member.SetStatus(status)
 			pause = max(pause, min(statusIdleFactor*time.Since(began), queryTimeout))

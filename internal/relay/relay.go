@@ -68,6 +68,12 @@ type Store interface {
 	Status(ctx context.Context) (Status, error)
 }
 
+// A Housekeeper is a Store with work that no delivery waits for.
+type Housekeeper interface {
+	// Housekeep makes one bounded step, beside the other methods. more asks for the next step soon, also after an error.
+	Housekeep(ctx context.Context) (more bool, err error)
+}
+
 // Renewal is how often a relay repeats its claims.
 const Renewal = time.Minute
 
