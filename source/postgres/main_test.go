@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/goleak"
 
@@ -89,6 +90,20 @@ func run(t testing.TB, pool *pgxpool.Pool, sql string, arguments ...any) {
 		t.Fatalf("%s: %v", sql, err)
 	}
 }
+
+// begin returns an open transaction that has run sql. It ends with the test at the latest.
+func begin(t testing.TB, pool *pgxpool.Pool, sql string) pgx.Tx {
+	t.Helper()
+	tx, err := pool.Begin(t.Context())
+	check(t, err)
+	t.Cleanup(func() { _ = tx.Rollback(context.WithoutCancel(t.Context())) }) // it may have ended
+	_, err = tx.Exec(t.Context(), sql)
+	check(t, err)
+	return tx
+}
+
+// oldSnapshot keeps deleted rows in the tables, as pg_dump does.
+const oldSnapshot = `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1`
 
 // value returns the only result of a query.
 func value[T any](t testing.TB, pool *pgxpool.Pool, sql string, arguments ...any) (result T) {

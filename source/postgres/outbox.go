@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +19,9 @@ import (
 
 // unprepared runs a query without a named prepared statement. That would be state of the session, which a pooler does not keep.
 const unprepared = pgx.QueryExecModeExec
+
+// currentFormat is the format of the schema that Install creates.
+const currentFormat = 3
 
 // withDeadline begins a transaction that the server ends if this process hangs past the deadline of ctx. Its isolation level overrides
 // the database's default, because the schema's functions need each statement to see the latest commits.
@@ -44,10 +46,14 @@ type Outbox struct {
 	id     string                  // of this relay, in leases
 	held   atomic.Pointer[[]int64] // the IDs of the relay's claims; nil until it has registered
 
+	format    atomic.Int32 // of the schema; 0 until it is known
+	sweepSeen atomic.Bool  // Status has found a sweep, which may be too old for a poll to see
+
 	conn     *pgx.Conn          // kept while this relay polls or has a backlog; otherwise nil
-	current  bool               // the schema has format 2
 	isPoller bool               // see Wait
 	pause    background.Backoff // before the next poll
+	plain    reader             // for Take
+	routed   reader             // for the relay's claims
 }
 
 var _ source.Outbox = (*Outbox)(nil)
@@ -61,7 +67,12 @@ func Open(pool *pgxpool.Pool, options Options) (*Outbox, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Outbox{pool: pool, schema: schema, id: rand.Text(), pause: background.Backoff{Min: shortestPoll, Max: longestPoll}}, nil
+	return &Outbox{
+		pool: pool, schema: schema, id: rand.Text(),
+		pause:  background.Backoff{Min: shortestPoll, Max: longestPoll},
+		plain:  reader{queues: []string{changesQueue, unclaimedSweeps}},
+		routed: reader{queues: []string{outboxQueue, handoffsQueue, dueSweeps}},
+	}, nil
 }
 
 // Close closes the relay's own connection, and lets another relay poll. Close the relay first.
@@ -89,41 +100,47 @@ func (o *Outbox) Announce(ctx context.Context, tx Executor, keys ...string) erro
 // Take implements [source.Outbox] for targets other than a *nearcache.Client. Such a target has no claims: it gets every key, and
 // for a TRUNCATE the prefix of the template.
 func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Context, []source.Change) []source.Change) (taken, delivered int, err error) {
-	err = o.taking(ctx, func(tx pgx.Tx, delivering func()) (more bool, err error) {
-		changes, err := o.remove(ctx, tx, limit)
-		if err != nil || len(changes) == 0 {
-			return false, err
-		}
-		delivering()
+	use := func(tx pgx.Tx, changes []source.Change) error {
 		undelivered := deliver(ctx, changes)
 		taken, delivered = len(changes), len(changes)-len(undelivered)
-		return taken >= limit, o.putBack(ctx, tx, undelivered)
-	})
+		return o.putBack(ctx, tx, undelivered)
+	}
+	if o.format.Load() < currentFormat {
+		err = o.taking(ctx, func(tx pgx.Tx, delivering func()) (more bool, err error) {
+			if err := o.checkFormat(ctx, tx); err != nil || o.format.Load() >= currentFormat {
+				return false, err
+			}
+			changes, err := o.removeFromEarlier(ctx, tx, limit)
+			if err != nil || len(changes) == 0 {
+				return false, err
+			}
+			delivering()
+			return len(changes) >= limit, use(tx, changes)
+		})
+	}
+	if err == nil && taken == 0 && o.format.Load() >= currentFormat {
+		_, err = o.read(ctx, &o.plain, limit, func(tx pgx.Tx, rows []row) error { return use(tx, changesOf(rows)) })
+	}
 	if err != nil {
 		return 0, 0, err
 	}
 	return taken, delivered, nil
 }
 
-// remove takes announcements out of the tables. They are back if the transaction does not commit.
-func (o *Outbox) remove(ctx context.Context, tx pgx.Tx, limit int) ([]source.Change, error) {
-	rows, _ := tx.Query(ctx, `DELETE FROM `+o.schema+`.outbox WHERE id = ANY (ARRAY(
-		SELECT id FROM `+o.schema+`.outbox ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)) RETURNING key, prefix`, unprepared, limit)
-	changes, err := pgx.CollectRows(rows, pgx.RowToStructByPos[source.Change])
-	if err == nil {
-		err = o.checkFormat(ctx, tx)
-	}
-	if err != nil || !o.current || len(changes) == limit {
-		return changes, err
-	}
-	rows, _ = tx.Query(ctx, `SELECT `+o.schema+`.relay_take_prefixes($1)`, unprepared, limit-len(changes))
-	prefixes, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	for _, prefix := range prefixes {
-		if change := (source.Change{Key: prefix, Prefix: true}); !slices.Contains(changes, change) {
-			changes = append(changes, change)
+// changesOf returns each prefix once, because a TRUNCATE is both a sweep and an unclaimed change.
+func changesOf(rows []row) []source.Change {
+	changes := make([]source.Change, 0, len(rows))
+	seen := map[string]bool{}
+	for _, r := range rows {
+		if r.Prefix {
+			if seen[r.Key] {
+				continue
+			}
+			seen[r.Key] = true
 		}
+		changes = append(changes, source.Change{Key: r.Key, Prefix: r.Prefix})
 	}
-	return changes, err
+	return changes
 }
 
 // putBack announces changes again, behind all others.
@@ -139,18 +156,24 @@ func (o *Outbox) putBack(ctx context.Context, tx pgx.Tx, changes []source.Change
 	return err
 }
 
-// checkFormat sets current. A program may be deployed before its migrations run.
+// checkFormat sets format. A program may be deployed before its migrations run.
 func (o *Outbox) checkFormat(ctx context.Context, tx pgx.Tx) error {
-	if o.current {
+	if o.format.Load() >= currentFormat {
 		return nil
 	}
-	var installed bool
-	err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL, to_regproc($2) IS NOT NULL`, unprepared, o.schema+".outbox", o.schema+".schema_format").
-		Scan(&installed, &o.current)
-	if err == nil && !installed {
-		err = fmt.Errorf("the database has no table %s.outbox: run postgres.Install", o.schema)
+	var format int32
+	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3))`, unprepared, // each format has added one
+		o.schema+".outbox", o.schema+".schema_format", o.schema+".relay_look").Scan(&format)
+	if err != nil {
+		return err
 	}
-	return err
+	if format == 0 {
+		return fmt.Errorf("the database has no table %s.outbox: run postgres.Install", o.schema)
+	}
+	if known := o.format.Load(); known < format {
+		o.format.CompareAndSwap(known, format)
+	}
+	return nil
 }
 
 // taking runs take in a transaction. take calls delivering before it waits for Redis.

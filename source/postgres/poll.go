@@ -22,8 +22,12 @@ const (
 // Wait implements [source.Outbox]. One relay of each service polls at short intervals. The others return at the end of ctx, or when
 // they have taken over. Nothing is kept in the session, so a transaction pooler makes no difference.
 func (o *Outbox) Wait(ctx context.Context) error {
-	if !o.current {
+	if o.format.Load() < 2 {
 		return background.Pause(ctx, 2*longestPoll)
+	}
+	if o.plain.more { // Take cannot say that a batch below its limit was not the last
+		o.plain.more = false
+		return nil
 	}
 	for {
 		if err := background.Pause(ctx, o.pause.Next()); err != nil {
@@ -46,7 +50,17 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 	query, cancel := context.WithTimeout(context.WithoutCancel(ctx), pollerLease) // cancelling a query would close its connection
 	defer cancel()
 	err = o.withConn(ctx, func(conn *pgx.Conn, keep func()) error {
-		err := conn.QueryRow(query, `SELECT * FROM `+o.schema+`.relay_poll($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller, &hasWork)
+		var err error
+		if o.format.Load() < currentFormat {
+			err = conn.QueryRow(query, `SELECT * FROM `+o.schema+`.relay_poll($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller, &hasWork)
+		} else if err = conn.QueryRow(query, `SELECT `+o.schema+`.relay_elect($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller); err == nil && o.isPoller {
+			r := &o.routed
+			if o.held.Load() == nil {
+				r = &o.plain
+			}
+			hasWork, err = o.hasWork(query, conn, r)
+			hasWork = hasWork || o.sweepSeen.Load()
+		}
 		if err == nil && o.isPoller {
 			keep()
 		}

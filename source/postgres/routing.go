@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -13,17 +14,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// rescanPause is how long a relay with a backlog reads forward. A transaction that commits late has lower IDs, and waits this long.
-const rescanPause = time.Second
-
 // Routing is how [source.Start] delivers by claims. Programs do not call it.
 func (o *Outbox) Routing() relay.Store { return &store{Outbox: o} }
 
-// A store implements relay.Store with the functions of sql/5_relay.sql.
+// A store implements relay.Store with the SQL functions whose names begin with relay_. Each group of fields belongs to one goroutine.
 type store struct {
 	*Outbox
-	afterID int64     // the next batch begins after this ID
-	scanned time.Time // when a batch last began at the start of the outbox
+	format2 position
+
+	sweepPace  pace
+	sweepAfter int64 // where the search for a sweep continues
+
+	monitor     monitor
+	housekeeper housekeeper
 }
 
 // claims returns nil for a relay without claims.
@@ -51,64 +54,46 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 	}
 	var held []int64
 	err := s.call(ctx, "register the client's prefixes", func(tx pgx.Tx) error {
-		if err := s.checkFormat(ctx, tx); err != nil || !s.current {
+		if err := s.checkFormat(ctx, tx); err != nil || s.format.Load() < 2 {
 			return err
 		}
-		return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_register($1, $2)`, unprepared, prefixes, kinds).Scan(&held)
+		function := "relay_claim"
+		if s.format.Load() < currentFormat {
+			function = "relay_register"
+		}
+		return tx.QueryRow(ctx, `SELECT `+s.schema+`.`+function+`($1, $2)`, unprepared, prefixes, kinds).Scan(&held)
 	})
 	switch {
 	case err != nil:
 		return err
-	case !s.current:
+	case s.format.Load() < 2:
 		return relay.ErrOldSchema
+	}
+	if !slices.Equal(held, s.claims()) {
+		s.routed.cursors[1] = cursor{} // it has passed the handoffs of the new claims
 	}
 	s.held.Store(&held)
 	return nil
 }
 
-// A row is a result of relay_take.
-type row struct {
-	ID        int64 // 0 for a handoff
-	Key       string
-	Prefix    bool
-	Announced int64 // in microseconds of Unix time
-	Claim     int64 // of a handoff; otherwise 0
-	Claimed   bool
-	Own       bool
-}
-
 func (r row) deliverable() bool { return r.Claimed && !r.Prefix }
 
 func (s *store) Take(ctx context.Context, limit int, deliver func(ctx context.Context, own, foreign []string) []string) (batch relay.Batch, err error) {
-	after := s.afterID
-	if s.afterID = 0; after == 0 || time.Since(s.scanned) > rescanPause {
-		after, s.scanned = 0, time.Now()
+	use := func(tx pgx.Tx, rows []row) (err error) {
+		own, foreign := keysOf(rows)
+		batch, err = s.settle(ctx, tx, rows, deliver(ctx, own, foreign))
+		return err
 	}
-	var next int64
-	err = s.taking(ctx, func(tx pgx.Tx, delivering func()) (bool, error) {
-		// The time is a number because the text of a timestamp depends on the session.
-		result, _ := tx.Query(ctx, `SELECT id, key, prefix, (extract(epoch FROM announced) * 1e6)::bigint, claim, is_claimed, is_own
-			FROM `+s.schema+`.relay_take($1, $2, $3)`, unprepared, s.claims(), after, limit)
-		rows, err := pgx.CollectRows(result, pgx.RowToStructByPos[row])
-		if err == nil && len(rows) > 0 {
-			delivering()
-			own, foreign := keysOf(rows)
-			batch, err = s.settle(ctx, tx, rows, deliver(ctx, own, foreign))
-		}
-		if err != nil {
-			return false, err
-		}
-		if batch.More = len(rows) >= limit || after > 0; len(rows) >= limit {
-			for _, r := range rows {
-				next = max(next, r.ID)
-			}
-		}
-		return batch.More, tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_has_sweep($1)`, unprepared, s.claims()).Scan(&batch.Sweeps)
-	})
+	var h haul
+	if s.format.Load() < currentFormat {
+		h, err = s.readFormat2(ctx, limit, use)
+	} else {
+		h, err = s.read(ctx, &s.routed, limit, use)
+	}
 	if err != nil {
-		return relay.Batch{}, err
+		return relay.Batch{Progress: h.shrunk, More: h.shrunk}, err
 	}
-	s.afterID = next
+	batch.Progress, batch.More, batch.Sweeps = batch.Progress || h.skipped, h.more, s.sweepSeen.Swap(false) || h.sweeps
 	return batch, nil
 }
 
@@ -153,10 +138,38 @@ func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []row, failedKeys []
 	return batch, err
 }
 
+// TakeSweep goes once around the sweeps, in steps. It begins where the last call ended, so that all of them get a turn.
 func (s *store) TakeSweep(ctx context.Context, lease time.Duration) (*relay.Sweep, error) {
+	if s.format.Load() < currentFormat {
+		return s.leaseSweep(ctx, `relay_take_sweep($1, $2, $3)`, s.claims(), s.id, interval(lease))
+	}
+	for began, wrapped := s.sweepAfter, false; !wrapped || s.sweepAfter < began; {
+		step, err := s.scan(ctx, s.pool, scan{queue: sweepsQueue, after: s.sweepAfter, halvings: s.sweepPace.halvings, rows: s.sweepPace.rows(stepRows)})
+		var sweep *relay.Sweep
+		if err != nil {
+			err = fmt.Errorf("postgres: look for a prefix: %w", err)
+		} else if step.Count > 0 {
+			sweep, err = s.leaseSweep(ctx, `relay_lease_sweep($1, $2, $3, $4)`, s.claims(), s.id, interval(lease), step.IDs)
+		}
+		if s.sweepPace.note(err); err != nil {
+			return nil, err
+		}
+		if s.sweepAfter = step.Reached; step.IsLast {
+			s.sweepAfter = 0
+		}
+		if sweep != nil || step.IsLast && wrapped {
+			return sweep, nil
+		}
+		wrapped = wrapped || step.IsLast
+	}
+	return nil, nil
+}
+
+// leaseSweep returns the sweep that a call of a function leases, or nil.
+func (s *store) leaseSweep(ctx context.Context, call string, arguments ...any) (*relay.Sweep, error) {
 	var sweep relay.Sweep
 	err := s.call(ctx, "take a prefix", func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, `SELECT * FROM `+s.schema+`.relay_take_sweep($1, $2, $3)`, unprepared, s.claims(), s.id, interval(lease)).
+		return tx.QueryRow(ctx, `SELECT * FROM `+s.schema+`.`+call, append([]any{unprepared}, arguments...)...).
 			Scan(&sweep.ID, &sweep.Prefix, &sweep.Pattern, &sweep.Scopes, &sweep.Cursor, &sweep.First)
 	})
 	switch {
@@ -174,15 +187,4 @@ func (s *store) SaveSweep(ctx context.Context, sweep *relay.Sweep, lease time.Du
 			unprepared, sweep.ID, s.id, sweep.Done, sweep.Cursor, interval(lease))
 		return err
 	})
-}
-
-func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
-	var age *float64
-	err = s.call(ctx, "read the status", func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, `SELECT * FROM `+s.schema+`.relay_status($1)`, unprepared, s.claims()).Scan(&age, &status.Unclaimed, &status.Problems)
-	})
-	if age != nil {
-		status.Oldest = time.Now().Add(-time.Duration(*age * float64(time.Second)))
-	}
-	return status, err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
@@ -25,6 +26,11 @@ import (
 //
 //go:embed testdata/format1.sql
 var format1 string
+
+// format2 is the schema of 462ac50, unchanged.
+//
+//go:embed testdata/format2.sql
+var format2 string
 
 func format1Database(t testing.TB) *pgxpool.Pool {
 	pool := emptyDatabase(t)
@@ -160,6 +166,114 @@ func TestOldRelayTakesOnlyWhatItUnderstands(t *testing.T) {
 	takes(`TRUNCATE users`, source.Change{Key: "user:", Prefix: true})
 	w.register(w.client("user:"))
 	takes(`TRUNCATE users`)
+}
+
+// takeAsFormat2 delivers one batch with the functions that the relay of 462ac50 calls, and returns the claimed keys.
+func takeAsFormat2(t *testing.T, pool *pgxpool.Pool, held []int64) []string {
+	return value[[]string](t, pool, `WITH batch AS (
+			SELECT array_agg(key) FILTER (WHERE is_claimed AND NOT prefix) AS delivered, array_agg(key) AS keys, array_agg(prefix) AS prefixes, array_agg(announced) AS times,
+				array_agg(claim) AS claims, array_agg(CASE WHEN is_claimed AND NOT prefix THEN 'delivered' ELSE 'skipped' END) AS outcomes
+			FROM nearcache.relay_take($1, 0, 1000))
+		SELECT delivered FROM batch, nearcache.relay_settle($1, keys, prefixes, times, claims, outcomes)`, held)
+}
+
+// Undelivered changes wait in every table that the release has, and one transaction stays open during the upgrade.
+func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
+	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2} {
+		t.Run(release, func(t *testing.T) {
+			w := world{t, emptyDatabase(t), redistest.Start(t, redistest.Config{})}
+			installer, asInstaller := newRole(t, w.pool, "installer") // a superuser upgrades
+			run(t, w.pool, `GRANT CREATE ON DATABASE `+w.pool.Config().ConnConfig.Database+` TO `+installer)
+			run(t, asInstaller, schema)
+			run(t, w.pool, usersTable+`; CREATE TABLE teams (id int); SELECT nearcache.watch('teams', 'team:{id}'); `+watchUsers)
+			check(t, w.redis.Command(t.Context(), "EVAL", `for i = 1, 1500 do redis.call('MSET', 'user:' .. i, '', 'cart:' .. i, '') end return 1`, "0").Error())
+			w.set("user:late", "team:1", "page:1", "lagging:1")
+			late := begin(t, w.pool, `SELECT nearcache.announce('user:late')`)
+			run(t, w.pool, `SELECT nearcache.announce('lagging:1'); SELECT nearcache.announce('cart:' || n) FROM generate_series(1, 1500) n`)
+			client, config := w.client("user:", "cart:", "team:", "page:", "lagging:"), w.users()
+			config.Prefix, config.SourceLag = "lagging:", time.Minute
+			_, err := nearcache.New(client, config)
+			check(t, err)
+			if schema == format2 {
+				run(t, w.pool, `SELECT nearcache.relay_register('{lagging:}', '{lag}')`)
+				takeAsFormat2(t, w.pool, value[[]int64](t, w.pool, `SELECT nearcache.relay_register('{user:}', '{""}')`))
+				if got := value[string](t, w.pool, `SELECT (SELECT count(*) FROM nearcache.handoffs) || ' ' || count(*) FROM nearcache.unclaimed`); got != "1 999" {
+					t.Fatalf("the numbers of handoffs and unclaimed changes are %s", got)
+				}
+			}
+			run(t, w.pool, `INSERT INTO users SELECT generate_series(1, 1500); TRUNCATE teams; SELECT nearcache.announce_prefix('page:')`)
+
+			installUntilConverted(t, w.pool)
+			role, asRelay := newRole(t, w.pool, "relay")
+			run(t, w.pool, `GRANT SELECT, INSERT, UPDATE, DELETE ON nearcache.outbox TO `+role)
+			relay(t, asRelay, client, brisk)
+			w.awaitEmpty("outbox", "unclaimed", "handoffs", "outbox", "sweeps")
+			check(t, late.Commit(t.Context()))
+			eventually(t, "the late change", func() bool { return !w.has("user:late") })
+			left, err := w.redis.Command(t.Context(), "KEYS", "*").AsStrSlice()
+			if left = slices.DeleteFunc(left, func(key string) bool { return strings.Contains(key, l2.ReservedPrefix) }); len(left) > 0 || err != nil {
+				t.Errorf("changes were lost: %q, %v", left, err)
+			}
+			if format := value[int](t, w.pool, `SELECT nearcache.schema_format()`); format != 3 {
+				t.Errorf("the format is %d", format)
+			}
+		})
+	}
+}
+
+// Without any new relay, one of 462ac50 still gets the unclaimed changes of its claims, and still expires the others.
+func TestFormat2RelayAloneOnTheNewSchema(t *testing.T) {
+	pool := database(t)
+	park(t, pool, "cart:", 2500, "1 minute")
+	park(t, pool, "other:", 10, "2 hours")
+	held := value[[]int64](t, pool, `SELECT nearcache.relay_register('{cart:}', '{""}')`)
+	run(t, pool, `SELECT nearcache.relay_status($1)`, held)
+	if n := value[int](t, pool, `SELECT count(*) FROM nearcache.unclaimed`); n != 2500 {
+		t.Errorf("%d unclaimed changes are left, want those that have not expired", n)
+	}
+	delivered := 0
+	eventually(t, "a poll without work", func() bool {
+		hasWork := value[bool](t, pool, `SELECT has_work FROM nearcache.relay_poll($1, 'old', '1 hour')`, held)
+		if hasWork {
+			delivered += len(takeAsFormat2(t, pool, held))
+		}
+		return !hasWork
+	})
+	run(t, pool, `SELECT nearcache.announce_prefix('cart:')`)
+	takeAsFormat2(t, pool, held)
+	if prefix := value[string](t, pool, `SELECT prefix FROM nearcache.relay_take_sweep($1, 'old', '1 hour')`, held); delivered != 2500 || prefix != "cart:" {
+		t.Errorf("the relay got %d keys and the prefix %q", delivered, prefix)
+	}
+}
+
+// A relay keeps to its claims before the migration has run, and goes on when an old node's Install has replaced functions.
+func TestRelayBeforeAndAfterTheMigrationOfFormat2(t *testing.T) {
+	w := world{t, emptyDatabase(t), redistest.Start(t, redistest.Config{})}
+	run(t, w.pool, format2+usersTable+`; `+watchUsers)
+	client := w.client("user:")
+	relay(t, w.pool, client, brisk)
+	asksForInstall := func() bool {
+		return strings.Contains(strings.Join(client.Health().Source.Problems, ""), "run postgres.Install")
+	}
+	delivers := func() {
+		t.Helper()
+		w.set("user:1", "user:2", "jobs:1")
+		run(t, w.pool, `SELECT nearcache.announce('jobs:1', 'user:1')`)
+		eventually(t, "the key", func() bool { return !w.has("user:1") })
+		run(t, w.pool, `TRUNCATE users`)
+		eventually(t, "the sweep", func() bool { return !w.has("user:2") })
+		w.awaitEmpty("outbox", "sweeps")
+		if !w.has("jobs:1") {
+			t.Error("a key outside the claims was deleted")
+		}
+	}
+	eventually(t, "the request for Install", asksForInstall)
+	delivers()
+	check(t, postgres.Install(t.Context(), w.pool, ""))
+	eventually(t, "the new format", func() bool { return !asksForInstall() })
+	delivers()
+	run(t, w.pool, format2)
+	delivers()
 }
 
 // A table that a long transaction is writing keeps its old triggers, and they work.

@@ -80,6 +80,75 @@ func TestPartitions(t *testing.T) {
 	}
 }
 
+func TestForeignPartitionComesAndGoes(t *testing.T) {
+	announces(t, database(t),
+		`CREATE FOREIGN DATA WRAPPER nothing; CREATE SERVER nowhere FOREIGN DATA WRAPPER nothing; CREATE TABLE logs (id int) PARTITION BY RANGE (id);
+			CREATE FOREIGN TABLE one PARTITION OF logs FOR VALUES FROM (0) TO (10) SERVER nowhere;
+			CREATE FOREIGN TABLE two PARTITION OF logs FOR VALUES FROM (10) TO (20) SERVER nowhere; SELECT nearcache.watch('logs', 'log:{id}')`, "",
+		`ALTER TABLE logs DETACH PARTITION one`, "log:*",
+		`ALTER TABLE logs ATTACH PARTITION one FOR VALUES FROM (0) TO (10)`, "log:*",
+		`DROP FOREIGN TABLE one`, "log:*",
+	)
+}
+
+// DETACH CONCURRENTLY hides the rows at once, and then waits for older transactions.
+func TestDetachThatWaits(t *testing.T) {
+	pool := database(t)
+	if value[int](t, pool, `SELECT current_setting('server_version_num')::int`) < 140000 {
+		t.Skip("DETACH CONCURRENTLY needs PostgreSQL 14")
+	}
+	announces(t, pool, `CREATE TABLE events (id int) PARTITION BY RANGE (id);
+		CREATE TABLE middle PARTITION OF events FOR VALUES FROM (0) TO (10) PARTITION BY RANGE (id); CREATE TABLE low PARTITION OF middle DEFAULT;
+		INSERT INTO events VALUES (1); SELECT nearcache.watch('events', 'event:{id}')`, "")
+	report := begin(t, pool, `SELECT count(*) FROM events`)
+	detached := make(chan error, 1)
+	go func() {
+		_, err := pool.Exec(t.Context(), `ALTER TABLE events DETACH PARTITION middle CONCURRENTLY`)
+		detached <- err
+	}()
+	eventually(t, "the hidden partition", func() bool { return value[bool](t, pool, `SELECT bool_or(inhdetachpending) FROM pg_inherits`) })
+	announces(t, pool, `SELECT`, "event:*")
+	check(t, report.Rollback(t.Context()))
+	check(t, <-detached)
+}
+
+// The subscriber runs the remedies that problems names, and nothing else.
+func TestSubscriberProblemsNameEachTrigger(t *testing.T) {
+	const tables = `CREATE TABLE plain (id int PRIMARY KEY); CREATE TABLE child (PRIMARY KEY (id)) INHERITS (plain);
+		CREATE TABLE leaves (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF leaves DEFAULT;
+		CREATE TABLE root (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE below PARTITION OF root DEFAULT;`
+	own := postgrestest.Start(t, "wal_level=logical", "wal_retrieve_retry_interval=100ms")
+	publisher := connect(t, own.URL())
+	run(t, publisher, `CREATE DATABASE subscriber`)
+	subscriber := connect(t, own.URL()+"&dbname=subscriber")
+	run(t, publisher, tables+`CREATE PUBLICATION by_leaf FOR TABLE plain, leaves; CREATE PUBLICATION by_root FOR TABLE root WITH (publish_via_partition_root)`)
+	run(t, publisher, `SELECT pg_create_logical_replication_slot('copy', 'pgoutput')`)
+	check(t, postgres.Install(t.Context(), subscriber, ""))
+	run(t, subscriber, tables+usersTable+`; `+watchUsers+`; SELECT nearcache.watch(name::regclass, name || ':{id}') FROM unnest('{plain,leaves,root}'::text[]) name`)
+	run(t, subscriber, `CREATE SUBSCRIPTION copy CONNECTION '`+own.URL()+`' PUBLICATION by_leaf, by_root WITH (create_slot = false, copy_data = false)`)
+
+	remedies := value[[]string](t, subscriber, `SELECT array_agg(remedy) FROM nearcache.problems()`)
+	if len(remedies) != 8 {
+		t.Errorf("four tables store rows, and four are subscribed, but the remedies are %q", remedies)
+	}
+	announces(t, subscriber, `SELECT`, "", strings.Join(remedies, "; "), "leaves:* plain:* root:*")
+	if got := problems(t, subscriber); got != "" {
+		t.Errorf("after the remedies: %s", got)
+	}
+	for _, c := range []struct{ change, want string }{
+		{`INSERT INTO plain VALUES (1); INSERT INTO child VALUES (2); INSERT INTO leaves VALUES (3); INSERT INTO root VALUES (4)`, "leaves:3 plain:1 plain:2 root:4"},
+		{`UPDATE child SET id = 5`, "plain:2 plain:5"},
+		{`TRUNCATE child, leaves, root`, "leaves:* plain:* root:*"},
+	} {
+		run(t, publisher, c.change)
+		var got []string
+		eventually(t, "the replication of "+c.change, func() bool { got = announced(t, subscriber, ""); return got != nil })
+		if got = append(got, announced(t, subscriber, "")...); strings.Join(slices.Compact(slices.Sorted(slices.Values(got))), " ") != c.want {
+			t.Errorf("%s announced %q, want %q", c.change, got, c.want)
+		}
+	}
+}
+
 func TestInheritance(t *testing.T) {
 	pool := database(t)
 	announces(t, pool,
@@ -206,6 +275,10 @@ func TestGrantsOfTheGuideSuffice(t *testing.T) {
 		`SELECT nearcache.relay_settle('{}', '{}', '{}', '{}', '{}', '{}')`, `SELECT nearcache.relay_take_sweep('{}', '', '1s')`,
 		`SELECT nearcache.relay_save_sweep(1, '', NULL, '1s')`, `SELECT nearcache.relay_take_prefixes(1)`, `SELECT nearcache.relay_poll('{}', '', '1s')`,
 		`SELECT nearcache.relay_status('{}')`, `SELECT nearcache.relay_has_sweep('{}')`, `SELECT nearcache.define_trigger_function('users', '{x}')`,
+		`SELECT nearcache.relay_claim('{j}', '{""}')`, `SELECT nearcache.relay_elect('{}', '', '1s')`, `SELECT nearcache.relay_expire('all sweeps', '{1}')`,
+		`SELECT nearcache.relay_lease_sweep('{}', '', '1s', '{1}')`, `SELECT nearcache.relay_look('{outbox}', '{}', 1)`, `SELECT nearcache.relay_problems()`,
+		`SELECT nearcache.relay_prune()`, `SELECT nearcache.relay_remove('outbox', '{}', '{1}')`, `SELECT nearcache.relay_return(0, 1)`,
+		`SELECT nearcache.relay_scan('outbox', '{}', 0, 1, 0, 1)`, `SELECT nearcache.relay_writers('outbox')`,
 	} {
 		if _, err := asWriter.Exec(t.Context(), forbidden); err == nil || !strings.Contains(err.Error(), "permission denied") {
 			t.Errorf("%s by a writer: %v", forbidden, err)

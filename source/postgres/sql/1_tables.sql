@@ -1,4 +1,4 @@
--- The schema of nearcache, format 2. The script may be run again at any time. It then locks no table against readers or writers.
+-- The schema of nearcache, format 3. The script may be run again at any time. It then locks no table against readers or writers.
 --
 -- Every function sets its search_path, or qualifies each name. SECURITY DEFINER functions run no code that another role can define.
 -- Each of them checks its caller, except the triggers, announce, announce_prefix and problems, which the EXECUTE privilege guards.
@@ -32,6 +32,18 @@ CREATE TABLE IF NOT EXISTS nearcache.unclaimed (
 	UNIQUE (parked, id)
 ) INHERITS (nearcache.outbox);
 
+-- The progress of returning unclaimed changes to the outbox, for each registration with new claims.
+CREATE TABLE IF NOT EXISTS nearcache.returns (
+	id         bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+	prefixes   text[] NOT NULL,
+	after_id   bigint NOT NULL, -- the unclaimed changes up to this ID are done
+	last_id    bigint NOT NULL,
+	first_sent bigint,          -- with last_sent: the IDs in the outbox of the last step's changes
+	last_sent  bigint,
+	registered timestamptz NOT NULL DEFAULT now(),
+	stepped    timestamptz NOT NULL DEFAULT '-infinity'
+);
+
 -- Keys that one relay has taken, and that a relay with another claim must invalidate, too.
 CREATE TABLE IF NOT EXISTS nearcache.handoffs (
 	claim     bigint NOT NULL,
@@ -59,6 +71,11 @@ CREATE UNLOGGED TABLE IF NOT EXISTS nearcache.pollers (
 	service      text PRIMARY KEY,
 	relay        text NOT NULL,
 	leased_until timestamptz NOT NULL
+);
+
+-- A crash or a promotion empties this table. Relays then forget what they have read, because sequences may have gone back.
+CREATE UNLOGGED TABLE IF NOT EXISTS nearcache.incarnations (
+	token bigint NOT NULL DEFAULT (random() * 1e18)::bigint
 );
 
 -- The watched tables. The name finds a table that was replaced, and the OID one that was renamed.

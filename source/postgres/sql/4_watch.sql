@@ -49,6 +49,32 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 	LEFT JOIN pg_proc p ON p.oid = t.tgfoid AND p.pronamespace = 'nearcache'::regnamespace
 $$;
 
+-- broken_triggers lists the triggers of a watched table that are missing or would not fire. remedy is null if watch is the remedy.
+--
+-- Logical replication fires only triggers that are enabled for it: the row trigger of the table that stores a row, and the TRUNCATE
+-- trigger of a subscribed table. A partition without a TRUNCATE trigger needs none: see files_of.
+CREATE OR REPLACE FUNCTION nearcache.broken_triggers(watched regclass, function_name name)
+RETURNS TABLE (is_missing boolean, is_replicated boolean, problem text, remedy text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	WITH wanted AS MATERIALIZED (
+		SELECT t.*, is_current AND EXISTS (SELECT FROM pg_subscription_rel) AND CASE
+			WHEN starts_with(trigger_name, 'nearcache_row') AND relkind = 'r' OR trigger_name = 'nearcache_truncate'
+				THEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = ANY (relation::oid || ARRAY(SELECT pg_partition_ancestors(relation)::oid)))
+			WHEN starts_with(trigger_name, 'nearcache_truncate') THEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = relation)
+			ELSE false END AS is_replicated
+		FROM nearcache.wanted_triggers(watched, function_name) t JOIN pg_class c ON c.oid = t.relation
+	)
+	SELECT NOT is_current, is_replicated,
+		format(CASE WHEN NOT is_current THEN 'lacks its trigger %I on %s'
+			WHEN is_replicated AND state <> 'R' THEN 'has its trigger %I on %s disabled for logical replication'
+			ELSE 'has its trigger %I on %s disabled' END, trigger_name, relation),
+		CASE WHEN is_current THEN format('ALTER TABLE %s ENABLE %sTRIGGER %I', relation, CASE WHEN is_replicated THEN 'ALWAYS ' END, trigger_name) END
+	FROM wanted
+	WHERE CASE WHEN NOT is_current THEN NOT is_optional
+		WHEN is_replicated THEN state <> 'A' AND NOT (state = 'R' AND yields)
+		ELSE state NOT IN ('O', 'A') AND NOT yields END
+$$;
+
 -- owned_triggers lists the triggers that watch has created for a table.
 CREATE OR REPLACE FUNCTION nearcache.owned_triggers(watched regclass) RETURNS TABLE (relation regclass, trigger_name name)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -64,11 +90,17 @@ $$;
 
 -- files_of identifies the storage of a tree. No trigger fires when a partition is dropped, detached or attached, or when one is truncated
 -- that is younger than the last watch. Each of these changes the result, which relays compare with watches.files.
+--
+-- DETACH CONCURRENTLY hides a partition before it waits for older transactions. PostgreSQL has inhdetachpending from version 14.
 CREATE OR REPLACE FUNCTION nearcache.files_of(watched regclass) RETURNS TABLE (relation oid, file oid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	WITH RECURSIVE member (id, is_hidden) AS (
+		SELECT watched::oid, false
+		UNION SELECT inhrelid, to_jsonb(i) @> '{"inhdetachpending": true}' FROM pg_inherits i JOIN member ON inhparent = id WHERE NOT is_hidden
+	)
 	SELECT c.oid, CASE WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND starts_with(tgname, 'nearcache_truncate'))
-		OR c.oid = watched THEN c.oid ELSE c.relfilenode END
-	FROM nearcache.tree(watched) c WHERE c.relkind = 'r'
+		OR c.oid = watched OR c.relkind = 'f' THEN c.oid ELSE c.relfilenode END
+	FROM nearcache.tree(watched) c WHERE c.oid IN (SELECT id FROM member WHERE NOT is_hidden) AND (c.relkind = 'r' OR c.relkind = 'f' AND c.oid <> watched)
 $$;
 
 -- define_trigger_function creates the function that generate describes, for a caller that may call watch.
@@ -228,7 +260,8 @@ EXCEPTION
 		RETURN true;
 END $$;
 
--- problems lists the watched tables whose changes may be missed or cost too much.
+-- problems lists the watched tables whose changes may be missed or cost too much. It has one row for each trigger that logical
+-- replication would not fire, and one for the table's worst other problem.
 CREATE OR REPLACE FUNCTION nearcache.problems() RETURNS TABLE (relation regclass, problem text, remedy text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 	WITH watched AS (
@@ -239,18 +272,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 	), found (id, templates, rank, problem, remedy) AS (
 		SELECT relation, templates, 1, 'has the triggers of an earlier release', NULL FROM nearcache.outdated()
 		UNION ALL
-		SELECT id, templates, CASE WHEN is_current THEN 3 ELSE 2 END,
-			format(CASE WHEN is_current THEN 'has its trigger %I on %s disabled' ELSE 'lacks its trigger %I on %s' END, trigger_name, relation),
-			CASE WHEN is_current THEN format('ALTER TABLE %s ENABLE TRIGGER %I', relation, trigger_name) END
-		FROM watched, nearcache.wanted_triggers(id, trigger_function)
-		WHERE CASE WHEN is_current THEN state NOT IN ('O', 'A') AND NOT yields ELSE NOT is_optional END
+		SELECT id, templates, CASE WHEN is_missing THEN 2 WHEN is_replicated THEN 5 ELSE 3 END, problem, remedy
+		FROM watched, nearcache.broken_triggers(id, trigger_function)
 		UNION ALL
 		SELECT id, templates, 4, format('has lost or changed its key column %I', c.name), NULL
 		FROM watched, unnest(column_names, column_types) c (name, type)
 		WHERE NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = id AND attname = c.name AND format_type(atttypid, NULL) = c.type AND attgenerated <> 'v')
 	)
-	SELECT DISTINCT ON (id) id, problem,
+	SELECT DISTINCT ON (id, CASE rank WHEN 5 THEN problem END) id, problem,
 		coalesce(remedy, format('SELECT nearcache.watch(%L, %s)', id, (SELECT string_agg(quote_literal(t), ', ') FROM unnest(templates) t)))
 			|| CASE rank WHEN 4 THEN ' -- with the current names of the columns' ELSE '' END
-	FROM found ORDER BY id, rank, problem
+	FROM found ORDER BY id, CASE rank WHEN 5 THEN problem END NULLS FIRST, rank, problem
 $$;

@@ -1,5 +1,8 @@
 -- The functions named relay_ are a relay's whole access to this schema. Each needs the DELETE privilege on the outbox, and no other.
 -- Their parameter held is the IDs of the calling relay's claims.
+--
+-- Only relays of format 2 call relay_register, relay_take, relay_take_sweep, relay_take_prefixes, relay_has_sweep, relay_poll and
+-- relay_status. Their successors have other names, so that an old node's Install cannot replace them.
 CREATE OR REPLACE FUNCTION nearcache.require_relay() RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -42,26 +45,8 @@ BEGIN
 	RETURN coalesce(sweep.claim = ANY (held), sweep.claim IS NULL AND nearcache.is_claimed(sweep));
 END $$;
 
--- expire deletes what has waited too long for a relay, and repetitions of a sweep that has not started.
-CREATE OR REPLACE FUNCTION nearcache.expire() RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-	DELETE FROM nearcache.unclaimed WHERE id IN (
-		SELECT id FROM nearcache.unclaimed WHERE parked < now() - nearcache.retention() LIMIT 500000 FOR UPDATE SKIP LOCKED);
-	DELETE FROM nearcache.handoffs WHERE (claim, id) IN (
-		SELECT claim, id FROM nearcache.handoffs
-		WHERE claim = ANY (ARRAY(SELECT id FROM nearcache.claims WHERE renewed < now() - nearcache.retention())) LIMIT 500000 FOR UPDATE SKIP LOCKED);
-	DELETE FROM nearcache.sweeps s WHERE CASE WHEN claim IS NULL
-		THEN announced < now() - interval '7 days' AND NOT nearcache.is_claimed(s)
-		ELSE claim NOT IN (SELECT id FROM nearcache.claims WHERE renewed >= now() - nearcache.retention()) END;
-	DELETE FROM nearcache.sweeps WHERE service IS NULL AND id IN (
-		SELECT id FROM (SELECT id, min(id) OVER (PARTITION BY prefix, pattern, claim) FROM nearcache.sweeps WHERE service IS NULL) s (id, first) WHERE id > first);
-	DELETE FROM nearcache.claims WHERE renewed < now() - interval '30 days';
-	UPDATE nearcache.watches SET relation = 0 WHERE relation <> 0 AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation); -- OIDs are reused
-	DELETE FROM nearcache.pollers WHERE leased_until < now() - nearcache.retention();
-$$;
-
--- relay_register renews a relay's claims, and returns their IDs.
-CREATE OR REPLACE FUNCTION nearcache.relay_register(prefixes text[], kinds text[]) RETURNS bigint[]
+-- relay_claim renews a relay's claims, and returns their IDs. For new claims it schedules the return of their unclaimed changes.
+CREATE OR REPLACE FUNCTION nearcache.relay_claim(prefixes text[], kinds text[]) RETURNS bigint[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	live bigint[];
@@ -82,15 +67,16 @@ BEGIN
 		WHERE id IN (SELECT unnest(held) EXCEPT SELECT unnest(live)) AND kind LIKE '%tagged%'
 			AND EXISTS (SELECT FROM nearcache.claims_overlapping(c.prefix) o WHERE o.id = ANY (live) OR o.id <> ALL (held));
 
-		WITH returned AS (
-			DELETE FROM nearcache.unclaimed WHERE id IN (
-				SELECT id FROM nearcache.unclaimed u
-				WHERE EXISTS (SELECT FROM unnest(prefixes) p WHERE starts_with(u.key, p) OR u.prefix AND starts_with(p, u.key)) FOR UPDATE SKIP LOCKED)
-			RETURNING key, prefix, announced, duplicate
-		) INSERT INTO nearcache.outbox (key, prefix, announced) SELECT key, prefix, announced FROM returned WHERE NOT duplicate;
+		INSERT INTO nearcache.returns (prefixes, after_id, last_id)
+		SELECT prefixes, nearcache.lowest_id(), nearcache.last_id('unclaimed') WHERE pg_relation_size('nearcache.unclaimed') > 0;
 	END IF;
-	PERFORM nearcache.expire();
 	RETURN held;
+END $$;
+
+CREATE OR REPLACE FUNCTION nearcache.relay_register(prefixes text[], kinds text[]) RETURNS bigint[]
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN nearcache.relay_claim(prefixes, kinds);
 END $$;
 
 -- relay_take removes a batch from the outbox, and one from the relay's handoffs. The transaction must then call relay_settle.
@@ -101,6 +87,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 #variable_conflict use_column
 BEGIN
 	PERFORM nearcache.require_relay();
+	PERFORM nearcache.relay_return(0, batch_size);
 	RETURN QUERY WITH taken AS (
 		DELETE FROM ONLY nearcache.outbox WHERE id = ANY (ARRAY(
 			SELECT id FROM ONLY nearcache.outbox WHERE id > after_id ORDER BY id LIMIT batch_size FOR UPDATE SKIP LOCKED))
@@ -115,7 +102,7 @@ BEGIN
 	RETURNING 0::bigint, key, false, announced, claim, true, true;
 END $$;
 
--- relay_settle routes what relay_take returned. The outcome of each row is 'delivered', 'failed', or 'skipped' for a prefix or an unclaimed key.
+-- relay_settle routes what relay_remove or relay_take returned. The outcome of each row is 'delivered', 'failed', or 'skipped' for a prefix or an unclaimed key.
 CREATE OR REPLACE FUNCTION nearcache.relay_settle(held bigint[], keys text[], prefixes boolean[], times timestamptz[], claims bigint[], outcomes text[])
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -136,7 +123,7 @@ BEGIN
 		INSERT INTO nearcache.outbox (key, announced) SELECT key, min(announced) FROM failed WHERE claim = 0 GROUP BY key;
 	END IF;
 	IF 'skipped' = ANY (outcomes) THEN
-		-- Either this transaction sees a new claim, or relay_register sees the rows that this one parks.
+		-- Either this transaction sees a new claim, or the return that relay_claim schedules includes the rows that this one parks.
 		PERFORM pg_advisory_xact_lock_shared(1852137842, 0);
 		WITH skipped AS (
 			SELECT key, prefix, min(announced) AS announced, key IN (SELECT key FROM nearcache.claims_covering(keys)) AS covered
@@ -160,25 +147,26 @@ BEGIN
 	RETURN EXISTS (SELECT FROM nearcache.sweeps s WHERE leased_until <= now() AND nearcache.is_mine(s, held));
 END $$;
 
--- relay_take_sweep leases the sweep that has waited longest for a step. Other services' claims that need more get their own sweeps.
-CREATE OR REPLACE FUNCTION nearcache.relay_take_sweep(held bigint[], me text, lease interval)
+-- relay_lease_sweep leases the candidate that has waited longest for a step. Other services' claims that need more get their own sweeps.
+CREATE OR REPLACE FUNCTION nearcache.relay_lease_sweep(held bigint[], me text, lease interval, candidates bigint[])
 RETURNS TABLE (id bigint, prefix text, pattern text, scopes text[], progress text, is_first boolean)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 #variable_conflict use_column
 DECLARE
 	sweep nearcache.sweeps;
 BEGIN
 	PERFORM nearcache.require_relay();
-	SELECT * INTO sweep FROM nearcache.sweeps s WHERE (leased_until <= now() OR relay = me) AND nearcache.is_mine(s, held)
+	SELECT * INTO sweep FROM nearcache.sweeps s WHERE id = ANY (candidates) AND (leased_until <= now() OR relay = me) AND nearcache.is_mine(s, held)
 	ORDER BY leased_until, id LIMIT 1 FOR UPDATE SKIP LOCKED;
 	IF NOT FOUND THEN
 		RETURN;
 	END IF;
 	UPDATE nearcache.sweeps SET relay = me, service = held, leased_until = now() + lease WHERE id = sweep.id;
-	IF sweep.service IS NULL THEN -- it starts now, so it does the work of all identical sweeps that have been committed
+	IF sweep.service IS NULL THEN -- it starts now, so it does the work of all identical candidates
 		DELETE FROM nearcache.sweeps WHERE id IN (
 			SELECT id FROM nearcache.sweeps
-			WHERE service IS NULL AND (prefix, pattern) = (sweep.prefix, sweep.pattern) AND claim IS NOT DISTINCT FROM sweep.claim FOR UPDATE SKIP LOCKED);
+			WHERE id = ANY (candidates) AND service IS NULL AND (prefix, pattern) = (sweep.prefix, sweep.pattern) AND claim IS NOT DISTINCT FROM sweep.claim
+			FOR UPDATE SKIP LOCKED);
 	END IF;
 	IF sweep.claim IS NULL AND sweep.service IS DISTINCT FROM held THEN
 		INSERT INTO nearcache.sweeps (prefix, pattern, claim, announced)
@@ -188,6 +176,13 @@ BEGIN
 	RETURN QUERY SELECT sweep.id, sweep.prefix, sweep.pattern,
 		ARRAY(SELECT c.prefix FROM nearcache.claims_overlapping(sweep.prefix) c WHERE sweep.claim IS NULL OR c.id = sweep.claim AND c.kind NOT LIKE '%tagged%'),
 		sweep.progress, sweep.progress = '' OR (sweep.relay, sweep.service) IS DISTINCT FROM (me, held);
+END $$;
+
+CREATE OR REPLACE FUNCTION nearcache.relay_take_sweep(held bigint[], me text, lease interval)
+RETURNS TABLE (id bigint, prefix text, pattern text, scopes text[], progress text, is_first boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM nearcache.relay_lease_sweep(held, me, lease, nearcache.first_ids('sweeps', held));
 END $$;
 
 -- relay_save_sweep stores the result of a step. A null progress ends the sweep, and a zero lease gives it up.
@@ -215,10 +210,10 @@ BEGIN
 	) SELECT DISTINCT prefix FROM taken;
 END $$;
 
--- relay_poll elects one relay of each service, and tells that relay whether it has work. held is null for a relay without claims.
--- A zero lease resigns.
-CREATE OR REPLACE FUNCTION nearcache.relay_poll(held bigint[], me text, lease interval, OUT is_poller boolean, OUT has_work boolean)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+-- relay_elect elects one relay of each service as its poller, and reports whether that is the caller. held is null for a relay
+-- without claims. A zero lease resigns.
+CREATE OR REPLACE FUNCTION nearcache.relay_elect(held bigint[], me text, lease interval, OUT is_poller boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	mine   CONSTANT text := encode(sha256(convert_to(coalesce(held::text, ''), 'UTF8')), 'hex');
 	poller nearcache.pollers;
@@ -231,13 +226,20 @@ BEGIN
 		ON CONFLICT (service) DO UPDATE SET relay = me, leased_until = excluded.leased_until WHERE p.relay = me OR p.leased_until <= now();
 		is_poller := FOUND;
 	END IF;
+END $$;
+
+-- relay_poll is relay_elect, and also tells the poller whether it has work.
+CREATE OR REPLACE FUNCTION nearcache.relay_poll(held bigint[], me text, lease interval, OUT is_poller boolean, OUT has_work boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+BEGIN
+	is_poller := nearcache.relay_elect(held, me, lease);
 	IF NOT is_poller THEN
 		has_work := false;
 	ELSIF held IS NULL THEN
 		has_work := EXISTS (SELECT FROM nearcache.outbox WHERE id > 0) OR EXISTS (SELECT FROM nearcache.sweeps s WHERE NOT nearcache.is_claimed(s));
 	ELSE
 		has_work := (SELECT min(id) FROM ONLY nearcache.outbox) IS NOT NULL OR EXISTS (SELECT FROM nearcache.handoffs WHERE claim = ANY (held))
-			OR nearcache.relay_has_sweep(held);
+			OR nearcache.relay_has_sweep(held) OR EXISTS (SELECT FROM nearcache.returns);
 	END IF;
 END $$;
 
@@ -251,14 +253,14 @@ BEGIN
 	FOR w IN
 		SELECT * FROM nearcache.watches, LATERAL (SELECT ARRAY(
 			SELECT file FROM nearcache.files_of(watches.relation)
-			UNION SELECT 0 FROM nearcache.wanted_triggers(watches.relation, trigger_function)
-			WHERE CASE WHEN is_current THEN state NOT IN ('O', 'A') AND NOT yields ELSE NOT is_optional END
-				AND watches.relation NOT IN (SELECT relation FROM nearcache.outdated())
+			UNION SELECT 0 FROM nearcache.broken_triggers(watches.relation, trigger_function)
+			WHERE watches.relation NOT IN (SELECT relation FROM nearcache.outdated())
 			ORDER BY 1)) f (current_files)
 		WHERE files <> current_files FOR UPDATE OF watches SKIP LOCKED
 	LOOP
 		IF NOT w.files <@ w.current_files OR EXISTS ( -- a new partition that has always been empty changes nothing
-			SELECT FROM nearcache.files_of(w.relation) WHERE CASE WHEN file <> ALL (w.files) THEN file <> relation OR pg_relation_size(relation) > 0 END)
+			SELECT FROM nearcache.files_of(w.relation) JOIN pg_class ON oid = relation
+			WHERE CASE WHEN file <> ALL (w.files) THEN file <> relation OR relkind = 'f' OR pg_relation_size(relation) > 0 END)
 		THEN
 			INSERT INTO nearcache.sweeps (prefix, pattern) SELECT * FROM unnest(w.prefixes, w.patterns);
 		END IF;
@@ -268,12 +270,31 @@ EXCEPTION WHEN lock_not_available THEN
 	NULL; -- a migration is running, and the next call sees its result
 END $$;
 
--- relay_status reports on the database. It reads a bounded number of rows, so the age is that of the next 1,000 changes of each queue.
-CREATE OR REPLACE FUNCTION nearcache.relay_status(held bigint[], OUT oldest_seconds float8, OUT unclaimed integer, OUT problems text[])
+-- relay_problems runs sweep_altered, and returns at most 100 problems with their remedies.
+CREATE OR REPLACE FUNCTION nearcache.relay_problems() RETURNS text[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
 	PERFORM nearcache.require_relay();
 	PERFORM nearcache.sweep_altered();
+	RETURN ARRAY(
+		SELECT format('the sequence %1$s hands out IDs out of order, which delays changes: ALTER SEQUENCE %1$s CACHE 1', seqrelid::regclass)
+		FROM pg_sequence WHERE seqrelid IN ('nearcache.outbox_id_seq'::regclass, 'nearcache.handoffs_id_seq'::regclass) AND seqcache > 1
+		UNION ALL SELECT format('the watched table %s %s: %s', relation, problem, remedy) FROM nearcache.problems() LIMIT 100);
+END $$;
+
+-- overdue describes a claim of another service if its change has waited too long. Otherwise it returns null.
+CREATE OR REPLACE FUNCTION nearcache.overdue(claim bigint, announced timestamptz) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT format('changes of the cache %L (%s) wait for its own service: run a relay there', prefix, kind)
+	FROM nearcache.claims WHERE id = claim AND announced < now() - interval '10 seconds'
+$$;
+
+-- relay_status reports on the database. It reads a bounded number of rows, so the age is that of the next 1,000 changes of each queue.
+CREATE OR REPLACE FUNCTION nearcache.relay_status(held bigint[], OUT oldest_seconds float8, OUT unclaimed integer, OUT problems text[])
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+	problems := nearcache.relay_problems();
+	PERFORM nearcache.expire();
 	SELECT extract(epoch FROM clock_timestamp() - min(announced)) INTO oldest_seconds FROM (
 		(SELECT announced FROM ONLY nearcache.outbox ORDER BY id LIMIT 1000)
 		UNION ALL (SELECT announced FROM nearcache.handoffs WHERE claim = ANY (held) ORDER BY claim, id LIMIT 1000)
@@ -282,8 +303,8 @@ BEGIN
 	SELECT count(*) INTO unclaimed FROM (
 		SELECT FROM nearcache.unclaimed WHERE NOT duplicate UNION ALL SELECT FROM nearcache.sweeps s WHERE NOT nearcache.is_claimed(s) LIMIT 10000
 	) parked;
-	problems := ARRAY(SELECT format('the watched table %s %s: %s', relation, problem, remedy) FROM nearcache.problems()) || ARRAY(
-		SELECT format('changes of the cache %L (%s) wait for its own service: run a relay there', prefix, kind) FROM nearcache.claims_of_others(held) c
-		WHERE least((SELECT announced FROM nearcache.handoffs WHERE claim = c.id ORDER BY id LIMIT 1),
-			(SELECT min(announced) FROM nearcache.sweeps WHERE claim = c.id AND leased_until <= now())) < now() - interval '10 seconds');
+	problems := problems || array_remove(ARRAY(
+		SELECT nearcache.overdue(c.id, least((SELECT announced FROM nearcache.handoffs WHERE claim = c.id ORDER BY id LIMIT 1),
+			(SELECT min(announced) FROM nearcache.sweeps WHERE claim = c.id AND leased_until <= now())))
+		FROM nearcache.claims_of_others(held) c), NULL);
 END $$;

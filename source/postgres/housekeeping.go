@@ -1,0 +1,72 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/go-nearcache/nearcache/internal/relay"
+)
+
+// expiryPause is the pause between two passes over the queues whose rows expire.
+const expiryPause = time.Minute
+
+// A housekeeper is the state that Housekeep keeps between calls. The progress of returns is in the database.
+type housekeeper struct {
+	returning, expiring pace
+
+	queues  []string // that the current pass has yet to finish
+	after   int64    // its position in the first one
+	expired time.Time
+}
+
+var _ relay.Housekeeper = (*store)(nil)
+
+// Housekeep makes one step of returning unclaimed changes, and one of deleting what has expired.
+func (s *store) Housekeep(ctx context.Context) (more bool, err error) {
+	if s.format.Load() < currentFormat {
+		return false, nil // that schema does both while a relay registers
+	}
+	h := &s.housekeeper
+	returnErr := s.call(ctx, "return unclaimed changes", func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_return($1, $2)`, unprepared, h.returning.halvings, h.returning.rows(stepRows)).Scan(&more)
+	})
+	more = h.returning.note(returnErr) || more && returnErr == nil
+	if len(h.queues) == 0 && time.Since(h.expired) >= expiryPause {
+		h.queues, h.after = []string{allUnclaimed, expiredHandoffs, allSweeps}, lowestID
+	}
+	if len(h.queues) > 0 && ctx.Err() == nil {
+		err = s.expire(ctx, h)
+		more = h.expiring.note(err) || err == nil && len(h.queues) > 0 || more
+	}
+	return more, errors.Join(returnErr, err)
+}
+
+// expire makes one step of the current pass.
+func (s *store) expire(ctx context.Context, h *housekeeper) error {
+	queue := h.queues[0]
+	var step step
+	err := s.call(ctx, "delete expired changes", func(tx pgx.Tx) (err error) {
+		if step, err = s.scan(ctx, tx, scan{queue: queue, after: h.after, halvings: h.expiring.halvings, rows: h.expiring.rows(stepRows)}); err != nil {
+			return err
+		}
+		if step.Count > 0 {
+			var deleted int
+			err = tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_expire($1, $2)`, unprepared, queue, step.IDs).Scan(&deleted)
+			step.IsLast = step.IsLast || queue == allUnclaimed && deleted == 0 // the rest is younger
+		}
+		if err == nil && step.IsLast && len(h.queues) == 1 {
+			_, err = tx.Exec(ctx, `SELECT `+s.schema+`.relay_prune()`, unprepared)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if h.after = step.Reached; step.IsLast {
+		h.queues, h.after, h.expired = h.queues[1:], lowestID, time.Now()
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// stepsPerBatch bounds the steps through one queue in one transaction.
+const stepsPerBatch = 4
+
+// A reader is a relay's position in the queues that it delivers.
+type reader struct {
+	queues  []string  // the first two have a cursor; a third is dueSweeps
+	cursors [2]cursor // for queues
+	first   int       // the cursor that fills the next batch first
+	pace    pace
+	more    bool // the last batch has left something to read at once
+}
+
+// A sight is a result of relay_look.
+type sight struct {
+	Incarnation int64
+	Last        int64
+	Recent      []int64
+}
+
+// A row is a result of relay_remove or relay_take.
+type row struct {
+	ID        int64
+	Key       string
+	Prefix    bool
+	Announced int64 // in microseconds of Unix time
+	Claim     int64 // of a handoff; otherwise 0
+	Claimed   bool
+	Own       bool
+}
+
+// rowColumns selects a row. The time is a number because the text of a timestamp depends on the session.
+const rowColumns = `id, key, prefix, (extract(epoch FROM announced) * 1e6)::bigint, claim, is_claimed, is_own`
+
+// look returns the newest rows of the reader's queues, and brings the cursors up to date.
+func (o *Outbox) look(ctx context.Context, db querier, r *reader) ([]sight, error) {
+	rows, _ := db.Query(ctx, `SELECT * FROM `+o.schema+`.relay_look($1, $2, $3)`, unprepared, r.queues, o.claims(), recentIDs)
+	sights, err := pgx.CollectRows(rows, pgx.RowToStructByPos[sight])
+	if err != nil {
+		return nil, err
+	}
+	for i := range r.cursors {
+		if c := &r.cursors[i]; c.needsCheck(sights[i].Incarnation, sights[i].Last) {
+			rows, _ := db.Query(ctx, `SELECT * FROM `+o.schema+`.relay_writers($1)`, unprepared, r.queues[i])
+			open, err := pgx.CollectRows(rows, pgx.RowToStructByPos[writer])
+			if err != nil {
+				return nil, err
+			}
+			c.check(sights[i].Last, open)
+		}
+	}
+	return sights, nil
+}
+
+// A haul is what one transaction has removed from the queues.
+type haul struct {
+	rows    []row
+	sweeps  bool // a sweep waits for this relay
+	more    bool // the next transaction may find more at once
+	skipped bool // a step has passed IDs without rows
+	shrunk  bool // the transaction timed out, and the next one is smaller
+
+	due    [2]spans // the reader's state after the commit
+	locked [2][]span
+}
+
+// read removes at most limit rows in a transaction, and passes them to use unless there are none.
+// The reader advances only if the transaction commits.
+func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx, []row) error) (h haul, err error) {
+	err = o.taking(ctx, func(tx pgx.Tx, delivering func()) (bool, error) {
+		if err := o.fill(ctx, tx, r, &h, r.pace.rows(limit)); err != nil || len(h.rows) == 0 {
+			return h.more, err
+		}
+		delivering()
+		return h.more, use(tx, h.rows)
+	})
+	if shrunk := r.pace.note(err); err != nil {
+		r.more = false
+		return haul{shrunk: shrunk}, err
+	}
+	for i := range r.cursors {
+		c := &r.cursors[i]
+		c.due, c.locked = h.due[i], append(c.locked, h.locked[i]...)
+	}
+	r.first, r.more = 1-r.first, h.more
+	return h, nil
+}
+
+// fill takes the newest rows first, so that they wait for no backlog. The backlog gets at least half of the room.
+func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit int) error {
+	sights, err := o.look(ctx, tx, r)
+	if err != nil {
+		return err
+	}
+	h.sweeps = len(sights) > 2 && len(sights[2].Recent) > 0
+	for _, i := range []int{r.first, 1 - r.first} {
+		due, recent, goal := &h.due[i], sights[i].Recent, limit
+		*due = spans{slices.Clone(r.cursors[i].due.list), r.cursors[i].due.turn}
+		if len(due.list) > 0 {
+			goal = (len(h.rows) + limit) / 2
+		}
+		for len(recent) > 0 && len(h.rows) < goal {
+			n := min(len(recent), goal-len(h.rows))
+			if _, err := o.removeIDs(ctx, tx, r.queues[i], recent[:n], h); err != nil {
+				return err
+			}
+			recent = recent[n:]
+		}
+		for range stepsPerBatch {
+			if len(due.list) == 0 || len(h.rows) >= limit {
+				break
+			}
+			s := due.next()
+			step, err := o.scan(ctx, tx, scan{queue: r.queues[i], after: s.after, last: &s.last, halvings: r.pace.halvings, rows: limit - len(h.rows)})
+			if err != nil {
+				return err
+			}
+			left, err := o.removeIDs(ctx, tx, r.queues[i], step.IDs, h)
+			if err != nil {
+				return err
+			}
+			if len(left) > 0 { // the other transaction may roll back
+				h.locked[i] = append(h.locked[i], span{left[0] - 1, left[len(left)-1]})
+			}
+			if due.advance(s, step.Reached); !step.IsLast {
+				h.skipped = h.skipped || step.Count == 0
+				break // one long step is enough before the next look
+			}
+		}
+		h.more = h.more || len(recent)+len(due.list) > 0
+	}
+	h.more = h.more || len(h.rows) >= limit
+	return nil
+}
+
+// removeIDs adds rows to the haul, and returns the IDs that it did not get.
+func (o *Outbox) removeIDs(ctx context.Context, tx pgx.Tx, queue string, ids []int64, h *haul) (left []int64, err error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	result, _ := tx.Query(ctx, `SELECT `+rowColumns+` FROM `+o.schema+`.relay_remove($1, $2, $3)`, unprepared, queue, o.claims(), ids)
+	rows, err := pgx.CollectRows(result, pgx.RowToStructByPos[row])
+	h.rows = append(h.rows, rows...)
+	got := make(map[int64]bool, len(rows))
+	for _, r := range rows {
+		got[r.ID] = true
+	}
+	return slices.DeleteFunc(ids, func(id int64) bool { return got[id] }), err
+}
+
+// hasWork reports whether a batch may find rows, or a sweep waits.
+func (o *Outbox) hasWork(ctx context.Context, db querier, r *reader) (bool, error) {
+	sights, err := o.look(ctx, db, r)
+	if err != nil {
+		return false, err
+	}
+	found := slices.ContainsFunc(sights, func(s sight) bool { return len(s.Recent) > 0 })
+	for i := range r.cursors {
+		r.cursors[i].audit()
+		found = found || len(r.cursors[i].due.list) > 0
+	}
+	return found, nil
+}

@@ -1,0 +1,101 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/go-nearcache/nearcache/internal/relay"
+)
+
+// mostUnclaimed is where counting unclaimed changes stops.
+const mostUnclaimed = 10_000
+
+// A monitor is the state that Status keeps between calls.
+type monitor struct {
+	pace   pace
+	floors map[string]int64 // for each queue, an ID up to which it was empty
+	since  time.Time        // when floors was empty; a late commit below a floor is overlooked for auditPause
+}
+
+// A head describes the first rows of a queue.
+type head struct {
+	count   int
+	age     float64 // in seconds
+	overdue []string
+}
+
+// Status reads a bounded number of rows, so the age is that of the next 1,000 changes of each queue.
+func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
+	if s.format.Load() < currentFormat {
+		return s.statusOfFormat2(ctx)
+	}
+	if time.Since(s.monitor.since) >= auditPause {
+		s.monitor.floors, s.monitor.since = map[string]int64{}, time.Now()
+	}
+	for _, queue := range []string{sweepsQueue, outboxQueue, handoffsQueue, foreignHandoffs, foreignSweeps, unclaimedQueue, unclaimedSweeps} {
+		most := 1
+		if queue == unclaimedQueue || queue == unclaimedSweeps {
+			most = mostUnclaimed - status.Unclaimed
+		}
+		head, err := s.head(ctx, queue, most)
+		if err != nil {
+			return relay.Status{}, fmt.Errorf("postgres: read the status: %w", err)
+		}
+		switch {
+		case head.count == 0:
+		case queue == unclaimedQueue || queue == unclaimedSweeps:
+			status.Unclaimed += min(head.count, most)
+		case queue == foreignHandoffs || queue == foreignSweeps:
+			for _, problem := range head.overdue {
+				if !slices.Contains(status.Problems, problem) {
+					status.Problems = append(status.Problems, problem)
+				}
+			}
+		default:
+			if oldest := ago(head.age); status.Oldest.IsZero() || oldest.Before(status.Oldest) {
+				status.Oldest = oldest
+			}
+			if queue == sweepsQueue {
+				s.sweepSeen.Store(true)
+			}
+		}
+	}
+	var problems []string // last, so that a failure here hides no sweep
+	err = s.call(ctx, "read the status", func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_problems()`, unprepared).Scan(&problems)
+	})
+	status.Problems = append(problems, status.Problems...)
+	return status, err
+}
+
+// head reads a queue in steps, until it has found some number of rows.
+func (s *store) head(ctx context.Context, queue string, most int) (h head, err error) {
+	m := &s.monitor
+	after, ok := m.floors[queue]
+	if !ok {
+		after = lowestID
+	}
+	for h.count < most {
+		step, err := s.scan(ctx, s.pool, scan{queue: queue, after: after, halvings: m.pace.halvings, rows: m.pace.rows(stepRows), firstOnly: true})
+		if m.pace.note(err); err != nil {
+			return h, err
+		}
+		// Sweeps have no floor, because only this reading finds an old one whose lease has ended, or that was committed late.
+		if h.count == 0 && queue != sweepsQueue && queue != foreignSweeps {
+			m.floors[queue] = slices.Min(append(step.IDs, step.Reached)) - recentIDs
+		}
+		h = head{h.count + step.Count, max(h.age, step.Age), step.Overdue}
+		if after = step.Reached; step.IsLast {
+			break
+		}
+	}
+	return h, nil
+}
+
+func ago(seconds float64) time.Time {
+	return time.Now().Add(-time.Duration(seconds * float64(time.Second)))
+}
