@@ -75,6 +75,35 @@ func BenchmarkBulkUpdate(b *testing.B) {
 	}
 }
 
+// BenchmarkUpdateAgainstFormat2 compares the cost of the triggers with that of the previous schema, for many rows and for one.
+func BenchmarkUpdateAgainstFormat2(b *testing.B) {
+	const rounds = 15
+	pool := emptyDatabase(b)
+	check(b, postgres.Install(b.Context(), pool, ""))
+	run(b, pool, strings.ReplaceAll(format2, "nearcache", "format2"))
+	schemas := []string{"nearcache", "format2"}
+	for _, schema := range schemas {
+		run(b, pool, fmt.Sprintf(`CREATE TABLE %[1]s `+plainTable+`; INSERT INTO %[1]s SELECT generate_series(1, 20000), ''; SELECT %[1]s.watch('%[1]s', 'user:{id}')`, schema))
+	}
+	for name, update := range map[string]string{
+		"bulk":   `UPDATE %s SET name = 'new'`,
+		"single": `DO $$ BEGIN FOR i IN 1 .. 2000 LOOP UPDATE %s SET name = 'new' WHERE id = i; END LOOP; END $$`,
+	} {
+		times := map[string][]time.Duration{}
+		for range rounds {
+			slices.Reverse(schemas)
+			for _, schema := range schemas {
+				run(b, pool, `TRUNCATE `+schema+`.outbox`)
+				run(b, pool, `VACUUM `+schema)
+				began := time.Now()
+				run(b, pool, fmt.Sprintf(update, schema))
+				times[schema] = append(times[schema], time.Since(began))
+			}
+		}
+		b.ReportMetric(median(times["nearcache"])/median(times["format2"]), name+"/format2")
+	}
+}
+
 func BenchmarkCommits(b *testing.B) {
 	const writers, period = 16, 400 * time.Millisecond
 	for _, fsync := range []string{"on", "off"} {
