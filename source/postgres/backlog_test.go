@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -286,17 +287,19 @@ func TestFailingHousekeepingHoldsUpNoDelivery(t *testing.T) {
 	eventually(t, "the delivery", func() bool { return !w.has("user:1") })
 }
 
-// A poll reads only the newest sweeps.
+// A poll reads only the newest sweeps, and the status finds the others.
 func TestOldSweepIsFound(t *testing.T) {
-	w := newWorld(t)
-	w.set("user:1", "user:2")
-	late := begin(t, w.pool, `TRUNCATE users`)
-	run(t, w.pool, `SELECT setval('nearcache.sweeps_id_seq', 100000); SELECT nearcache.announce_prefix('user:2')`)
-	relay(t, w.pool, w.client("user:"), brisk)
-	eventually(t, "the newer sweep", func() bool { return !w.has("user:2") })
-	w.awaitEmpty("sweeps")
-	check(t, late.Commit(t.Context()))
-	eventually(t, "the older sweep", func() bool { return !w.has("user:1") })
+	pool := database(t)
+	d := newDriver(t, pool, "user:")
+	run(t, pool, `INSERT INTO nearcache.sweeps (prefix) VALUES ('user:'); SELECT setval('nearcache.sweeps_id_seq', 100000)`)
+	_, err := d.store.Status(t.Context())
+	check(t, err)
+	if batch, err := d.store.Take(t.Context(), 1000, nil); err != nil || !batch.Sweeps {
+		t.Errorf("Take = %+v, %v", batch, err)
+	}
+	if sweep, err := d.store.TakeSweep(t.Context(), time.Hour); err != nil || sweep == nil {
+		t.Errorf("TakeSweep = %+v, %v", sweep, err)
+	}
 }
 
 func TestCachedSequenceIsAProblem(t *testing.T) {

@@ -119,6 +119,9 @@ func TestSubscriberProblemsNameEachTrigger(t *testing.T) {
 		CREATE TABLE root (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE below PARTITION OF root DEFAULT;`
 	own := postgrestest.Start(t, "wal_level=logical", "wal_retrieve_retry_interval=100ms")
 	publisher := connect(t, own.URL())
+	if value[int](t, publisher, `SELECT current_setting('server_version_num')::int`) < 130000 {
+		t.Skip("publishing a partitioned table needs PostgreSQL 13")
+	}
 	run(t, publisher, `CREATE DATABASE subscriber`)
 	subscriber := connect(t, own.URL()+"&dbname=subscriber")
 	run(t, publisher, tables+`CREATE PUBLICATION by_leaf FOR TABLE plain, leaves; CREATE PUBLICATION by_root FOR TABLE root WITH (publish_via_partition_root)`)

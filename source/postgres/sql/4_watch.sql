@@ -55,14 +55,14 @@ $$;
 -- trigger of a subscribed table. A partition without a TRUNCATE trigger needs none: see files_of.
 CREATE OR REPLACE FUNCTION nearcache.broken_triggers(watched regclass, function_name name)
 RETURNS TABLE (is_missing boolean, is_replicated boolean, problem text, remedy text)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 	WITH wanted AS MATERIALIZED (
 		SELECT t.*, is_current AND EXISTS (SELECT FROM pg_subscription_rel) AND CASE
-			WHEN starts_with(trigger_name, 'nearcache_row') AND relkind = 'r' OR trigger_name = 'nearcache_truncate'
+			WHEN trigger_name = 'nearcache_truncate' OR starts_with(trigger_name, 'nearcache_row') AND (SELECT relkind = 'r' FROM pg_class WHERE oid = relation)
 				THEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = ANY (relation::oid || ARRAY(SELECT pg_partition_ancestors(relation)::oid)))
 			WHEN starts_with(trigger_name, 'nearcache_truncate') THEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = relation)
 			ELSE false END AS is_replicated
-		FROM nearcache.wanted_triggers(watched, function_name) t JOIN pg_class c ON c.oid = t.relation
+		FROM nearcache.wanted_triggers(watched, function_name) t
 	)
 	SELECT NOT is_current, is_replicated,
 		format(CASE WHEN NOT is_current THEN 'lacks its trigger %I on %s'
@@ -263,7 +263,7 @@ END $$;
 -- problems lists the watched tables whose changes may be missed or cost too much. It has one row for each trigger that logical
 -- replication would not fire, and one for the table's worst other problem.
 CREATE OR REPLACE FUNCTION nearcache.problems() RETURNS TABLE (relation regclass, problem text, remedy text)
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 	WITH watched AS (
 		SELECT DISTINCT c.oid::regclass AS id, w.templates, w.trigger_function, w.column_names, w.column_types
 		FROM nearcache.watches w LEFT JOIN pg_namespace n ON n.nspname = w.schema_name, LATERAL (
