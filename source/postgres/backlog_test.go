@@ -177,7 +177,7 @@ func TestRowBehindTheCursorIsDelivered(t *testing.T) {
 		{"user:late", `SELECT`, `SELECT nearcache.announce('user:late')`, []string{`COMMIT`}},
 		{"user:savepoint", `SELECT`, `SAVEPOINT a; SELECT nearcache.announce('user:savepoint'); RELEASE a`, []string{`COMMIT`}},
 		{"user:prepared", `SELECT`, `SELECT nearcache.announce('user:prepared')`, []string{`PREPARE TRANSACTION 'one'`, `COMMIT PREPARED 'one'`}},
-		{"user:locked", `SELECT nearcache.announce('user:locked')`, `DELETE FROM nearcache.outbox`, []string{`ROLLBACK`}},
+		{"user:locked", `SELECT nearcache.announce('user:locked')`, `SELECT FROM nearcache.outbox FOR UPDATE`, []string{`ROLLBACK`}},
 		{"user:handed", `SELECT`, `INSERT INTO nearcache.handoffs (claim, key, announced) SELECT id, 'user:handed', now() FROM nearcache.claims;
 			SELECT setval('nearcache.handoffs_id_seq', 1000)`, []string{`COMMIT`}},
 	} {

@@ -214,6 +214,7 @@ func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
 			if left = slices.DeleteFunc(left, func(key string) bool { return strings.Contains(key, l2.ReservedPrefix) }); len(left) > 0 || err != nil {
 				t.Errorf("changes were lost: %q, %v", left, err)
 			}
+			run(t, asRelay, `SELECT nearcache.relay_poll('{}', 'old', '1 second')`) // a function of the installer that reads a new table
 			if format := value[int](t, w.pool, `SELECT nearcache.schema_format()`); format != 3 {
 				t.Errorf("the format is %d", format)
 			}
