@@ -89,13 +89,20 @@ func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 
 // startRueidis returns the error of rueidis.NewClient, without its cache and its replicas.
 func startRueidis(option rueidis.ClientOption) error {
+	tracks := !option.DisableCache
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
 	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
 	plain, err := conn.NewClient(conn.ShareCredentials(conn.BoundDials(usercode.Redis(option)), conn.Renewal{}))
-	if err == nil {
-		plain.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	defer plain.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), option.Dialer.Timeout)
+	defer cancel()
+	if err := plain.Do(ctx, plain.B().Ping().Build()).Error(); tracks && reply.Is(err, reply.Busy) {
+		return err // the server would refuse the CLIENT TRACKING of rueidis's cache too
+	}
+	return nil
 }
 
 // Rueidis returns a rueidis.Client on this client's connections, for code that already uses one. L1 serves its DoCache and DoMultiCache,
