@@ -40,7 +40,7 @@ func TestRueidisSetMembersExpire(t *testing.T) {
 			proxy := StartProxy(t, server)
 			proxy.SetIntercept(func(args []string) ([]string, bool) {
 				switch {
-				case args[0] == "SPTTL" && !expire:
+				case args[0] == "HPTTL", args[0] == "SPTTL" && !expire: // with HPTTL, the key might be a hash
 					return []string{"UNKNOWN"}, true
 				case args[0] == "SPTTL" && args[2] == "MEMBERS":
 					return append([]string{"EVAL", memberTTLs, "1", args[1]}, args[4:]...), true
