@@ -181,7 +181,7 @@ func ExampleCache_GetMany() {
 
 	// Output:
 	// 1 Ada
-	// 7 failed: nearcache: the key "user:7" holds a list, not a string: delete it, or give the cache a prefix of its own
+	// 7 failed: nearcache: the key "user:7" holds a list, not a string: read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own
 }
 
 // What does not exist is remembered as well, if NegativeTTL says so, until it is created or the time is over.

@@ -188,7 +188,7 @@ func TestWrongType(t *testing.T) {
 				t.Errorf("%s, %s: %v", name, kind, err)
 				continue
 			}
-			Mentions(t, err, key, kind, "delete it", "prefix of its own")
+			Mentions(t, err, key, kind, "drop-in client", "prefix of its own")
 			if e := cache.Explain(t.Context(), kind); !errors.As(e.Remote.Err, &wrong) {
 				t.Errorf("Explain: %v", e)
 			}
