@@ -68,11 +68,16 @@ func (s *server) memory() {
 	}
 	used, limit, policy := s.number("used_memory"), s.number("maxmemory"), s.info.Field("maxmemory_policy")
 	text := fmt.Sprintf("%s in use of %s, policy %s, %s evicted so far", size(used), size(limit), policy, plural(s.number("evicted_keys"), "key"))
+	if strings.HasPrefix(policy, "allkeys-") {
+		text += ". It can evict the keys of a mirror, which then read as absent"
+	} else if strings.HasPrefix(policy, "volatile-") {
+		text += ". It can evict a mirror's keys that have a TTL, which then read as absent"
+	}
 	switch {
 	case limit == 0:
 		s.say("memory", fine, size(used)+" in use, no limit (maxmemory 0)")
 	case policy == "noeviction":
-		s.say("memory", note, text+". A full server will refuse writes. Change to volatile-lru, which evicts only keys with a TTL, such as those of the library:",
+		s.say("memory", note, text+". A full server will refuse writes. Change to volatile-lru, which evicts only keys with a TTL, such as those of the library. Keep noeviction if a mirror's keys have a TTL:",
 			"CONFIG SET maxmemory-policy volatile-lru")
 	case strings.HasSuffix(policy, "-lfu"):
 		s.say("memory", note, text+". LFU undercounts the keys that L1 serves, and may evict the hottest ones:",
