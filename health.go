@@ -18,7 +18,7 @@ import (
 type Health struct {
 	Ready  bool        // every tracking connection is live, and reads and writes reach its server; with Degrade, the server answers
 	Mode   Mode        // the worst of all servers
-	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, or what hinders a relay; otherwise empty
+	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, or what hinders a relay or a mirror; otherwise empty
 	Since  time.Time   // when this state began
 	Link   LinkStats   // the tracking connection; of several, the one in the worst state
 	Links  []LinkStats // one for each primary, and then one for each replica that is read
@@ -27,8 +27,9 @@ type Health struct {
 	Refusals    []Refusal        // what Redis currently refuses; Reason shows the first; only refused connections affect Ready
 	Source      SourceStats      // the relays of package source; they do not affect Ready
 
-	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A client may be
-	// serving without being ready. Readiness probes use this field: see Client.HealthHandler.
+	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A client with
+	// only mirrors serves while their copies answer. No client serves before its mirrors have loaded. A client may be serving without being
+	// ready. Readiness probes use this field: see Client.HealthHandler.
 	Serving bool
 }
 
@@ -58,11 +59,12 @@ func (c *Client) Health() Health {
 		health.Reason = health.Refusals[0].String()
 	}
 	health.Source = SourceStats(c.node.Relays.Stats())
-	health.Reason = cmp.Or(health.Reason, health.Source.reason())
+	mirrors := c.node.MirrorHealth()
+	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
 	if c.node.Closed() {
 		health.Reason = ErrClosed.Error()
 	}
-	health.Serving = c.serves()
+	health.Serving = c.serves(mirrors)
 	return health
 }
 
@@ -90,15 +92,17 @@ func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reaso
 }
 
 // serves reports whether reads can be answered, as far as that is known without a round trip.
-func (c *Client) serves() bool {
-	if c.node.Closed() {
+func (c *Client) serves(mirrors node.MirrorHealth) bool {
+	caches := c.node.Caches()
+	if c.node.Closed() || mirrors.Unloaded {
 		return false
+	} else if len(caches) == 0 && mirrors.Answers {
+		return true
 	}
 	all := c.node.Servers.All()
 	if s := c.node.Servers.Uncovered(); s != nil {
 		all = append(slices.Clone(all), s)
 	}
-	caches := c.node.Caches()
 	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.Reloads })
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
 		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()

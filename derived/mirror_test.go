@@ -96,6 +96,23 @@ func TestComputationBetweenAPushAndTheMirrorsRead(t *testing.T) {
 	}
 }
 
+func TestAValueFromAMirrorThatAsksRedisIsKeptUntilItsInputChanges(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		s, _, pages := mirroredSite(t, 0, nil)
+		s.Server.Disable("SCAN")
+		s.Do(t, "FLUSHALL")
+		s.write(t, "a", "1")
+		time.Sleep(2 * Bound)
+		keep(t, pages, "a", "1")
+		s.Do(t, "SET", Prefix+"a", "2", "PX", "5000")
+		deliver()
+		keep(t, pages, "a", "2")
+		s.DropPushes(true) // Redis announces an expiry late
+		time.Sleep(6 * time.Second)
+		want(t, pages, "a", "-")
+	})
+}
+
 func TestStaleMirrorMakesTheValueStale(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		s, _, pages := mirroredSite(t, time.Hour, nil)
@@ -106,7 +123,7 @@ func TestStaleMirrorMakesTheValueStale(t *testing.T) {
 		if item, err := pages.GetItem(t.Context(), "a"); err != nil || item.Value != "1" || !item.Stale || item.Age < time.Second {
 			t.Errorf("%+v, %v", item, err)
 		}
-		want(t, pages, "a", "?", nearcache.Fresh())
+		want(t, pages, "a", "new", nearcache.Fresh()) // from Redis
 		s.reconnect(t)
 		keep(t, pages, "a", "new")
 	})
@@ -121,6 +138,9 @@ func TestServeStaleDoesNotOverrideAMirror(t *testing.T) {
 		keep(t, pages, "len", "2")
 		s.disconnect(t)
 		time.Sleep(time.Second)
+		s.write(t, "c", "revoked")
+		want(t, outer, "c", "revoked")
+		s.Kill()
 		want(t, outer, "c", "?")
 		wantError(t, pages, "len", nearcache.ErrUnavailable)
 	})

@@ -24,7 +24,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -57,10 +56,11 @@ type Config[V any] struct {
 	Version string
 
 	// MaxBytes limits the memory of the keys and their decoded values. It does not count towards Options.MaxBytes. Default 64 MiB.
+	// While a change replaces keys, the mirror may briefly hold twice as much.
 	MaxBytes int64
 
 	// StaleLimit is up to what age reads get the last state, once the mirror is past its bound. Item.Stale identifies such answers.
-	// Reads with Fresh or MaxStaleness never get them, and Options.OnDisconnect does not apply. Default 0: reads fail.
+	// Reads with Fresh or MaxStaleness never get them, and Options.OnDisconnect does not apply. Default 0: Get asks Redis, and other reads wait or fail.
 	//
 	// Get returns ErrNotFound for a stale absence, even after a Client.Fence. So leave it 0 for a revocation list.
 	StaleLimit time.Duration
@@ -134,7 +134,7 @@ func (c Config[V]) decoder() func([]byte) (V, error) {
 // All readers share its values, so treat what they point to as read-only.
 type Mirror[V any] struct {
 	switches readthrough.Switches
-	hitAsOf  atomic.Int64  // asOf for hit, or unknown
+	hitAsOf  atomic.Int64  // whole.asOf for hit, or unknown
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table[V]      // changed under mu
 
@@ -146,38 +146,54 @@ type Mirror[V any] struct {
 	maxBytes   int64
 	staleLimit time.Duration
 	telemetry  *telemetry.Mirror
+	scope      scope
+	recorded   atomic.Bool       // a Compute has read the mirror
 	wake       background.Signal // for run
+	life       context.Context   // ends with Close
 	stop       func() error
-	done       chan struct{} // closed when run has returned
+	flying     sync.WaitGroup // the goroutines of flights
+	done       chan struct{}  // closed when run and all flights have returned
 
 	// Only run uses these.
-	weight  send.ItemSize
-	resting localcache.Instant // after a failure, only changed keys are read until then
+	weight       send.ItemSize
+	resting      localcache.Instant // after a failure, only changed keys are read until then
+	reviewed     uint64             // coverage.losses when the last scan began, once it has read the known keys again
+	logged       error              // the last failure in the log, or nil after a success
+	loggedPolicy string
 
-	mu       sync.Mutex
-	coverage *servers.Coverage  // of the last complete scan
-	asOf     localcache.Instant // every write from before this instant is applied or marked
-	emptied  localcache.Instant // when the mirror was made or dropped
-	fenced   localcache.Instant // when the last successful Client.Fence began
-	barriers int                // successful fences and local flushes so far; later reads must see what preceded each
-	flushed  int                // the number of the last barrier that was a flush
-	passed   int                // the barriers that the unmarked keys reflect
-	marks    map[string]*mark
-	marked   uint64 // marks so far
-	queue    []string
-	schedule schedule[V]
-	timer    *time.Timer   // for the schedule
-	progress chan struct{} // closed when a waiting read should look again; nil if none waits
-	watchers map[*watcher]struct{}
-	broken   error // an ErrTooLarge until the next complete scan, or an ErrClosed
-	dropped  bool  // changes are ignored until the next scan begins
-	stats    Stats
+	mu         sync.Mutex
+	coverage   coverage
+	covered    state              // of the unmarked keys in the covered slots
+	whole      state              // of all unmarked keys
+	emptied    localcache.Instant // when the mirror was made or dropped
+	fenced     localcache.Instant // when the last successful Client.Fence began
+	barriers   int                // successful fences and local flushes so far; later reads must see what preceded each
+	flushed    int                // the number of the last barrier that was a flush
+	marks      map[string]*mark
+	marked     uint64 // marks so far
+	queue      []string
+	batch      []string              // the Redis keys that run is reading
+	backlog    int64                 // bytes of the entries that only hold a mark
+	volatile   int                   // present keys with a TTL
+	flights    map[string]*flight[V] // the running ones
+	schedule   schedule[V]
+	timer      *time.Timer   // for the schedule
+	progress   chan struct{} // closed when a waiting read should look again; nil if none waits
+	watchers   map[*watcher]struct{}
+	broken     error // an ErrTooLarge until the next complete scan, or an ErrClosed
+	dropped    bool  // changes are ignored until the next scan begins
+	loaded     bool  // a scan has covered all slots
+	published  bool  // New has returned the mirror
+	unanswered bool  // Redis has failed the last flight, and answered no batch since
+	failure    error // of the last read that failed
+	failedAt   localcache.Instant
+	stats      Stats
 }
 
 // New scans the prefix and returns the complete mirror. ctx bounds only New.
 //
 // The error wraps ErrTooLarge, or nearcache's ErrNoRedis, ErrNoTracking or ErrUnavailable, or it names an invalid field. With
-// Options.StartWithoutRedis, an unreachable Redis is no error: reads fail until the first scan is complete.
+// Options.StartWithoutRedis, an unreachable Redis is no error: the client is not serving until the first scan is complete.
 func New[V any](ctx context.Context, client *nearcache.Client, config Config[V]) (*Mirror[V], error) {
 	if client == nil {
 		return nil, fmt.Errorf("nearcache: mirror %q: the client is nil: pass the result of nearcache.Open", config.Name)
@@ -192,19 +208,22 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 		sizer: heapsize.New[V](), maxBytes: cmp.Or(config.MaxBytes, DefaultMaxBytes), staleLimit: config.StaleLimit,
 		wake: background.NewSignal(), done: make(chan struct{}), table: table[V]{seed: maphash.MakeSeed()}, watchers: make(map[*watcher]struct{}),
 	}
+	m.scope = scopeOf(n.Servers, config.Prefix)
+	m.coverage.scope = m.scope
 	m.switches.Init(n)
 	m.timer = time.AfterFunc(time.Hour, func() { m.locked(func() { m.expire(localcache.Now()); m.progressed() }) })
 	m.drop(nil)
 	m.member = node.Mirror{
-		Name: config.Name, Prefix: config.Prefix, Changed: m.changed, Wake: m.wake.Give, Close: m.Close,
-		Fenced:  func(began localcache.Instant) { m.barrier(func() { m.fenced = max(m.fenced, began) }) },
-		Flushed: func() { m.barrier(func() { m.flushed = m.barriers }) },
+		Name: config.Name, Prefix: config.Prefix, Changed: m.changed, Wake: m.wake.Give, Health: m.health, Close: m.Close,
+		Fenced:  func(began localcache.Instant) { m.locked(func() { m.fenced = max(m.fenced, began); m.barrier() }) },
+		Flushed: func() { m.locked(func() { m.flush(m.scope.slots()) }) },
 	}
 	var err error
 	if m.telemetry, err = n.Telemetry.NewMirror(config.Name, m.snapshot); err != nil {
 		return nil, err
 	}
 	life, cancel := context.WithCancel(context.Background())
+	m.life = life
 	first, cancelFirst := context.WithCancel(context.WithoutCancel(ctx))
 	m.stop = sync.OnceValue(func() error {
 		m.locked(func() {
@@ -230,6 +249,7 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 	if err != nil {
 		return nil, errs.Join(m.unavailable(err), m.Close(ctx))
 	}
+	m.locked(func() { m.published = true })
 	return m, nil
 }
 
@@ -239,61 +259,8 @@ func (m *Mirror[V]) locked(do func()) {
 	do()
 }
 
-// barrier keeps later reads from using what is marked or out of sync now, even within their bound. Barriers are counted, because
-// equal clock readings prove no order.
-func (m *Mirror[V]) barrier(note func()) {
-	m.locked(func() {
-		m.barriers++
-		note()
-		m.hitAsOf.Store(int64(unknown))
-		m.advance()
-	})
-}
-
 // Close ends the mirror, its reads and its watches, and frees its name and memory. Client.Close does the same.
 // ctx bounds the wait for a running batch.
 func (m *Mirror[V]) Close(ctx context.Context) error {
 	return errs.Join(m.stop(), background.Wait(ctx, m.done))
-}
-
-// Stats describe a mirror. Counters start at New.
-type Stats struct {
-	Keys        int           // present keys
-	Unreadable  int           // those that read as an error
-	Bytes       int64         // towards Config.MaxBytes
-	Age         time.Duration // of the state, apart from leased keys; normally below half of Options.MaxStaleness
-	Scans       uint64        // complete scans
-	StaleReads  uint64        // answered under Config.StaleLimit
-	FailedReads uint64        // failed by an outage, a lease or the byte limit
-	Err         error         // why the mirror is out of sync, or nil
-}
-
-// Stats returns the current statistics. It does not use the network.
-func (m *Mirror[V]) Stats() Stats {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now, stats := localcache.Now(), m.stats
-	m.advance()
-	oldest := m.asOf
-	for _, k := range m.marks {
-		if !k.leased {
-			oldest = min(oldest, k.asOf)
-		}
-	}
-	if oldest == unknown {
-		oldest = m.emptied
-	}
-	stats.Age, stats.Err = now.Sub(oldest), cmp.Or(m.broken, stats.Err)
-	return stats
-}
-
-func (m *Mirror[V]) snapshot() telemetry.MirrorSnapshot {
-	s := m.Stats()
-	if errors.Is(s.Err, ErrTooLarge) { // an alert on the usage must not clear
-		s.Bytes = m.maxBytes
-	}
-	return telemetry.MirrorSnapshot{
-		Keys: int64(s.Keys), Unreadable: int64(s.Unreadable), MemoryUsage: s.Bytes, MemoryLimit: m.maxBytes, Staleness: s.Age,
-		Scans: int64(s.Scans), StaleReads: int64(s.StaleReads), FailedReads: int64(s.FailedReads),
-	}
 }

@@ -352,7 +352,7 @@ func TestStaleLimitServesTheLastStateWithItsAge(t *testing.T) {
 	})
 }
 
-// After a fence, a read waits for a changed key before it accepts the previous state.
+// After a fence, a read tries for the current state of a changed key before it accepts the previous state.
 func TestAStaleAgeIncludesTheWait(t *testing.T) {
 	const wait = nearcache.DefaultRemoteTimeout
 	Virtual(t, func(t *testing.T) {
@@ -363,6 +363,9 @@ func TestAStaleAgeIncludesTheWait(t *testing.T) {
 		f.set("k", "new")
 		written := time.Now()
 		Fence(t, f.client)
+		<-decoding.Reached
+		f.redis.Freeze(memoryredis.Data)
+		defer f.redis.Freeze(memoryredis.None)
 		if item, err := f.GetItem(t.Context(), "k"); err != nil || item.Value != "old" || item.Age < wait || item.Age < time.Since(written) {
 			t.Errorf("%+v, %v at %v after the write", item, err, time.Since(written))
 		}
@@ -537,6 +540,7 @@ func TestTheByteLimitFailsClearlyAndRecovers(t *testing.T) {
 		"values": func(f *fixture) { f.set("k0", strings.Repeat("x", 30_000)) },
 		"pending keys": func(f *fixture) {
 			f.redis.Freeze(memoryredis.Data)
+			defer f.redis.Freeze(memoryredis.None) // they count once the mirror has read them
 			for key := range numbered(1000, "") {
 				f.set(key, "v")
 			}
@@ -553,7 +557,6 @@ func TestTheByteLimitFailsClearlyAndRecovers(t *testing.T) {
 			if _, _, end := w.state(); !errors.Is(end, mirror.ErrTooLarge) || f.Stats().Bytes > 20_000 {
 				t.Errorf("the watch ended with %v; %+v", end, f.Stats())
 			}
-			f.redis.Freeze(memoryredis.None)
 			if _, err := mirror.New(t.Context(), f.client, configOf(limit, func(c *config) { c.Name = "late" })); !errors.Is(err, mirror.ErrTooLarge) {
 				t.Errorf("New: %v", err)
 			}

@@ -59,8 +59,13 @@ type clustered struct {
 	held items
 }
 
-func startClustered(t *testing.T, config redistest.ClusterConfig) *clustered {
-	c := &clustered{fixture: fixture{t: t}, ClusterNode: StartCluster(t, config, Impatient), held: items{}}
+func startClustered(t *testing.T, config redistest.ClusterConfig, adjust ...func(*nearcache.Options)) *clustered {
+	c := &clustered{fixture: fixture{t: t}, held: items{}, ClusterNode: StartCluster(t, config, func(o *nearcache.Options) {
+		Impatient(o)
+		for _, change := range adjust {
+			change(o)
+		}
+	})}
 	keys, _ := c.Spread(t)
 	for _, key := range keys {
 		c.write(key, "old")
@@ -132,18 +137,20 @@ func TestAClusterWhileSlotsMove(t *testing.T) {
 	from, err = c.BeginMigration(ctx, slot, added)
 	Check(t, err)
 	c.write("{tag}unannounced", "new")
+	c.want("{tag}unannounced", "new", nearcache.Fresh())
 	brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond) // it would wait for the end of the migration
 	defer cancel()
-	if value, err := c.Get(brief, "{tag}unannounced", nearcache.Fresh()); !errors.Is(err, nearcache.ErrUnavailable) {
-		t.Fatalf("%q, %v", value, err)
+	if n, err := c.Len(brief, nearcache.Fresh()); !errors.Is(err, nearcache.ErrUnavailable) {
+		t.Fatalf("%d, %v", n, err)
 	}
 	Eventually(t, "the mirror knows of the migration", func() bool {
 		err := c.Stats().Err
 		return err != nil && strings.Contains(err.Error(), "not tracked yet")
 	})
-	Eventually(t, "reads fail", func() bool {
+	Eventually(t, "the copy answers only for the other slots", func() bool {
 		_, err := c.Get(ctx, "{tag}unannounced", nearcache.BypassRedis)
-		return errors.Is(err, nearcache.ErrUnavailable)
+		other, _ := c.Get(ctx, "key0", nearcache.BypassRedis)
+		return errors.Is(err, nearcache.ErrUnavailable) && other == "old"
 	})
 	Check(t, c.MigrateKeys(ctx, slot, from, added))
 	Check(t, c.EndMigration(ctx, slot, added))

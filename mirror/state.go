@@ -1,20 +1,30 @@
 package mirror
 
 import (
+	"cmp"
 	"container/heap"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"unsafe"
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // unknown is the age of a state that no read accepts.
 const unknown localcache.Instant = math.MinInt64
+
+// A state says how recent a part of the copy is.
+type state struct {
+	asOf   localcache.Instant // it reflects every write from before this instant
+	passed int                // and so many barriers
+}
 
 // An entry is the last state that was read for a key. An absent key has an entry only while it is marked.
 type entry[V any] struct {
@@ -23,26 +33,46 @@ type entry[V any] struct {
 	hitUntil atomic.Int64 // hit may return the value before this instant
 	value    V
 
-	present bool
-	err     error              // why a present key has no value
-	sum     uint64             // of what Redis holds, to recognize a write that changed nothing
-	bytes   int64              // towards MaxBytes
-	expired localcache.Instant // from when the key has certainly expired
+	present  bool
+	volatile bool               // it has a TTL
+	err      error              // why a present key has no value
+	sum      uint64             // of what Redis holds, to recognize a write that changed nothing
+	bytes    int64              // towards MaxBytes
+	expired  localcache.Instant // from when the key has certainly expired
 
 	// Guarded by Mirror.mu.
 	due   localcache.Instant // when the key may expire, or is read again
 	place int                // in Mirror.schedule, from 1; 0 for none
 }
 
+// A content tells the states of a key apart.
+type content struct {
+	present, readable bool
+	sum               uint64
+}
+
+func (e *entry[V]) content() content {
+	if e == nil || !e.present {
+		return content{}
+	}
+	return content{true, e.err == nil, e.sum}
+}
+
 // A mark says that Redis may hold something else than a key's entry.
 type mark struct {
+	state   // of the entry
 	step    step
 	serial  uint64             // see Mirror.marked
-	asOf    localcache.Instant // the entry reflects every write from before this instant
-	passed  int                // and so many barriers
 	written localcache.Instant // when this node last wrote the key
+	answer  *content           // what a flight has returned, until a later batch has read the key
+	raced   bool               // the running batch may be older than that answer
 	leased  bool               // the last successful read found a lease
 	err     error              // of the last read
+}
+
+// failure is why the key cannot be read.
+func (k *mark) failure(key string) error {
+	return fmt.Errorf("key %.100q: %w", key, cmp.Or(k.err, errUnread))
 }
 
 type step int
@@ -73,15 +103,77 @@ func (m *Mirror[V]) changed(full string, own bool) {
 	now := localcache.Now()
 	m.expire(now) // an expired value must not come back as the previous state
 	m.advance()
+	if m.backlogged() && m.table.find(key) == nil { // a scan finds the key instead
+		if slot := m.slotOf(key); own {
+			m.flush(slot)
+		} else {
+			m.coverage.lose(slot)
+			m.wake.Give()
+		}
+		return
+	}
 	k := m.mark(key)
 	if own {
 		k.written = now
 	}
 	m.enqueue(key, k)
-	m.enforceLimit()
 }
 
 // The caller of each method below holds mu.
+
+// minBacklog is the least memory for the changed keys that the mirror does not hold. Their limit is otherwise Config.MaxBytes.
+const minBacklog = 1 << 20
+
+func (m *Mirror[V]) backlogged() bool { return m.backlog > max(m.maxBytes, minBacklog) }
+
+// slotOf returns the least that a scan for a key restores.
+func (m *Mirror[V]) slotOf(key string) *topology.SlotSet {
+	if !m.node.Servers.Slotted() {
+		return m.scope.slots()
+	}
+	return oneSlot(tracking.Slot(m.keys.Prefix, key))
+}
+
+// answered keeps later reads from returning an older state than a flight has. It does not store the answer, whose order against
+// the batches is unknown.
+func (m *Mirror[V]) answered(key string, answer content) {
+	e, k, raced := m.table.find(key), m.marks[key], slices.Contains(m.batch, m.keys.Full(key))
+	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
+		return
+	}
+	if m.advance(); m.backlogged() && e == nil && !raced {
+		m.flush(m.slotOf(key))
+		return
+	}
+	k = m.mark(key)
+	if k.answer, k.raced = &answer, raced; !raced && k.step != reading {
+		m.enqueue(key, k)
+	}
+}
+
+// barrier keeps later reads from using what is marked or out of sync now, even within their bound. Barriers are counted, because
+// equal clock readings prove no order.
+func (m *Mirror[V]) barrier() {
+	m.barriers++
+	m.hitAsOf.Store(int64(unknown))
+	m.advance()
+}
+
+// flush keeps later reads from using the present state of some slots, even under Config.StaleLimit.
+func (m *Mirror[V]) flush(slots *topology.SlotSet) {
+	m.coverage.lose(slots)
+	m.barrier()
+	m.flushed = m.barriers
+	m.wake.Give()
+}
+
+// stateOf returns the state of a key unless it is marked. The empty key stands for all keys.
+func (m *Mirror[V]) stateOf(key string) state {
+	if m.coverage.covers(key) {
+		return m.covered
+	}
+	return m.whole
+}
 
 // mark returns the mark of a key. A new mark is as old as the mirror's watermark, so the bound covers the time until the key is read.
 func (m *Mirror[V]) mark(key string) *mark {
@@ -95,7 +187,7 @@ func (m *Mirror[V]) mark(key string) *mark {
 	}
 	e.hitUntil.Store(0)
 	m.marked++
-	k := &mark{step: parked, serial: m.marked, asOf: m.asOf, passed: m.passed}
+	k := &mark{step: parked, serial: m.marked, state: m.stateOf(key)}
 	m.marks[e.key] = k
 	return k
 }
@@ -116,7 +208,14 @@ func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Inst
 		return
 	}
 	old := m.table.find(next.key)
-	if k := m.marks[next.key]; k != nil && k.step == queued {
+	k := m.marks[next.key]
+	if k != nil && k.raced && *k.answer != next.content() {
+		k.raced = false
+		m.enqueue(next.key, k)
+	} else if k != nil {
+		k.answer, k.raced = nil, false
+	}
+	if k != nil && k.step == queued {
 		k.asOf, k.passed, k.leased, k.err = began, barriers, false, nil
 		m.replace(old, next)
 		return
@@ -136,10 +235,11 @@ func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Inst
 // park keeps the previous state of a key whose read has told nothing, and plans another read. Redis may announce a lease's expiry late.
 func (m *Mirror[V]) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
+	k.raced = false
 	if k.err = reply.Err; reply.State == l2.Leased {
 		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
 		if k.asOf == unknown { // there is no previous state
-			m.replace(m.table.find(key), &entry[V]{key: key, present: true, err: m.unavailable(ErrLeased)})
+			m.replace(m.table.find(key), &entry[V]{key: key, present: true, err: m.unavailable(ErrLeased), due: localcache.Never})
 		}
 	}
 	if k.step != queued {
@@ -195,7 +295,7 @@ func (m *Mirror[V]) replace(old, next *entry[V]) {
 		m.plan(old, localcache.Never)
 	}
 	switch was, is := old != nil && old.present, next != nil && next.present; {
-	case is && (!was || old.sum != next.sum || (old.err == nil) != (next.err == nil)):
+	case is && old.content() != next.content():
 		m.notify(next.key, was, true)
 	case was && !is:
 		m.notify(old.key, true, false)
@@ -209,20 +309,23 @@ func (m *Mirror[V]) notify(key string, was, is bool) {
 }
 
 func (m *Mirror[V]) count(e *entry[V], sign int) {
-	m.stats.Bytes += int64(sign) * e.bytes
-	if e.present {
-		m.stats.Keys += sign
+	if !e.present {
+		m.backlog += int64(sign) * e.bytes
+		return
 	}
+	m.stats.Bytes += int64(sign) * e.bytes
+	m.stats.Keys += sign
 	if e.err != nil {
 		m.stats.Unreadable += sign
 	}
+	if e.volatile {
+		m.volatile += sign
+	}
 }
 
-// enforceLimit gives up the whole copy if it is too large. A part of it would answer "not there" wrongly.
-func (m *Mirror[V]) enforceLimit() {
-	if m.stats.Bytes > m.maxBytes {
-		m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
-	}
+// overflow gives up the whole copy. A part of it would answer "not there" wrongly.
+func (m *Mirror[V]) overflow() {
+	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
 }
 
 // drop empties the mirror. Reads and watches fail with the given error.
@@ -230,8 +333,9 @@ func (m *Mirror[V]) drop(why error) {
 	m.hitAsOf.Store(int64(unknown))
 	m.drops.Add(1) // between the two, so that hit does not apply the old watermark to the empty table
 	m.table.rebuild(nil)
-	m.marks, m.queue, m.schedule, m.coverage, m.asOf = make(map[string]*mark), nil, nil, nil, unknown
-	m.stats.Keys, m.stats.Unreadable, m.stats.Bytes = 0, 0, 0
+	m.coverage.lose(m.scope.slots())
+	m.marks, m.queue, m.schedule, m.covered.asOf, m.whole.asOf = make(map[string]*mark), nil, nil, unknown, unknown
+	m.stats.Keys, m.stats.Unreadable, m.stats.Bytes, m.backlog, m.volatile = 0, 0, 0, 0, 0
 	if m.broken == nil { // not again for each scan that overflows
 		if m.emptied = localcache.Now(); why != nil {
 			m.node.Inputs.InvalidatePrefix(m.keys.Prefix, "belongs to a mirror that is closed or too large")
@@ -246,16 +350,20 @@ func (m *Mirror[V]) drop(why error) {
 	m.progressed()
 }
 
-// advance moves the mirror's watermark. It returns that of the tracking connections, if they have been up since before the last scan.
-func (m *Mirror[V]) advance() (pushed localcache.Instant, synced bool) {
-	contained := m.node.Servers.Contained() // before the coverage, which then shows that it is about the same servers
-	if pushed, synced = m.coverage.Watermark(); synced {
-		if m.asOf = max(m.asOf, min(pushed, contained)); contained > m.fenced {
-			m.passed = m.barriers
-			m.hitAsOf.Store(int64(m.asOf))
+// advance moves the mirror's watermarks.
+func (m *Mirror[V]) advance() {
+	c := &m.coverage
+	if c.observe(); !c.live {
+		return
+	}
+	if m.covered.asOf = max(m.covered.asOf, min(c.pushed, c.placed)); c.placed > m.fenced {
+		m.covered.passed = m.barriers
+	}
+	if !c.incomplete {
+		if m.whole = m.covered; m.whole.passed == m.barriers {
+			m.hitAsOf.Store(int64(m.whole.asOf))
 		}
 	}
-	return pushed, synced
 }
 
 // progressed wakes the waiting reads, and sets the timer for the next entry that is due.

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -26,20 +24,20 @@ const (
 	overflowPause, overflowFactor = time.Second, 10
 )
 
-var (
-	errOvertaken    = errors.New("a flush, a reconnect or a change of topology interrupted the scan")
-	errOtherVersion = errors.New("it is stored in another version: give the mirror and its writer the same Config.Version")
-)
+var errOtherVersion = errors.New("it is stored in another version: give the mirror and its writer the same Config.Version")
 
-// run is the mirror's only goroutine that reads Redis, so no reply can overtake a later one. It reports how the start went.
+// run is the only goroutine that puts replies into the copy, so no reply can overtake a later one. It reports how the start went.
 // The first scan belongs to the trace of New.
 func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
 	defer close(m.done)
+	defer m.flying.Wait()
 	giveUp := localcache.Now().Add(m.node.Servers.RemoteTimeout)
 	for current := first; ctx.Err() == nil; {
 		err := m.sync(current)
 		lasting := errors.Is(err, ErrTooLarge) || errors.Is(err, tracking.ErrNoTracking) || send.NeedsOperator(err)
-		if !lasting && m.node.StartWithoutRedis {
+		if errors.Is(err, errPartial) {
+			giveUp = localcache.Now().Add(m.node.Servers.RemoteTimeout)
+		} else if !lasting && m.node.StartWithoutRedis {
 			err = nil
 		}
 		if started != nil && (err == nil || lasting || localcache.Now() > giveUp) {
@@ -61,35 +59,22 @@ func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
 // sync reads the changed keys, and scans if pushes may have been missed. It returns why the mirror is not in sync.
 func (m *Mirror[V]) sync(ctx context.Context) error {
 	m.mu.Lock()
-	_, synced := m.advance()
-	changes, before := len(m.queue), m.stats.Err
+	changes, err := len(m.queue), m.stats.Err
 	m.mu.Unlock()
 	if changes > 0 {
-		_ = m.telemetry.Update(ctx, func(ctx context.Context) error { return m.drain(ctx, synced) }) // the marks keep the errors
+		_ = m.telemetry.Update(ctx, m.drain) // the marks keep the errors
 	}
-	began, err := localcache.Now(), before
-	switch {
-	case began < m.resting:
-	case synced:
-		err = m.node.Servers.CheckContained(ctx, began.Add(-m.node.Servers.Heartbeat/2))
-		if err != nil {
-			m.resting = began.Add(retryPause)
-		}
-	default:
-		var coverage *servers.Coverage
-		if coverage, err = m.node.Servers.Cover(m.keys.Prefix); err != nil {
-			break
-		}
-		err = m.telemetry.Scan(ctx, func(ctx context.Context) error { return m.scan(ctx, coverage) })
-		if now := localcache.Now(); errors.Is(err, ErrTooLarge) {
-			m.resting = now.Add(max(overflowPause, overflowFactor*now.Sub(began)))
-		} else if err != nil && !errors.Is(err, errOvertaken) {
-			m.resting = now.Add(retryPause)
-		}
+	_ = m.checkLimit(ctx) // the next round tries again
+	if began := localcache.Now(); began >= m.resting {
+		err = m.restore(ctx, began)
 	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, errOvertaken) && (before == nil || errors.Is(err, ErrTooLarge) && !errors.Is(before, ErrTooLarge)) {
+	if err == nil {
+		m.logged = nil
+	} else if ctx.Err() == nil && !passes(err) && (m.logged == nil || errors.Is(err, ErrTooLarge) && !errors.Is(m.logged, ErrTooLarge)) {
+		m.logged = err
 		m.node.Servers.Warn(ctx, "nearcache: a mirror is out of sync; will try again", fmt.Errorf("mirror %q: %w", m.keys.Cache, err))
 	}
+	m.warnOfEviction(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stats.Err = err
@@ -98,77 +83,93 @@ func (m *Mirror[V]) sync(ctx context.Context) error {
 	return err
 }
 
-// scan reads all keys. Tracking began earlier, so SCAN returns each key that does not change or move meanwhile, and a push names each other one.
-func (m *Mirror[V]) scan(ctx context.Context, coverage *servers.Coverage) error {
-	if err := m.node.Servers.CheckContained(ctx, localcache.Now()); err != nil {
+// passes reports whether an error is a normal part of a reconnect or a slot move.
+func passes(err error) bool {
+	return errors.Is(err, errOvertaken) || errors.Is(err, errPartial) || errors.Is(err, errUncovered)
+}
+
+// restore covers the missing slots, if there are any. After a failure it sets when to try again.
+func (m *Mirror[V]) restore(ctx context.Context, began localcache.Instant) (err error) {
+	var live, incomplete bool
+	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete }
+	if m.locked(look); !live {
+		return cmp.Or(m.scope.checkTracked(), errUncovered) // a new connection wakes the mirror
+	}
+	if !incomplete {
+		err = m.checkPlacement(ctx)
+		m.locked(look)
+	}
+	if err == nil && incomplete {
+		err = m.scan(ctx)
+	}
+	if now := localcache.Now(); errors.Is(err, ErrTooLarge) {
+		m.resting = now.Add(max(overflowPause, overflowFactor*now.Sub(began)))
+	} else if err != nil && !errors.Is(err, errOvertaken) && !errors.Is(err, errPartial) {
+		m.resting = now.Add(retryPause)
+	}
+	return err
+}
+
+// checkPlacement looks for slot moves about once a heartbeat. A derived value depends on all primaries, even if its mirror does not.
+func (m *Mirror[V]) checkPlacement(ctx context.Context) error {
+	pool := m.node.Servers
+	notBefore := localcache.Now().Add(-pool.Heartbeat / 2)
+	err := pool.CheckPlacement(ctx, m.scope.primaries(), notBefore)
+	if err == nil && m.recorded.Load() {
+		_ = pool.CheckPlacement(ctx, pool.All(), notBefore)
+	}
+	return err
+}
+
+func (m *Mirror[V]) fence(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.node.Servers.RemoteTimeout)
+	defer cancel()
+	return m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
+}
+
+// checkLimit gives up a copy that exceeds Config.MaxBytes. The copy may still hold deleted keys beside those that replace them.
+// So it counts only the keys that are unmarked after a fence, which Redis has held at the same time.
+func (m *Mirror[V]) checkLimit(ctx context.Context) error {
+	var suspect bool
+	look := func() {
+		m.advance()
+		suspect = m.stats.Bytes > m.maxBytes && m.coverage.live && m.coverage.losses == m.reviewed
+	}
+	if m.locked(look); !suspect {
+		return nil
+	}
+	if err := m.fence(ctx); err != nil {
 		return err
 	}
 	m.mu.Lock()
-	m.coverage, m.dropped = nil, errors.Is(m.broken, errs.ErrClosed)
-	known, isFirst := m.table.all(), m.stats.Scans == 0
-	m.mu.Unlock()
-	readBatch := func(keys []string) error {
-		if _, holds := coverage.Watermark(); !holds {
-			return errOvertaken
-		}
-		err := cmp.Or(m.drain(ctx, true), m.read(ctx, keys))
-		if errors.Is(err, ErrTooLarge) || isFirst && send.NeedsOperator(err) {
-			return err
-		}
-		return nil // a key that failed stays marked
-	}
-	for batch := range slices.Chunk(known, send.MaxBatchKeys) { // first, so that deleted keys make room
-		for _, e := range batch {
-			m.changed(m.keys.Full(e.key), false)
-		}
-		if err := readBatch(nil); err != nil {
-			return err
-		}
-	}
-	for _, s := range coverage.Servers {
-		if err := m.node.Remote.Scanner.Scan(ctx, s, m.keys.Prefix, func(keys []string) error {
-			return readBatch(slices.DeleteFunc(keys, func(full string) bool {
-				key := full[len(m.keys.Prefix):]
-				return key == "" || reserved(full) || m.table.find(key) != nil
-			}))
-		}); err != nil {
-			return err
-		}
-	}
-	if m.node.Servers.Slotted() { // a key that has moved to a server behind the scan is missing until its push arrives
-		ctx, cancel := context.WithTimeout(ctx, m.node.Servers.RemoteTimeout)
-		defer cancel()
-		if err := m.node.Servers.FencePrimaries(ctx); err != nil {
-			return err
-		}
-	}
-	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.dropped {
-		return m.broken
+	held := m.stats.Bytes
+	for key := range m.marks {
+		if e := m.table.find(key); e.present {
+			held -= e.bytes
+		}
 	}
-	m.coverage = coverage
-	if _, synced := m.advance(); !synced {
-		return errOvertaken
+	if look(); !suspect || held <= m.maxBytes {
+		return nil
 	}
-	m.broken = nil
-	m.stats.Scans++
-	return nil
+	m.overflow()
+	return m.broken
 }
 
-// drain reads the keys that are queued now. Without a tracking connection, nothing else would notice that a primary was demoted.
-func (m *Mirror[V]) drain(ctx context.Context, tracked bool) error {
-	if !tracked {
-		ctx = conn.FromPrimary(ctx)
-	}
+// drain reads the keys that are queued now. Those that the copy holds come first, so that deleted keys make room.
+func (m *Mirror[V]) drain(ctx context.Context) error {
+	var held, added []string
 	m.mu.Lock()
-	keys := m.queue
-	for i, key := range keys {
-		m.marks[key].step, keys[i] = reading, m.keys.Full(key)
+	for _, key := range m.queue {
+		if m.marks[key].step = reading; m.table.find(key).present {
+			held = append(held, m.keys.Full(key))
+		} else {
+			added = append(added, m.keys.Full(key))
+		}
 	}
 	m.queue = nil
 	m.mu.Unlock()
-	return m.read(ctx, keys)
+	return m.read(ctx, append(held, added...))
 }
 
 // read reads keys and applies the replies, in batches whose size follows that of the values. It returns the first failure.
@@ -177,17 +178,27 @@ func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
 	for len(keys) > 0 {
 		batch := keys[:min(len(keys), m.node.Servers.Of("", keys[0]).Send.Batches.Keys(&m.weight))]
 		keys = keys[len(batch):]
-		var barriers int
-		m.locked(func() { barriers = m.barriers })
+		m.mu.Lock()
+		m.advance()
+		barriers, asking := m.barriers, ctx
+		if m.batch = batch; !m.coverage.live { // nothing else would notice that a primary was demoted
+			asking = conn.FromPrimary(ctx)
+		}
+		m.mu.Unlock()
 		began := localcache.Now()
-		replies := m.node.Remote.Inspect(ctx, batch, &m.weight, &silent)
+		replies := m.node.Remote.Inspect(asking, batch, &m.weight, &silent)
 		entries := m.decodeAll(ctx, batch, replies)
 		m.mu.Lock()
+		m.batch = nil
 		for i := 0; i < len(batch) && !m.dropped; i++ {
 			if m.apply(entries[i], &replies[i], began, barriers); replies[i].State == l2.Unavailable {
 				failure = cmp.Or(failure, replies[i].Err)
+			} else {
+				m.unanswered = false
 			}
-			m.enforceLimit()
+			if e := entries[i]; e.present && e.bytes > m.maxBytes || m.stats.Bytes/2 > m.maxBytes { // see checkLimit
+				m.overflow()
+			}
 		}
 		if m.dropped {
 			keys, failure = nil, m.broken
@@ -205,8 +216,8 @@ func (m *Mirror[V]) decodeAll(ctx context.Context, keys []string, replies []l2.R
 		if ending := usercode.Run(func() {
 			for ; i < len(keys); i++ {
 				e, reply := &entry[V]{key: keys[i][len(m.keys.Prefix):], due: localcache.Never}, &replies[i]
-				if entries[i] = e; reply.TTL != l2.NoExpiry {
-					e.due, e.expired = reply.Fetched.Add(reply.TTL), arrived.Add(reply.TTL)
+				if entries[i] = e; reply.TTL != l2.NoExpiry && (reply.State == l2.Held || reply.State == l2.Refused) {
+					e.volatile, e.due, e.expired = true, reply.Fetched.Add(reply.TTL), arrived.Add(reply.TTL)
 				}
 				m.decode(ctx, e, reply)
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -71,7 +72,7 @@ func (n *Node) Fence(ctx context.Context) error {
 	if err == nil {
 		n.Unstored.Flush()
 		for _, m := range n.allMirrors() {
-			_ = n.Servers.CheckContained(ctx, began) // otherwise the mirror's reads have to check
+			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began) // otherwise the mirror's reads have to check
 			m.Fenced(began)
 		}
 	}
@@ -82,11 +83,16 @@ func (n *Node) Fence(ctx context.Context) error {
 }
 
 // FlushLocal empties L1 and voids all running fetches.
-func (n *Node) FlushLocal(why servers.FlushReason) {
-	n.Local.Flush()
-	for _, m := range n.allMirrors() {
-		m.Flushed()
+func (n *Node) FlushLocal(why servers.FlushReason) { n.flushUnder("", why) }
+
+// flushUnder is FlushLocal for a change of the keys under a prefix. It spares the mirrors of other keys.
+func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
+	for _, m := range n.allMirrors() { // first, so that a derived value of the next epoch cannot read the old copy
+		if strings.HasPrefix(m.Prefix, prefix) || strings.HasPrefix(prefix, m.Prefix) {
+			m.Flushed()
+		}
 	}
+	n.Local.Flush()
 	if n.Bus != nil { // with Redis, a flush of L1 says nothing about the source
 		for c := range n.typed {
 			c.Typed.Emptied()
@@ -149,7 +155,7 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 	wrote.Note(ctx)
 	queue := &n.Remote.Undelivered
 	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
-	n.FlushLocal(servers.FlushManual)
+	n.flushUnder(prefix, servers.FlushManual)
 	err := n.Remote.RunDetached(ctx, func(ctx context.Context) error {
 		err := n.Remote.Scanner.EmptyPrefix(ctx, prefix, nil)
 		if err == nil {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,7 +21,30 @@ type Mirror struct {
 	Fenced  func(began localcache.Instant) // later reads must see every write from before this instant
 	Flushed func()                         // this node may have changed any key
 	Wake    func()                         // a tracking connection or an epoch has changed
+	Health  func() MirrorHealth
 	Close   func(context.Context) error
+}
+
+// A MirrorHealth is the part of a mirror in the health of its client.
+type MirrorHealth struct {
+	Unloaded bool   // its user has it, and its first scan has not ended
+	Answers  bool   // plain reads need no Redis
+	Failure  string // why it is out of sync
+	Warning  string // how it can lose keys
+}
+
+// MirrorHealth combines the health of all mirrors. Answers is false if there are none.
+func (n *Node) MirrorHealth() MirrorHealth {
+	mirrors := n.allMirrors()
+	all := MirrorHealth{Answers: len(mirrors) > 0}
+	for _, m := range mirrors {
+		h := m.Health()
+		if h.Unloaded && !all.Unloaded || all.Failure == "" {
+			all.Failure = h.Failure
+		}
+		all.Unloaded, all.Answers, all.Warning = all.Unloaded || h.Unloaded, all.Answers && h.Answers, cmp.Or(all.Warning, h.Warning)
+	}
+	return all
 }
 
 // AddMirror starts the routing of invalidations to a mirror.

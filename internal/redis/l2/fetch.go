@@ -75,6 +75,7 @@ type Reply struct {
 	Err     error             // set if Unavailable or Refused
 	TTLErr  error             // why FetchTTLs could not read the TTL
 	Shard   *localcache.Shard // of the server that answered, if it owns the key; if nil, the reply must not be cached
+	Unsure  bool              // Fetch has found no string, but the key may have another type: Inspect can tell
 	Over    *Reply            // for a lease that is handed to a writer: what the key held before
 }
 
@@ -161,9 +162,11 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 		return answer
 	case f.PTTL != AbsentKey: // the key was created between the two commands, or is not a string
 		replies := []Reply{{State: Missing, Fetched: f.Began}}
-		if err := r.RefuseOtherTypes(ctx, []string{key}, replies); reply.IsNetworkError(err) {
+		err := r.RefuseOtherTypes(ctx, []string{key}, replies)
+		if reply.IsNetworkError(err) {
 			return Reply{State: Unavailable, Err: err}
 		}
+		replies[0].Unsure = err != nil
 		return replies[0]
 	}
 	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, !f.Redirected)}

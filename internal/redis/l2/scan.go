@@ -3,13 +3,18 @@ package l2
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A Scanner lists and deletes the keys under a prefix.
@@ -60,23 +65,95 @@ const batchKeys = 500
 
 var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
 
-// Scan calls do for each batch of a server's keys under a prefix, until do returns an error. It misses keys that move: see Sweep.
-func (sc *Scanner) Scan(ctx context.Context, s *servers.Server, prefix string, do func(keys []string) error) error {
+// Limits of a listing.
+const (
+	stepTime    = 3 * time.Millisecond // for which one SCAN should hold Redis
+	maxStepKeys = 20_000
+
+	maxListedSlots = 256 // SCAN is cheaper for more slots
+	slotsPerStep   = 8
+	maxSlotKeys    = 1000 // CLUSTER GETKEYSINSLOT has no cursor, so a larger slot needs SCAN
+)
+
+// List calls do for each batch of a server's keys under a prefix, until do returns an error. It lists at least the keys in the given
+// slots, and may repeat some. It misses keys that move: see Sweep. walked means that it has used SCAN, which visits all keys of the server.
+func (sc *Scanner) List(ctx context.Context, s *servers.Server, prefix string, slots *topology.SlotSet, do func(keys []string) error) (walked bool, err error) {
+	if sc.store.Servers.Slotted() {
+		if listed, err := listSlots(ctx, s, prefix, slots, do); listed || err != nil {
+			return false, err
+		}
+	}
+	pace := scanPace{keys: batchKeys, shortest: math.MaxInt64}
 	for cursor := uint64(0); ; {
-		scan, err := scanBatch(ctx, s, prefix, cursor)
-		if err == nil {
+		began := time.Now()
+		scan, err := scanBatch(ctx, s, prefix, cursor, pace.keys)
+		if pace.adapt(time.Since(began)); err == nil {
 			err = do(scan.Elements)
 		}
 		if cursor = scan.Cursor; err != nil || cursor == 0 {
-			return err
+			return true, err
 		}
 	}
 }
 
-func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64) (scan rueidis.ScanEntry, err error) {
+// A scanPace chooses the COUNT of each SCAN. The shortest round trip stands for the network, and the rest of a round trip for Redis.
+type scanPace struct {
+	keys     int64
+	shortest time.Duration
+}
+
+// adapt at most doubles or halves the step.
+func (p *scanPace) adapt(took time.Duration) {
+	p.shortest = min(p.shortest, took)
+	fitting := p.keys * int64(stepTime) / int64(max(took-p.shortest, 1))
+	p.keys = min(max(fitting, p.keys/2, batchKeys), 2*p.keys, maxStepKeys)
+}
+
+// listSlots lists a few small slots without SCAN. It reports false if there are more, or if Redis refuses the command.
+func listSlots(ctx context.Context, s *servers.Server, prefix string, slots *topology.SlotSet, do func(keys []string) error) (listed bool, err error) {
+	var numbers []int64
+	for slot := range tracking.Slots {
+		if slots.Has(slot) {
+			numbers = append(numbers, int64(slot))
+		}
+	}
+	if len(numbers) > maxListedSlots {
+		return false, nil
+	}
+	for part := range slices.Chunk(numbers, slotsPerStep) {
+		var keys []string
+		var full bool
+		err := s.Send.RoundTrip(ctx, "PIPELINE CLUSTER GETKEYSINSLOT", len(part), func(ctx context.Context) error {
+			commands := lists.Map(part, func(slot int64) rueidis.Completed {
+				return s.Send.Redis.B().ClusterGetkeysinslot().Slot(slot).Count(maxSlotKeys).Build()
+			})
+			for _, result := range s.Send.Redis.DoMulti(ctx, commands...) {
+				all, err := result.AsStrSlice()
+				if err != nil {
+					return err
+				}
+				full = full || len(all) == maxSlotKeys
+				keys = append(keys, lists.Filter(all, func(key string) bool { return strings.HasPrefix(key, prefix) })...)
+			}
+			return nil
+		})
+		if full || reply.IsError(err) {
+			return false, nil
+		}
+		if err == nil {
+			err = do(keys)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64, count int64) (scan rueidis.ScanEntry, err error) {
 	pattern := globEscapes.Replace(prefix) + "*"
 	err = s.Send.RoundTrip(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
-		scan, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(batchKeys).Build()).AsScanEntry()
+		scan, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(count).Build()).AsScanEntry()
 		return err
 	})
 	return scan, err

@@ -166,7 +166,7 @@ func (sc *Scanner) scanHolders(ctx context.Context, w *Sweep, p *pass, survey *s
 // scan passes a server's keys in some slots to Delete. After an error, the cursor is that of the failed batch.
 func (w *Sweep) scan(ctx context.Context, s *servers.Server, at Cursor, slots *topology.SlotSet, unlink func(context.Context, []string) (int64, error)) (Cursor, error) {
 	for !at.Done {
-		batch, err := scanBatch(ctx, s, w.Prefix, at.Next)
+		batch, err := scanBatch(ctx, s, w.Prefix, at.Next, batchKeys)
 		if err != nil {
 			return at, err
 		}

@@ -39,6 +39,7 @@ type modeState struct {
 	closed  *atomic.Bool      // the pool's
 	changed background.Signal // wakes recoveryLoop
 	mode    atomic.Int32
+	gaps    atomic.Uint64 // see Server.Gaps
 
 	mu          sync.Mutex
 	up          bool      // the tracking connection is live, trusted or not
@@ -71,6 +72,7 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 		return false, false
 	}
 	if resumed = unchanged && !m.distrusted && m.shard.Resume(localcache.At(asOf)); !resumed {
+		m.gaps.Add(1)
 		m.shard.Restart(localcache.At(asOf))
 	}
 	m.suspendIfClosed()
@@ -140,6 +142,7 @@ func (m *modeState) promote(connection uint64) (changed bool) {
 	if !m.up || m.connections != connection || !m.degraded() {
 		return false
 	}
+	m.gaps.Add(1)
 	m.shard.Renew(localcache.At(m.watermark))
 	m.set(ByTracking)
 	m.reason = nil

@@ -24,21 +24,21 @@ type Pool struct {
 	Client rueidis.Client  // finds a key's server by itself; nil without Redis
 	Floors *replica.Floors // nil unless replicas are read
 
-	routing     atomic.Pointer[routing]
-	unowned     *Server    // stands in for an owner that is unknown or not open; nil without primaries
-	primaries   *primaries // nil for a single server that answered Open
-	watch       watch
-	seed        maphash.Seed // of this node's ranking of replicas
-	prefixes    prefixes
-	containment containment
-	closed      atomic.Bool
+	routing   atomic.Pointer[routing]
+	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
+	primaries *primaries // nil for a single server that answered Open
+	watch     watch
+	seed      maphash.Seed // of this node's ranking of replicas
+	prefixes  prefixes
+	contained replica.Floor // see Contained
+	closed    atomic.Bool
 }
 
 // New returns a pool. It does not connect.
 func New(config Config) *Pool {
 	config.customDial = config.Redis.DialCtxFn != nil || config.Redis.DialFn != nil
 	config.Redis = conn.ShareCredentials(conn.BoundDials(config.Redis), conn.Renewal{Logger: config.Logger})
-	p := &Pool{Config: config, seed: maphash.MakeSeed(), containment: containment{checking: make(chan struct{}, 1)}}
+	p := &Pool{Config: config, seed: maphash.MakeSeed()}
 	p.prefixes.requested.Store(&config.Prefixes)
 	p.prefixes.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {

@@ -346,7 +346,7 @@ func (p *primaries) route() {
 	next.servers = slices.SortedFunc(maps.Values(p.servers), func(a, b *Server) int { return topology.CompareAddress(a.Node, b.Node) })
 	for s := range p.pool.routing.Swap(next).losers(next) {
 		if s != p.pool.unowned {
-			s.Tracking.flush(FlushTopology)
+			s.Tracking.flushShards(FlushTopology)
 		}
 	}
 }

@@ -81,6 +81,15 @@ func (p *Pool) Uncovered() *Server {
 	return nil
 }
 
+// Routes reports whether some key has an open owner.
+func (p *Pool) Routes() bool {
+	r := p.routing.Load()
+	if r.slots == nil {
+		return r.only != p.unowned
+	}
+	return slices.ContainsFunc(r.slots[:], func(s *Server) bool { return s != p.unowned })
+}
+
 // Slotted implements send.Router.
 func (p *Pool) Slotted() bool { return p.routing.Load().slots != nil }
 

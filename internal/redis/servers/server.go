@@ -32,6 +32,7 @@ type Server struct {
 	mode       modeState
 	replicas   replicaSelector
 	canary     canary
+	placement  placementCheck
 	loops      background.Group
 	warnTooFar sync.Once
 }
@@ -43,6 +44,7 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 	s.mode.shard, s.mode.closed, s.mode.changed = s.Shard, &p.closed, background.NewSignal()
 	s.replicas.primary, s.replicas.changed, s.replicas.moved = s, background.NewSignal(), background.NewSignal()
 	s.canary.server, s.canary.restarted = s, background.NewSignal()
+	s.placement.running = make(chan struct{}, 1)
 	config := send.Config{
 		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,

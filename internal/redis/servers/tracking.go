@@ -224,8 +224,14 @@ func (t *Tracking) Overflow() {
 	t.flush(FlushOverflow)
 }
 
-// flush empties the shards of the server and of its replica.
+// flush handles a gap: any key of the server may have changed without a push.
 func (t *Tracking) flush(why FlushReason) {
+	t.server.mode.gaps.Add(1)
+	t.flushShards(why)
+}
+
+// flushShards empties the shards of the server and of its replica.
+func (t *Tracking) flushShards(why FlushReason) {
 	s := t.server
 	s.Shard.Flush()
 	if r := s.Replica(); r != nil {
@@ -269,7 +275,7 @@ func (t *Tracking) Confirm(asOf time.Time) {
 func (t *Tracking) onTopology(view tracking.Topology) {
 	slots := topology.OwnSlots(view)
 	if before := t.slots.Swap(slots); before != nil && !slots.Contains(before) {
-		t.flush(FlushTopology)
+		t.flushShards(FlushTopology)
 	}
 	t.server.pool.watch.report(view)
 }

@@ -20,7 +20,8 @@ const (
 // A Policy is how a server evicts, and how many nodes use it.
 type Policy struct {
 	Nodes   int
-	ByUse   bool // LRU or LFU
+	ByUse   bool   // LRU or LFU
+	name    string // maxmemory-policy; empty if it is unknown, or there is no maxmemory
 	expires time.Time
 }
 
@@ -43,8 +44,11 @@ func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) 
 		nodes = info.Int("connected_clients")
 		ttl = max(ttl, time.Duration(nodes)*fleetQueryGap)
 	}
-	byUse := info.Field("maxmemory") != "0" && (strings.HasSuffix(name, "-lru") || strings.HasSuffix(name, "-lfu"))
-	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), expires: now.Add(ttl)}, true
+	if info.Field("maxmemory") == "0" {
+		name = ""
+	}
+	byUse := strings.HasSuffix(name, "-lru") || strings.HasSuffix(name, "-lfu")
+	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), name: name, expires: now.Add(ttl)}, true
 }
 
 // refreshPolicies replaces expired policies. It returns the most nodes of any server that evicts by use, and when to call it again.

@@ -40,6 +40,8 @@ type Reporter struct {
 	keys  []string
 	bytes int
 
+	evictions atomic.Pointer[map[*servers.Server]string] // see Eviction
+
 	touched, commands, refused atomic.Uint64
 }
 
@@ -102,20 +104,39 @@ func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
 	var policies map[*servers.Server]*Policy
 	for wait := fleetInterval; background.Pause(ctx, wait) == nil; {
 		var nodes int
-		if policies, nodes, wait = refreshPolicies(ctx, pool.All(), policies); nodes == 0 {
+		policies, nodes, wait = refreshPolicies(ctx, pool.All(), policies)
+		if r.publish(policies); nodes == 0 {
 			r.suspend()
 			continue
 		}
 		keys := r.nextRound()
 		_ = servers.Split(keys, pool.Owners(keys), func(s *servers.Server, _ []int, part []string) error {
 			if policy := policies[s]; policy != nil && policy.ByUse && !r.touch(ctx, s.Send, part) {
-				*policy = Policy{expires: time.Now().Add(refusalTTL)}
+				*policy = Policy{name: policy.name, expires: time.Now().Add(refusalTTL)}
 			}
 			return nil
 		})
 		interval := min(time.Duration(nodes)*fleetInterval, maxInterval)
 		wait = interval*3/4 + rand.N(interval/2)
 	}
+}
+
+func (r *Reporter) publish(policies map[*servers.Server]*Policy) {
+	names := make(map[*servers.Server]string, len(policies))
+	for s, policy := range policies {
+		if policy != nil {
+			names[s] = policy.name
+		}
+	}
+	r.evictions.Store(&names)
+}
+
+// Eviction returns the maxmemory-policy that Run has last read from a server. It is empty if that is unknown, or there is no maxmemory.
+func (r *Reporter) Eviction(s *servers.Server) string {
+	if names := r.evictions.Load(); names != nil {
+		return (*names)[s]
+	}
+	return ""
 }
 
 // touch reports false if the server does not allow TOUCH. TOUCH causes no invalidation. A failure is not retried: keys that are still read are queued again.

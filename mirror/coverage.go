@@ -1,0 +1,241 @@
+package mirror
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A scope is the keys under a prefix, and the primaries that hold them.
+type scope struct {
+	pool   *servers.Pool
+	prefix string
+	slot   int // of the prefix's hash tag, or anySlot
+}
+
+const anySlot = -1
+
+func scopeOf(pool *servers.Pool, prefix string) scope {
+	if _, rest, _ := strings.Cut(prefix, "{"); strings.IndexByte(rest, '}') > 0 {
+		return scope{pool, prefix, tracking.Slot(prefix)}
+	}
+	return scope{pool, prefix, anySlot}
+}
+
+func (s scope) slots() *topology.SlotSet {
+	if s.slot == anySlot {
+		return topology.AllSlots()
+	}
+	return oneSlot(s.slot)
+}
+
+func oneSlot(slot int) *topology.SlotSet {
+	slots := new(topology.SlotSet)
+	slots.Add(slot, slot)
+	return slots
+}
+
+// primaries returns the servers that own or import a slot of the scope.
+func (s scope) primaries() []*servers.Server {
+	all := s.pool.All()
+	if s.slot == anySlot || !s.pool.Slotted() {
+		return all
+	}
+	holders := []*servers.Server{s.pool.Of(s.prefix, "")}
+	for _, owner := range all {
+		if p := owner.Placement(); p != nil && p.Owned.Has(s.slot) {
+			holders = append(holders, owner)
+			for target, slots := range p.Targets {
+				if slots.Has(s.slot) {
+					holders = append(holders, servers.WithID(all, target.ID))
+				}
+			}
+		}
+	}
+	if holders = lists.Filter(all, func(server *servers.Server) bool { return slices.Contains(holders, server) }); len(holders) > 0 {
+		return holders
+	}
+	return all // the owner is unknown
+}
+
+func (s scope) checkTracked() error { return s.pool.CheckTracked(s.prefix, s.primaries()) }
+
+// A coverage knows the slots whose keys may have changed without a push. A slot is covered from its scan until one of its holders
+// has a gap, or its holders change. A server outside a cluster holds all slots. Mirror.mu guards a coverage.
+type coverage struct {
+	scope
+	seen       map[*servers.Server]observation
+	missing    topology.SlotSet // the slots that are not covered
+	lost       topology.SlotSet // those that the running scan cannot restore
+	losses     uint64           // so far
+	incomplete bool             // some slot is missing
+
+	// The results of the last call of observe.
+	live   bool               // each primary has a tracking connection
+	pushed localcache.Instant // the oldest watermark
+	placed localcache.Instant // the oldest Placement; it limits the watermark too
+}
+
+type observation struct {
+	gaps      uint64
+	placement *servers.Placement // nil outside a cluster, and before the first check
+}
+
+// observe compares the primaries with what it saw before.
+func (c *coverage) observe() {
+	primaries := c.primaries()
+	c.live, c.pushed, c.placed = len(primaries) > 0, localcache.Never, localcache.Never
+	for _, s := range primaries {
+		c.pushed = min(c.pushed, s.Shard.AsOf()) // before the gaps, which then show that the watermark applies
+		c.live = c.live && s.Shard.Live() && !s.Degraded()
+		now := observation{s.Gaps(), s.Placement()}
+		if now.placement != nil {
+			c.placed = min(c.placed, now.placement.AsOf)
+		} else if s.Node.ID != "" {
+			c.placed = unknown
+		}
+		before, known := c.seen[s]
+		if known && before == now {
+			continue
+		}
+		if before.placement != nil {
+			c.lose(moved(before.placement, now.placement))
+		}
+		if lists.Put(&c.seen, s, now); !known || before.gaps != now.gaps || before.placement == nil {
+			c.loseServer(s)
+		}
+	}
+	if len(c.seen) > len(primaries) {
+		for s := range c.seen {
+			if !slices.Contains(primaries, s) {
+				c.loseServer(s)
+			}
+		}
+		maps.DeleteFunc(c.seen, func(s *servers.Server, _ observation) bool { return !slices.Contains(primaries, s) })
+	}
+}
+
+// moved returns the slots that a server has gained or lost, or whose migration has begun or ended.
+func moved(before, now *servers.Placement) *topology.SlotSet {
+	slots := new(topology.SlotSet)
+	for _, p := range [][2]*servers.Placement{{before, now}, {now, before}} {
+		slots.Merge(p[0].Owned.Without(&p[1].Owned))
+		for target, migrating := range p[0].Targets {
+			if also := p[1].Targets[target]; also != nil {
+				migrating = migrating.Without(also)
+			}
+			slots.Merge(migrating)
+		}
+	}
+	return slots
+}
+
+// loseServer uncovers the slots that a server owns or imports.
+func (c *coverage) loseServer(s *servers.Server) {
+	c.lose(c.owned(s))
+	for _, source := range c.seen {
+		if source.placement == nil {
+			continue
+		}
+		for target, slots := range source.placement.Targets {
+			if target.ID == s.Node.ID {
+				c.lose(slots)
+			}
+		}
+	}
+}
+
+func (c *coverage) owned(s *servers.Server) *topology.SlotSet {
+	if s.Node.ID == "" {
+		return topology.AllSlots()
+	} else if p := c.seen[s].placement; p != nil {
+		return &p.Owned
+	}
+	return new(topology.SlotSet)
+}
+
+// lose uncovers slots.
+func (c *coverage) lose(slots *topology.SlotSet) {
+	if slots = within(slots, c.slots()); !slots.Empty() {
+		c.missing.Merge(slots)
+		c.lost.Merge(slots)
+		c.losses, c.incomplete = c.losses+1, true
+	}
+}
+
+func within(slots, limit *topology.SlotSet) *topology.SlotSet {
+	return slots.Without(slots.Without(limit))
+}
+
+// covers reports whether the slot of a key is covered. The empty key stands for all keys.
+func (c *coverage) covers(key string) bool {
+	return !c.incomplete || key != "" && !c.missing.Has(tracking.Slot(c.prefix, key))
+}
+
+// A plan says which slots a scan restores, and where their keys are.
+type plan struct {
+	slots    *topology.SlotSet
+	byServer map[*servers.Server]*topology.SlotSet
+	complete bool // it has every missing slot
+}
+
+// Errors that pass when the topology has settled.
+var (
+	errUncovered = errors.New("some slots have no tracked primary")
+	errMigrating = errors.New("a slot is moving to a primary that is not tracked yet, because it owned no slots")
+)
+
+// begin plans a scan of the missing slots whose holders are all tracked. The caller has called observe.
+func (c *coverage) begin() (*plan, error) {
+	if !c.live || c.placed == unknown || !c.pool.Routes() {
+		return nil, errUncovered
+	}
+	primaries := slices.Collect(maps.Keys(c.seen))
+	var tracked, untracked topology.SlotSet
+	held := make(map[*servers.Server]*topology.SlotSet)
+	for _, s := range primaries {
+		held[s] = new(*c.owned(s))
+		tracked.Merge(held[s])
+	}
+	for _, source := range c.seen {
+		if source.placement == nil {
+			continue
+		}
+		for target, slots := range source.placement.Targets {
+			if s := servers.WithID(primaries, target.ID); s != nil {
+				held[s].Merge(slots)
+			} else {
+				untracked.Merge(slots)
+			}
+		}
+	}
+	p := &plan{slots: within(&c.missing, tracked.Without(&untracked))}
+	if p.slots.Empty() && c.missing.Overlaps(&untracked) {
+		return nil, errMigrating
+	} else if p.slots.Empty() {
+		return nil, errUncovered
+	}
+	for s, slots := range held {
+		if slots = within(slots, p.slots); !slots.Empty() {
+			lists.Put(&p.byServer, s, slots)
+		}
+	}
+	p.complete, c.lost = *p.slots == c.missing, topology.SlotSet{}
+	return p, nil
+}
+
+// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether there are any, and whether
+// they include all that were missing at the start.
+func (c *coverage) end(p *plan) (some, all bool) {
+	restored := p.slots.Without(&c.lost)
+	c.missing = *c.missing.Without(restored)
+	c.incomplete = !c.missing.Empty()
+	return !restored.Empty(), p.complete && *restored == *p.slots
+}

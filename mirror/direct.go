@@ -1,0 +1,82 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+)
+
+// A flight fetches one key for the reads that the copy cannot answer. A key has at most one running flight, and one that waits for it.
+// Reads join only the waiting one, so its reply includes every write from before them.
+type flight[V any] struct {
+	next *flight[V] // guarded by Mirror.mu
+	done chan struct{}
+
+	// The results.
+	entry   *entry[V]
+	tracked bool  // the reply comes from the tracked owner of the key
+	err     error // why there is no entry
+}
+
+// ask returns a flight of a key that has not begun yet. The caller holds mu, and has seen that the mirror is not closed.
+func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
+	if running := m.flights[key]; running != nil {
+		if running.next == nil {
+			running.next = &flight[V]{done: make(chan struct{})}
+		}
+		return running.next
+	}
+	first := &flight[V]{done: make(chan struct{})}
+	lists.Put(&m.flights, key, first)
+	m.flying.Go(func() {
+		ctx, cancel := context.WithCancel(conn.FromPrimary(context.WithoutCancel(ctx)))
+		defer cancel()
+		defer context.AfterFunc(m.life, cancel)()
+		for f := first; f != nil; {
+			m.fetch(ctx, key, f)
+			f = m.land(key, f)
+		}
+	})
+	return first
+}
+
+var errNotConnected = errors.New("no server of Redis has been reached yet")
+
+// fetch sets the results of a flight. Concurrent fetches share round trips, as the misses of a cache do.
+func (m *Mirror[V]) fetch(ctx context.Context, key string, f *flight[V]) {
+	keys := []string{m.keys.Full(key)}
+	replies := []l2.Reply{m.node.Remote.Fetch(ctx, keys[0])}
+	if replies[0].Unsure {
+		replies = m.node.Remote.Inspect(ctx, keys, new(send.ItemSize), new(send.Timeouts))
+	}
+	switch reply := &replies[0]; reply.State {
+	case l2.Leased:
+		f.err = ErrLeased
+	case l2.Unavailable:
+		f.err = reply.Err
+	case l2.NoRedis:
+		f.err = errNotConnected
+	default:
+		f.entry, f.tracked = m.decodeAll(ctx, keys, replies)[0], reply.Shard != nil
+	}
+}
+
+// land ends a flight, and returns the next one or nil.
+func (m *Mirror[V]) land(key string, f *flight[V]) *flight[V] {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer close(f.done)
+	if m.unanswered = f.err != nil && !errors.Is(f.err, ErrLeased); f.entry != nil {
+		m.answered(key, f.entry.content())
+	}
+	if f.next != nil {
+		m.flights[key] = f.next
+	} else if delete(m.flights, key); len(m.flights) == 0 {
+		m.flights = nil // a map does not shrink
+	}
+	return f.next
+}

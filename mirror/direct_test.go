@@ -1,0 +1,204 @@
+package mirror_test
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/mirror"
+)
+
+const timeout = nearcache.DefaultRemoteTimeout
+
+// stallScan leaves the mirror with a gap that no scan closes, until the test enables SCAN again.
+func (f *fixture) stallScan() {
+	f.redis.Server.Disable("SCAN")
+	f.redis.Cut(memoryredis.Links)
+	f.do("SET", "other:k", "v") // so that the next connection cannot resume
+}
+
+func (f *fixture) refuseLinks() {
+	f.redis.Refuse(memoryredis.Links)
+	f.redis.Cut(memoryredis.Links)
+}
+
+// within checks that do takes at most some virtual time.
+func within(t *testing.T, limit time.Duration, do func()) {
+	t.Helper()
+	began := time.Now()
+	if do(); time.Since(began) > limit {
+		t.Fatalf("it took %v", time.Since(began))
+	}
+}
+
+func TestGetAsksRedisWhileTheCopyCannotAnswer(t *testing.T) {
+	for name, fault := range map[string]func(*fixture){
+		"scan":      (*fixture).stallScan,
+		"link down": (*fixture).refuseLinks,
+		"link hung": func(f *fixture) { f.redis.Freeze(memoryredis.Links) },
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			f := start(t, items{"k": "old", "deleted": "v"})
+			fault(f)
+			f.set("k", "new")
+			f.set("added", "new")
+			f.set("marker", l2.ReservedPrefix+"future")
+			f.set("leased", l2.NewLease(""), "PX", "60000")
+			f.do("DEL", Prefix+"deleted")
+			f.want("k", "new", nearcache.Fresh())
+			time.Sleep(2 * bound)
+			within(t, time.Millisecond, func() {
+				f.want("added", "new")
+				_ = f.wantError("deleted", nearcache.ErrNotFound)
+				if err := f.wantError("marker", nil); errors.Is(err, nearcache.ErrUnavailable) {
+					t.Errorf("an undecodable value reads as %v", err)
+				}
+				_ = f.wantError("k", nearcache.ErrUnavailable, nearcache.BypassRedis)
+			})
+			_ = f.wantError("leased", mirror.ErrLeased)
+			time.AfterFunc(timeout/2, func() { f.set("leased", "stored") })
+			f.want("leased", "stored")
+			if n, err := f.Len(t.Context()); !errors.Is(err, nearcache.ErrUnavailable) {
+				t.Errorf("Len: %d, %v", n, err)
+			}
+			f.redis.Freeze(memoryredis.None)
+		})
+	}
+}
+
+func TestGetDoesNotWaitForTheBatchesOfAScan(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		decoding := NewCheckpoint(t)
+		defer decoding.Release()
+		f := start(t, items{"k": "old"}, func(c *config) { c.Codec = HookedCodec(decoding, nil) })
+		decoding.Arm()
+		f.do("FLUSHALL")
+		f.set("k", "new")
+		<-decoding.Reached
+		Check(t, StringCache(t, f.client, nil).Set(t.Context(), "own", `v`))
+		within(t, time.Millisecond, func() {
+			f.want("own", "v")
+			f.want("k", "new", nearcache.Fresh())
+		})
+	})
+}
+
+func TestConcurrentReadsShareRoundTrips(t *testing.T) {
+	const readers = 600
+	for name, c := range map[string]struct{ keys, reads, ttls int }{"one key": {1, 2, 2}, "many keys": {readers, readers / 20, readers}} {
+		RunVirtual(t, name, func(t *testing.T) {
+			f := start(t, nil)
+			f.refuseLinks()
+			f.redis.SetLatency(time.Millisecond)
+			time.Sleep(2 * bound)
+			keys := Numbered("k", c.keys)
+			var all sync.WaitGroup
+			for i := range readers {
+				all.Go(func() {
+					if _, err := f.Get(t.Context(), keys[i%len(keys)]); !errors.Is(err, nearcache.ErrNotFound) {
+						t.Error(err)
+					}
+				})
+			}
+			all.Wait()
+			if reads, ttls := Calls(t, f.redis, "get")+Calls(t, f.redis, "mget"), Calls(t, f.redis, "pttl"); reads > c.reads || ttls > c.ttls {
+				t.Errorf("%d GET and MGET, and %d PTTL", reads, ttls)
+			}
+		})
+	}
+}
+
+func TestAReadDoesNotJoinAFetchThatHasBegun(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"k": "old"})
+		f.refuseLinks()
+		time.Sleep(2 * bound)
+		f.want("k", "old")
+		f.redis.DelayReplies(50 * time.Millisecond)
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { _, _ = f.Get(t.Context(), "k") })
+		settle()
+		f.set("k", "new")
+		f.want("k", "new", nearcache.Fresh())
+	})
+}
+
+func TestTheCopyDoesNotGoBackBehindAnAnswerOfRedis(t *testing.T) {
+	RunVirtual(t, "the copy is older", func(t *testing.T) {
+		f := start(t, items{"k": "old"})
+		f.refuseLinks()
+		f.set("k", "new")
+		f.set("added", "new")
+		for _, key := range []string{"k", "added"} {
+			f.want(key, "new", nearcache.Fresh())
+			f.want(key, "new")
+		}
+		settle()
+		atOnce(t, func() { f.want("k", "new") })
+	})
+	RunVirtual(t, "a running batch is older", func(t *testing.T) {
+		decoding := NewCheckpoint(t)
+		defer decoding.Release()
+		f := start(t, items{"k": "same"}, func(c *config) { c.Codec = HookedCodec(decoding, nil) })
+		decoding.Arm()
+		f.set("k", "between")
+		<-decoding.Reached
+		f.refuseLinks()
+		f.set("k", "same")
+		f.want("k", "same", nearcache.Fresh())
+		decoding.Release()
+		settle()
+		atOnce(t, func() { f.want("k", "same") })
+	})
+}
+
+func TestAFenceDoesNotMakeStaleReadsWaitForAScan(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"k": "old"}, staleFor(time.Hour))
+		f.stallScan()
+		time.Sleep(2 * bound)
+		f.set("added", "new")
+		atOnce(t, func() { f.want("k", "old") })
+		Fence(t, f.client)
+		within(t, time.Millisecond, func() {
+			f.want("k", "old")
+			f.want("added", "new")
+		})
+
+		f.redis.Freeze(memoryredis.Data)
+		defer f.redis.Freeze(memoryredis.None)
+		wantStale := func() {
+			if item, err := f.GetItem(t.Context(), "other"); !errors.Is(err, nearcache.ErrNotFound) || !item.Stale {
+				t.Errorf("%+v, %v", item, err)
+			}
+		}
+		within(t, timeout/4, wantStale)
+		time.Sleep(timeout)
+		atOnce(t, wantStale)
+	})
+}
+
+func TestInvalidatingAnotherPrefixConcernsNoMirror(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"in:k": "v", "out:k": "v"}, func(c *config) { c.Prefix = Prefix + "in:" })
+		Check(t, f.client.InvalidatePrefix(t.Context(), Prefix+"out:"))
+		time.Sleep(2 * bound)
+		if atOnce(t, func() { f.wantAll(items{"k": "v"}) }); f.Stats().Scans != 1 {
+			t.Errorf("%+v", f.Stats())
+		}
+		f.redis.Kill()
+		if err := f.client.InvalidatePrefix(t.Context(), Prefix+"in:k"); !errors.Is(err, nearcache.ErrPending) {
+			t.Fatal(err)
+		}
+		_ = f.wantError("k", nearcache.ErrUnavailable)
+		f.redis.Refuse(memoryredis.None)
+		time.Sleep(10 * time.Second)
+		f.wantAll(items{})
+	})
+}

@@ -1,0 +1,254 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A query is a read that takes the lock.
+type query[V any] struct {
+	began, notBefore localcache.Instant
+	flags            readthrough.Flags
+	key              string         // empty for all keys
+	call             *inflight.Call // the loader or Compute that reads, or nil
+	inputs           *deps.Set      // of that Compute
+	fenced           bool           // the read's own fence has succeeded
+	unfenced         error          // or failed
+	late             bool           // a read of one key has used up its patience
+	last             bool           // the read cannot wait any longer
+
+	flight   *flight[V] // the one that the read waits for
+	answered *flight[V] // the one that has its answer
+	unasked  error      // why the last one had none
+
+	// Mirror.marked and the watermark when the unmarked keys first satisfied the read. It need not wait for later marks, which might never end.
+	marked uint64
+	asOf   localcache.Instant // 0 until then
+
+	// The results of an attempt.
+	waits bool          // another attempt may succeed
+	fence bool          // after a fence
+	asks  bool          // after a flight
+	age   time.Duration // of a stale answer
+}
+
+// A read of one key waits this fraction of RemoteTimeout for a fence or a batch. Then it asks Redis itself.
+const patienceShare = 4
+
+func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key string) query[V] {
+	q := query[V]{began: from.Began, notBefore: from.NotBefore, flags: from.Flags(), key: key, call: inflight.CallOf(ctx), inputs: inflight.InputsOf(ctx), last: !from.AsksRedis()}
+	if q.notBefore == localcache.Never {
+		q.notBefore = q.began.Add(-readpolicy.Fresh)
+	}
+	if q.inputs == nil {
+		return q
+	}
+	m.recorded.Store(true)
+	if key == "" {
+		q.inputs.AddPrefix(m.node.Servers, m.keys.Prefix)
+	} else {
+		q.inputs.AddAnywhere(m.node.Servers, m.keys.Full(key))
+	}
+	q.began = localcache.Now() // every later push reaches the inputs
+	return q
+}
+
+// await calls answer under the lock, once the mirror as a whole satisfies the read, until it succeeds or waiting cannot help.
+// A read of one key may get the answer of a flight instead.
+func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error) (err error) {
+	progress, err := m.attempt(ctx, q, answer)
+	if q.waits {
+		traced, span := m.node.Telemetry.StartGet(ctx, m.keys.Cache)
+		waiting, cancel := context.WithTimeout(traced, m.node.Servers.RemoteTimeout)
+		defer cancel()
+		patient := waiting
+		if q.key != "" {
+			patient, cancel = context.WithTimeout(waiting, m.node.Servers.RemoteTimeout/patienceShare)
+			defer cancel()
+		}
+		for retry := (background.Backoff{Max: retryPause}); q.waits; {
+			if q.late {
+				patient = waiting
+			}
+			m.wait(patient, q, progress, &retry)
+			q.late, q.last = q.late || patient.Err() != nil, waiting.Err() != nil
+			progress, err = m.attempt(ctx, q, answer)
+		}
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		}
+		span.End(err)
+	}
+	if err != nil || q.age > 0 {
+		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "could not be read within its bound")
+	}
+	if err == nil && q.age > 0 {
+		q.call.Taint(inflight.Staleness{Age: q.age, Reason: errs.ErrDisconnected})
+	}
+	return err
+}
+
+// wait does what the last attempt has asked for. It returns when another attempt may succeed, or ctx ends.
+func (m *Mirror[V]) wait(ctx context.Context, q *query[V], progress <-chan struct{}, retry *background.Backoff) {
+	switch {
+	case q.asks:
+		m.awaitFlight(ctx, q, retry)
+	case q.fence:
+		q.unfenced = m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
+		if q.fenced = q.unfenced == nil; !q.fenced && q.key == "" { // the mirror is about to lose its connection or to scan
+			_ = background.Wait(ctx, progress)
+		}
+	default:
+		_ = background.Wait(ctx, progress)
+	}
+}
+
+// awaitFlight asks Redis for the key of a read. It pauses first if the last flight has failed or found a lease.
+func (m *Mirror[V]) awaitFlight(ctx context.Context, q *query[V], retry *background.Backoff) {
+	if q.flight == nil && ctx.Err() == nil && (q.unasked == nil || retry.Wait(ctx)) {
+		m.locked(func() {
+			if m.broken == nil {
+				q.flight = m.ask(ctx, q.key)
+			}
+		})
+	}
+	if f := q.flight; f != nil && background.Wait(ctx, f.done) == nil {
+		if q.flight, q.unasked = nil, f.err; f.err == nil {
+			q.answered = f
+		}
+	}
+}
+
+// attempt is one try of await. If the read has to wait, it returns what is closed when the mirror has made progress.
+func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() error) (progress <-chan struct{}, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q.waits, q.fence, q.asks, q.age = false, false, false, 0
+	m.expire(localcache.Now())
+	if err = m.broken; err == nil && q.answered == nil {
+		if err = m.judgeAll(q); err == nil {
+			err = answer()
+		}
+	}
+	switch {
+	case q.waits:
+		if m.progress == nil {
+			m.progress = make(chan struct{})
+		}
+	case err != nil:
+		if m.stats.FailedReads++; ctx.Err() == nil && q.flags&readthrough.BypassRedis == 0 && m.broken == nil {
+			m.failure, m.failedAt = err, localcache.Now()
+		}
+	case q.age > 0:
+		m.stats.StaleReads++
+	case q.key == "" && len(m.schedule) > 0:
+		q.inputs.ExpireAt(m.schedule[0].due)
+	}
+	return m.progress, err
+}
+
+var (
+	errBehind  = errors.New("no heartbeat has confirmed the mirror within the staleness bound")
+	errUnread  = errors.New("the key has changed, and has not been read again yet")
+	errRescans = errors.New("the mirror is being scanned")
+)
+
+// judgeAll returns why the mirror's unmarked keys do not satisfy a read, or nil. The caller holds mu.
+func (m *Mirror[V]) judgeAll(q *query[V]) error {
+	m.advance()
+	c, unmarked := &m.coverage, m.stateOf(q.key)
+	var cause error
+	switch {
+	case c.live && c.covers(q.key):
+		behind := c.pushed < q.notBefore && (!q.fenced || c.pushed < q.began) // see readpolicy.Fresh
+		if !behind && c.placed >= q.notBefore && c.placed > min(m.fenced, q.began) {
+			if q.asOf == 0 {
+				q.marked, q.asOf = m.marked, unmarked.asOf
+			}
+			return nil
+		}
+		if m.servesStale(q, unmarked, q.failed()) {
+			return nil
+		}
+		cause = cmp.Or(q.unasked, q.unfenced, m.stats.Err, errBehind)
+		q.fence, q.asks = true, q.key != "" && (q.unfenced != nil || q.late)
+	case m.usable(q, unmarked):
+		return nil
+	default:
+		untracked := m.scope.checkTracked()
+		if m.servesStale(q, unmarked, untracked != nil || q.failed() || q.call == nil && (q.late || m.unanswered)) {
+			return nil
+		}
+		if cause = cmp.Or(untracked, m.stats.Err, errRescans); !errors.Is(untracked, tracking.ErrNoTracking) {
+			cause = cmp.Or(q.unasked, cause)
+		}
+		q.asks = q.key != ""
+		q.last = q.last || untracked != nil && (!q.asks || q.failed() || errors.Is(untracked, tracking.ErrNoTracking))
+	}
+	q.waits = !q.last
+	return m.unavailable(cause)
+}
+
+// failed reports whether Redis has not answered the read's last flight.
+func (q *query[V]) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
+
+// judgeKey returns why the entry of a key with this mark does not satisfy a read, or nil. The caller holds mu.
+func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
+	if k == nil || k.asOf > q.began || q.asOf != 0 && k.serial > q.marked && k.asOf >= q.asOf {
+		return nil
+	}
+	outdated := k.asOf <= k.written || k.answer != nil && *k.answer != m.table.find(key).content() // this node knows a later state
+	if !outdated && (m.usable(q, k.state) || !k.leased && m.servesStale(q, k.state, k.err != nil || q.failed())) {
+		return nil
+	}
+	longLease := k.leased && k.step == parked && k.asOf < localcache.Now().Add(-m.node.Servers.MaxStaleness)
+	q.waits, q.fence = !q.last && !longLease, false
+	if q.key != "" && q.waits && (m.coverage.incomplete || q.late) && (!k.leased || k.step != parked || !m.coverage.live) {
+		q.asks = !errors.Is(m.scope.checkTracked(), tracking.ErrNoTracking)
+	}
+	if k.err == nil && q.unasked != nil {
+		return m.unavailable(fmt.Errorf("key %.100q: %w", key, q.unasked))
+	}
+	return m.unavailable(k.failure(key))
+}
+
+// usable reports whether a state that may have changed since is within the read's bound. A Compute cannot use such a state,
+// because the invalidation has passed.
+func (m *Mirror[V]) usable(q *query[V], s state) bool {
+	return s.asOf >= q.notBefore && s.passed == m.barriers && q.inputs == nil
+}
+
+// servesStale reports whether Config.StaleLimit allows a state, and notes its age. A read after a fence, and that of a loader, tries for
+// a current state first, unless Redis is failing already.
+func (m *Mirror[V]) servesStale(q *query[V], s state, failing bool) bool {
+	now, triesFirst := localcache.Now(), !failing && (q.call != nil || s.passed < m.barriers)
+	if m.staleLimit == 0 || q.flags&(readthrough.Bounded|readthrough.BypassL1) != 0 || triesFirst && !q.last ||
+		s.passed < m.flushed || s.asOf < now.Add(-m.staleLimit) || errors.Is(q.unasked, ErrLeased) {
+		return false
+	}
+	q.age = max(q.age, now.Sub(s.asOf), 1)
+	return true
+}
+
+// unavailable is the error of a read that the mirror cannot answer.
+func (m *Mirror[V]) unavailable(cause error) error {
+	switch {
+	case errors.Is(cause, ErrTooLarge) || errors.Is(cause, errs.ErrClosed):
+		return cause
+	case errors.Is(cause, ErrLeased) || errors.Is(cause, tracking.ErrNoTracking): // Redis itself is available
+		return fmt.Errorf("%.0wnearcache: mirror %q: %w", errs.ErrUnavailable, m.keys.Cache, cause)
+	}
+	return m.node.Unavailable(m.keys.Cache, cause)
+}

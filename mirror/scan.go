@@ -1,0 +1,187 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+var (
+	errOvertaken = errors.New("a flush, a reconnect or a change of topology interrupted the scan")
+	errPartial   = errors.New("the scan has left out some slots, which are moving")
+	errBacklog   = errors.New("too many changed keys wait to be read")
+)
+
+// scan restores the slots that are not covered. Tracking began earlier, so a listing has each key that does not change or move
+// meanwhile, and a push names each other one.
+func (m *Mirror[V]) scan(ctx context.Context) error {
+	if err := m.node.Servers.CheckPlacement(ctx, m.scope.primaries(), localcache.Now()); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	m.advance()
+	before, losses := m.covered, m.coverage.losses
+	p, err := m.coverage.begin()
+	if err = cmp.Or(m.scope.checkTracked(), err); err != nil { // after advance: whatever ends the tracking later is a gap
+		m.mu.Unlock()
+		return err
+	}
+	m.dropped = errors.Is(m.broken, errs.ErrClosed)
+	known := m.table.all()
+	m.mu.Unlock()
+	defer m.wake.Give() // the scan may have taken the signal of a later gap
+
+	return m.telemetry.Scan(ctx, func(ctx context.Context) error {
+		if err := m.reread(ctx, p, known); err != nil {
+			return err
+		}
+		m.reviewed = losses
+		walked, listErr, err := m.discover(ctx, p)
+		if err == nil && m.node.Servers.Slotted() { // a key that has moved to a server behind the scan is missing until its push arrives
+			err = m.fence(ctx)
+		}
+		if err == nil {
+			err = m.checkLimit(ctx)
+		}
+		if err == nil {
+			err = m.commit(p, before, walked)
+		}
+		if errors.Is(err, ErrTooLarge) {
+			return err
+		}
+		return cmp.Or(listErr, err)
+	})
+}
+
+// reread reads the keys that the copy has in the slots of a plan. It comes first, so that deleted keys make room.
+func (m *Mirror[V]) reread(ctx context.Context, p *plan, known []*entry[V]) error {
+	if !p.slots.Full() {
+		known = lists.Filter(known, func(e *entry[V]) bool { return p.slots.Has(tracking.Slot(m.keys.Prefix, e.key)) })
+	}
+	for batch := range slices.Chunk(known, send.MaxBatchKeys) {
+		for _, e := range batch {
+			m.changed(m.keys.Full(e.key), false)
+		}
+		if err := m.step(ctx, p, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// discover lists the primaries of a plan side by side, and reads the keys that the copy lacks. walked means that it has used SCAN.
+// listErr concerns only some primaries, whose slots stay missing.
+func (m *Mirror[V]) discover(ctx context.Context, p *plan) (walked bool, listErr, err error) {
+	listing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	found := make(chan []string)
+	go func() {
+		defer close(found)
+		listErr = servers.InParallel(slices.Collect(maps.Keys(p.byServer)), func(s *servers.Server) error {
+			scanned, err := m.list(listing, p, s, found)
+			m.locked(func() {
+				if walked = walked || scanned; err != nil {
+					m.coverage.lose(p.byServer[s])
+				}
+			})
+			if errors.Is(err, errOvertaken) || listing.Err() != nil {
+				return nil
+			}
+			return err
+		})
+	}()
+	heartbeat := time.NewTicker(m.node.Servers.Heartbeat)
+	defer heartbeat.Stop()
+	for err == nil {
+		select {
+		case keys, more := <-found:
+			if !more {
+				return walked, listErr, nil
+			}
+			err = m.step(ctx, p, keys)
+		case <-m.wake:
+			err = m.step(ctx, p, nil)
+		case <-heartbeat.C:
+			err = m.step(ctx, p, nil)
+		}
+	}
+	cancel()
+	for range found { // until the listings have ended
+	}
+	return walked, nil, err
+}
+
+// list sends the keys of one primary that the copy lacks.
+func (m *Mirror[V]) list(ctx context.Context, p *plan, s *servers.Server, found chan<- []string) (walked bool, err error) {
+	return m.node.Remote.Scanner.List(ctx, s, m.keys.Prefix, p.byServer[s], func(keys []string) (err error) {
+		m.locked(func() {
+			if m.advance(); m.coverage.lost.Contains(p.byServer[s]) {
+				err = errOvertaken
+			}
+		})
+		keys = slices.DeleteFunc(keys, func(full string) bool {
+			key := full[len(m.keys.Prefix):]
+			return err != nil || key == "" || reserved(full) || m.table.find(key) != nil
+		})
+		for batch := range slices.Chunk(keys, send.MaxBatchKeys) {
+			found <- batch
+		}
+		return err
+	})
+}
+
+// step reads the changed keys and some further ones, and keeps the watermark of the covered slots moving. An error ends the scan.
+func (m *Mirror[V]) step(ctx context.Context, p *plan, keys []string) error {
+	failure := cmp.Or(m.drain(ctx), m.read(ctx, keys))
+	_, _ = m.checkPlacement(ctx), m.checkLimit(ctx) // the end of the scan repeats both
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance()
+	switch {
+	case m.dropped:
+		return m.broken
+	case m.coverage.lost.Contains(p.slots):
+		return errOvertaken
+	case m.backlogged():
+		return cmp.Or(failure, errBacklog)
+	case !m.loaded && send.NeedsOperator(failure):
+		return failure
+	}
+	return nil // a key that failed stays marked
+}
+
+// commit covers the slots of a finished scan. before is the state of the covered slots at its start.
+func (m *Mirror[V]) commit(p *plan, before state, walked bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.advance(); m.dropped {
+		return m.broken
+	} else if !m.coverage.live { // the data connections may have moved to another server
+		return errOvertaken
+	}
+	some, all := m.coverage.end(p)
+	if !some {
+		return errOvertaken
+	}
+	if m.advance(); walked || *p.slots == *m.scope.slots() {
+		m.stats.Scans++
+	}
+	if !all {
+		return errPartial
+	}
+	if m.coverage.incomplete { // the slots that are missing now were covered at the start
+		m.whole = before
+	}
+	m.broken, m.loaded, m.unanswered = nil, true, false
+	return nil
+}

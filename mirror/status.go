@@ -1,0 +1,123 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// Stats describe a mirror. Counters start at New.
+type Stats struct {
+	Keys        int           // present keys
+	Unreadable  int           // those that read as an error
+	Bytes       int64         // towards Config.MaxBytes
+	Age         time.Duration // of the state, apart from leased keys; normally below half of Options.MaxStaleness
+	Scans       uint64        // complete scans of one or more primaries
+	StaleReads  uint64        // answered under Config.StaleLimit
+	FailedReads uint64        // failed by an outage, a lease or the byte limit
+	Err         error         // why the mirror is out of sync or reads fail, or nil
+}
+
+// Stats returns the current statistics. It does not use the network.
+func (m *Mirror[V]) Stats() Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now, stats := localcache.Now(), m.stats
+	m.advance()
+	notBefore, oldest := now.Add(-m.node.Servers.MaxStaleness), m.whole.asOf
+	var ofKey, ofLease error
+	for key, k := range m.marks {
+		if !k.leased {
+			oldest = min(oldest, k.asOf)
+		}
+		switch {
+		case k.leased && ofLease == nil && k.asOf < notBefore:
+			ofLease = k.failure(key)
+		case !k.leased && ofKey == nil && (k.err != nil || k.asOf < notBefore && !m.coverage.incomplete):
+			ofKey = k.failure(key)
+		}
+	}
+	var ofAll, ofRead error
+	if m.whole.asOf < notBefore {
+		ofAll = m.whyBehind()
+	}
+	if oldest <= m.failedAt { // the copy has not caught up with the failed read
+		ofRead = m.failure
+	}
+	if oldest == unknown {
+		oldest = m.emptied
+	}
+	stats.Age, stats.Err = now.Sub(oldest), cmp.Or(m.broken, stats.Err, ofKey, ofAll, ofRead, ofLease)
+	return stats
+}
+
+// whyBehind returns why the copy as a whole is too old. The caller holds mu.
+func (m *Mirror[V]) whyBehind() error {
+	if m.coverage.live && !m.coverage.incomplete {
+		return cmp.Or(m.stats.Err, errBehind)
+	}
+	return cmp.Or(m.scope.checkTracked(), m.stats.Err, errRescans)
+}
+
+func (m *Mirror[V]) snapshot() telemetry.MirrorSnapshot {
+	s := m.Stats()
+	if errors.Is(s.Err, ErrTooLarge) { // an alert on the usage must not clear
+		s.Bytes = m.maxBytes
+	}
+	return telemetry.MirrorSnapshot{
+		Keys: int64(s.Keys), Unreadable: int64(s.Unreadable), MemoryUsage: s.Bytes, MemoryLimit: m.maxBytes, Staleness: s.Age,
+		Scans: int64(s.Scans), StaleReads: int64(s.StaleReads), FailedReads: int64(s.FailedReads),
+	}
+}
+
+// health is the mirror's part of Client.Health.
+func (m *Mirror[V]) health() (h node.MirrorHealth) {
+	stats, evicts := m.Stats(), m.evictingPolicy()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	bound := m.node.Servers.MaxStaleness
+	h.Unloaded = m.published && !m.loaded
+	h.Answers = m.broken == nil && m.whole.passed >= m.flushed && m.whole.asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
+	switch {
+	case !m.published:
+	case !m.loaded:
+		h.Failure = fmt.Sprintf("the mirror %q has not loaded yet: %v", m.keys.Cache, cmp.Or(stats.Err, errRescans))
+	case m.broken != nil || stats.Err != nil && stats.Age > bound:
+		h.Failure = fmt.Sprintf("the mirror %q is out of sync: %v", m.keys.Cache, stats.Err)
+	}
+	if evicts != "" {
+		h.Warning = fmt.Sprintf("Redis can evict keys of the mirror %q under the maxmemory-policy %s, and they then read as absent: %s", m.keys.Cache, evicts, evictionRemedy)
+	}
+	return h
+}
+
+const evictionRemedy = "use noeviction, or a volatile policy and keys without a TTL"
+
+// evictingPolicy returns a maxmemory-policy under which a primary can evict a key of the mirror, or "".
+func (m *Mirror[V]) evictingPolicy() string {
+	var volatile bool
+	m.locked(func() { volatile = m.volatile > 0 })
+	for _, s := range m.scope.primaries() {
+		if policy := m.node.Touch.Eviction(s); strings.HasPrefix(policy, "allkeys-") || volatile && strings.HasPrefix(policy, "volatile-") {
+			return policy
+		}
+	}
+	return ""
+}
+
+// warnOfEviction logs each evicting policy once. Only run calls it.
+func (m *Mirror[V]) warnOfEviction(ctx context.Context) {
+	if policy := m.evictingPolicy(); policy != "" && policy != m.loggedPolicy {
+		m.loggedPolicy = policy
+		m.node.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,
+			slog.String("mirror", m.keys.Cache), slog.String("policy", policy))
+	}
+}
