@@ -169,7 +169,7 @@ func checkOwnWrites(h *history, r *read) string {
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.node == r.node && w.binding.before(r.began) }))
 }
 
-// checkMonotonic covers reads without options on one node. While Redis is away a loader may show a commit whose invalidation is still to come, so with
+// checkMonotonic covers reads without options on one node. Those of a mirror also follow its strict reads. While Redis is away a loader may show a commit whose invalidation is still to come, so with
 // a source the check needs a period in which only pushes were late.
 func checkMonotonic(h *history, r *read) string {
 	counts := func(r *read) bool { return r.ordinary() && r.err == nil && !h.mayBeStale(r) }
@@ -179,7 +179,7 @@ func checkMonotonic(h *history, r *read) string {
 	}
 	return h.goesBack(r, h.items[r.item].reads, func(earlier *read) bool {
 		outdates := !h.redis && earlier.bound == fresh && earlier.stores() && earlier.err == nil // its answer evicts the entry in L1
-		return counts(earlier) || outdates
+		return counts(earlier) || outdates || earlier.reader() == mirrorReader && earlier.strict() && earlier.err == nil
 	})
 }
 

@@ -86,6 +86,26 @@ func checkMirrorError(h *history, r *read) string {
 	return ""
 }
 
+// isGet reports whether a read of a mirror is Get or GetItem.
+func (r *read) isGet() bool { return r.do == get || r.do == getItem }
+
+// askedRedis reports whether Redis may have answered a mirror's Get: it has received a read of the key during the call.
+func (h *history) askedRedis(r *read) bool {
+	key := keysOf([]item{r.item})[0]
+	return r.reader() == mirrorReader && r.isGet() && slices.ContainsFunc(h.mirrorFetches, func(f mirrorFetch) bool {
+		return f.node == r.node && f.key == key && r.began.before(f.at) && f.at.before(r.ended)
+	})
+}
+
+// checkMirrorAsks expects that neither a scan nor a fault of the tracking connection fails Get while the data connections work.
+func checkMirrorAsks(h *history, r *read) string {
+	if !r.isGet() || !errors.Is(r.err, nearcache.ErrUnavailable) || errors.Is(r.err, mirror.ErrLeased) || errors.Is(r.err, nearcache.ErrNoTracking) ||
+		r.gaveUp() || r.cannotWait() || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut)...) {
+		return ""
+	}
+	return "Redis would have answered"
+}
+
 // mayWait reports whether a read of a mirror may need the network: for a bound of its own, after a fence, or after a write of its node.
 func (h *history) mayWait(r *read) bool {
 	from, to := r.began.at, r.ended.at

@@ -113,7 +113,7 @@ func checkUnconfirmed(h *history, r *read) string {
 	if r.err != nil || !ok {
 		return ""
 	}
-	if e := h.outage(r, since, cut, cutLink, freeze, freezeLink); e != nil && !h.askedSince(r, since) {
+	if e := h.outage(r, since, cut, cutLink, freeze, freezeLink); e != nil && !h.askedSince(r, since) && !h.askedRedis(r) {
 		return fmt.Sprintf("the tracking connection has been silent since %v", e.began.at)
 	}
 	return ""

@@ -158,7 +158,11 @@ var mutants = map[string]mutant{
 
 	"Len counts the keys":            {scenario{options: []string{"mirror", "TTL 1m"}, steps: slices.Concat(losingPushes(step{}).steps[1:3], []step{{after: 1100 * ms, do: count}})}, nil},
 	"errors of mirrors have a cause": {repeated(0), func(_ *history, reads []*read) { reads[0].found, reads[0].err = false, mirror.ErrLeased }},
-	"mirrors answer at once":         {repeated(60 * ms), slowRead(1)},
+	"a mirror's Get asks Redis": {
+		scenario{options: []string{"TTL 1m"}, steps: []step{{do: cutLink, lasts: 3000 * ms}, {after: 2000 * ms, do: getItem}}},
+		func(_ *history, reads []*read) { reads[0].found, reads[0].err = false, nearcache.ErrUnavailable },
+	},
+	"mirrors answer at once": {repeated(60 * ms), slowRead(1)},
 	"Watch does not go back": {
 		scenario{steps: []step{{after: 60 * ms, do: set}, {after: 200 * ms, do: set}}},
 		func(_ *history, reads []*read) { reads[2].value = reads[0].value },
@@ -230,6 +234,10 @@ var nearMisses = []struct {
 	{"a stale answer to a read that can wait", "errors of mirrors have a cause", mirrorReader, mutant{
 		scenario{options: []string{"mirror with StaleLimit"}, steps: []step{{do: getItem, bound: afterFence, deadline: 100 * ms}}},
 		func(_ *history, reads []*read) { reads[0].stale = true },
+	}},
+	{"an answer without a tracking connection or a fetch", "nothing is served past the bound", mirrorReader, mutant{
+		scenario{options: []string{"TTL 1m"}, steps: []step{{do: cutLink, lasts: 3000 * ms}, {after: 2000 * ms, do: getItem}}},
+		func(h *history, _ []*read) { h.mirrorFetches = nil },
 	}},
 	{"too large, and no stall", "errors of mirrors have a cause", mirrorReader, mutant{
 		scenario{options: []string{"TTL 1m"}, steps: []step{{do: overfillMirror, lasts: 300 * ms}, {after: 7000 * ms, do: getItem}}},

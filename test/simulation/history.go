@@ -29,18 +29,19 @@ func (s span) overlaps(from, to time.Duration) bool { return s.began.at <= to &&
 // A history is the record of a run. The checker sees nothing else.
 type history struct {
 	*settings
-	start        time.Time
-	end          moment  // from here on, the run cancels calls and closes the nodes
-	refusals     []error // of Open and New
-	calls        []*call
-	loads        []*load
-	events       []*event
-	computations []*computation
-	increments   []increment
-	items        map[item]*timeline
-	commands     [][]moment        // by node: when Redis received a command for a key
-	stats        []nearcache.Stats // by node, at the end; nil if a node did not start
-	leaks        []string
+	start         time.Time
+	end           moment  // from here on, the run cancels calls and closes the nodes
+	refusals      []error // of Open and New
+	calls         []*call
+	loads         []*load
+	events        []*event
+	computations  []*computation
+	increments    []increment
+	items         map[item]*timeline
+	commands      [][]moment // by node: when Redis received a command for a key
+	mirrorFetches []mirrorFetch
+	stats         []nearcache.Stats // by node, at the end; nil if a node did not start
+	leaks         []string
 }
 
 // of returns the history with the settings of one cache.

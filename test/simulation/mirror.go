@@ -88,6 +88,21 @@ func (w *world) auditWatcher(n *node) {
 	})
 }
 
+// A mirrorFetch is the arrival of a node's command that reads a mirrored key.
+type mirrorFetch struct {
+	node int
+	key  string
+	at   moment
+}
+
+func (w *world) noteMirrorFetch(node int, command []string) {
+	for _, full := range command[1:] {
+		if key, ok := strings.CutPrefix(full, prefixOf(mirrored)); ok && (command[0] == "GET" || command[0] == "MGET") {
+			w.record(func(now moment) { w.h.mirrorFetches = append(w.h.mirrorFetches, mirrorFetch{node, key, now}) })
+		}
+	}
+}
+
 // askMirror makes the call of the API, and fills in c.reads.
 func (w *world) askMirror(ctx context.Context, c *call) (err error) {
 	m, options := w.fleet[c.node].mirror.Load(), c.readOptions()

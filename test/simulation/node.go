@@ -57,6 +57,7 @@ func (w *world) openNode(id int) (err error) {
 	w.fleet = append(w.fleet, n)
 	n.route.SetLatency(w.latency)
 	n.route.Observe(func(command []string) {
+		w.noteMirrorFetch(id, command)
 		// The mirror reads its keys in the background, and the counter has its own client.
 		if !strings.Contains("HELLO CLIENT CLUSTER INFO ROLE PING", command[0]) &&
 			!slices.ContainsFunc(command, func(arg string) bool {

@@ -85,7 +85,13 @@ var faults = []fault{
 
 	// Mirrors.
 	{"a mirror does not wait for its node's write", "mirror/state.go",
-		"if own {", "if own && !PLANTED {"},
+		"if own {\n\t\tk.written", "if own && !PLANTED {\n\t\tk.written"},
+	{"a mirror goes back behind an answer of Redis", "mirror/state.go",
+		"m.dropped || e.content() == answer", "PLANTED || OLD"},
+	{"a mirror's Get joins a fetch that has begun", "mirror/direct.go",
+		"if running.next == nil {", "if PLANTED { return running }\nOLD"},
+	{"a mirror's Get fails without a tracking connection", "mirror/query.go",
+		"(!q.asks || q.failed()", "(PLANTED || !q.asks || q.failed()"},
 	{"a mirror forgets a push that arrives during a fetch", "mirror/state.go",
 		"if k.step != queued {\n\t\te := m.table.find(key)", "if PLANTED && k.step == reading { return }\nOLD"},
 
