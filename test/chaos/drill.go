@@ -127,7 +127,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 	d.awaitIdle(ctx, all)
 	for _, a := range d.actors {
 		a.mu.Lock()
-		all[a].tallies, all[a].stale = a.tallies, a.stale
+		all[a].tallies, all[a].stale, all[a].misreport = a.tallies, a.stale, a.misreport
 		a.mu.Unlock()
 		a.spawn(ctx, a.close)
 	}

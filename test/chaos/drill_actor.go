@@ -83,10 +83,11 @@ type actor struct {
 	unrouted atomic.Bool // its readiness probe fails
 	busy     atomic.Int64
 
-	mu      sync.Mutex
-	tallies [callKinds]callTally
-	streak  streak
-	stale   string // the first read that the oracle refused
+	mu        sync.Mutex
+	tallies   [callKinds]callTally
+	streak    streak
+	misreport string // the first report of Health or Stats that a read contradicts
+	stale     string // the first read that the oracle refused
 }
 
 func (a *actor) String() string { return a.client.name + "/" + string(a.phase) }

@@ -14,7 +14,6 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
 
@@ -25,6 +24,7 @@ type drillClient struct {
 	dropIn  bool
 	probed  bool // it gets calls only while its readiness probe passes
 	sourced bool // it reads loadedPrefix
+	early   bool // it starts without Redis, and its cache has a loader
 	feature oracle.Feature
 	open    func(context.Context, *actor) (*subject, error) // after an error the subject is nil, or has close
 }
@@ -42,6 +42,7 @@ var drillClients = []*drillClient{
 	{name: "loader", plain: plainRueidis, open: openCache, sourced: true},
 	{name: "probed", plain: plainRueidis, open: openCache, probed: true},
 	{name: "mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet},
+	{name: "early-mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet, early: true},
 	{name: "derived", plain: plainRueidis, open: openDerived, feature: oracle.Derived},
 	{name: "pubsub", plain: plainRueidis, open: openBus},
 	{name: "sharded", plain: plainRueidis, open: openBus},
@@ -92,7 +93,7 @@ type getter interface {
 // openTyped opens a client with a cache for its writes. reader adds what it reads.
 func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *subject) (getter, error)) (*subject, error) {
 	options := nearcache.Options{Redis: a.tap.rueidisOption(), Prefixes: []string{a.readPrefix(), a.ownPrefix}, MaxBytes: 16 << 20}
-	if a.drill.untimed {
+	if options.StartWithoutRedis = a.client.early; a.drill.untimed {
 		options.RemoteTimeout = patientDeadline
 	}
 	client, err := nearcache.Open(ctx, options)
@@ -101,7 +102,11 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 	}
 	s := &subject{close: client.Close, health: func() error { return healthOf(client) }, serving: func() bool { return client.Health().Serving }}
 	s.sweep = func(ctx context.Context) error { return client.InvalidatePrefix(ctx, a.ownPrefix+"old:") }
-	own, err := nearcache.New(client, nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, Codec: nearcache.String()})
+	config := nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, Codec: nearcache.String()}
+	if a.client.early {
+		config.Load = func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
+	}
+	own, err := nearcache.New(client, config)
 	if err != nil {
 		return s, err
 	}
@@ -137,14 +142,6 @@ func openCache(ctx context.Context, a *actor) (*subject, error) {
 			return lists.Map(names, func(name string) *item { return values[name] }), err
 		}
 		return items, err
-	})
-}
-
-func openMirrored(ctx context.Context, a *actor) (*subject, error) {
-	return openTyped(ctx, a, func(client *nearcache.Client, s *subject) (getter, error) {
-		m, err := mirror.New(ctx, client, mirror.Config[*item]{Name: "mirror", Prefix: storedPrefix, Codec: codec})
-		s.health = func() error { return errors.Join(healthOf(client), m.Stats().Err) }
-		return m, err
 	})
 }
 

@@ -27,6 +27,7 @@ type drillEvent struct {
 	tokens                bool   // clients get their password from a token service
 	rights                string // of the clients' user, if not all
 	dialTimeout, lifetime time.Duration
+	mirrorBytes           int64 // Config.MaxBytes of the mirrors
 
 	prepare func(context.Context, *drill) error // runs before any client starts
 	do      func(context.Context, *drill) error // calls strike or hold, and returns when a client can work again
@@ -71,6 +72,7 @@ var drillEvents = []*drillEvent{
 	{name: "tokens-overdue", topology: single, tokens: true, harmless: true, do: overdueTokens},
 	{name: "large-value", topology: single, harmless: true, do: writeLargeValue},
 	{name: "prefix-invalidated", topology: single, harmless: true, prepare: shareRedis, do: invalidatePrefix},
+	{name: "other-database", topology: single, harmless: true, mirrorBytes: smallMirror, prepare: shareRedis, do: useOtherDatabase},
 }
 
 // eventNamed returns nil if there is no such event.

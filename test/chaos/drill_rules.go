@@ -29,10 +29,11 @@ const (
 	panicked  check = "3 panic"
 
 	// Rule 4: soon after the plain client works again, every call succeeds, L1 answers, and Health is clean. While Redis keeps
-	// answering, no typed call fails.
+	// answering, no typed call fails. Health and Stats agree with a mirror's reads.
 	neverWorks      check = "4 never works"
 	needlessFailure check = "4 needless failure"
 	slowRecovery    check = "4 slow recovery"
+	wrongReport     check = "4 wrong report"
 
 	// Rule 5: afterwards connections, goroutines and the idle rates of commands and token requests return to what they were.
 	moreConnections check = "5 connections"
@@ -86,7 +87,7 @@ type outcome struct {
 	client              *drillClient
 	unfit               string // why it did not work before the event
 	tallies             [callKinds]callTally
-	stale               string
+	stale, misreport    string
 	hangs               bool
 	recovery            recovery
 	before, after, left usage // left is after Close
@@ -119,6 +120,9 @@ func judgeDrill(all []*outcome, harmless, untimed bool) {
 		// A drop-in client reads where its plain client does, so it cannot be fresher.
 		if o.stale != "" && (o.client.typed() || !slices.ContainsFunc(plains, func(p *outcome) bool { return p.stale != "" })) {
 			o.find(staleRead, "%s", o.stale)
+		}
+		if o.misreport != "" {
+			o.find(wrongReport, "%s", o.misreport)
 		}
 		if o.hangs {
 			o.find(hungCall, "a call has not returned long after its deadline")

@@ -45,6 +45,7 @@ func TestDrillRules(t *testing.T) {
 			o.tallies[readCall].slowest, plain.tallies[readCall].longest = 3*time.Second, 2*time.Second
 		}, "", false},
 		{"hung", "mirror", func(o, _ *outcome) { o.hangs = true }, hungCall, false},
+		{"wrong report", "mirror", func(o, _ *outcome) { o.misreport = "serving" }, wrongReport, false},
 		{"unfit", "cache", func(o, _ *outcome) { o.unfit = "refused" }, neverWorks, false},
 		{"needless failure", "cache", func(o, _ *outcome) { o.tallies[writeCall].failed = 1 }, needlessFailure, true},
 		{"no recovery", "cache", func(o, plain *outcome) { o.recovery.why, plain.recovery.why = "down", "down" }, slowRecovery, false},
