@@ -41,6 +41,7 @@ var suites = []suite{
 	{"derived", derivedHits},
 	{"nested", nestedValues},
 	{"mirror", mirrors},
+	{"rescan", rescans},
 	{"miss", misses},
 	{"getmany", getMany},
 	{"beside", besideMany},
