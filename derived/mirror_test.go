@@ -9,8 +9,11 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
@@ -111,6 +114,23 @@ func TestAValueFromAMirrorThatAsksRedisIsKeptUntilItsInputChanges(t *testing.T) 
 		time.Sleep(6 * time.Second)
 		want(t, pages, "a", "-")
 	})
+}
+
+// The flush of L1 has passed, so nothing would invalidate a value that is built on a copy from before the move.
+func TestComputationBetweenASlotMoveAndTheMirrorsScan(t *testing.T) {
+	t.Parallel()
+	c := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, func(o *nearcache.Options) { o.MaxStaleness, o.RemoteTimeout = Endless, Slow })
+	keys := c.KeyOfEach(t)
+	c.Write(t, keys[0], "dropped")
+	m, err := mirror.New(t.Context(), c.Client, mirror.Config[string]{Name: "copy", Prefix: Prefix, Codec: nearcache.String()})
+	Check(t, err)
+	pages := newPages(t, c.Client, "mirrored", joining(m))
+	Check(t, c.StealSlot(t.Context(), c.SlotOf(t, keys[0]), c.OwnerOf(t, keys[1])))
+	Eventually(t, "L1 is flushed", func() bool {
+		_, _ = c.Cache.Get(t.Context(), keys[0], nearcache.BypassL1) // the redirection tells the client
+		return extension.NodeOf(c.Client).Flushes[servers.FlushTopology].Load() > 0
+	})
+	want(t, pages, keys[0], "-")
 }
 
 func TestStaleMirrorMakesTheValueStale(t *testing.T) {

@@ -78,9 +78,10 @@ type coverage struct {
 	incomplete bool             // some slot is missing
 
 	// The results of the last call of observe.
-	live   bool               // each primary has a tracking connection
-	pushed localcache.Instant // the oldest watermark
-	placed localcache.Instant // the oldest Placement; it limits the watermark too
+	live    bool               // each primary has a tracking connection
+	pushed  localcache.Instant // the oldest watermark
+	placed  localcache.Instant // the oldest Placement; it limits the watermark too
+	flushed localcache.Instant // the latest end of an epoch
 }
 
 type observation struct {
@@ -95,6 +96,7 @@ func (c *coverage) observe() {
 	for _, s := range primaries {
 		c.pushed = min(c.pushed, s.Shard.AsOf()) // before the gaps, which then show that the watermark applies
 		c.live = c.live && s.Shard.Live() && !s.Degraded()
+		c.flushed = max(c.flushed, s.Flushed())
 		now := observation{s.Gaps(), s.Placement()}
 		if now.placement != nil {
 			c.placed = min(c.placed, now.placement.AsOf)

@@ -173,7 +173,11 @@ func (m *Mirror[V]) judgeAll(q *query[V]) error {
 	switch {
 	case c.live && c.covers(q.key):
 		behind := c.pushed < q.notBefore && (!q.fenced || c.pushed < q.began) // see readpolicy.Fresh
-		if !behind && c.placed >= q.notBefore && c.placed > min(m.fenced, q.began) {
+		placedAfter := m.fenced
+		if q.inputs != nil { // a slot move ends only the inputs from before its flush
+			placedAfter = max(placedAfter, c.flushed)
+		}
+		if !behind && c.placed >= q.notBefore && c.placed > min(placedAfter, q.began) {
 			if q.asOf == 0 {
 				q.marked, q.asOf = m.marked, unmarked.asOf
 			}

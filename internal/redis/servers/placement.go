@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -46,11 +47,15 @@ type Placement struct {
 // placementCheck holds a server's latest Placement.
 type placementCheck struct {
 	latest  atomic.Pointer[Placement]
+	flushed replica.Floor // see Server.Flushed
 	running chan struct{} // holds a token during a check, so that those who wait share the next one
 }
 
 // Placement returns the result of the last CheckPlacement, or nil.
 func (s *Server) Placement() *Placement { return s.placement.latest.Load() }
+
+// Flushed returns when news from Redis has last ended the shard's epoch. An earlier Placement may lack the slot move that caused it.
+func (s *Server) Flushed() localcache.Instant { return s.placement.flushed.Load() }
 
 func (s *Server) placedAfter(notBefore localcache.Instant) bool {
 	last := s.Placement()

@@ -233,6 +233,7 @@ func (t *Tracking) flush(why FlushReason) {
 // flushShards empties the shards of the server and of its replica.
 func (t *Tracking) flushShards(why FlushReason) {
 	s := t.server
+	s.placement.flushed.Raise(localcache.Now())
 	s.Shard.Flush()
 	if r := s.Replica(); r != nil {
 		r.Shard.Flush()
