@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"container/heap"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -235,8 +236,9 @@ func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Inst
 // park keeps the previous state of a key whose read has told nothing, and plans another read. Redis may announce a lease's expiry late.
 func (m *Mirror[V]) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
-	k.raced = false
-	if k.err = reply.Err; reply.State == l2.Leased {
+	if k.raced, k.err = false, reply.Err; errors.Is(k.err, l2.ErrJustWritten) {
+		k.err = nil // Redis is not failing, and the push of that write follows
+	} else if reply.State == l2.Leased {
 		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
 		if k.asOf == unknown { // there is no previous state
 			m.replace(m.table.find(key), &entry[V]{key: key, present: true, err: m.unavailable(ErrLeased), due: localcache.Never})

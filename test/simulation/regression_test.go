@@ -3,6 +3,7 @@ package simulation
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -173,6 +174,9 @@ var regressions = map[string]scenario{
 	}},
 	"a mirror answers stale when Close ends the wait of a computation": {options: []string{"derived", "mirror with StaleLimit", "latency 2ms"}, steps: []step{
 		{after: 60 * ms, do: set, cache: mirrored, node: 1}, {after: 5 * ms, do: getItem, cache: mirrored, level: 1}, {after: ms, do: reopenCache, level: 1},
+	}},
+	"a write between a mirror's MGET and PTTL is no outage": {options: []string{"derived", "mirror with StaleLimit"}, steps: []step{
+		{after: 320 * ms, do: invalidate, cache: mirrored}, {after: 700 * time.Microsecond, do: set, cache: mirrored}, {do: getItem, node: 1, cache: mirrored, level: 1},
 	}},
 	"a mirror that is too large rests long after a stalled scan": {options: []string{"mirror", "TTL 1m"}, steps: []step{
 		{do: overfillMirror, lasts: 3000 * ms}, {after: 450 * ms, do: freezeData, lasts: 1500 * ms}, {after: 9000 * ms, do: get, cache: mirrored},

@@ -194,7 +194,8 @@ func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []R
 	})
 }
 
-var errJustWritten = errors.New("the key was written while it was read")
+// ErrJustWritten means that Inspect could not tell what a key holds, although Redis has answered.
+var ErrJustWritten = errors.New("the key was written while it was read")
 
 // Inspect reads keys from their primaries for a reader that must not guess. Missing means that the key does not exist, whatever its
 // type, and each other reply has its TTL. A key whose existence or TTL is unknown is Unavailable.
@@ -223,7 +224,7 @@ func (r *Store) Inspect(ctx context.Context, keys []string, size *send.ItemSize,
 		} else if reply.IsDenied(typeErr) { // +type is optional
 			replies[i].State, replies[i].Err = Refused, r.WrongType(keys[i], "value of another type")
 		} else {
-			replies[i] = Reply{State: Unavailable, Err: cmp.Or(typeErr, errJustWritten)}
+			replies[i] = Reply{State: Unavailable, Err: cmp.Or(typeErr, ErrJustWritten)}
 		}
 	}
 	return replies
