@@ -71,11 +71,13 @@ func (s scope) checkTracked() error { return s.pool.CheckTracked(s.prefix, s.pri
 // has a gap, or its holders change. A server outside a cluster holds all slots. Mirror.mu guards a coverage.
 type coverage struct {
 	scope
-	seen       map[*servers.Server]observation
-	missing    topology.SlotSet // the slots that are not covered
-	lost       topology.SlotSet // those that the running scan cannot restore
-	losses     uint64           // so far
-	incomplete bool             // some slot is missing
+	seen    map[*servers.Server]observation
+	missing topology.SlotSet // the slots that are not covered
+	lost    topology.SlotSet // those that the running scan cannot restore
+	losses  uint64           // so far
+
+	covered state  // of the unmarked keys in the covered slots
+	holes   []hole // the missing slots, oldest first
 
 	// The results of the last call of observe.
 	live    bool               // each primary has a tracking connection
@@ -83,6 +85,15 @@ type coverage struct {
 	placed  localcache.Instant // the oldest Placement; it limits the watermark too
 	flushed localcache.Instant // the latest end of an epoch
 }
+
+// A hole is the missing slots that were last covered at the same time.
+type hole struct {
+	state
+	slots *topology.SlotSet
+}
+
+// maxHoles limits coverage.holes. Further slots join the last hole, which makes them older.
+const maxHoles = 16
 
 type observation struct {
 	gaps      uint64
@@ -165,11 +176,35 @@ func (c *coverage) owned(s *servers.Server) *topology.SlotSet {
 
 // lose uncovers slots.
 func (c *coverage) lose(slots *topology.SlotSet) {
-	if slots = within(slots, c.slots()); !slots.Empty() {
-		c.missing.Merge(slots)
-		c.lost.Merge(slots)
-		c.losses, c.incomplete = c.losses+1, true
+	if slots = within(slots, c.slots()); slots.Empty() {
+		return
 	}
+	switch added, n := slots.Without(&c.missing), len(c.holes); {
+	case added.Empty():
+	case n == maxHoles || n > 0 && c.holes[n-1].state == c.covered:
+		c.holes[n-1].slots.Merge(added)
+	default:
+		c.holes = append(c.holes, hole{c.covered, added})
+	}
+	c.missing.Merge(slots)
+	c.lost.Merge(slots)
+	c.losses++
+}
+
+// reset uncovers all slots of a copy that has been emptied.
+func (c *coverage) reset() {
+	c.covered.asOf, c.holes, c.missing = unknown, nil, topology.SlotSet{}
+	c.lose(c.slots())
+}
+
+func (c *coverage) incomplete() bool { return len(c.holes) > 0 }
+
+// whole returns the state of all unmarked keys. It advances even while some slot is always missing, as in a resharding.
+func (c *coverage) whole() state {
+	if c.incomplete() {
+		return c.holes[0].state
+	}
+	return c.covered
 }
 
 func within(slots, limit *topology.SlotSet) *topology.SlotSet {
@@ -178,14 +213,13 @@ func within(slots, limit *topology.SlotSet) *topology.SlotSet {
 
 // covers reports whether the slot of a key is covered. The empty key stands for all keys.
 func (c *coverage) covers(key string) bool {
-	return !c.incomplete || key != "" && !c.missing.Has(tracking.Slot(c.prefix, key))
+	return !c.incomplete() || key != "" && !c.missing.Has(tracking.Slot(c.prefix, key))
 }
 
 // A plan says which slots a scan restores, and where their keys are.
 type plan struct {
 	slots    *topology.SlotSet
 	byServer map[*servers.Server]*topology.SlotSet
-	complete bool // it has every missing slot
 }
 
 // Errors that pass when the topology has settled.
@@ -229,15 +263,17 @@ func (c *coverage) begin() (*plan, error) {
 			lists.Put(&p.byServer, s, slots)
 		}
 	}
-	p.complete, c.lost = *p.slots == c.missing, topology.SlotSet{}
+	c.lost = topology.SlotSet{}
 	return p, nil
 }
 
-// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether there are any, and whether
-// they include all that were missing at the start.
-func (c *coverage) end(p *plan) (some, all bool) {
+// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether it has covered any.
+func (c *coverage) end(p *plan) bool {
 	restored := p.slots.Without(&c.lost)
 	c.missing = *c.missing.Without(restored)
-	c.incomplete = !c.missing.Empty()
-	return !restored.Empty(), p.complete && *restored == *p.slots
+	for i := range c.holes {
+		c.holes[i].slots = c.holes[i].slots.Without(restored)
+	}
+	c.holes = slices.DeleteFunc(c.holes, func(h hole) bool { return h.slots.Empty() })
+	return !restored.Empty()
 }

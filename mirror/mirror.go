@@ -134,7 +134,7 @@ func (c Config[V]) decoder() func([]byte) (V, error) {
 // All readers share its values, so treat what they point to as read-only.
 type Mirror[V any] struct {
 	switches readthrough.Switches
-	hitAsOf  atomic.Int64  // whole.asOf for hit, or unknown
+	hitAsOf  atomic.Int64  // the watermark of the whole copy for hit, or unknown
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table[V]      // changed under mu
 
@@ -163,8 +163,6 @@ type Mirror[V any] struct {
 
 	mu         sync.Mutex
 	coverage   coverage
-	covered    state              // of the unmarked keys in the covered slots
-	whole      state              // of all unmarked keys
 	emptied    localcache.Instant // when the mirror was made or dropped
 	fenced     localcache.Instant // when the last successful Client.Fence began
 	barriers   int                // successful fences and local flushes so far; later reads must see what preceded each

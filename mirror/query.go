@@ -162,6 +162,7 @@ func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() erro
 var (
 	errBehind  = errors.New("no heartbeat has confirmed the mirror within the staleness bound")
 	errUnread  = errors.New("the key has changed, and has not been read again yet")
+	errNoReply = errors.New("the read of the key has got no reply in time")
 	errRescans = errors.New("the mirror is being scanned")
 )
 
@@ -186,7 +187,7 @@ func (m *Mirror[V]) judgeAll(q *query[V]) error {
 		if m.servesStale(q, unmarked, q.failed()) {
 			return nil
 		}
-		cause = cmp.Or(q.unasked, q.unfenced, m.stats.Err, errBehind)
+		cause = cmp.Or(q.flightErr(), q.unfenced, m.stats.Err, errBehind)
 		q.fence, q.asks = true, q.key != "" && (q.unfenced != nil || q.late)
 	case m.usable(q, unmarked):
 		return nil
@@ -196,13 +197,21 @@ func (m *Mirror[V]) judgeAll(q *query[V]) error {
 			return nil
 		}
 		if cause = cmp.Or(untracked, m.stats.Err, errRescans); !errors.Is(untracked, tracking.ErrNoTracking) {
-			cause = cmp.Or(q.unasked, cause)
+			cause = cmp.Or(q.flightErr(), cause)
 		}
 		q.asks = q.key != ""
 		q.last = q.last || untracked != nil && (!q.asks || q.failed() || errors.Is(untracked, tracking.ErrNoTracking))
 	}
 	q.waits = !q.last
 	return m.unavailable(cause)
+}
+
+// flightErr returns why no flight has answered the read, or nil if it has had none.
+func (q *query[V]) flightErr() error {
+	if q.flight != nil {
+		return cmp.Or(q.unasked, errNoReply)
+	}
+	return q.unasked
 }
 
 // failed reports whether Redis has not answered the read's last flight.
@@ -219,7 +228,7 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 	}
 	longLease := k.leased && k.step == parked && k.asOf < localcache.Now().Add(-m.node.Servers.MaxStaleness)
 	q.waits, q.fence = !q.last && !longLease, false
-	if q.key != "" && q.waits && (m.coverage.incomplete || q.late) && (!k.leased || k.step != parked || !m.coverage.live) {
+	if q.key != "" && q.waits && (m.coverage.incomplete() || q.late) && (!k.leased || k.step != parked || !m.coverage.live) {
 		q.asks = !errors.Is(m.scope.checkTracked(), tracking.ErrNoTracking)
 	}
 	if k.err == nil && q.unasked != nil {

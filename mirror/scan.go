@@ -30,7 +30,7 @@ func (m *Mirror[V]) scan(ctx context.Context) error {
 	}
 	m.mu.Lock()
 	m.advance()
-	before, losses := m.covered, m.coverage.losses
+	losses := m.coverage.losses
 	p, err := m.coverage.begin()
 	if err = cmp.Or(m.scope.checkTracked(), err); err != nil { // after advance: whatever ends the tracking later is a gap
 		m.mu.Unlock()
@@ -54,7 +54,7 @@ func (m *Mirror[V]) scan(ctx context.Context) error {
 			err = m.checkLimit(ctx)
 		}
 		if err == nil {
-			err = m.commit(p, before, walked)
+			err = m.commit(p, walked)
 		}
 		if errors.Is(err, ErrTooLarge) {
 			return err
@@ -160,8 +160,8 @@ func (m *Mirror[V]) step(ctx context.Context, p *plan, keys []string) error {
 	return nil // a key that failed stays marked
 }
 
-// commit covers the slots of a finished scan. before is the state of the covered slots at its start.
-func (m *Mirror[V]) commit(p *plan, before state, walked bool) error {
+// commit covers the slots of a finished scan.
+func (m *Mirror[V]) commit(p *plan, walked bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.advance(); m.dropped {
@@ -169,18 +169,14 @@ func (m *Mirror[V]) commit(p *plan, before state, walked bool) error {
 	} else if !m.coverage.live { // the data connections may have moved to another server
 		return errOvertaken
 	}
-	some, all := m.coverage.end(p)
-	if !some {
+	if !m.coverage.end(p) {
 		return errOvertaken
 	}
 	if m.advance(); walked || *p.slots == *m.scope.slots() {
 		m.stats.Scans++
 	}
-	if !all {
+	if m.coverage.whole().asOf == unknown {
 		return errPartial
-	}
-	if m.coverage.incomplete { // the slots that are missing now were covered at the start
-		m.whole = before
 	}
 	m.broken, m.loaded, m.unanswered = nil, true, false
 	return nil

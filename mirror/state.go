@@ -171,9 +171,9 @@ func (m *Mirror[V]) flush(slots *topology.SlotSet) {
 // stateOf returns the state of a key unless it is marked. The empty key stands for all keys.
 func (m *Mirror[V]) stateOf(key string) state {
 	if m.coverage.covers(key) {
-		return m.covered
+		return m.coverage.covered
 	}
-	return m.whole
+	return m.coverage.whole()
 }
 
 // mark returns the mark of a key. A new mark is as old as the mirror's watermark, so the bound covers the time until the key is read.
@@ -335,8 +335,8 @@ func (m *Mirror[V]) drop(why error) {
 	m.hitAsOf.Store(int64(unknown))
 	m.drops.Add(1) // between the two, so that hit does not apply the old watermark to the empty table
 	m.table.rebuild(nil)
-	m.coverage.lose(m.scope.slots())
-	m.marks, m.queue, m.schedule, m.covered.asOf, m.whole.asOf = make(map[string]*mark), nil, nil, unknown, unknown
+	m.coverage.reset()
+	m.marks, m.queue, m.schedule = make(map[string]*mark), nil, nil
 	m.stats.Keys, m.stats.Unreadable, m.stats.Bytes, m.backlog, m.volatile = 0, 0, 0, 0, 0
 	if m.broken == nil { // not again for each scan that overflows
 		if m.emptied = localcache.Now(); why != nil {
@@ -358,13 +358,11 @@ func (m *Mirror[V]) advance() {
 	if c.observe(); !c.live {
 		return
 	}
-	if m.covered.asOf = max(m.covered.asOf, min(c.pushed, c.placed)); c.placed > m.fenced {
-		m.covered.passed = m.barriers
+	if c.covered.asOf = max(c.covered.asOf, min(c.pushed, c.placed)); c.placed > m.fenced {
+		c.covered.passed = m.barriers
 	}
-	if !c.incomplete {
-		if m.whole = m.covered; m.whole.passed == m.barriers {
-			m.hitAsOf.Store(int64(m.whole.asOf))
-		}
+	if whole := c.whole(); whole.passed == m.barriers {
+		m.hitAsOf.Store(int64(whole.asOf))
 	}
 }
 

@@ -32,7 +32,7 @@ func (m *Mirror[V]) Stats() Stats {
 	defer m.mu.Unlock()
 	now, stats := localcache.Now(), m.stats
 	m.advance()
-	notBefore, oldest := now.Add(-m.node.Servers.MaxStaleness), m.whole.asOf
+	notBefore, oldest := now.Add(-m.node.Servers.MaxStaleness), m.coverage.whole().asOf
 	var ofKey, ofLease error
 	for key, k := range m.marks {
 		if !k.leased {
@@ -41,12 +41,12 @@ func (m *Mirror[V]) Stats() Stats {
 		switch {
 		case k.leased && ofLease == nil && k.asOf < notBefore:
 			ofLease = k.failure(key)
-		case !k.leased && ofKey == nil && (k.err != nil || k.asOf < notBefore && !m.coverage.incomplete):
+		case !k.leased && ofKey == nil && (k.err != nil || k.asOf < notBefore && !m.coverage.incomplete()):
 			ofKey = k.failure(key)
 		}
 	}
 	var ofAll, ofRead error
-	if m.whole.asOf < notBefore {
+	if m.coverage.whole().asOf < notBefore {
 		ofAll = m.whyBehind()
 	}
 	if oldest <= m.failedAt { // the copy has not caught up with the failed read
@@ -61,7 +61,7 @@ func (m *Mirror[V]) Stats() Stats {
 
 // whyBehind returns why the copy as a whole is too old. The caller holds mu.
 func (m *Mirror[V]) whyBehind() error {
-	if m.coverage.live && !m.coverage.incomplete {
+	if m.coverage.live && !m.coverage.incomplete() {
 		return cmp.Or(m.stats.Err, errBehind)
 	}
 	return cmp.Or(m.scope.checkTracked(), m.stats.Err, errRescans)
@@ -85,7 +85,7 @@ func (m *Mirror[V]) health() (h node.MirrorHealth) {
 	defer m.mu.Unlock()
 	bound := m.node.Servers.MaxStaleness
 	h.Unloaded = m.published && !m.loaded
-	h.Answers = m.broken == nil && m.whole.passed >= m.flushed && m.whole.asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
+	h.Answers = m.broken == nil && m.coverage.whole().passed >= m.flushed && m.coverage.whole().asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
 	switch {
 	case !m.published:
 	case !m.loaded:

@@ -91,7 +91,7 @@ func passes(err error) bool {
 // restore covers the missing slots, if there are any. After a failure it sets when to try again.
 func (m *Mirror[V]) restore(ctx context.Context, began localcache.Instant) (err error) {
 	var live, incomplete bool
-	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete }
+	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete() }
 	if m.locked(look); !live {
 		return cmp.Or(m.scope.checkTracked(), errUncovered) // a new connection wakes the mirror
 	}

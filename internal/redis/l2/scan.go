@@ -68,6 +68,7 @@ var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`
 // Limits of a listing.
 const (
 	stepTime    = 3 * time.Millisecond // for which one SCAN should hold Redis
+	minStepKeys = 2000                 // about a millisecond; a noisy network keeps the step there
 	maxStepKeys = 20_000
 
 	maxListedSlots = 256 // SCAN is cheaper for more slots
@@ -83,7 +84,7 @@ func (sc *Scanner) List(ctx context.Context, s *servers.Server, prefix string, s
 			return false, err
 		}
 	}
-	pace := scanPace{keys: batchKeys, shortest: math.MaxInt64}
+	pace := scanPace{keys: minStepKeys, shortest: math.MaxInt64}
 	for cursor := uint64(0); ; {
 		began := time.Now()
 		scan, err := scanBatch(ctx, s, prefix, cursor, pace.keys)
@@ -106,7 +107,7 @@ type scanPace struct {
 func (p *scanPace) adapt(took time.Duration) {
 	p.shortest = min(p.shortest, took)
 	fitting := p.keys * int64(stepTime) / int64(max(took-p.shortest, 1))
-	p.keys = min(max(fitting, p.keys/2, batchKeys), 2*p.keys, maxStepKeys)
+	p.keys = min(max(fitting, p.keys/2, minStepKeys), 2*p.keys, maxStepKeys)
 }
 
 // listSlots lists a few small slots without SCAN. It reports false if there are more, or if Redis refuses the command.

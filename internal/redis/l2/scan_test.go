@@ -8,8 +8,8 @@ import (
 
 func TestTheStepOfAScanFollowsTheServerAndNotTheNetwork(t *testing.T) {
 	for _, roundTrip := range []time.Duration{50 * time.Microsecond, 2 * time.Millisecond, 80 * time.Millisecond} {
-		pace := scanPace{keys: batchKeys, shortest: math.MaxInt64}
-		for _, perKey := range []time.Duration{400, 4000, 10, 1000} {
+		pace := scanPace{keys: minStepKeys, shortest: math.MaxInt64}
+		for _, perKey := range []time.Duration{400, 1500, 10, 1000} {
 			for range 10 {
 				pace.adapt(roundTrip + time.Duration(pace.keys)*perKey)
 			}
