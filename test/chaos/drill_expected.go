@@ -1,5 +1,4 @@
 package main
 
 // expectedFailures are the known faults of availability. Remove an entry with its fault, and extend docs/guarantees.md.
-var expectedFailures = expectations{
-}
+var expectedFailures = expectations{}
