@@ -64,6 +64,7 @@ func newConnector(option rueidis.ClientOption, eager bool, dial func(context.Con
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.pool.owner, c.pool.slots = c, make(chan struct{}, maxExclusive)
+	c.pool.dialTimeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	c.pool.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections
 	if (!c.single || !c.pipelining) && option.BlockingPoolCleanup == 0 {     // pool does not see these connections
 		option.BlockingPoolCleanup, option.BlockingPoolMinSize = 2*trimInterval, int(c.pool.base)
@@ -75,7 +76,8 @@ func newConnector(option rueidis.ClientOption, eager bool, dial func(context.Con
 		if !eager && !opened.Load() || c.refusesDial(ctx) {
 			return nil, errUnconnected
 		}
-		pooled := c.single && opened.Load() && ctx == context.Background() // the context of Dedicate
+		_, growing := ctx.(growingContext)
+		pooled := c.single && opened.Load() && (growing || ctx == context.Background()) // Dedicate uses that context
 		if _, detached := ctx.(dialingContext); detached {
 			ctx = context.WithoutCancel(ctx)
 		}

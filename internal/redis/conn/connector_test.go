@@ -200,6 +200,36 @@ func TestCloseEndsAHandshakeOfRueidisItself(t *testing.T) {
 	})
 }
 
+// rueidis panics if Redis answers its UNSUBSCRIBE with BUSY. Plain rueidis sends none after a blocking command.
+func TestExclusiveConnectionsNeverUnsubscribe(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		route.Observe(func(command []string) {
+			if command[0] == "UNSUBSCRIBE" {
+				t.Error("UNSUBSCRIBE was sent")
+			}
+		})
+		client := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) }).Client()
+		testutil.Check(t, getExclusive(t.Context(), client)) // a context without a deadline starts rueidis's pipelining
+	})
+}
+
+func TestConnectionThatFallsSilentAfterItsHandshakeIsReplaced(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		var pings atomic.Int32
+		route.Observe(func(command []string) {
+			if command[0] == "PING" && pings.Add(1) == 1 {
+				time.Sleep(50 * time.Second)
+			}
+		})
+		client := newGuard(t, "memory", func(o *Options) {
+			o.Redis.DialCtxFn, o.Redis.Dialer.Timeout = slowDial(route, 0, new(atomic.Int32)), time.Second
+		}).Client()
+		get := func(ctx context.Context) error { return getExclusive(ctx, client) }
+		_ = within(t, 4*time.Second, get)
+		testutil.Check(t, within(t, time.Second, get))
+	})
+}
+
 // burst makes n concurrent reads that ask for exclusive connections.
 func burst(ctx context.Context, t *testing.T, client rueidis.Client, n int) {
 	var reading sync.WaitGroup

@@ -26,9 +26,10 @@ const (
 // A pool grows and shrinks rueidis's pool of exclusive connections. rueidis's own cleanup would block all users of its pool for one round
 // trip per closed connection, and would also close connections that steady traffic needs.
 type pool struct {
-	owner *connector
-	base  int32
-	slots chan struct{} // one for each running command with a LimitedKey
+	owner       *connector
+	base        int32
+	dialTimeout time.Duration
+	slots       chan struct{} // one for each running command with a LimitedKey
 
 	open atomic.Int32 // connections
 	busy atomic.Int32 // callers that hold a connection or wait for one
@@ -36,15 +37,8 @@ type pool struct {
 
 	mu      sync.Mutex
 	dials   int            // in the background; never fewer than waiting
-	waiting []chan<- lease // oldest first
+	waiting []chan<- error // oldest first
 	timer   *time.Timer    // runs while open exceeds base
-}
-
-// A lease is the result of a dial. If that has failed, either err is set or the commands of redis fail.
-type lease struct {
-	redis   rueidis.DedicatedClient // nil if the connection is in rueidis's pool
-	release func()
-	err     error
 }
 
 // LimitedKey is the context key that marks the library's own commands, with any value but nil. Their exclusive connections are limited,
@@ -53,6 +47,9 @@ type LimitedKey struct{}
 
 // A pooledContext is for commands on an exclusive connection, which must exist.
 type pooledContext struct{ context.Context }
+
+// A growingContext is for the command that adds a connection to the pool.
+type growingContext struct{ context.Context }
 
 func (p *pool) enter() {
 	for busy, peak := p.busy.Add(1), p.peak.Load(); busy > peak && !p.peak.CompareAndSwap(peak, busy); {
@@ -87,20 +84,8 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 		case c.ctx.Err() != nil:
 			return FailAll(rueidis.ErrClosing, len(commands))
 		}
-		l := p.await(ctx)
-		switch {
-		case l.err != nil && (c.ctx.Err() == nil || ctx.Err() != nil):
-			return FailAll(l.err, len(commands))
-		case l.redis == nil:
-			continue
-		}
-		if results = sendOn(ctx, l.redis, commands...); results[0].NonRedisError() == nil {
-			l.release()
-		} else {
-			go l.release() // it may wait for replies
-		}
-		if !unconnected(results) { // rueidis keeps only the latest error of all dials
-			return results
+		if err := p.await(ctx); err != nil && (c.ctx.Err() == nil || ctx.Err() != nil) {
+			return FailAll(err, len(commands))
 		}
 	}
 }
@@ -144,9 +129,9 @@ func (p *Pinned) Saturated() bool {
 	return ok && len(redis.pool.slots) == maxExclusive
 }
 
-// await waits for a new connection. A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
-func (p *pool) await(ctx context.Context) lease {
-	turn := make(chan lease, 1)
+// await waits until a dial has ended. A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
+func (p *pool) await(ctx context.Context) error {
+	turn := make(chan error, 1)
 	p.mu.Lock()
 	if p.waiting = append(p.waiting, turn); p.dials < len(p.waiting) {
 		p.dials++
@@ -154,38 +139,38 @@ func (p *pool) await(ctx context.Context) lease {
 	}
 	p.mu.Unlock()
 	select {
-	case l := <-turn:
-		return l
+	case err := <-turn:
+		return err
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.Index(p.waiting, turn); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
-	} else {
-		go (<-turn).release()
 	}
-	return lease{err: &DialError{ctx.Err()}}
+	return &DialError{ctx.Err()}
 }
 
-// dial gives a connection to the caller that has waited longest, or leaves it in the pool.
+// dial puts a connection into rueidis's pool, and wakes the caller that has waited longest. It sends a PING instead of calling Dedicate,
+// because releasing a dedicated connection can send UNSUBSCRIBE, and rueidis panics if Redis answers that with BUSY.
 func (p *pool) dial() {
-	c, l := p.owner, lease{release: func() {}}
+	c := p.owner
+	ctx, cancel := context.WithTimeout(context.Background(), 3*p.dialTimeout) // for the dial, the handshake and the PING
+	defer cancel()
+	var err error
 	if c.pipelining {
-		l.redis, l.release = c.Client.Dedicate()
-	} else if err := c.Client.Do(ownContext{context.Background()}, c.B().Ping().Build()).NonRedisError(); !isUnconnected(err) {
-		l.err = err // without pipelining, commands use a second pool, which only a command fills
+		err = c.Client.Do(growingContext{ctx}, c.B().Arbitrary("PING").Blocking()).NonRedisError()
+	} else { // commands then use a second pool, which trim does not reach
+		err = c.Client.Do(ownContext{ctx}, c.B().Ping().Build()).NonRedisError()
+	}
+	if isUnconnected(err) { // rueidis keeps only the latest error of all dials
+		err = nil
 	}
 	p.mu.Lock()
-	p.dials--
-	wanted := len(p.waiting) > 0
-	if wanted {
-		p.waiting[0] <- l
+	defer p.mu.Unlock()
+	if p.dials--; len(p.waiting) > 0 {
+		p.waiting[0] <- err
 		p.waiting = p.waiting[1:]
-	}
-	p.mu.Unlock()
-	if !wanted {
-		l.release()
 	}
 }
 
