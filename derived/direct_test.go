@@ -96,7 +96,7 @@ func TestAWriteOfATaggedInputIsSeenBeforeTheTagsPush(t *testing.T) {
 		var source Versions
 		config, options := nearcache.Config[string]{Codec: nearcache.String(), Load: source.Load}, OptionsFor(server)
 		options.MaxStaleness, options.RemoteTimeout = time.Minute, 200*time.Millisecond
-		client := Open(t, options)
+		client, other := Open(t, options), NewTagged(t, Open(t, options), config)
 		items := NewTagged(t, client, config)
 		pages := newPages(t, client, "pages", joining(items))
 		keep(t, pages, "7/a", "0 7/a")
@@ -106,7 +106,7 @@ func TestAWriteOfATaggedInputIsSeenBeforeTheTagsPush(t *testing.T) {
 		}
 		server.Freeze(memoryredis.Links)
 		defer server.Freeze(memoryredis.None)
-		server.Do(t, "DEL", Prefix+"tag:tenant:7") // as good as InvalidateTag on another node
+		Check(t, other.InvalidateTag(t.Context(), "tenant:7"))
 		Check(t, items.Set(t.Context(), "7/a", "written"))
 		wantHit(t, pages, "8/a", "0 8/a")
 		want(t, pages, "7/a", "written")

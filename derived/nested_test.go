@@ -25,7 +25,7 @@ func newMenus(t *testing.T, s *site) *pageCache {
 	})
 }
 
-const menuBytes = 200 * 300 // about
+const menuBytes = 200 * 300 // at least
 
 func TestValuesReferToANestedValue(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
@@ -74,6 +74,7 @@ func TestAnEvictedNestedValueProtectsItsDependentsAndIsCounted(t *testing.T) {
 		s := newSite(t, func(o *nearcache.Options) { o.MaxBytes = budget }, nil)
 		menus, n := newMenus(t, s), extension.NodeOf(s.client)
 		pages := newPages(t, s.client, "outer", joining(menus))
+		empty := n.Local.Stats().Bytes
 		for page := range count {
 			keep(t, pages, strconv.Itoa(page), "1")
 			n.Local.Wait()
@@ -82,8 +83,8 @@ func TestAnEvictedNestedValueProtectsItsDependentsAndIsCounted(t *testing.T) {
 		Eventually(t, "the index fits the budget, and L1 counts it", func() bool {
 			runtime.GC()
 			n.Local.Wait()
-			bytes := int64(n.Inputs.Len()) / 201 * menuBytes
-			return bytes < budget && bytes < n.Local.Stats().Bytes
+			index, counted := int64(n.Inputs.Len())/201*menuBytes, n.Local.Stats().Bytes
+			return counted <= budget && index <= counted-empty
 		})
 		if !slices.ContainsFunc(Numbered("", count), orphaned) {
 			t.Error("no page has outlived its menu")

@@ -170,8 +170,8 @@ func TestALaterReadDoesNotShareTheResultsOfAnEarlierOne(t *testing.T) {
 			first := reading(t.Context(), outer, "a")
 			time.Sleep(50 * time.Millisecond)
 			Check(t, s.items.Set(t.Context(), "a", "new"))
-			time.Sleep(100 * time.Millisecond) // the outer read now waits for the middle value
-			want(t, middle, "a", "new")
+			time.Sleep(100 * time.Millisecond)                             // the outer read now waits for the middle value
+			want(t, middle, "a", "new", nearcache.MaxStaleness(time.Hour)) // only the write orders this read
 			<-first
 		})
 	}
