@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -163,5 +164,65 @@ func TestServeStaleDoesNotOverrideAMirror(t *testing.T) {
 		s.Kill()
 		want(t, outer, "c", "?")
 		wantError(t, pages, "len", nearcache.ErrUnavailable)
+	})
+}
+
+func TestAValueIsReturnedWheneverItsMirrorAnswers(t *testing.T) {
+	t.Parallel()
+	for name, disturb := range map[string]func(*testing.T, *site) (end func()){
+		"Redis is down": func(t *testing.T, s *site) func() {
+			s.stopRedis(t)
+			return func() { s.reconnect(t) }
+		},
+		"a key is leased": func(t *testing.T, s *site) func() {
+			load := NewCheckpoint(t)
+			load.Arm()
+			var loading sync.WaitGroup
+			loading.Go(func() {
+				_, _ = s.items.GetFunc(t.Context(), "c", func(context.Context, string) (string, error) {
+					load.Pass()
+					return "", errBroken
+				})
+			})
+			<-load.Reached
+			return func() { load.Release(); loading.Wait() }
+		},
+		"a changed key cannot be read": func(t *testing.T, s *site) func() {
+			s.Freeze(memoryredis.Data)
+			s.write(t, "a", "1")
+			return func() { s.Freeze(memoryredis.None) }
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			s, _, pages := mirroredSite(t, 0, func(o *nearcache.Options) { o.MaxStaleness, o.RemoteTimeout = time.Minute, time.Second })
+			expected := map[string]string{"a+c": "1-", "len": "2", "all": "12"}
+			time.Sleep(time.Minute) // a heartbeat after the scan
+			end := disturb(t, s)
+			time.Sleep(100 * time.Millisecond)
+			for key, page := range expected {
+				began := time.Now()
+				if want(t, pages, key, page); pages.Explain(key).Kept || time.Since(began) > 500*time.Millisecond {
+					t.Errorf("%s took %v, and is %v", key, time.Since(began), pages.Explain(key))
+				}
+			}
+			end()
+			time.Sleep(time.Minute)
+			for key, page := range expected {
+				keep(t, pages, key, page)
+			}
+		})
+	}
+}
+
+func TestAStaleMirrorAnswersAComputationAtOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		s, _, pages := mirroredSite(t, time.Hour, nil)
+		s.Freeze(memoryredis.All)
+		defer s.Freeze(memoryredis.None)
+		time.Sleep(time.Minute)
+		began := time.Now()
+		if item, err := pages.GetItem(t.Context(), "a+b"); err != nil || item.Value != "12" || !item.Stale || time.Since(began) > 0 {
+			t.Errorf("%+v, %v after %v", item, err, time.Since(began))
+		}
 	})
 }

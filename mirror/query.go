@@ -24,9 +24,10 @@ type query[V any] struct {
 	key              string         // empty for all keys
 	call             *inflight.Call // the loader or Compute that reads, or nil
 	inputs           *deps.Set      // of that Compute
+	picky            bool           // that call wants a more recent answer than a plain read
 	fenced           bool           // the read's own fence has succeeded
 	unfenced         error          // or failed
-	late             bool           // a read of one key has used up its patience
+	late             bool           // a read of one key, or of a Compute, has used up its patience
 	last             bool           // the read cannot wait any longer
 
 	flight   *flight[V] // the one that the read waits for
@@ -42,6 +43,7 @@ type query[V any] struct {
 	fence bool          // after a fence
 	asks  bool          // after a flight
 	age   time.Duration // of a stale answer
+	old   bool          // the answer is within the bound, but may have changed since
 }
 
 // A read of one key waits this fraction of RemoteTimeout for a fence or a batch. Then it asks Redis itself.
@@ -52,6 +54,7 @@ func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key strin
 	if q.notBefore == localcache.Never {
 		q.notBefore = q.began.Add(-readpolicy.Fresh)
 	}
+	q.picky = q.call != nil && (q.inputs == nil || q.notBefore > q.began.Add(-m.node.Servers.MaxStaleness))
 	if q.inputs == nil {
 		return q
 	}
@@ -74,7 +77,7 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 		waiting, cancel := context.WithTimeout(traced, m.node.Servers.RemoteTimeout)
 		defer cancel()
 		patient := waiting
-		if q.key != "" {
+		if q.key != "" || q.inputs != nil {
 			patient, cancel = context.WithTimeout(waiting, m.node.Servers.RemoteTimeout/patienceShare)
 			defer cancel()
 		}
@@ -93,6 +96,8 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 	}
 	if err != nil || q.age > 0 {
 		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "could not be read within its bound")
+	} else if q.old { // its invalidation has passed, or is lost
+		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "came from a mirror that has not caught up with Redis")
 	}
 	if err == nil && q.age > 0 {
 		q.call.Taint(inflight.Staleness{Age: q.age, Reason: errs.ErrDisconnected})
@@ -135,7 +140,7 @@ func (m *Mirror[V]) awaitFlight(ctx context.Context, q *query[V], retry *backgro
 func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() error) (progress <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	q.waits, q.fence, q.asks, q.age = false, false, false, 0
+	q.waits, q.fence, q.asks, q.age, q.old = false, false, false, 0, false
 	m.expire(localcache.Now())
 	if err = m.broken; err == nil && q.answered == nil {
 		if err = m.judgeAll(q); err == nil {
@@ -190,10 +195,13 @@ func (m *Mirror[V]) judgeAll(q *query[V]) error {
 		cause = cmp.Or(q.flightErr(), q.unfenced, m.stats.Err, errBehind)
 		q.fence, q.asks = true, q.key != "" && (q.unfenced != nil || q.late)
 	case m.usable(q, unmarked):
-		return nil
+		if !q.prefersCurrent() || q.key == "" || !c.live || m.scope.checkTracked() != nil {
+			return nil
+		}
+		cause, q.asks = errRescans, true
 	default:
 		untracked := m.scope.checkTracked()
-		if m.servesStale(q, unmarked, untracked != nil || q.failed() || q.call == nil && (q.late || m.unanswered)) {
+		if m.servesStale(q, unmarked, untracked != nil || q.failed() || !q.picky && (q.late || m.unanswered)) {
 			return nil
 		}
 		if cause = cmp.Or(untracked, m.stats.Err, errRescans); !errors.Is(untracked, tracking.ErrNoTracking) {
@@ -214,6 +222,11 @@ func (q *query[V]) flightErr() error {
 	return q.unasked
 }
 
+// prefersCurrent reports whether a read that has an old answer briefly tries for a current one. The result of a Compute can then be kept.
+func (q *query[V]) prefersCurrent() bool {
+	return q.inputs != nil && q.unasked == nil && !q.late && !q.last
+}
+
 // failed reports whether Redis has not answered the read's last flight.
 func (q *query[V]) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
 
@@ -223,7 +236,11 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 		return nil
 	}
 	outdated := k.asOf <= k.written || k.answer != nil && *k.answer != m.table.find(key).content() // this node knows a later state
-	if !outdated && (m.usable(q, k.state) || !k.leased && m.servesStale(q, k.state, k.err != nil || q.failed())) {
+	if !outdated && m.usable(q, k.state) {
+		if !q.prefersCurrent() || q.asOf == 0 || k.err != nil { // otherwise the key is being read again
+			return nil
+		}
+	} else if !outdated && !k.leased && m.servesStale(q, k.state, k.err != nil || q.failed()) {
 		return nil
 	}
 	longLease := k.leased && k.step == parked && k.asOf < localcache.Now().Add(-m.node.Servers.MaxStaleness)
@@ -237,16 +254,19 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 	return m.unavailable(k.failure(key))
 }
 
-// usable reports whether a state that may have changed since is within the read's bound. A Compute cannot use such a state,
-// because the invalidation has passed.
+// usable reports whether a state that may have changed since is within the read's bound, and notes that the answer is old.
 func (m *Mirror[V]) usable(q *query[V], s state) bool {
-	return s.asOf >= q.notBefore && s.passed == m.barriers && q.inputs == nil
+	if s.asOf < q.notBefore || s.passed != m.barriers {
+		return false
+	}
+	q.old = true
+	return true
 }
 
-// servesStale reports whether Config.StaleLimit allows a state, and notes its age. A read after a fence, and that of a loader, tries for
+// servesStale reports whether Config.StaleLimit allows a state, and notes its age. A read after a fence, and a picky one, tries for
 // a current state first, unless Redis is failing already.
 func (m *Mirror[V]) servesStale(q *query[V], s state, failing bool) bool {
-	now, triesFirst := localcache.Now(), !failing && (q.call != nil || s.passed < m.barriers)
+	now, triesFirst := localcache.Now(), !failing && (q.picky || s.passed < m.barriers)
 	if m.staleLimit == 0 || q.flags&(readthrough.Bounded|readthrough.BypassL1) != 0 || triesFirst && !q.last ||
 		s.passed < m.flushed || s.asOf < now.Add(-m.staleLimit) || errors.Is(q.unasked, ErrLeased) {
 		return false
