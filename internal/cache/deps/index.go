@@ -22,16 +22,13 @@ type Index struct {
 
 	// graph guards the edges between sets, and the fields below. Its place in the lock order is after Set.mu and the stripes.
 	// An invalidation holds it until all dependents have ended, so a concurrent one cannot return early.
-	graph       sync.Mutex
-	local       *localcache.Cache
-	retained    int64 // the bytes of the sets that outlive their results
-	maxRetained int64
+	graph    sync.Mutex
+	local    *localcache.Cache
+	retained int64 // the bytes of the sets that outlive their results
 }
 
 // SetBudget names the L1 that pays for the sets that outlive their results. They may take half of it. Call it before NewSet.
-func (x *Index) SetBudget(local *localcache.Cache) {
-	x.local, x.maxRetained = local, local.Stats().MaxBytes/2
-}
+func (x *Index) SetBudget(local *localcache.Cache) { x.local = local }
 
 // A stripe maps each input to the first link of its list.
 type stripe struct {

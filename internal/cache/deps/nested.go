@@ -134,7 +134,7 @@ func (s *Set) retain() bool {
 		s.finish(released) // under the lock, so that it gets no dependent
 		return false
 	}
-	limit := x.maxRetained
+	limit := x.local.Stats().MaxBytes / 2
 	if s.dependents == nil { // only Names needs it
 		limit /= 4
 	}
