@@ -126,10 +126,12 @@ func TestComputationBetweenASlotMoveAndTheMirrorsScan(t *testing.T) {
 	m, err := mirror.New(t.Context(), c.Client, mirror.Config[string]{Name: "copy", Prefix: Prefix, Codec: nearcache.String()})
 	Check(t, err)
 	pages := newPages(t, c.Client, "mirrored", joining(m))
+	flushes := &extension.NodeOf(c.Client).Flushes[servers.FlushTopology]
+	before := flushes.Load()
 	Check(t, c.StealSlot(t.Context(), c.SlotOf(t, keys[0]), c.OwnerOf(t, keys[1])))
 	Eventually(t, "L1 is flushed", func() bool {
 		_, _ = c.Cache.Get(t.Context(), keys[0], nearcache.BypassL1) // the redirection tells the client
-		return extension.NodeOf(c.Client).Flushes[servers.FlushTopology].Load() > 0
+		return flushes.Load() > before
 	})
 	want(t, pages, keys[0], "-")
 }
