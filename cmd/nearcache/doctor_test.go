@@ -265,6 +265,7 @@ func TestDoctorOfSettings(t *testing.T) {
 	if code, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); code != exitFine || strings.Contains(out, "note") {
 		t.Errorf("after what it said was typed: exit code %d:\n%s", code, out)
 	}
+	says(t, out, "can evict a mirror's keys that have a TTL")
 	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "CONFIG SET maxmemory-policy allkeys-lru")
