@@ -17,6 +17,7 @@ import (
 type Near struct {
 	client *nearcache.Client // nil for a ring
 	ring   *ring
+	hook   *hook // nil for a ring
 	closed atomic.Bool
 	own    bool // the client is closed with it
 }
@@ -68,6 +69,7 @@ func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error
 		near.closed.Store(true)
 		return nil, err
 	}
+	near.shared()
 	return near, nil
 }
 
@@ -102,7 +104,16 @@ func (n *Near) attach(rdb redis.UniversalClient) error {
 	if err != nil {
 		return err
 	}
+	n.hook = h
 	return h.attach(rdb)
+}
+
+// shared returns the nearcache client for a caller who may make typed caches on it. Those learn of a failover only from the checks of a failover client.
+func (n *Near) shared() *nearcache.Client {
+	if rdb := n.hook.single; rdb != nil && rdb.Options().Addr == failoverAddress && !n.closed.Load() {
+		n.hook.witness.CheckAlways()
+	}
+	return n.client
 }
 
 // hookFor returns the hook for one client, or why that client cannot have one.
@@ -122,11 +133,7 @@ func (h *hook) attach(rdb redis.UniversalClient) error {
 	switch rdb := rdb.(type) {
 	case *redis.Client:
 		h.addAgain = rdb.AddHook
-		err := h.attachSingle(rdb)
-		if err == nil && rdb.Options().Addr == failoverAddress {
-			h.witness.CheckAlways() // typed caches follow the sentinels through it
-		}
-		return err
+		return h.attachSingle(rdb)
 	case *redis.ClusterClient:
 		h.addAgain, h.nodes = rdb.AddHook, hookNodes(rdb, h)
 		h.trusted.Store(true)
@@ -174,7 +181,7 @@ func (n *Near) Client() *nearcache.Client {
 	if n.ring != nil {
 		return n.ring.first.Load()
 	}
-	return n.client
+	return n.shared()
 }
 
 // Clients returns one client for each current server of a ring, and one otherwise. Fencing all of them covers the ring even after it has changed.
@@ -182,7 +189,7 @@ func (n *Near) Clients() []*nearcache.Client {
 	if n.ring != nil {
 		return n.ring.clients()
 	}
-	return []*nearcache.Client{n.client}
+	return []*nearcache.Client{n.shared()}
 }
 
 // Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 may still answer hits until Close.

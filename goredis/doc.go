@@ -30,7 +30,8 @@
 // are invalidated before they are hit are no longer filled, until they are read repeatedly.
 //
 // For ten minutes after the last fill, the client also sends INFO server at each heartbeat, on each new connection, and for a hit with [Fresh]. That shows where it is connected.
-// A client of NewFailoverClient always does. Other hooks do not see these commands, but a limiter does.
+// A client of NewFailoverClient always does once the program has its nearcache client, so that typed caches follow too.
+// Other hooks do not see these commands, but a limiter does.
 //
 // After a failover behind one address, go-redis may still have connections to the demoted server. So reads under the prefixes also ask for the role while the tracking connection
 // is down, and for a minute after it has moved. Reads with [Fresh] or [MaxStaleness] always do. If a replica answers, go-redis drops the connection and retries.

@@ -168,6 +168,28 @@ func TestUnansweredChecksEndHits(t *testing.T) {
 	})
 }
 
+// A typed cache on the nearcache client of a failover client follows it, although go-redis reads nothing.
+func TestTypedCacheFollowsAFailoverClient(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		old, next := newHost(1, `"old"`), newHost(2, `"new"`)
+		var target atomic.Pointer[host]
+		target.Store(old)
+		plain, options := dialing(t, target.Load)
+		rdb := redis.NewClient(&redis.Options{Addr: "FailoverClient", Dialer: plain.Options().Dialer}) // as NewFailoverClient names it
+		defer rdb.Close()
+		typed, err := nearcache.New(attachWithOptions(t, rdb, options).Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:"})
+		check(t, err)
+		for _, want := range []string{"old", "new"} {
+			time.Sleep(maxStaleness)
+			if got, err := typed.Get(t.Context(), "k"); got != want {
+				t.Errorf("read %q, %v; want %q", got, err, want)
+			}
+			target.Store(next)
+			old.client.Cut(memoryredis.All)
+		}
+	})
+}
+
 // Checks fail during an outage, which must not end ServeStale. A sign of a move does.
 func TestServeStaleEndsWithAMove(t *testing.T) {
 	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
