@@ -202,6 +202,32 @@ func TestRowBehindTheCursorIsDelivered(t *testing.T) {
 	d.await("user:again")
 }
 
+// A cursor that passes an ID before it is drawn does not know its writer, and skips its row. Such a reading is higher than the next one.
+func TestLastIDIsNeverAheadOfTheSequence(t *testing.T) {
+	pool := database(t)
+	for _, queue := range []string{"outbox", "handoffs", "sweeps"} {
+		run(t, pool, `SELECT setval($1, 100, false)`, "nearcache."+queue+"_id_seq")
+		lastID := func() int { return value[int](t, pool, `SELECT nearcache.last_id($1)`, queue) }
+		if last := lastID(); last != 99 {
+			t.Errorf("%s: the last ID is %d after a restart at 100", queue, last)
+		}
+		reader := begin(t, pool, `SELECT pg_advisory_xact_lock(1)`)
+		drawn := make(chan error, 1)
+		go func() {
+			_, err := pool.Exec(t.Context(), `DO $$ BEGIN WHILE NOT pg_try_advisory_xact_lock(1) LOOP
+				PERFORM nextval('nearcache.`+queue+`_id_seq') FROM generate_series(1, 1000); END LOOP; END $$`)
+			drawn <- err
+		}()
+		eventually(t, "the first ID", func() bool { return lastID() > 99 })
+		if ahead := value[int](t, pool, `SELECT count(*) FROM (
+			SELECT id > lead(id) OVER () FROM (SELECT nearcache.last_id($1) FROM generate_series(1, 20000)) readings (id)) r (is_ahead) WHERE is_ahead`, queue); ahead > 0 {
+			t.Errorf("%s: %d readings were ahead", queue, ahead)
+		}
+		check(t, reader.Rollback(t.Context()))
+		check(t, <-drawn)
+	}
+}
+
 func TestNewClaimGetsItsEarlierHandoffs(t *testing.T) {
 	pool := database(t)
 	d := newDriver(t, pool, "user:")

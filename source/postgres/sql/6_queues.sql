@@ -17,15 +17,18 @@ CREATE OR REPLACE FUNCTION nearcache.lowest_id() RETURNS bigint
 LANGUAGE sql IMMUTABLE AS $$ SELECT '-9223372036854775808'::pg_catalog.int8 $$;
 
 -- last_id returns the last ID that a queue's sequence has handed out, whether or not its transaction has committed.
+--
+-- The column last_value is read without a lock, and is up to 32 ahead while nextval writes to the WAL. A cursor would pass IDs that
+-- are not drawn yet. The function behind pg_sequences waits for nextval, but returns null before the first ID.
 CREATE OR REPLACE FUNCTION nearcache.last_id(queue text) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	IF queue LIKE '%handoffs' THEN
-		RETURN (SELECT last_value - (NOT is_called)::int FROM nearcache.handoffs_id_seq);
+		RETURN (SELECT coalesce(pg_sequence_last_value(tableoid), last_value - 1) FROM nearcache.handoffs_id_seq);
 	ELSIF queue LIKE '%sweeps' THEN
-		RETURN (SELECT last_value - (NOT is_called)::int FROM nearcache.sweeps_id_seq);
+		RETURN (SELECT coalesce(pg_sequence_last_value(tableoid), last_value - 1) FROM nearcache.sweeps_id_seq);
 	END IF;
-	RETURN (SELECT last_value - (NOT is_called)::int FROM nearcache.outbox_id_seq);
+	RETURN (SELECT coalesce(pg_sequence_last_value(tableoid), last_value - 1) FROM nearcache.outbox_id_seq);
 END $$;
 
 -- tables_of returns the tables that store a queue.
