@@ -204,7 +204,9 @@ var onServer = []namedFault{
 	{"clients paused", pause("ALL")},
 	{"writes paused", pause("WRITE")},
 	{"busy script", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
-		client, err := rueidis.NewClient(f.primary().AdminOption())
+		option := f.primary().AdminOption()
+		option.ForceSingleClient = true // a cluster client would choose any node
+		client, err := rueidis.NewClient(option)
 		if err != nil {
 			return nil, err
 		}
