@@ -54,7 +54,7 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 		options.Prefixes = []string{""} // every key begins with it
 	}
 	config := options.nodeConfig()
-	config.Servers.BriefProbe = dropIn // the plain client reads during a write pause
+	config.Servers.PromptStart = dropIn // the plain client reads during a write pause
 	n, err := node.Open(ctx, config)
 	if err != nil {
 		return nil, err

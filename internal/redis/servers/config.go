@@ -28,7 +28,7 @@ type Config struct {
 	Degrade        bool          // a server without tracking is used too
 	Freeze         bool          // L1 may be served during a disconnect
 	FollowReplicas bool
-	BriefProbe     bool // a write pause delays Open by RemoteTimeout, not by Dialer.Timeout; LOADING does not fail it
+	PromptStart    bool // a write pause or a silent node delays Open by about RemoteTimeout, not Dialer.Timeout; LOADING does not fail it
 
 	DegradedMode func() Mode             // returns the best mode for a server without tracking
 	CacheOf      func(key string) string // returns the prefix of a key's cache

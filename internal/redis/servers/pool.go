@@ -68,8 +68,14 @@ func (p *Pool) connect(ctx context.Context) error {
 	s := p.newPrimary(tracking.Node{Address: addresses[0]}, false)
 	s.replicas.set(topology.NamedReplicas(p.Redis))
 	p.routing.Store(routeAllTo(s))
-	switch err := s.open(ctx); {
-	case errors.Is(err, tracking.ErrClusterNode), errors.Is(err, tracking.ErrLinkDown) && len(addresses) > 1 && ctx.Err() == nil:
+	first := ctx
+	if p.PromptStart && len(addresses) > 1 { // they must be a cluster, so this attempt only improves the error if they are not
+		var cancel context.CancelFunc
+		first, cancel = context.WithTimeout(ctx, p.RemoteTimeout/4)
+		defer cancel()
+	}
+	switch err := s.open(first); {
+	case errors.Is(err, tracking.ErrClusterNode), (errors.Is(err, tracking.ErrLinkDown) || err != nil && first.Err() != nil) && len(addresses) > 1 && ctx.Err() == nil:
 		s.pinned.Close()
 		s.Shard.Close()
 		if p.Redis.ForceSingleClient {

@@ -79,11 +79,7 @@ func (p *primaries) connect(ctx context.Context) error {
 	}
 	p.members.Store(new(topology.Nodes(view)))
 	all := lists.Map(topology.Primaries(view), p.add)
-	results := make([]error, len(all))
-	_ = InParallel(all, func(s *Server) error {
-		results[slices.Index(all, s)] = s.open(ctx)
-		return nil
-	})
+	results := p.openAll(ctx, all)
 	failures := lists.Filter(results, func(err error) bool { return err != nil })
 	for i, err := range results {
 		switch {
@@ -110,6 +106,25 @@ func (p *primaries) connect(ctx context.Context) error {
 	p.route()
 	pool.Background.Start(p.run)
 	return nil
+}
+
+// openAll opens servers side by side, and returns their errors. With PromptStart, the others get RemoteTimeout after the first.
+func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
+	opening, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	hurry := sync.OnceFunc(func() { time.AfterFunc(p.pool.RemoteTimeout, func() { stop(context.DeadlineExceeded) }) })
+	results := make([]error, len(all))
+	_ = InParallel(all, func(s *Server) error {
+		err := s.open(opening)
+		if err == nil && p.pool.PromptStart && len(all) > 1 {
+			hurry()
+		} else if err != nil && opening.Err() != nil && ctx.Err() == nil {
+			err = fmt.Errorf("%w: %w", tracking.ErrLinkDown, err)
+		}
+		results[slices.Index(all, s)] = err
+		return nil
+	})
+	return results
 }
 
 // newRedirector makes the client for keys whose owner the routing lacks or has wrong.

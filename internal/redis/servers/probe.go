@@ -89,7 +89,7 @@ func (t *Tracking) mayOwn(key string) bool {
 func (t *Tracking) probe(ctx context.Context) error {
 	s, p := t.server, t.server.pool
 	timeout := p.dialTimeout() // a late proof is better than none
-	if s.Primary != nil || p.BriefProbe {
+	if s.Primary != nil || p.PromptStart {
 		timeout = p.trackingTimeout()
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
@@ -102,7 +102,7 @@ func (t *Tracking) probe(ctx context.Context) error {
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis pauses the test write", err)
 		return nil
 	}
-	if p.BriefProbe && reply.Is(err, reply.Loading) {
+	if p.PromptStart && reply.Is(err, reply.Loading) {
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)
 		return nil
 	}

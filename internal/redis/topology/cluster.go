@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -39,9 +40,35 @@ func (c *cluster) Discover(ctx context.Context, known []tracking.Node) (tracking
 	if !c.quick {
 		timeout = max(timeout, c.Redis.Dialer.Timeout)
 	}
-	view, err := c.discover(ctx, known, timeout)
+	discover := c.discover
+	if len(known) == 0 && len(c.Redis.InitAddress) > 1 {
+		discover = c.discoverFirst
+	}
+	view, err := discover(ctx, known, timeout)
 	c.quick = err == nil && (c.quick || time.Since(began) < c.Timeout)
 	return view, err
+}
+
+// discoverFirst asks all configured addresses at once, so that a silent one does not delay the start.
+func (c *cluster) discoverFirst(ctx context.Context, _ []tracking.Node, timeout time.Duration) (tracking.Topology, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	views, failures := make([]tracking.Topology, len(c.Redis.InitAddress)), make([]error, len(c.Redis.InitAddress))
+	var asking sync.WaitGroup
+	for i, address := range c.Redis.InitAddress {
+		one := cluster{Options: c.Options}
+		one.Redis.InitAddress = []string{address}
+		asking.Go(func() {
+			if views[i], failures[i] = one.discover(ctx, nil, timeout); failures[i] == nil {
+				cancel()
+			}
+		})
+	}
+	asking.Wait()
+	if i := slices.Index(failures, nil); i >= 0 {
+		return views[i], nil
+	}
+	return tracking.Topology{}, errors.Join(failures...)
 }
 
 // discover asks one node after the other, until one knows slots with owners. The answer must name a known node, because another cluster

@@ -359,3 +359,22 @@ func TestClusterOpens(t *testing.T) {
 		Check(t, cache.DeleteMany(Bounded(t), []string{"a", "b", "c"}))
 	})
 }
+
+// The first configured address is frozen. The start would hang for an hour if it waited for that node.
+func TestDropInStartsBesideAFrozenPrimary(t *testing.T) {
+	t.Parallel()
+	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, nil)
+	frozen, other := n.Nodes()[0], n.Nodes()[1]
+	_, byOwner := n.Spread(t)
+	options := OptionsAt(frozen.Addr())
+	options.Redis.InitAddress = append(options.Redis.InitAddress, other.Addr())
+	options.Redis.Dialer.Timeout, options.RemoteTimeout = time.Hour, time.Second
+	Check(t, frozen.Pause())
+	client, err := nearcache.NewRueidisWithOptions(options)
+	Check(t, frozen.Resume())
+	Check(t, err)
+	defer client.Close()
+	Eventually(t, "L1 answers for the node that was frozen", func() bool {
+		return client.DoCache(Bounded(t), client.B().Get().Key(Prefix+byOwner[frozen][0]).Cache(), time.Hour).IsCacheHit()
+	})
+}
