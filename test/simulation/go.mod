@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261226145136-1c0c8e5003bd
+	github.com/go-nearcache/nearcache v0.0.0-20261226173141-7067fbf60351
 	pgregory.net/rapid v1.3.0
 )
 
