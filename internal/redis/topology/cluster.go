@@ -127,7 +127,7 @@ func (u *unknown) Discover(ctx context.Context, known []tracking.Node) (tracking
 		case err == nil:
 			u.kind = Cluster
 			return view, nil
-		case u.kind == Cluster || !reply.IsError(err) || failure == nil || failure.Step != conn.StepSlots:
+		case u.kind == Cluster || !reply.IsRefusal(err) || failure == nil || failure.Step != conn.StepSlots:
 			return tracking.Topology{}, err
 		}
 		u.kind = Name // the server has said that it is in no cluster

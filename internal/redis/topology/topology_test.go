@@ -7,9 +7,11 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -34,5 +36,25 @@ func TestOwnSlots(t *testing.T) {
 	}
 	if all.Merge(a); !all.Full() || !all.Contains(a) {
 		t.Error("the two nodes do not cover all slots")
+	}
+}
+
+func TestBusyServerDecidesNothing(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{Settings: []string{"cluster-enabled yes", "lua-time-limit 1"}})
+	server.Do(t, "CLUSTER", "ADDSLOTS", "0")
+	looping, operator, ended := server.Client(t), server.Client(t), make(chan error, 1)
+	go func() {
+		ended <- looping.Do(t.Context(), looping.B().Eval().Script("while true do end").Numkeys(0).Build()).Error()
+	}()
+	testutil.Eventually(t, "BUSY", func() bool { return operator.Do(t.Context(), operator.B().Ping().Build()).Error() != nil })
+	source := topology.NewUnknown(topology.Options{Redis: rueidis.ClientOption{InitAddress: []string{server.Addr()}}, Timeout: time.Minute})
+	if _, err := source.Discover(t.Context(), nil); !reply.IsBusy(err) || source.Kind() != topology.Unknown {
+		t.Errorf("during the script: kind %d, %v", source.Kind(), err)
+	}
+	testutil.Check(t, operator.Do(t.Context(), operator.B().ScriptKill().Build()).Error())
+	<-ended
+	if _, err := source.Discover(t.Context(), nil); err != nil || source.Kind() != topology.Cluster {
+		t.Errorf("after the script: kind %d, %v", source.Kind(), err)
 	}
 }
