@@ -25,8 +25,12 @@ type RedisOptions struct {
 	// The transport follows failovers and changes of a cluster as a cache does, and subscribers are told of a gap. It uses only
 	// primaries. A single address may be a name that leads to another server after a failover.
 	//
-	// On a cluster the user also needs +cluster|slots. The sentinels' user needs +sentinel|get-master-addr-by-name, +sentinel|master,
-	// +sentinel|sentinels and +sentinel|myid. Without +subscribe on the channel "+switch-master", a failover is noticed up to a second later.
+	// On a cluster the user also needs +cluster|slots. From Redis 7.0, +cluster|shards can replace it. RESP3 is optional, and HELLO can
+	// replace +role. The sentinels' user needs +sentinel|get-master-addr-by-name and +sentinel|sentinels. It should also have these:
+	//
+	//   - +sentinel|master. Without it, the transport follows most of the sentinels that answer, instead of the latest failover.
+	//   - +sentinel|myid. Without it, a sentinel outside InitAddress is used only if there are at least three.
+	//   - +subscribe on the channel "+switch-master". Without it, a failover is noticed up to a second later.
 	//
 	// The connections to a server share the result of Client.AuthCredentialsFn until its RefreshAfter. A failed renewal closes no
 	// connection. When credentials end, messages wait in the outbox until there are new ones. Credentials that are wrong from the start

@@ -79,11 +79,11 @@ func (r *router) discover(ctx context.Context) (err error) {
 	addresses := r.option.InitAddress
 	switch standalone := r.option.Standalone; {
 	case r.option.Sentinel.MasterSet != "":
-		r.kind, r.source = topology.Sentinel, topology.NewSentinel(topology.Options{Redis: r.option, Timeout: r.option.Dialer.Timeout, Changed: r.doubt.Give})
+		r.kind, r.source = topology.Sentinel, topology.NewSentinel(r.discovery(r.option.Dialer.Timeout))
 		r.view, err = r.source.Discover(ctx, nil)
 		return err
 	case !r.option.ForceSingleClient && !standalone.EnableRedirect && len(standalone.ReplicaAddress) == 0:
-		r.kind, r.source = topology.Cluster, topology.NewCluster(topology.Options{Redis: r.discoveryOption(), Timeout: queryTimeout})
+		r.kind, r.source = topology.Cluster, topology.NewCluster(r.discovery(queryTimeout))
 		if r.view, err = r.source.Discover(ctx, nil); len(addresses) > 1 || !errors.Is(err, tracking.ErrNoTracking) {
 			return err
 		}
@@ -93,11 +93,9 @@ func (r *router) discover(ctx context.Context) (err error) {
 	return nil
 }
 
-// discoveryOption is for the queries of a cluster's nodes, which need RESP3.
-func (r *router) discoveryOption() rueidis.ClientOption {
-	option := r.option
-	option.AlwaysRESP2 = false
-	return option
+// discovery returns the options for queries of sentinels and cluster nodes.
+func (r *router) discovery(timeout time.Duration) topology.Options {
+	return topology.Options{Redis: r.option, Timeout: timeout, Changed: r.doubt.Give, Bus: true}
 }
 
 // reach connects to the primary. A cluster has already answered, and may lack some primaries. A replica may be promoted in a moment.
@@ -242,7 +240,7 @@ func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
 	options := conn.Options{Redis: topology.ServerOption(r.option, node.Address), Timeout: queryTimeout, Fixed: true}
 	if r.kind == topology.Cluster {
 		options.Verify = func(ctx context.Context) error {
-			return topology.CheckMember(ctx, r.discoveryOption(), node.Address, r.nodes())
+			return topology.CheckMember(ctx, r.discovery(queryTimeout), node.Address, r.nodes())
 		}
 	}
 	pinned, err := conn.New(options)

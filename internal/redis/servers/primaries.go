@@ -162,7 +162,7 @@ func (p *primaries) tracks(address string) bool {
 
 // checkMember returns an error unless an address still leads to a node of the cluster.
 func (p *primaries) checkMember(ctx context.Context, address string) error {
-	return topology.CheckMember(ctx, p.pool.Redis, address, *p.members.Load())
+	return topology.CheckMember(ctx, topology.Options{Redis: p.pool.Redis}, address, *p.members.Load())
 }
 
 // add makes a server that is not open yet.

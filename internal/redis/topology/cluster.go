@@ -83,7 +83,7 @@ func (c *cluster) discover(ctx context.Context, known []tracking.Node, timeout t
 		}
 		asked[address] = true
 		attempt, cancel := context.WithTimeout(ctx, timeout)
-		view, err := tracking.AskTopology(attempt, ServerOption(c.Redis, address))
+		view, err := c.askTopology(attempt, address)
 		cancel()
 		switch {
 		case err != nil:

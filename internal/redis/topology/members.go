@@ -41,8 +41,8 @@ func errStranger(address string) error {
 
 // CheckMember returns an error unless an address leads to the cluster of the known nodes. Another deployment may have got the address
 // of a node that has failed or was removed. A refusal of the credentials is left to the caller's own connection, which gets it too.
-func CheckMember(ctx context.Context, redis rueidis.ClientOption, address string, known []tracking.Node) error {
-	view, err := tracking.AskTopology(ctx, ServerOption(redis, address))
+func CheckMember(ctx context.Context, options Options, address string, known []tracking.Node) error {
+	view, err := options.askTopology(ctx, address)
 	failure, _ := errors.AsType[*tracking.LinkError](err)
 	switch {
 	case err == nil && sameCluster(view, known), errors.Is(err, tracking.ErrCredentials):

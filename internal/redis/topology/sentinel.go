@@ -175,6 +175,10 @@ func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, err
 		return sentinelView{}, ErrNotSentinel
 	}
 	state, stateErr := results[1].AsStrMap()
+	hidden := s.Bus && reply.IsRefusal(stateErr)
+	if hidden {
+		state, stateErr = map[string]string{"config-epoch": "0"}, nil
+	}
 	peers, peersErr := results[2].ToArray()
 	id, refusal := results[3].ToString()
 	if refusal != nil {
@@ -187,7 +191,10 @@ func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, err
 	if err != nil || len(address) != 2 {
 		return sentinelView{}, fmt.Errorf("it names the primary %q with the configuration epoch %q", address, state["config-epoch"])
 	}
-	view := sentinelView{self: tracking.Node{ID: id, Address: one.address}, configured: one.configured, epoch: epoch, primary: net.JoinHostPort(address[0], address[1])}
+	view := sentinelView{
+		self: tracking.Node{ID: id, Address: one.address}, configured: one.configured,
+		epoch: epoch, epochHidden: hidden, primary: net.JoinHostPort(address[0], address[1]),
+	}
 	for _, peer := range peers {
 		if fields, err := peer.AsStrMap(); err == nil && fields["ip"] != "" {
 			view.peers = append(view.peers, tracking.Node{ID: fields["runid"], Address: net.JoinHostPort(fields["ip"], fields["port"])})

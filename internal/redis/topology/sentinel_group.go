@@ -21,12 +21,13 @@ const (
 
 // A sentinelView is the answer of one sentinel.
 type sentinelView struct {
-	self       tracking.Node // its address and run ID; the ID is empty if it may not be asked
-	configured bool
-	epoch      int64
-	primary    string
-	replicas   []tracking.Node
-	peers      []tracking.Node // the other sentinels, including departed ones
+	self        tracking.Node // its address and run ID; the ID is empty if it may not be asked
+	configured  bool
+	epoch       int64
+	epochHidden bool // the sentinel has refused SENTINEL MASTER, so epoch is 0
+	primary     string
+	replicas    []tracking.Node
+	peers       []tracking.Node // the other sentinels, including departed ones
 }
 
 // knows reports whether a run ID is that of the sentinel or of one of its peers.
@@ -71,7 +72,12 @@ func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
 		}
 		return n
 	}
-	newest := slices.MaxFunc(views, func(a, b sentinelView) int { return cmp.Or(cmp.Compare(a.epoch, b.epoch), rank(a)-rank(b)) })
+	votes := func(view sentinelView) int { // without epochs, the majority decides
+		return countSentinels(lists.Filter(views, func(other sentinelView) bool { return other.epochHidden && other.primary == view.primary }))
+	}
+	newest := slices.MaxFunc(views, func(a, b sentinelView) int {
+		return cmp.Or(cmp.Compare(a.epoch, b.epoch), votes(a)-votes(b), rank(a)-rank(b))
+	})
 	age := now.Sub(g.confirmed)
 	recreated := len(newest.peers) > 0 && !g.current.knows(newest.self) && !slices.ContainsFunc(newest.peers, g.current.knows)
 	if newest.epoch >= g.current.epoch || age > helloWait && recreated || age > epochExpiry && 2*countSentinels(views) > 1+len(newest.peers) {

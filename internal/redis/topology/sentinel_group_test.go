@@ -86,3 +86,18 @@ func TestConfiguredSentinelWinsATie(t *testing.T) {
 		t.Errorf("the primary is %q", g.current.primary)
 	}
 }
+
+func TestMajorityDecidesWithoutEpochs(t *testing.T) {
+	var g sentinelGroup
+	views := answers("first", 0, "a", "b", "c")
+	for i := range views {
+		views[i].epochHidden = true
+	}
+	g.update(views, second(0))
+	for i, want := range []string{"first", "next"} { // the configured sentinel never learns of the failover
+		views[i+1].primary = "next"
+		if g.update(views, second(i+1)); g.current.primary != want {
+			t.Errorf("%d of 3 name the next primary, and the primary is %q", i+1, g.current.primary)
+		}
+	}
+}

@@ -79,7 +79,7 @@ func OwnSlots(view tracking.Topology) *SlotSet {
 
 // AskSlots asks a cluster node which slots it owns. The set is empty if another node has taken its address.
 func AskSlots(ctx context.Context, redis rueidis.Client, node tracking.Node) (*SlotSet, error) {
-	answer, err := redis.Do(ctx, redis.B().ClusterSlots().Build()).ToAny()
+	answer, err := listSlots(ctx, redis, false) // the addresses do not matter
 	if err != nil {
 		return nil, err
 	}

@@ -29,6 +29,9 @@ type Options struct {
 	Timeout  time.Duration // of one query
 	Replicas bool          // sentinels are asked for the replicas too
 	Changed  func()        // called when a sentinel announces a failover; it must not block
+
+	// Bus makes RESP3 and the permissions for CLUSTER SLOTS and SENTINEL MASTER optional, as they are for rueidis. A cache needs them.
+	Bus bool
 }
 
 // A Kind is a kind of deployment.
