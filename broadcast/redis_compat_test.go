@@ -129,7 +129,9 @@ func TestRedisResetWithClusterShards(t *testing.T) {
 	addUser(t, server, slices.Concat(earlierRights["pubsub"], []string{"+cluster|shards"}))
 	option := server.ClientOption()
 	option.Username, option.Password, option.AlwaysRESP2 = "bus", "secret", true
-	s := subscribe(t, busOn(t, redisTransports["pubsub"], option), broadcasttest.NewRecorder(nil).Handler())
+	bus := busOn(t, redisTransports["pubsub"], option)
+	s := subscribe(t, bus, broadcasttest.NewRecorder(nil).Handler())
+	publish(t, bus, "one") // it opens the connection on which the slots are checked
 	server.Do(t, "CLUSTER", "RESET", "SOFT")
 	eventually(t, "an open gap", func() bool { return !s.Live() })
 	addAllSlots(t, server)

@@ -136,7 +136,8 @@ func (r *router) follow() {
 	}
 }
 
-// slotsUnchanged asks the cluster nodes in use for their slots. It retires one that has none left, even if no other node can be asked.
+// slotsUnchanged asks the cluster nodes in use for their slots. It retires one that has none left or has left the cluster, even if no
+// other node can be asked.
 func (r *router) slotsUnchanged() bool {
 	r.mu.Lock()
 	servers, slots := slices.Collect(maps.Values(r.servers)), r.view.Slots
@@ -149,7 +150,7 @@ func (r *router) slotsUnchanged() bool {
 		if err == nil && *owned == *topology.OwnSlots(tracking.Topology{Self: s.node.ID, Slots: slots}) {
 			continue
 		}
-		if unchanged = false; err == nil && owned.Empty() {
+		if unchanged = false; err == nil && owned.Empty() || errors.Is(err, conn.ErrWrongServer) {
 			r.mu.Lock()
 			r.retireLocked(s)
 			r.mu.Unlock()

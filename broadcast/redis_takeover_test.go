@@ -128,6 +128,22 @@ func TestRedisLastKnownNodeIsReset(t *testing.T) {
 	eventually(t, "the gap to close", s.Live)
 }
 
+// TestRedisResetNodeRefusesNewConnections: without +info, each new connection checks the node's membership. If that fails, the
+// existing subscriptions are down too.
+func TestRedisResetNodeRefusesNewConnections(t *testing.T) {
+	t.Parallel()
+	server := startCluster(t, 1)[0]
+	addUser(t, server, strings.Fields("+@all -info allchannels"))
+	option := server.ClientOption()
+	option.Username, option.Password = "bus", "secret"
+	s := subscribe(t, busOn(t, broadcast.NewRedisPubSub, option), broadcasttest.NewRecorder(nil).Handler())
+	server.Do(t, "CLUSTER", "RESET", "SOFT")
+	server.Do(t, "CLIENT", "KILL", "USER", "bus", "TYPE", "normal")
+	eventually(t, "an open gap", func() bool { return !s.Live() })
+	addAllSlots(t, server)
+	eventually(t, "the gap to close", s.Live)
+}
+
 // TestRedisStreamsDuringMigration: the streams have moved to a node without slots, and the migration has not ended.
 func TestRedisStreamsDuringMigration(t *testing.T) {
 	t.Parallel()
