@@ -11,6 +11,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/mirror"
+	"github.com/go-nearcache/nearcache/session"
 )
 
 const timeout = nearcache.DefaultRemoteTimeout
@@ -155,6 +156,31 @@ func TestTheCopyDoesNotGoBackBehindAnAnswerOfRedis(t *testing.T) {
 		decoding.Release()
 		settle()
 		atOnce(t, func() { f.want("k", "same") })
+	})
+}
+
+func TestASessionReadsItsWritesWhileTheLinkIsDown(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"k": "old"})
+		guard, err := session.New(session.Options{Clients: []*nearcache.Client{f.client}})
+		Check(t, err)
+		f.refuseLinks()
+		f.set("k", "new")
+		f.set("added", "new")
+		settle()
+		atOnce(t, func() { f.want("k", "old") })
+		if _, err := guard.Begin(t.Context(), "1"); !errors.Is(err, nearcache.ErrDisconnected) {
+			t.Fatalf("Begin: %v", err)
+		}
+		if n, err := f.Len(t.Context()); !errors.Is(err, nearcache.ErrUnavailable) {
+			t.Errorf("Len: %d, %v", n, err)
+		}
+		f.want("added", "new")
+		f.want("k", "new")
+
+		f.redis.Refuse(memoryredis.None)
+		time.Sleep(10 * time.Second)
+		atOnce(t, func() { f.wantAll(items{"k": "new", "added": "new"}) })
 	})
 }
 

@@ -164,8 +164,8 @@ type Mirror[V any] struct {
 	mu         sync.Mutex
 	coverage   coverage
 	emptied    localcache.Instant // when the mirror was made or dropped
-	fenced     localcache.Instant // when the last successful Client.Fence began
-	barriers   int                // successful fences and local flushes so far; later reads must see what preceded each
+	fenced     localcache.Instant // when the last Client.Fence began that succeeded or found a connection down
+	barriers   int                // such fences and local flushes so far; later reads must see what preceded each
 	flushed    int                // the number of the last barrier that was a flush
 	marks      map[string]*mark
 	marked     uint64 // marks so far

@@ -77,6 +77,9 @@ func (n *Node) Fence(ctx context.Context) error {
 		}
 	}
 	if errors.Is(err, tracking.ErrLinkDown) {
+		for _, m := range n.allMirrors() { // a session's request goes on, and a copy would answer it until the bound has passed
+			m.Fenced(began)
+		}
 		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // it matches them without their texts
 	}
 	return err
