@@ -36,6 +36,9 @@ func (m *Mirror[V]) scan(ctx context.Context) error {
 		m.mu.Unlock()
 		return err
 	}
+	if errors.Is(m.stats.Err, tracking.ErrLinkDown) || errors.Is(m.stats.Err, errUncovered) { // that has ended, and the scan may take long
+		m.stats.Err = nil
+	}
 	m.dropped = errors.Is(m.broken, errs.ErrClosed)
 	known := m.table.all()
 	m.mu.Unlock()

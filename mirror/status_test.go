@@ -100,6 +100,23 @@ func TestStatsNameTheCauseOfFailedReads(t *testing.T) {
 	}
 }
 
+func TestAScanDoesNotReportTheOutageBeforeIt(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		decoding := NewCheckpoint(t)
+		defer decoding.Release()
+		f := start(t, items{"k": "old"}, func(c *config) { c.Codec = HookedCodec(decoding, nil) })
+		f.refuseLinks()
+		f.set("k", "new")
+		time.Sleep(2 * bound)
+		decoding.Arm()
+		f.redis.Refuse(memoryredis.None)
+		<-decoding.Reached
+		_, err := f.Len(t.Context())
+		Mentions(t, err, "being scanned")
+		Mentions(t, f.Stats().Err, "being scanned")
+	})
+}
+
 func TestAnEvictionPolicyThatCanLoseAKeyIsReported(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []string{"allkeys-random", "volatile-lru"} {
