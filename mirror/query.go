@@ -34,6 +34,10 @@ type query[V any] struct {
 	answered *flight[V] // the one that has its answer
 	unasked  error      // why the last one had none
 
+	// Mirror.barriers at the first attempt. The read need not wait for later fences, which might never end.
+	barriers  int
+	attempted bool
+
 	// Mirror.marked and the watermark when the unmarked keys first satisfied the read. It need not wait for later marks, which might never end.
 	marked uint64
 	asOf   localcache.Instant // 0 until then
@@ -140,6 +144,9 @@ func (m *Mirror[V]) awaitFlight(ctx context.Context, q *query[V], retry *backgro
 func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() error) (progress <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !q.attempted {
+		q.barriers, q.attempted = m.barriers, true
+	}
 	q.waits, q.fence, q.asks, q.age, q.old = false, false, false, 0, false
 	m.expire(localcache.Now())
 	if err = m.broken; err == nil && q.answered == nil {
@@ -256,7 +263,7 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 
 // usable reports whether a state that may have changed since is within the read's bound, and notes that the answer is old.
 func (m *Mirror[V]) usable(q *query[V], s state) bool {
-	if s.asOf < q.notBefore || s.passed != m.barriers {
+	if s.asOf < q.notBefore || s.passed < max(q.barriers, m.flushed) {
 		return false
 	}
 	q.old = true

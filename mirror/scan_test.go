@@ -113,6 +113,46 @@ func TestAPrefixWithAHashTagConcernsOnePrimary(t *testing.T) {
 	}
 }
 
+// A watchedContext tells when a read begins to wait.
+type watchedContext struct {
+	context.Context
+	waits func()
+}
+
+func (c watchedContext) Done() <-chan struct{} {
+	c.waits()
+	return c.Context.Done()
+}
+
+// In a resharding some slot is always missing, and sessions fence all the time.
+func TestAListingDoesNotWaitForLaterFences(t *testing.T) {
+	t.Parallel()
+	c := startClustered(t, redistest.ClusterConfig{Replicas: -1}, steady, func(o *nearcache.Options) { o.MaxStaleness = 10 * Slow })
+	c.Mirror = openPatiently(t, c.Client)
+	uncover := func(s *redistest.Server) {
+		s.Do(t, "ACL", "SETUSER", "default", "-scan")
+		s.Do(t, "FLUSHALL")
+		Fence(t, c.Client)
+	}
+	first := c.OwnerOf(t, "{tag}0")
+	uncover(first)
+	waiting, waits := context.WithCancel(t.Context())
+	defer waits()
+	result := make(chan error, 1)
+	go func() {
+		defer waits()
+		_, err := c.Len(watchedContext{t.Context(), waits})
+		result <- err
+	}()
+	<-waiting.Done()
+	uncover(c.otherThan(first))
+	if len(result) > 0 {
+		t.Fatalf("Len has not waited for the fence before it: %v", <-result)
+	}
+	first.Do(t, "ACL", "SETUSER", "default", "+scan")
+	Check(t, <-result)
+}
+
 // A meetingConn holds back the first SCAN until those of the other primaries are on their way.
 type meetingConn struct {
 	net.Conn
