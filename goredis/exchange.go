@@ -64,10 +64,13 @@ func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, 
 	if !c.cluster && (x.fills || verifies && len(x.reads) > 0) {
 		proof = c.askIdentity(ctx, verifies)
 		x.batch = proof.appendTo(x.batch)
+	} else if verifies && len(x.reads) > 0 {
+		proof.node, proof.slots = x.reads[0].misses.NodeID(), redis.NewClusterSlotsCmd(ctx, "cluster", "slots")
+		x.batch = proof.appendTo(x.batch)
 	}
 	err := x.roundTrip(ctx, cmds, &effects, alone, asksRole)
 	if len(x.reads) > 0 {
-		tracked := c.judge(proof, verifies)
+		tracked := c.judge(ctx, proof, verifies)
 		x.land(ctx, tracked && (c.cluster || c.witness.Confirm(q.Began())), verifies && !tracked)
 	}
 	return err

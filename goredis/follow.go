@@ -29,7 +29,7 @@ func (h *hook) check(ctx context.Context) (tracked, gone bool) {
 	if err != nil && firstError(batch) == nil { // nothing was sent
 		return false, errors.Is(err, redis.ErrClosed)
 	}
-	return h.judge(p, false), errors.Is(err, redis.ErrClosed)
+	return h.judge(ctx, p, false), errors.Is(err, redis.ErrClosed)
 }
 
 // runID returns the run ID of the tracked server, or "" if the client cannot compare it.
@@ -95,5 +95,5 @@ func (h *hook) notePeer(address string) {
 // dialsElsewhere reports whether a client of NewHook may be connected to another server, as far as peer addresses tell.
 func (h *hook) dialsElsewhere() bool {
 	other := h.family.otherPeer.Load()
-	return h.single == nil && other != nil && *other != h.cache.Peer()
+	return other != nil && *other != h.cache.Peer()
 }

@@ -2,6 +2,7 @@ package goredis
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -14,7 +15,7 @@ import (
 )
 
 // L1 may store a reply only if it comes from the server and the database of the tracking connection. go-redis chooses the connection, so each fill asks for the server's
-// run ID in the same round trip. In a cluster, the address of the node identifies the server.
+// run ID in the same round trip. In a cluster, the address of the node identifies the server, and a node ID the cluster.
 
 // identity is what a hook knows about where its client's connections lead.
 type identity struct {
@@ -59,6 +60,9 @@ type proof struct {
 	run            string
 	info, database *redis.StringCmd
 	role           *redis.Cmd
+
+	node  string // in a cluster: the ID of a tracked node, which slots must name
+	slots *redis.ClusterSlotsCmd
 }
 
 func (h *hook) askIdentity(ctx context.Context, verifies bool) (p proof) {
@@ -74,9 +78,12 @@ func (h *hook) askIdentity(ctx context.Context, verifies bool) (p proof) {
 }
 
 func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
-	if p.info != nil {
+	switch {
+	case p.slots != nil:
+		batch = append(batch, p.slots)
+	case p.info != nil:
 		batch = append(batch, p.info)
-	} else {
+	default:
 		batch = append(batch, p.role)
 	}
 	if p.database != nil {
@@ -86,10 +93,10 @@ func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
 }
 
 // judge reports whether a proof shows the tracked server and database. If the exchange verifies the client, that makes it trusted.
-func (h *hook) judge(p proof, verifies bool) (tracked bool) {
+func (h *hook) judge(ctx context.Context, p proof, verifies bool) (tracked bool) {
 	if h.cluster {
-		if verifies && h.cache.IsCluster() {
-			h.trusted.Store(true)
+		if verifies {
+			h.verifyCluster(p)
 		}
 		return h.trusted.Load()
 	}
@@ -97,15 +104,17 @@ func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 		return false
 	}
 	server, certain := h.sameServer(p)
-	if verifies && p.info == nil && h.dialsElsewhere() {
-		server = false
+	if verifies && p.info == nil && h.single == nil && server {
+		server, certain = h.sameAddress(ctx, p.database.Val())
 	}
 	database := true
+	remedy := "its client reads another server or database than the nearcache client: open that with the same address and SelectDB"
 	if p.database != nil {
-		if info, err := p.database.Result(); err == nil {
-			database = strings.Contains(info, " db="+strconv.Itoa(h.cache.Database())+" ")
-		} else {
-			database = adapter.IsRefusal(err) && !h.family.selects.Load()
+		info, err := p.database.Result()
+		database = err == nil && strings.Contains(info, " db="+strconv.Itoa(h.cache.Database())+" ")
+		if adapter.IsRefusal(err) {
+			database = h.single != nil && !h.family.selects.Load() // Attach has compared Options.DB
+			remedy = "it cannot verify the database of its client: grant the ACL permission +client|info"
 		}
 	}
 	tracking := h.cache.Tracking()
@@ -121,7 +130,7 @@ func (h *hook) judge(p proof, verifies bool) (tracked bool) {
 		h.trusted.Store(true)
 		h.nextVerify.Store(0)
 	default:
-		h.warn("its client reads another server or database than the nearcache client: open that with the same address and SelectDB")
+		h.warn(remedy)
 	}
 	return tracked
 }
@@ -138,4 +147,43 @@ func (h *hook) sameServer(p proof) (same, certain bool) {
 		h.lacksInfo.Store(true)
 	}
 	return err == nil && adapter.InfoField(info, "run_id") == p.run, err == nil
+}
+
+// sameAddress stands in for the run ID. It compares the addresses that were dialed, and those at which the servers have accepted the connections of both clients.
+// Only the latter cover a connection that is older than the hook. info is the go-redis client's reply of CLIENT INFO.
+func (h *hook) sameAddress(ctx context.Context, info string) (same, certain bool) {
+	if info == "" || h.dialsElsewhere() {
+		return false, true
+	}
+	if !h.cache.Tracking().Live {
+		return false, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, verifyInterval)
+	defer cancel()
+	own, err := h.cache.SendClientInfo(ctx)
+	if adapter.IsRefusal(err) {
+		h.warn("it cannot verify the server of its client: grant the nearcache client the ACL permission +client|info")
+	}
+	return err == nil && serverAddress(own) == serverAddress(info), err == nil
+}
+
+// serverAddress returns the field laddr of a reply of CLIENT INFO.
+func serverAddress(info string) string {
+	_, rest, _ := strings.Cut(info, " laddr=")
+	address, _, _ := strings.Cut(rest, " ")
+	return address
+}
+
+// verifyCluster trusts a client whose cluster has a tracked node.
+func (h *hook) verifyCluster(p proof) {
+	if p.slots.Err() != nil || p.node == "" {
+		return
+	}
+	for _, slots := range p.slots.Val() {
+		if slices.ContainsFunc(slots.Nodes, func(node redis.ClusterNode) bool { return node.ID == p.node }) {
+			h.trusted.Store(true)
+			return
+		}
+	}
+	h.warn("its client reads another cluster than the nearcache client: open that with the same addresses")
 }

@@ -29,6 +29,9 @@ func (s Misses) At(i int) Miss { return Miss{s.misses[i]} }
 // Address returns the address of the cluster node that tracks the keys.
 func (s Misses) Address() string { return s.misses[0].Server.Node.Address }
 
+// NodeID returns the ID of that node, or "" if it is unknown.
+func (s Misses) NodeID() string { return s.misses[0].Server.Node.ID }
+
 // An Origin says which server has sent a reply.
 type Origin int
 

@@ -38,6 +38,11 @@ func (c Cache) SendRole(ctx context.Context) error {
 	return c.client.Do(ctx, c.client.B().Role().Build()).Error()
 }
 
+// SendClientInfo sends CLIENT INFO on the nearcache client's own connections.
+func (c Cache) SendClientInfo(ctx context.Context) (string, error) {
+	return c.client.Do(ctx, c.client.B().ClientInfo().Build()).ToString()
+}
+
 // IsClusterNode reports whether nearcache.Open has failed because ForceSingleClient is set and the server is a node of a cluster.
 // The options must not name sentinels.
 func IsClusterNode(err error) bool {

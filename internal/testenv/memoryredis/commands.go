@@ -129,6 +129,8 @@ func client(c *connection, args []string) any {
 		}
 		c.name = args[1]
 		return status("OK")
+	case "INFO":
+		return fmt.Sprintf("name=%s db=%d multi=-1\n", c.name, c.database)
 	case "SETINFO", "NO-EVICT", "NO-TOUCH":
 		return status("OK")
 	case "TRACKING":
