@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
@@ -175,7 +176,10 @@ func TestTypedCacheFollowsAFailoverClient(t *testing.T) {
 		var target atomic.Pointer[host]
 		target.Store(old)
 		plain, options := dialing(t, target.Load)
-		rdb := redis.NewClient(&redis.Options{Addr: "FailoverClient", Dialer: plain.Options().Dialer}) // as NewFailoverClient names it
+		rdb := redis.NewClient(&redis.Options{
+			Addr: "FailoverClient", Dialer: plain.Options().Dialer, // as NewFailoverClient names it
+			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // or go-redis resolves that name in the bubble
+		})
 		defer rdb.Close()
 		typed, err := nearcache.New(attachWithOptions(t, rdb, options).Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:"})
 		check(t, err)
