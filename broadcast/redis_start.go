@@ -87,7 +87,7 @@ func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 		transport, err := connect()
 		if err == nil {
 			select {
-			case <-t.refused: // it is outdated
+			case <-t.refused: //nolint:errcheck // it is outdated
 			default:
 			}
 			t.transport = transport

@@ -246,7 +246,7 @@ func TestRedisUnsubscribeWhileBusy(t *testing.T) {
 				t.Errorf("subscribe gave %v, want the deadline and BUSY", err)
 			}
 			testutil.Check(t, operator.Do(t.Context(), operator.B().ScriptKill().Build()).Error())
-			<-ended
+			<-ended //nolint:errcheck // the script was killed
 			publish(t, bus, "one")
 			r.AwaitPayload(t, patience, "one")
 			if gaps := r.Gaps(); len(gaps) > 0 {

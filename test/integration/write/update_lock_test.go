@@ -178,7 +178,7 @@ func TestUpdateLockSurvivesFailures(t *testing.T) {
 			running.Go(func() {
 				for i := range 40 {
 					ctx, cancel := context.WithTimeout(t.Context(), []time.Duration{time.Hour, 15 * time.Microsecond, 2 * time.Millisecond, 8 * time.Millisecond}[i%4])
-					<-incrementing(ctx, cache)
+					<-incrementing(ctx, cache) //nolint:errcheck // most of these deadlines are too short
 					cancel()
 				}
 			})
