@@ -230,6 +230,16 @@ func TestConnectionThatFallsSilentAfterItsHandshakeIsReplaced(t *testing.T) {
 	})
 }
 
+func TestCloseWaitsOnceForASilentServer(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		route.SetLatency(10 * time.Millisecond)
+		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) })
+		burst(t.Context(), t, g.Client(), 4)
+		route.Freeze(memoryredis.Data)
+		_ = within(t, closeGrace, func(context.Context) error { g.CloseWithin(context.Background()); return nil })
+	})
+}
+
 // burst makes n concurrent reads that ask for exclusive connections.
 func burst(ctx context.Context, t *testing.T, client rueidis.Client, n int) {
 	var reading sync.WaitGroup
