@@ -52,8 +52,8 @@ type Outbox struct {
 	conn     *pgx.Conn          // kept while this relay polls or has a backlog; otherwise nil
 	isPoller bool               // see Wait
 	pause    background.Backoff // before the next poll
-	plain    reader             // for Take
-	routed   reader             // for the relay's claims
+	plain    *reader            // for Take
+	routed   *reader            // for the relay's claims
 }
 
 var _ source.Outbox = (*Outbox)(nil)
@@ -70,8 +70,8 @@ func Open(pool *pgxpool.Pool, options Options) (*Outbox, error) {
 	return &Outbox{
 		pool: pool, schema: schema, id: rand.Text(),
 		pause:  background.Backoff{Min: shortestPoll, Max: longestPoll},
-		plain:  reader{queues: []string{changesQueue, unclaimedSweeps}},
-		routed: reader{queues: []string{outboxQueue, handoffsQueue, dueSweeps}},
+		plain:  &reader{queues: []string{changesQueue, unclaimedSweeps}},
+		routed: &reader{queues: []string{outboxQueue, handoffsQueue, dueSweeps}},
 	}, nil
 }
 
@@ -119,7 +119,7 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 		})
 	}
 	if err == nil && taken == 0 && o.format.Load() >= currentFormat {
-		_, err = o.read(ctx, &o.plain, limit, func(tx pgx.Tx, rows []row) error { return use(tx, changesOf(rows)) })
+		_, err = o.read(ctx, o.plain, limit, func(tx pgx.Tx, rows []row) error { return use(tx, changesOf(rows)) })
 	}
 	if err != nil {
 		return 0, 0, err

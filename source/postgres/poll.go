@@ -54,9 +54,9 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 		if o.format.Load() < currentFormat {
 			err = conn.QueryRow(query, `SELECT * FROM `+o.schema+`.relay_poll($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller, &hasWork)
 		} else if err = conn.QueryRow(query, `SELECT `+o.schema+`.relay_elect($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller); err == nil && o.isPoller {
-			r := &o.routed
+			r := o.routed
 			if o.held.Load() == nil {
-				r = &o.plain
+				r = o.plain
 			}
 			hasWork, err = o.hasWork(query, conn, r)
 			hasWork = hasWork || o.sweepSeen.Load()

@@ -88,7 +88,7 @@ func (s *store) Take(ctx context.Context, limit int, deliver func(ctx context.Co
 	if s.format.Load() < currentFormat {
 		h, err = s.readFormat2(ctx, limit, use)
 	} else {
-		h, err = s.read(ctx, &s.routed, limit, use)
+		h, err = s.read(ctx, s.routed, limit, use)
 	}
 	if err != nil {
 		return relay.Batch{Progress: h.shrunk, More: h.shrunk}, err
