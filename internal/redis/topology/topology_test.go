@@ -53,7 +53,7 @@ func TestBusyServerDecidesNothing(t *testing.T) {
 		t.Errorf("during the script: kind %d, %v", source.Kind(), err)
 	}
 	testutil.Check(t, operator.Do(t.Context(), operator.B().ScriptKill().Build()).Error())
-	<-ended
+	<-ended //nolint:errcheck // the script was killed
 	if _, err := source.Discover(t.Context(), nil); err != nil || source.Kind() != topology.Cluster {
 		t.Errorf("after the script: kind %d, %v", source.Kind(), err)
 	}
