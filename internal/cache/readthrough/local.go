@@ -152,9 +152,7 @@ func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fe
 	if err := p.Check(s.Key); err != nil {
 		return err
 	}
-	if s.Found != nil && s.Found.Missing && pl.loads() {
-		s.Found, s.Result = nil, localcache.Miss
-	}
+	pl.ignoreMissing(s)
 	owner := p.owner(s.Key)
 	if s.Result == localcache.Stale && s.Found.Unstored {
 		if s.Found.at >= pl.NotBefore && (owner.Shard.Live() || p.Node.Rules.OnDisconnect != readpolicy.Fail) {
@@ -176,10 +174,17 @@ func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fe
 		}
 		return pl.fence(ctx, owner)
 	})
-	if asOf != 0 {
+	if pl.ignoreMissing(s); s.Result == localcache.Hit && asOf != 0 {
 		p.markStale(pl, s, localcache.Now().Sub(asOf), errs.ErrDisconnected)
 	}
 	return err
+}
+
+// ignoreMissing makes a Missing record a miss for a read with a loader. It follows every look at L1, because each may find another record.
+func (pl *plan[V]) ignoreMissing(s *slot[V]) {
+	if s.Found != nil && s.Found.Missing && pl.loads() {
+		s.Found, s.Result = nil, localcache.Miss
+	}
 }
 
 // lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
@@ -189,7 +194,8 @@ func (p *Pipeline[V]) lookDegraded(pl *plan[V], s *slot[V], owner *servers.Serve
 	case mode == servers.ByNothing:
 		p.reader.Bypassed.Add(1)
 	case s.Result == localcache.Stale && !pl.Bounded && (!pl.Nested || pl.inputs != nil && owner.Unreachable()):
-		if s.Found, s.Result = p.reader.Look(s.Hash, localcache.Now(), math.MinInt64); s.Result == localcache.Hit {
+		s.Found, s.Result = p.reader.Look(s.Hash, localcache.Now(), math.MinInt64)
+		if pl.ignoreMissing(s); s.Result == localcache.Hit {
 			info, _ := p.View.Peek(s.Hash)
 			p.markStale(pl, s, info.Age, degradedError(mode))
 		}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -171,4 +174,31 @@ func TestLoaderAtTheCallAfterAFailureWithout(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A Get without a loader caches that Redis holds nothing. That does not answer a GetFunc, which looks at L1 again after its fence.
+func TestGetFuncIgnoresAMissCachedDuringItsFence(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		proxy := StartProxy(t, server)
+		cache := NewCache(t, Open(t, OptionsFor(proxy)), nearcache.Config[string]{Codec: nearcache.String(), NegativeTTL: time.Minute})
+		server.Do(t, "SET", Prefix+"a", "old")
+		Warm(t, cache, "a", "old")
+
+		proxy.Hold(LinkRequests)
+		var fresh sync.WaitGroup
+		defer fresh.Wait()
+		defer proxy.Release(LinkRequests)
+		fresh.Go(func() {
+			if got, err := cache.GetFunc(Bounded(t), "a", Always("loaded"), nearcache.Fresh()); got != "loaded" || err != nil {
+				t.Errorf("GetFunc: %q, %v, want the loaded value", got, err)
+			}
+		})
+		synctest.Wait()
+		server.Do(t, "DEL", Prefix+"a")
+		Eventually(t, "L1 holds the miss", func() bool {
+			_, err := cache.Get(t.Context(), "a")
+			return errors.Is(err, nearcache.ErrNotFound) && InLocal(cache, "a")
+		})
+	})
 }
