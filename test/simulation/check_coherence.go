@@ -224,8 +224,8 @@ func checkDeleted(h *history, r *read) string {
 	if !r.found || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, cutBus)...) || r.bypassed&nearcache.BypassRedis != 0 && deaf(r.span) {
 		return ""
 	}
-	if !h.redis && h.affected(r.node, r.began.at, r.ended.at, lagBus, delayPushes, freezeLink) {
-		return "" // only the late message tells of the deletion
+	if !h.redis && h.affected(r.node, r.began.at, r.ended.at, networkFaults...) {
+		return "" // only the late message or its gap tells of the deletion
 	}
 	hurried := h.redis && slices.ContainsFunc([]time.Duration{r.deadline, h.config.FailSafe.SoftTimeout}, func(d time.Duration) bool { return d > 0 && d/2 < h.margin() })
 	return overwrittenBy(h.missed(r, func(w *write) bool {
