@@ -124,7 +124,7 @@ func (h *history) lastGood(r *read) *read {
 		return nil
 	}
 	abandoned := func(c *call) bool { return c.began.before(r.ended) && errors.Is(c.err, nearcache.ErrPending) }
-	if !h.redis && (h.affected(everyNode, 0, r.ended.at, cutBus) || slices.ContainsFunc(h.calls, abandoned)) {
+	if !h.redis && (h.affected(everyNode, 0, r.ended.at, cutBus, loseMessages, cut, cutLink) || slices.ContainsFunc(h.calls, abandoned)) {
 		return nil // a lost message may have been a deletion
 	}
 	// With a source nobody may have written the item. Without one, it was written once and Redis still holds it.
