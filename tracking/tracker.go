@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
@@ -159,7 +160,7 @@ func (t *Tracker) Status() Status {
 // run connects and reconnects. It sends the result of the first attempt to opened, and returns if that attempt fails.
 func (t *Tracker) run(opened chan<- error) {
 	logger := t.options.Logger.With(slog.String("server", t.options.Redis.InitAddress[0]))
-	reported := "" // the last failure that was logged
+	var repeats errs.Repeats
 	for failures, first := 0, true; background.Pause(t.ctx, t.backoff(failures)) == nil; first = false {
 		tc, err := t.open(t.ctx)
 		if err == nil {
@@ -176,8 +177,7 @@ func (t *Tracker) run(opened chan<- error) {
 		if err != nil {
 			failures++
 			t.recordFailure(err)
-			if t.ctx.Err() == nil && err.Error() != reported {
-				reported = err.Error()
+			if t.ctx.Err() == nil && repeats.Logs(err.Error()) {
 				logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: no connection; will try again", slog.Any("error", err))
 			}
 			continue
@@ -192,8 +192,9 @@ func (t *Tracker) run(opened chan<- error) {
 			logger.LogAttrs(t.ctx, slog.LevelInfo, "tracking: connection is closed")
 			return
 		}
-		reported = tc.err.Error()
-		logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again", slog.Any("error", tc.err))
+		if repeats.Reset(); repeats.Logs(tc.err.Error()) {
+			logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again", slog.Any("error", tc.err))
+		}
 		failures++
 		if time.Since(began) > t.options.MaxBackoff {
 			failures = 0

@@ -4,6 +4,7 @@ package usercode
 
 import (
 	"fmt"
+	"runtime"
 	"runtime/debug"
 )
 
@@ -18,6 +19,16 @@ func (e *Ending) Error() string {
 		return "it ended its goroutine (runtime.Goexit)"
 	}
 	return fmt.Sprintf("it panicked: %v", e.Value)
+}
+
+// Summary describes the ending without the value of a panic, which may hold cached data.
+func (e *Ending) Summary() string {
+	if failure, ok := e.Value.(runtime.Error); ok {
+		return failure.Error()
+	} else if e.Value != nil {
+		return fmt.Sprintf("a panic with a %T", e.Value)
+	}
+	return "runtime.Goexit"
 }
 
 // Run calls do on a goroutine of its own, since runtime.Goexit ends the one that it is called on. It returns nil if do has returned.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -18,6 +19,7 @@ import (
 type Invalidations struct {
 	call   func([]rueidis.RedisMessage)
 	logger *slog.Logger
+	log    ratelimit.Limit
 
 	// ownTracking: the data connections track for themselves, as rueidis's options ask, and tell of what was read on them. Otherwise the link tells of every
 	// key under the client's prefixes.
@@ -112,8 +114,8 @@ func (a *Invalidations) run() {
 		if !everything && len(keys) == 0 {
 			return
 		}
-		if ending := usercode.Run(func() { a.call(keys) }); ending != nil {
-			a.logger.Error("nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Error()))
+		if ending := usercode.Run(func() { a.call(keys) }); ending != nil && a.log.Allow(time.Second) {
+			a.logger.Error("nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 		}
 	}
 }

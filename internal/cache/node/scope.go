@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -91,12 +90,6 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 // Survive runs background work that may call the user's code, and logs a panic. The log never gets the panic's value.
 func (n *Node) Survive(do func()) {
 	usercode.Catch(do, func(ending *usercode.Ending) {
-		what := "runtime.Goexit"
-		if failure, ok := ending.Value.(runtime.Error); ok {
-			what = failure.Error()
-		} else if ending.Value != nil {
-			what = fmt.Sprintf("a panic with a %T", ending.Value)
-		}
-		n.Logger.Error("nearcache: a callback failed in the background", slog.String("error", what), slog.String("stack", string(ending.Stack)))
+		n.Logger.Error("nearcache: a callback failed in the background", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
@@ -54,8 +55,8 @@ type issuer struct {
 	running  *request  // the request that others wait for, or nil
 	next     time.Time // of the next renewal; zero for never
 	backoff  background.Backoff
-	failure  error  // why the last request failed, or nil
-	logged   string // the last failure that was logged
+	failure  error // why the last request failed, or nil
+	logged   errs.Repeats
 }
 
 // forDial returns the credentials for a new connection. It waits for a shared request for at most a quarter of the timeout. It then uses
@@ -164,7 +165,7 @@ func (s *issuer) hold(g *grant) {
 	now, accepted := time.Now(), s.held == nil || !s.held.rejected.Load()
 	s.held, s.failure, s.next = g, nil, s.notTooSoon(g.RefreshAfter)
 	if accepted {
-		s.logged = ""
+		s.logged.Reset()
 	}
 	if !g.RefreshAfter.IsZero() && !g.RefreshAfter.After(now) { // the token service has nothing newer yet
 		s.postpone()
@@ -200,14 +201,13 @@ func (s *issuer) unused() bool {
 	return s.sessions.Load() == 0 && !time.Now().Before(s.next)
 }
 
-// warn logs a failed renewal, unless it repeats the last one.
+// warn logs a failed renewal, unless it repeats earlier ones.
 func (s *issuer) warn(ctx context.Context, failure error) {
 	text := s.secrets.Redact(failure).Error()
 	s.mu.Lock()
-	repeated := text == s.logged
-	s.logged = text
+	logs := s.logged.Logs(text)
 	s.mu.Unlock()
-	if !repeated {
+	if logs {
 		s.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again", slog.String("server", s.address),
 			slog.String("error", text+": correct what AuthCredentialsFn returns: the connections last only while the server accepts the old credentials"))
 	}

@@ -116,7 +116,7 @@ func (e *refusedError) Error() string { return "nearcache: " + e.refusal.String(
 
 const (
 	refusalExpiry = time.Minute      // a refusal is forgotten this long after its last error
-	refusalLogGap = 10 * time.Minute // the log names a refusal that comes and goes at most this often
+	refusalLogGap = 10 * time.Minute // the log names a refusal this often, whether it lasts or comes and goes
 	maxAnswer     = 200
 )
 
@@ -176,14 +176,14 @@ func (r *Refusals) add(kind refusalKind, operation Operation, key, answer string
 	defer r.mu.Unlock()
 	found := r.byKind[kind]
 	if found == nil {
-		log = now.Sub(r.logged[kind]) > refusalLogGap
-		found = &refusal{since: now, logged: log}
+		found = &refusal{since: now}
 		found.nextAttempt = now.Add(found.backoff.Next())
 		lists.Put(&r.byKind, kind, found)
-		if log {
-			lists.Put(&r.logged, kind, now)
-		}
 		r.active.Store(true)
+	}
+	if log = now.Sub(r.logged[kind]) > refusalLogGap; log {
+		found.logged = true
+		lists.Put(&r.logged, kind, now)
 	}
 	found.operations |= operation
 	found.key, found.answer, found.last = key, answer, now

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // canaryTTL, plus two intervals, is the TTL of a canary's key. The key must not expire while the canary runs: that push could pass for a write's.
@@ -20,7 +21,7 @@ type canary struct {
 	restarted background.Signal
 	lag       atomic.Int64
 	key       string // in a cluster it follows the server's slots
-	logged    string // the last failure
+	logged    errs.Repeats
 }
 
 // restart tests a new connection at once, because this canary may have ended the previous one.

@@ -103,12 +103,11 @@ func (c *Config) Warn(ctx context.Context, message string, err error) {
 	c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("error", err.Error()))
 }
 
-// warnOnce logs the error of a repeated operation, unless it equals last. A success clears last.
-func (c *Config) warnOnce(ctx context.Context, last *string, message, address string, err error) {
+// warnOnce logs the error of a repeated operation, unless it repeats earlier ones. A success resets repeats.
+func (c *Config) warnOnce(ctx context.Context, repeats *errs.Repeats, message, address string, err error) {
 	if err == nil {
-		*last = ""
-	} else if ctx.Err() == nil && err.Error() != *last {
-		*last = err.Error()
-		c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", address), slog.String("error", *last))
+		repeats.Reset()
+	} else if ctx.Err() == nil && repeats.Logs(err.Error()) {
+		c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", address), slog.String("error", err.Error()))
 	}
 }

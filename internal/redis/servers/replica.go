@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -29,7 +30,7 @@ type replicaState struct {
 	delivered       atomic.Pointer[tracking.Position] // up to which it has pushed; nil while unknown
 	since           atomic.Int64                      // the localcache.Instant since which it has skipped no push
 	slots           atomic.Pointer[topology.SlotSet]  // the primary's, if the heartbeats confirm them
-	logged          string                            // the writer's last failure
+	logged          errs.Repeats                      // the writer's failures
 
 	mu           sync.Mutex // also held to change replicaSelector.followed to or from this replica
 	up           bool       // the connection is live, and the replica is wanted

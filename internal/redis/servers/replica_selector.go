@@ -10,6 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -80,13 +81,14 @@ type selection struct {
 	unusable          int           // replicas in a row
 	failed            string        // the address to skip
 	failedUntil       time.Time
-	restUntil         time.Time         // no replica is chosen before
-	zones, logged     map[string]string // by address
+	restUntil         time.Time               // no replica is chosen before
+	zones             map[string]string       // by address
+	logged            map[string]errs.Repeats // by address
 }
 
 // selectLoop keeps the chosen replica open while it is in the topology and usable. It skips a failed replica while there are others.
 func (rs *replicaSelector) selectLoop(ctx context.Context) {
-	s := selection{replicaSelector: rs, lastUsable: time.Now(), zones: make(map[string]string), logged: make(map[string]string)}
+	s := selection{replicaSelector: rs, lastUsable: time.Now(), zones: make(map[string]string), logged: make(map[string]errs.Repeats)}
 	defer func() { rs.close(s.previous); rs.close(s.current) }()
 	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()

@@ -2,8 +2,17 @@ package observe_test
 
 import (
 	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -70,6 +79,84 @@ func TestLogTellsOfChangesOfStateAlone(t *testing.T) {
 		CloseNode(t, n.Client)
 		if got := book.Messages(t, secrets...); got["tracking: connection is closed"] != 1 {
 			t.Errorf("the end: %v", got)
+		}
+	})
+}
+
+// The text of a network error has the local port, so it differs with every attempt.
+func TestLogOfALongOutageIsShort(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		book, options := new(Logbook), OptionsFor(StartRedis(t))
+		var port atomic.Int64 // 0 while Redis is reachable
+		var dialed sync.Map
+		dial := options.Redis.DialCtxFn
+		options.Redis.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+			if port.Load() != 0 {
+				return nil, fmt.Errorf("read tcp 10.0.0.1:%d: connection reset by peer", port.Add(1))
+			}
+			c, err := dial(ctx, address, dialer, secure)
+			if err == nil {
+				dialed.Store(c, nil)
+			}
+			return c, err
+		}
+		options.Logger = book.Logger()
+		client := Open(t, options)
+		port.Store(40000)
+		for c := range dialed.Range {
+			_ = c.(net.Conn).Close()
+		}
+		time.Sleep(5 * time.Minute)
+		if got := book.Messages(t)["tracking: no connection; will try again"]; got < 1 || got > 10 {
+			t.Errorf("five minutes of one outage have left %d lines", got)
+		}
+		port.Store(0)
+		AwaitReady(t, client)
+	})
+}
+
+// The log must not end with the news that Redis no longer refuses, while it does.
+func TestLogRepeatsALastingRefusal(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		book, server := new(Logbook), StartMemory(t)
+		options := OptionsFor(server)
+		options.Logger = book.Logger()
+		client := Open(t, options)
+		cache := StringCache(t, client, Always("v"))
+		for i, full := range []bool{true, false, true} {
+			server.Server.SetFull(full)
+			Want(t, cache, strconv.Itoa(i), "v")
+			Eventually(t, "the node knows the state of Redis", func() bool { return len(client.Health().Refusals) > 0 == full })
+		}
+		lines := func() (sum int) {
+			for message, n := range book.Messages(t) {
+				if strings.HasPrefix(message, "nearcache: Redis refuses writes") {
+					sum += n
+				}
+			}
+			return sum
+		}
+		before := lines()
+		time.Sleep(11 * time.Minute)
+		if after := lines(); before != 1 || after != 2 {
+			t.Errorf("%d lines at first and %d after eleven minutes, want 1 and 2", before, after)
+		}
+	})
+}
+
+func TestLogOfAFailingOnInvalidations(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		book, server := new(Logbook), StartRedis(t)
+		options := OptionsFor(server)
+		options.Logger = book.Logger()
+		options.Redis.OnInvalidations = func([]rueidis.RedisMessage) { panic("cannot handle hunter2") }
+		client, _ := Wrapped(t, options)
+		for range 50 {
+			server.Do(t, "SET", Prefix+"k", "v")
+			Fence(t, client)
+		}
+		if got := book.Messages(t, "hunter2")["nearcache: Redis.OnInvalidations failed"]; got != 1 {
+			t.Errorf("50 panics within a second have left %d lines", got)
 		}
 	})
 }
