@@ -51,8 +51,9 @@ func (c *Client) Health() Health {
 	}
 	if s := c.node.Servers.Uncovered(); s != nil && health.Ready {
 		health.Ready, health.Reason = false, "some keys have no known owner with a live tracking connection"
-		if failure := s.Tracking.Status().LastError; failure != nil {
-			health.Reason += ": " + failure.Error()
+		status := s.Tracking.Status()
+		if health.Since = cmp.Or(health.Since, status.Since); status.LastError != nil {
+			health.Reason += ": " + status.LastError.Error()
 		}
 	}
 	if health.Reason == "" && len(health.Refusals) > 0 {

@@ -306,15 +306,25 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 			snapshot.Refusals = append(snapshot.Refusals, one)
 		}
 	}
+	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 { // StartWithoutRedis has reached no server yet
+		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(s.Node.Address), Staleness: time.Since(s.Tracking.Status().Since)})
+	}
+	outages := make(map[string]time.Time) // by address
+	for _, s := range c.node.Servers.All() {
+		if since, why := c.node.Servers.Protocol.Outage(s); why != nil {
+			outages[s.Node.Address] = since
+		}
+	}
 	if !c.node.Servers.Protocol.Tracks() { // the bus has the watermark, so a server is reported only while it does not answer
-		for _, s := range c.node.Servers.All() {
-			if since, why := c.node.Servers.Protocol.Outage(s); why != nil {
-				snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(s.Node.Address), Staleness: time.Since(since)})
-			}
+		for address, since := range outages {
+			snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(address), Staleness: time.Since(since)})
 		}
 		return
 	}
 	for _, link := range linkStats(c.node) {
+		if since, down := outages[link.Server]; down && link.Staleness < 0 { // a degraded server has no watermark
+			link.Staleness = time.Since(since)
+		}
 		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
 			Server:     telemetry.ParseServer(link.Server),
 			Replica:    link.Replica,

@@ -20,7 +20,9 @@ func (tracked) Tracks() bool             { return true }
 func (tracked) ShownMode(s *Server) Mode { return s.Mode() }
 
 func (tracked) Outage(s *Server) (time.Time, error) {
-	if err := s.Send.Pinned.DialFailure(); err != nil && s.Shard.Live() {
+	if err := s.Send.Pinned.DialFailure(); err != nil && s.Degraded() {
+		return s.Send.Pinned.FailingSince(), fmt.Errorf("no connection can be made for reads and writes: %w", err)
+	} else if err != nil && s.Shard.Live() {
 		return s.Send.Pinned.FailingSince(), fmt.Errorf("the tracking connection is live, but no connection can be made for reads and writes: %w", err)
 	}
 	return time.Time{}, nil

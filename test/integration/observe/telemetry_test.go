@@ -3,7 +3,9 @@ package observe_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -92,4 +94,62 @@ func TestTelemetryTellsReplicas(t *testing.T) {
 			t.Errorf("the %s was heard of %v seconds ago", role, staleness)
 		}
 	}
+}
+
+// A degraded server has no watermark, but the alert for a silent server reads the same series.
+func TestTelemetryTellsThatADegradedServerIsDown(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, provider := StartMemory(t), new(Observables)
+		server.DropPushes(true)
+		options := OptionsFor(server)
+		options.Name, options.MeterProvider = "degraded", provider
+		Degrading(&options, time.Second)
+		client, err := nearcache.Open(t.Context(), options)
+		Check(t, err)
+		defer CloseNode(t, client)
+		time.Sleep(time.Minute)
+		if got := staleness(t, provider); got != 0 || client.Health().Mode != nearcache.ModeTTL {
+			t.Errorf("%v s while Redis answers: %+v", got, client.Health())
+		}
+		server.Kill()
+		time.Sleep(30 * time.Second)
+		if got := staleness(t, provider); got < 20 || got > 30 || strings.Contains(client.Health().Reason, "is live") {
+			t.Errorf("%v s after an outage of 30 s: %+v", got, client.Health())
+		}
+		Check(t, server.Restart(t.Context()))
+		Eventually(t, "the outage is over", func() bool { return staleness(t, provider) < 1 })
+	})
+}
+
+func TestTelemetryTellsThatRedisWasNeverReached(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, provider := StartMemory(t), new(Observables)
+		server.Kill()
+		options := OptionsFor(server)
+		options.Name, options.MeterProvider, options.StartWithoutRedis = "early", provider, true
+		client, err := nearcache.Open(t.Context(), options)
+		Check(t, err)
+		defer CloseNode(t, client)
+		opened := time.Now()
+		time.Sleep(30 * time.Second)
+		if got, health := staleness(t, provider), client.Health(); got != 30 || !health.Since.Equal(opened) {
+			t.Errorf("%v s after an outage of 30 s: %+v", got, health)
+		}
+		Check(t, server.Restart(t.Context()))
+		AwaitReady(t, client)
+		if got := staleness(t, provider); got > 1 {
+			t.Errorf("%v s after the outage", got)
+		}
+	})
+}
+
+// staleness returns the largest value of nearcache.tracking.staleness, or 0 if there is no series.
+func staleness(t *testing.T, provider *Observables) (seconds float64) {
+	t.Helper()
+	for name, value := range provider.Collect(t) {
+		if strings.HasPrefix(name, "nearcache.tracking.staleness") {
+			seconds = max(seconds, value)
+		}
+	}
+	return seconds
 }
