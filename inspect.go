@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -75,7 +76,8 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 	e := Explanation{Key: m.Keys.Full(key), Link: linkStatsOf(m.Node, s), LastRejection: (*Rejection)(m.Rejections.Of(hash))}
 	if found, info, ok := m.View.PeekValue(hash); ok {
 		fresh := found.Unstored || e.Link.Staleness <= m.Node.Servers.MaxStaleness || s.Degraded() || m.Node.Unbounded
-		e.Local = LocalExplanation{Present: true, Servable: fresh && info.State == localcache.Servable, Late: found.Unstored, Info: info}
+		bypassed := m.Query(context.Background(), readthrough.Options{}).NotBefore == localcache.Never
+		e.Local = LocalExplanation{Present: true, Servable: fresh && !bypassed && info.State == localcache.Servable, Late: found.Unstored, Info: info}
 	}
 	if last, ok := m.View.LastInvalidation(hash); ok {
 		e.LastInvalidation = &Invalidation{Cause: last.Cause, At: last.At.Time()}
@@ -102,7 +104,7 @@ func (e Explanation) String() string {
 	case e.Local.Servable:
 		fmt.Fprintf(&b, "serves it (age %v, %v left, epoch %d)", e.Local.Age, e.Local.Deadline.Sub(localcache.Now()), e.Local.Epoch)
 	case e.Local.Present && e.Local.State == localcache.Servable:
-		fmt.Fprintf(&b, "holds it and serves it after a fence (the watermark is %v old)", e.Link.Staleness)
+		fmt.Fprintf(&b, "holds it and serves it after a fence, unless reads bypass L1 (the watermark is %v old)", e.Link.Staleness)
 	case e.Local.Present:
 		fmt.Fprintf(&b, "holds it and may not serve it (%v)", e.Local.State)
 	default:
@@ -143,6 +145,7 @@ func ttlText(d time.Duration) string {
 }
 
 // Tier is where a read without options would find the item now: "local", "redis", or "source" if neither has it.
+// Explain decodes nothing, so "redis" includes a value of another Config.Version, which a read would load again.
 func (e Explanation) Tier() string {
 	switch {
 	case e.Local.Servable:
@@ -229,6 +232,7 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 //
 // "hits" includes absent and stale items. "strange" counts invalidated keys that belong to no cache of this node. "mirrors" lists the
 // prefixes of its mirrors, if any. Large counts are estimates. Hits cost more only while somebody watches.
+// Concurrent requests take turns. The time does not count towards the WriteTimeout of the HTTP server.
 // The hot keys do not include what [Client.Rueidis] serves.
 func InspectHandler(client *Client) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -301,8 +305,21 @@ func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values)
 		http.Error(w, fmt.Sprintf("for is %q: it must be a time such as 2s, and %v at the most", query.Get("for"), maxPeriod), http.StatusBadRequest)
 		return
 	}
-	answerJSON(w, http.StatusOK, c.node.Watch(r.Context(), top, period, func(entry *node.Cache) uint64 {
+	resume := pauseWriteTimeout(w, r)
+	report := c.node.Watch(r.Context(), top, period, func(entry *node.Cache) uint64 {
 		stats, _ := statsOf(entry)
 		return stats.LocalHits + stats.LocalNegatives + stats.LocalStale
-	}))
+	})
+	resume()
+	answerJSON(w, http.StatusOK, report)
+}
+
+// pauseWriteTimeout lifts the server's WriteTimeout until resume starts it again. It has no effect behind middleware that hides the connection.
+func pauseWriteTimeout(w http.ResponseWriter, r *http.Request) (resume func()) {
+	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
+	controller := http.NewResponseController(w)
+	if !ok || server.WriteTimeout <= 0 || controller.SetWriteDeadline(time.Time{}) != nil {
+		return func() {}
+	}
+	return func() { _ = controller.SetWriteDeadline(time.Now().Add(server.WriteTimeout)) }
 }

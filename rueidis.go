@@ -10,7 +10,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -164,7 +163,7 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := n.Register(&node.Cache{Name: rueidisName, Member: dropInMember{wrapped, &c.node.Inputs}}, func() {}); err != nil {
+		if err := n.Register(&node.Cache{Name: rueidisName, Member: dropInMember{wrapped, n}}, func() {}); err != nil {
 			return nil, err
 		}
 		c.wrapped = wrapped
@@ -185,13 +184,19 @@ func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
 // dropInMember implements node.Member.
 type dropInMember struct {
 	*dropin.Client
-	inputs *deps.Index
+	node *node.Node
+}
+
+func (d dropInMember) Invalidate(key string, cause localcache.Cause) {
+	if d.Client.Invalidate(key, cause) && cause != localcache.Local {
+		d.node.Activity().Evicted(rueidisName)
+	}
 }
 
 func (d dropInMember) SetBypass(flags uint8) {
 	d.Client.SetBypass(Bypass(flags)&BypassL1 != 0, Bypass(flags)&NoStore != 0)
 	if Bypass(flags)&BypassL1 != 0 {
-		d.inputs.Bypass("")
+		d.node.Inputs.Bypass("")
 	}
 }
 

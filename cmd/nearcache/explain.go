@@ -131,7 +131,7 @@ func factsOf(a answer[explanation]) []string {
 		case e.Local.Servable:
 			memory = "serves it"
 		case e.Local.State == "servable":
-			memory = "serves it after a fence"
+			memory = "bypassed, or needs a fence"
 		default:
 			memory = "not served: " + e.Local.State
 		}

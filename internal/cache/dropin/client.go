@@ -195,10 +195,10 @@ func (r *Client) SetBypass(l1, stores bool) {
 // Close closes the owner.
 func (r *Client) Close() { _ = r.config.Owner.Close(context.Background()) }
 
-// Invalidate makes L1 forget the replies about a key.
-func (r *Client) Invalidate(key string, cause localcache.Cause) {
+// Invalidate makes L1 forget the replies about a key, and reports whether it held any.
+func (r *Client) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 	k := r.view.Key(key)
-	evicted := r.view.Invalidate(k, cause)
+	evicted = r.view.Invalidate(k, cause)
 	r.admission.invalidated(k)
 	if cause == localcache.Tracking {
 		r.counts.announced.Add(1)
@@ -209,6 +209,7 @@ func (r *Client) Invalidate(key string, cause localcache.Cause) {
 	if i := r.config.Invalidations; i != nil && !i.ownTracking && cause == localcache.Tracking {
 		i.tell(keyMessage(key)) // after L1 has forgotten it
 	}
+	return evicted
 }
 
 // Flushed is called after L1 has been emptied.

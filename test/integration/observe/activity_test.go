@@ -2,9 +2,11 @@ package observe_test
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -42,4 +44,40 @@ func TestInspectHandlerFindsTheCache(t *testing.T) {
 	if recorder := AskHandler(t, handler, "key=elsewhere:1"); recorder.Code != http.StatusNotFound || !strings.Contains(recorder.Body.String(), "elsewhere:1") {
 		t.Errorf("a key of no cache: %d %s", recorder.Code, recorder.Body)
 	}
+}
+
+func TestSamplingOutlastsTheWriteTimeout(t *testing.T) {
+	t.Parallel()
+	client := Open(t, OptionsFor(StartRedis(t)))
+	service := httptest.NewUnstartedServer(nearcache.InspectHandler(client))
+	service.Config.WriteTimeout = 100 * time.Millisecond
+	service.Start()
+	defer service.Close()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, service.URL+"?top=1&for=200ms", nil)
+	Check(t, err)
+	response, err := service.Client().Do(request)
+	Check(t, err)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		t.Error(response.Status)
+	}
+}
+
+func TestSamplingCountsTheEvictionsOfADropInClient(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		client, dropIn := Wrapped(t, OptionsFor(server))
+		server.Do(t, "SET", Prefix+"held", "old")
+		Eventually(t, "a hit", func() bool {
+			return dropIn.DoCache(t.Context(), dropIn.B().Get().Key(Prefix+"held").Cache(), time.Hour).IsCacheHit()
+		})
+		report := make(chan string, 1)
+		go func() { report <- AskHandler(t, nearcache.InspectHandler(client), "top=1").Body.String() }()
+		synctest.Wait()
+		server.Do(t, "SET", Prefix+"held", "new")
+		server.Do(t, "SET", Prefix+"other", "new")
+		if got := Receive(t, "the report", report); !strings.Contains(got, `"announced":2,"evicted":1`) {
+			t.Error(got)
+		}
+	})
 }

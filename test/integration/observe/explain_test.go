@@ -124,3 +124,15 @@ func TestExplainAgreesWithGet(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainKnowsThatL1IsBypassed(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := StartNetwork(t, nil)
+		n.Cache.SetBypass(nearcache.BypassL1)
+		if e := explained(t, n.Cache, "k", "bypass"); e.Local.Servable || e.Tier() != "redis" {
+			t.Errorf("%s: %v", e.Tier(), e)
+		}
+		n.Cache.SetBypass(0)
+		explained(t, n.Cache, "k", "L1 serves it")
+	})
+}
