@@ -3,9 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"time"
 
@@ -74,6 +76,9 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 	}
 	f.Text = strings.TrimSuffix(f.Text, ".")
 	_, distrusted := secret.AsType[x509.UnknownAuthorityError](err)
+	_, misnamed := secret.AsType[x509.HostnameError](err)
+	_, invalid := secret.AsType[*tls.CertificateVerificationError](err)
+	network, _ := secret.AsType[*net.OpError](err)
 	_, hasRemedy := secret.AsType[advised](err)
 	switch {
 	case errors.Is(err, tracking.ErrCredentials):
@@ -89,6 +94,12 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 		f.Text += ". The library needs Redis 6.2 or later, or Valkey, and any proxy must support RESP3"
 	case distrusted:
 		f.Text += ". Name the server's certificate authority with -cacert FILE"
+	case misnamed:
+		f.Text += ". Every server needs a certificate for the first host of the URL: name a host that they all have, or add ?skip_verify=true for this check"
+	case invalid:
+		f.Text += ". Replace the server's certificate"
+	case network != nil && network.Op == "remote error": // a TLS alert
+		f.Text += ". If the server requires a client certificate, name a valid one with -cert FILE -key FILE"
 	case hasRemedy:
 	case reply.IsAbout(err, reply.CommandDenied, "select"):
 		f.Check, f.Redis = "rights", []string{"ACL SETUSER " + quote(e.user()) + " +select"}

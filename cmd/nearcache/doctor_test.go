@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"net"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -318,5 +321,25 @@ func TestNameAloneBeforeTheHost(t *testing.T) {
 	}
 	if log := locked.Do(t, "ACL", "LOG"); strings.Contains(log.String(), "hunter2") {
 		t.Errorf("the password was sent as a user name: %s", log.String())
+	}
+}
+
+func TestDoctorAdvisesOnCertificates(t *testing.T) {
+	authority, err := redistest.NewAuthority()
+	check(t, err)
+	s, _ := start(t, redistest.Config{TLS: &redistest.TLSConfig{Authority: authority, Mutual: true}})
+	file := t.TempDir() + "/ca.pem"
+	check(t, os.WriteFile(file, authority.PEM(), 0o600))
+	_, out, _ := called(t, bounded(t), nil, "doctor", "rediss://"+strings.Replace(s.TLSAddr(), "127.0.0.1", "localhost", 1), "-cacert", file)
+	says(t, out, "certificate for the first host")
+
+	// A real server may reset the connection before its alert is read.
+	e := &examination{report: &report{json: true}, target: &target{secrets: new(secret.Keeper)}}
+	for want, failure := range map[string]error{
+		"-cert FILE -key FILE":             &net.OpError{Op: "remote error", Err: tls.AlertError(116)},
+		"Replace the server's certificate": &tls.CertificateVerificationError{Err: x509.CertificateInvalidError{Reason: x509.Expired}},
+	} {
+		e.unreachable(bounded(t), s.TLSAddr(), failure)
+		says(t, e.findings[len(e.findings)-1].Text, want)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// costOfTelling is what it costs the server to tell one client of one change. It was measured for docs/operations.md.
-const costOfTelling = 150 * time.Nanosecond
+// costOfTelling is what it costs the server to tell one client of one change. docs/operations.md plans with the same figure.
+const costOfTelling = 700 * time.Nanosecond
 
 // mostRows is how many prefixes people are shown.
 const mostRows = 20
@@ -181,7 +181,9 @@ func (s *survey) judge(seen []answer[activity]) {
 		if u.Told > 0 {
 			u.Needed /= u.Told
 		}
-		if u.worthwhile() {
+		if u.worthwhile() && u.Prefix == "" {
+			worth = append(worth, dropInPrefixes(seen)...)
+		} else if u.worthwhile() {
 			worth = append(worth, u.Prefix)
 		}
 		s.Caches = append(s.Caches, *u)
@@ -193,12 +195,30 @@ func (s *survey) judge(seen []answer[activity]) {
 			}
 		}
 	}
+	if slices.Contains(worth, "") {
+		return // a node uses nearcache.AllKeys, and may need any key
+	}
 	slices.Sort(worth)
 	for _, prefix := range worth { // one that begins with another is covered by it, and sorts behind it
-		if n := len(s.Choose); prefix != "" && (n == 0 || !strings.HasPrefix(string(prefix), string(s.Choose[n-1]))) {
+		if n := len(s.Choose); n == 0 || !strings.HasPrefix(string(prefix), string(s.Choose[n-1])) {
 			s.Choose = append(s.Choose, prefix)
 		}
 	}
+}
+
+// dropInPrefixes returns the prefixes that drop-in clients may read: those of their nodes that are not the prefix of a typed cache.
+func dropInPrefixes(seen []answer[activity]) (prefixes []keycodec.Text) {
+	for _, a := range seen {
+		hasCache := func(prefix keycodec.Text) bool {
+			return slices.ContainsFunc(a.body.Caches, func(c cacheActivity) bool { return c.Prefix == prefix })
+		}
+		for _, prefix := range a.body.Prefixes {
+			if hasCache("") && (prefix == "" || !hasCache(prefix)) {
+				prefixes = append(prefixes, prefix)
+			}
+		}
+	}
+	return prefixes
 }
 
 // worthwhile also holds for an idle cache: its prefix costs nothing, and nearcache.New fails without it.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -161,4 +162,33 @@ func TestGroups(t *testing.T) {
 			t.Errorf("%q: %q, and %d changes nowhere; want %q", test.keys, got, total, test.want)
 		}
 	}
+}
+
+// A drop-in client has no prefix of its own. It uses those of its node that belong to no typed cache.
+func TestPrefixesKeepsThoseOfADropInClient(t *testing.T) {
+	for _, test := range []struct {
+		prefixes []keycodec.Text
+		hits     uint64 // of the drop-in client
+		want     []keycodec.Text
+	}{
+		{[]keycodec.Text{"session:", "user:", "visits:"}, 100, []keycodec.Text{"session:", "user:"}},
+		{[]keycodec.Text{"session:", "user:", "visits:"}, 1, []keycodec.Text{"user:"}},
+		{[]keycodec.Text{""}, 100, nil}, // any key may be the one that it reads
+	} {
+		var s survey
+		s.judge([]answer[activity]{{body: activity{For: time.Second, Prefixes: test.prefixes, Caches: []cacheActivity{
+			{Hits: test.hits, Announced: 10}, {Prefix: "user:", Hits: 100}, {Prefix: "visits:", Announced: 10},
+		}}}})
+		if !slices.Equal(s.Choose, test.want) {
+			t.Errorf("%q with %d hits: %q, want %q", test.prefixes, test.hits, s.Choose, test.want)
+		}
+	}
+}
+
+// The manual plans with 0.7 µs for each write and node.
+func TestPrefixesEstimatesCPUAsTheManualDoes(t *testing.T) {
+	var out strings.Builder
+	c := &call{out: &screen{Writer: &out}}
+	c.show(&survey{Changes: 500, Told: new(uint64(1000)), Prefixes: []writes{{Prefix: "user:", Rate: 500, Share: 1}}})
+	says(t, out.String(), " 35 %\n")
 }
