@@ -142,20 +142,20 @@ groups:
       - alert: NearcacheHitRatioDropped
         expr: >-
           (
-            sum by (nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result=~"hit|negative|stale"}[5m]))
-            / sum by (nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[5m]))
+            sum by (job, nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result=~"hit|negative|stale"}[5m]))
+            / sum by (job, nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[5m]))
           )
           < 0.8 *
           (
-            sum by (nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result=~"hit|negative|stale"}[1h] offset 5m))
-            / sum by (nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[1h] offset 5m))
+            sum by (job, nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result=~"hit|negative|stale"}[1h] offset 5m))
+            / sum by (job, nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[1h] offset 5m))
           )
-          and sum by (nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[5m])) > 10
+          and sum by (job, nearcache_cache) (rate(nearcache_requests_total{nearcache_tier="local", nearcache_result!="bypass"}[5m])) > 10
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_cache }}: L1 answers {{ $value | humanizePercentage }} of the reads, a fifth less than in the hour before"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: L1 answers {{ $value | humanizePercentage }} of the reads, a fifth less than in the hour before"
           description: The difference goes to Redis and to the source. Reads while the tracking connection is down do not count here.
           action: >-
             Just deployed, or just reconnected: wait. nearcache_evictions_total for capacity has grown: MaxBytes is too small for what is read now.
@@ -163,15 +163,15 @@ groups:
 
       - alert: NearcacheLoadsFail
         expr: >-
-          sum by (nearcache_cache, error_type) (rate(nearcache_load_duration_seconds_count{error_type!=""}[1m]))
-          / on (nearcache_cache) group_left
-          sum by (nearcache_cache) (rate(nearcache_load_duration_seconds_count[1m]))
+          sum by (job, nearcache_cache, error_type) (rate(nearcache_load_duration_seconds_count{error_type!=""}[1m]))
+          / on (job, nearcache_cache) group_left
+          sum by (job, nearcache_cache) (rate(nearcache_load_duration_seconds_count[1m]))
           > 0.05
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_cache }}: {{ $value | humanizePercentage }} of the loads fail ({{ $labels.error_type }})"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanizePercentage }} of the loads fail ({{ $labels.error_type }})"
           description: >-
             The source does not answer what neither L1 nor Redis holds. The readers get the error or, with Config.FailSafe, the last good value
             (nearcache_failsafe_served_total).
@@ -181,27 +181,27 @@ groups:
 
       - alert: NearcacheWriterForgets
         expr: >-
-          sum by (nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result="different"}[5m])) > 5
+          sum by (job, nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result="different"}[5m])) > 5
           and
-          sum by (nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result="different"}[5m]))
-          / sum by (nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result=~"same|different"}[5m])) > 0.01
+          sum by (job, nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result="different"}[5m]))
+          / sum by (job, nearcache_cache) (increase(nearcache_shadow_comparisons_total{nearcache_result=~"same|different"}[5m])) > 0.01
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_cache }}: {{ $value | humanize }} answers of 5 minutes were not what the database holds"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} answers of 5 minutes were not what the database holds"
           description: Config.Shadow compares a sample of the answers with the loader. Somebody changes the database and does not tell the cache.
           action: >-
             Find the writer: the log has "nearcache: L1 serves what the source no longer holds", with the cache and, with Shadow.LogKeys, the key. Each
             writer must delete the key after it has committed: see docs/operations.md, "Missing invalidations".
 
       - alert: NearcacheUndecodable
-        expr: sum by (nearcache_cache) (increase(nearcache_value_undecodable_total[5m])) > 0
+        expr: sum by (job, nearcache_cache) (increase(nearcache_value_undecodable_total[5m])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_cache }}: {{ $value | humanize }} values in Redis did not decode within 5 minutes"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} values in Redis did not decode within 5 minutes"
           description: Each is loaded again and replaced. Two versions of a program that do not read each other's values do that all the time.
           action: >-
             The log says which cache, under "nearcache: a value in Redis does not decode". During a deployment: give the caches a Config.Version. Otherwise
@@ -209,14 +209,14 @@ groups:
 
       - alert: NearcacheNothingFound
         expr: >-
-          sum by (nearcache_cache) (increase(nearcache_requests_total{nearcache_tier="remote", nearcache_result="miss"}[5m])) > 50
-          unless sum by (nearcache_cache) (increase(nearcache_requests_total{nearcache_tier="remote", nearcache_result=~"hit|negative"}[5m])) > 0
-          unless sum by (nearcache_cache) (increase(nearcache_load_duration_seconds_count[5m])) > 0
+          sum by (job, nearcache_cache) (increase(nearcache_requests_total{nearcache_tier="remote", nearcache_result="miss"}[5m])) > 50
+          unless sum by (job, nearcache_cache) (increase(nearcache_requests_total{nearcache_tier="remote", nearcache_result=~"hit|negative"}[5m])) > 0
+          unless sum by (job, nearcache_cache) (increase(nearcache_load_duration_seconds_count[5m])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_cache }}: Redis held nothing for {{ $value | humanize }} reads, and something for none"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: Redis held nothing for {{ $value | humanize }} reads, and something for none"
           description: The cache has no loader, and nobody writes under its prefix. Its readers are told that there is no such item.
           action: >-
             Compare Config.Prefix with the keys that the writers use (redis-cli --scan --pattern 'prefix*'): one of the two is misspelt, or the writer
@@ -266,12 +266,12 @@ groups:
             No change is lost: the relay catches up afterwards.
 
       - alert: NearcacheSourceIncomplete
-        expr: max by (nearcache_name) (nearcache_source_problems + nearcache_source_unclaimed) > 0
+        expr: max by (job, nearcache_name) (nearcache_source_problems + nearcache_source_unclaimed) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.nearcache_name }} may miss changes of the database"
+          summary: "{{ $labels.job }} ({{ $labels.nearcache_name }}) may miss changes of the database"
           description: A watched table has lost a trigger, or changes wait for a service that runs no relay.
           action: >-
             The node's health has the remedies under "problems". For the rows of nearcache.unclaimed, correct the template, or start a relay
