@@ -29,7 +29,7 @@ func JSON[V any]() (encode func(V) ([]byte, error), decode func([]byte) (V, erro
 
 // jsonForm is what encoding/json needs to be given for a type, so that it calls all methods that it should.
 type jsonForm struct {
-	// byPointer: the type has parts whose pointers alone know how they are marshalled. encoding/json asks them only where it can take the address.
+	// byPointer: the type has parts, other than itself, whose pointers alone know how they are marshalled. encoding/json asks them only where it can take the address.
 	byPointer bool
 	// asIs: what the pointer of a part writes could not be read again. So no address is given, and its fields are written.
 	asIs bool
@@ -105,7 +105,7 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 			case !readable:
 				s.form.asIs = true
 			case addressable:
-				s.form.byPointer = true
+				s.form.byPointer = len(s.seen) > 1
 			default:
 				s.form.hidden = t
 			}

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/big"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -176,6 +178,21 @@ func (c *cents) MarshalJSON() ([]byte, error) {
 	return fmt.Appendf(nil, `"%d.%02d"`, c.Amount/100, c.Amount%100), nil
 }
 
+// roles is a map whose pointer encodes it as a list.
+type roles map[string]bool
+
+func (r *roles) MarshalJSON() ([]byte, error) { return json.Marshal(slices.Sorted(maps.Keys(*r))) }
+
+func (r *roles) UnmarshalJSON(data []byte) error {
+	var names []string
+	err := json.Unmarshal(data, &names)
+	*r = make(roles)
+	for _, name := range names {
+		(*r)[name] = true
+	}
+	return err
+}
+
 func TestJSONCallsTheMethodsOfPointers(t *testing.T) {
 	t.Parallel()
 	type account struct {
@@ -189,6 +206,8 @@ func TestJSONCallsTheMethodsOfPointers(t *testing.T) {
 	asJSON(t, map[string]big.Int{"a": n}, `{"a":42}`)
 	asJSON(t, map[string]account{"a": {Balance: n}}, `{"a":{"Balance":42,"History":null,"Limits":null}}`)
 	asJSON(t, &account{Balance: n}, `{"Balance":42,"History":null,"Limits":null}`)
+	asJSON(t, roles{"admin": true}, `["admin"]`)
+	asJSON(t, map[string]roles{"a": {"admin": true}}, `{"a":["admin"]}`)
 	// Where only the fields can be read, the fields are written, as ever.
 	asJSON(t, cents{150}, `{"Amount":150}`)
 	if data, err := nearcache.JSON[any]().Encode(account{Balance: n}); err != nil || !strings.Contains(string(data), "42") {
