@@ -35,16 +35,21 @@ type election struct {
 }
 
 // confirmDue fetches the elected keys again, because another node may have finished a refresh since the first fetch.
-// It returns the attempts whose value is still due.
+// It returns the attempts whose value is still due, and was not written within Config.SourceLag.
 func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []*attempt[V]) {
 	if len(elected) == 0 {
 		return nil
 	}
 	r.ask(ctx, flightsOf(elected), len(elected) == 1)
-	for _, a := range elected {
+	lagging := make([]bool, len(elected))
+	if r.SourceLag > 0 { // after the fetch, because a writer sets the tombstone before the value
+		keys, _ := r.addresses(flightsOf(elected))
+		lagging = r.Node.Remote.Tombstones.WithinLag(ctx, keys, r.LeaseTTL())
+	}
+	for i, a := range elected {
 		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips.
 		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)
-		if _, final := r.interpret(ctx, &a.Data); final || late || a.refusal != nil {
+		if _, final := r.interpret(ctx, &a.Data); final || late || lagging[i] || a.refusal != nil {
 			r.release(ctx, []*attempt[V]{a})
 			r.end(a.flight, outcome[V]{})
 			continue

@@ -143,6 +143,15 @@ func (t *Tombstones) WriteLag(ctx context.Context, keys ...string) error {
 	return t.store.RunDetached(ctx, func(ctx context.Context) error { return t.writeOrWarn(ctx, &m) })
 }
 
+// WithinLag reports for each key whether a load that begins now may miss its last change. It is for refreshes, which have no lease
+// that lua.Replace could compare with the lag tombstone. A tombstone that cannot be read counts as present.
+func (t *Tombstones) WithinLag(ctx context.Context, keys []string, leaseTTL time.Duration) []bool {
+	names := lists.Map(keys, func(key string) string { return tombstoneKey(key, lagSuffix) })
+	replies := make([]Reply, len(names))
+	t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)
+	return lists.Map(replies, func(tombstone Reply) bool { return tombstone.TTLErr != nil || tombstone.TTL > leaseTTL })
+}
+
 // writeOrWarn is write for tombstones whose refusal must not prevent the change. It returns the first network error.
 func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	for _, err := range t.write(ctx, m) {

@@ -54,3 +54,29 @@ func TestSourceLagCoversWrites(t *testing.T) {
 		}
 	}
 }
+
+// A written value may be due before the source has it. Its refresh must wait for the end of the lag.
+func TestSourceLagCoversRefreshes(t *testing.T) {
+	const lag = 2 * time.Second
+	for name, config := range map[string]nearcache.Config[string]{
+		"StaleWhileRevalidate": {TTL: lag / 2, StaleWhileRevalidate: time.Hour},
+		"RefreshAhead":         {TTL: time.Minute, RefreshAhead: 0.99},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server, replica := StartRedis(t), NewSource(map[string]string{"k": "old"})
+			config.Codec, config.SourceLag, config.Load = nearcache.String(), lag, replica.Load
+			Check(t, NewCache(t, Open(t, OptionsFor(server)), config).Set(t.Context(), "k", "new"))
+			reader := NewCache(t, Open(t, OptionsFor(server)), config) // it has not seen the write
+			for range 10 {
+				Want(t, reader, "k", "new")
+				time.Sleep(lag / 10)
+			}
+			replica.Set("k", "newer")
+			for range 20 { // the value is still far from its expiry
+				Get(t, reader, "k")
+				time.Sleep(time.Second)
+			}
+			Want(t, reader, "k", "newer")
+		})
+	}
+}
