@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 
@@ -26,7 +27,7 @@ func NewShadow[V any](o Options, reads *readthrough.Pipeline[V], counts *Counts)
 
 // Sample starts a comparison for some hits.
 func (s *Shadow[V]) Sample(ctx context.Context, hit readthrough.Hit[V]) {
-	if !hit.Found.Absent && hit.Stores() && s.sampler.Picks(hit.Hash, hit.Began) {
+	if hit.Stores() && s.sampler.Picks(hit.Hash, hit.Began) {
 		s.start(ctx, hit)
 	}
 }
@@ -45,7 +46,7 @@ func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
 func (s *Shadow[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
 	p := s.reads
 	value, err := p.FromSource(ctx, hit.Key, hit.Caller)
-	if err == nil && p.Codec.Equal(hit.Found.Value, value) {
+	if hit.Found.Absent && errors.Is(err, errs.ErrNotFound) || !hit.Found.Absent && err == nil && p.Codec.Equal(hit.Found.Value, value) {
 		s.counts.Same.Add(1)
 		return
 	}

@@ -56,6 +56,33 @@ func TestShadow(t *testing.T) {
 	})
 }
 
+// With NegativeTTL, an insert needs an invalidation too.
+func TestShadowComparesAbsences(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, source := Open(t, OptionsFor(StartRedis(t))), NewSource(map[string]string{})
+		cache := NewCache(t, client, nearcache.Config[string]{
+			Codec: nearcache.String(), NegativeTTL: time.Hour, Load: source.Load, Shadow: nearcache.Shadow{SampleRate: 1},
+		})
+		read := func() nearcache.ShadowStats {
+			t.Helper()
+			for range 3 { // a load, a fetch and a hit
+				if _, err := cache.Get(t.Context(), "k"); !errors.Is(err, nearcache.ErrNotFound) {
+					t.Fatalf("got %v, want ErrNotFound", err)
+				}
+				time.Sleep(time.Second)
+			}
+			return StatsOf(client).Shadow
+		}
+		if n := read(); n.Same == 0 || n.Different > 0 {
+			t.Errorf("the source has no such item: %+v", n)
+		}
+		source.Set("k", "") // the zero value is not an absence
+		if n := read(); n.Different != 3 {
+			t.Errorf("three hits after an insert: %+v", n)
+		}
+	})
+}
+
 // What an encrypting codec writes differs each time, and a time comes back without its location: neither is a difference.
 func TestShadowOfEncryptedValues(t *testing.T) {
 	t.Parallel()
