@@ -35,12 +35,16 @@ const (
 	mostEncoders = 8
 )
 
+// shortWindow is the largest window that the encoder declares for a shorter value. The decoder's memory limit also limits windows.
+const shortWindow = 2 * zstd.MinWindowSize
+
 // Options configure Zstd. The zero value of each field means its default.
 type Options struct {
 	// Threshold is the length in bytes from which values are compressed. Default 1024. Shorter ones cost more time than they save.
 	Threshold int
 
 	// MaxBytes bounds a value before compression and after decompression. Default 64 MiB; up to 512 MiB.
+	// It also bounds the window of a frame, which is often 8 MiB if another program has written it as a stream.
 	MaxBytes int
 }
 
@@ -69,7 +73,8 @@ func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V],
 	if err != nil {
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: %w", err)
 	}
-	decoder, err := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(uint64(options.MaxBytes)))
+	encoder.EncodeAll(nil, nil) // the first call makes a channel, which must not belong to the testing/synctest bubble of the first user
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(uint64(max(options.MaxBytes, shortWindow))))
 	if err != nil {
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: %w", err)
 	}
@@ -95,6 +100,9 @@ func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V],
 		Decode: func(data []byte) (V, error) {
 			if bytes.HasPrefix(data, frameMagic) {
 				plain, err := decoder.DecodeAll(data, nil)
+				if err == nil && len(plain) > options.MaxBytes {
+					err = zstd.ErrDecoderSizeExceeded
+				}
 				if err != nil {
 					var none V
 					return none, fmt.Errorf("compress: %d bytes are no zstd frame of up to %d bytes: %w", len(data), options.MaxBytes, err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/compress"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 func codec(t testing.TB, options compress.Options) nearcache.Codec[[]byte] {
@@ -129,6 +130,40 @@ func TestManyGoroutines(t *testing.T) {
 		})
 	}
 	working.Wait()
+}
+
+// The window of a short frame exceeds its content.
+func TestRoundTripAtSmallLimits(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{100, 1024, 1025} {
+		c := codec(t, compress.Options{Threshold: 1, MaxBytes: limit})
+		data, err := c.Encode(make([]byte, limit))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if back, err := c.Decode(data); err != nil || len(back) != limit {
+			t.Errorf("%d bytes came back as %d: %v", limit, len(back), err)
+		}
+		if _, err := c.Decode(zstdFrame(t, make([]byte, limit+1))); err == nil {
+			t.Errorf("a byte more than %d is accepted", limit)
+		}
+	}
+}
+
+// A program makes its codec once, and each of its tests has a bubble.
+func TestOneCodecInSeveralBubbles(t *testing.T) {
+	c := codec(t, compress.Options{})
+	for range 2 {
+		virtualtime.Test(t, func(t *testing.T) {
+			data, err := c.Encode(make([]byte, 10_000))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if back, err := c.Decode(data); err != nil || len(back) != 10_000 {
+				t.Errorf("%d bytes came back: %v", len(back), err)
+			}
+		})
+	}
 }
 
 func FuzzDecode(f *testing.F) {
