@@ -227,7 +227,7 @@ type Verify struct {
 	SampleRate float64
 
 	// MaxPerSecond limits the client's comparisons, each of which costs three small round trips. Further samples are skipped.
-	// Default 10; from 1 to 1000.
+	// That favors the first read of each request, so choose a SampleRate that stays below the limit. Default 10; from 1 to 1000.
 	MaxPerSecond int
 
 	// LogKeys adds the key of a wrong entry to the log line, which otherwise names only the cache. Default false.
