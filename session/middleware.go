@@ -39,15 +39,17 @@ func (g *Guard) tokenOf(r *http.Request) string {
 	if token := r.Header.Get(Header); token != "" {
 		return token
 	}
-	if cookie, err := r.Cookie(g.options.Cookie.Name); err == nil {
-		return cookie.Value
+	for _, suffix := range [...]string{"", longSuffix} {
+		if cookie, err := r.Cookie(g.options.Cookie.Name + suffix); err == nil {
+			return cookie.Value
+		}
 	}
 	return ""
 }
 
 func (t token) addTo(header http.Header) {
 	header.Set(Header, t.text)
-	header.Add("Set-Cookie", t.cookie)
+	header["Set-Cookie"] = append(header["Set-Cookie"], t.cookies...)
 }
 
 func hasUnsafeMethod(r *http.Request) bool {

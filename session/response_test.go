@@ -20,7 +20,9 @@ import (
 	"github.com/go-nearcache/nearcache/session"
 )
 
-func isToken(cookie string) bool { return strings.HasPrefix(cookie, "nearcache_wrote=") }
+func isToken(cookie string) bool {
+	return strings.HasPrefix(cookie, "nearcache_wrote=") || strings.HasPrefix(cookie, "nearcache_wrote_long=")
+}
 
 func hasToken(response *http.Response) bool {
 	return response.Header.Get(session.Header) != "" && slices.ContainsFunc(response.Header["Set-Cookie"], isToken)

@@ -13,7 +13,7 @@
 //
 // A token is the number of milliseconds for which the user must send it back, counted from when it arrives. Nodes only check that a
 // token is present. So no clocks are compared, and a forged, expired or oversized token costs one fence. Concurrent fences share
-// their round trips.
+// their round trips. A client without a cookie jar must not let a new token shorten an earlier one.
 //
 // A response may go on for long after its header, and so may its handler's writes. The token of such a response lasts a minute longer.
 // If that is not enough, or if the header has left without a token, the end of a response that wrote waits for MaxStaleness instead.
@@ -45,6 +45,7 @@ type Options struct {
 
 	// Cookie is the template of the cookie that carries the token. The Guard sets Value, MaxAge and Expires. Default: the name
 	// "nearcache_wrote" and the path "/". The zero Cookie also gets HttpOnly and SameSite=Lax.
+	// A response that goes on after its header also sets a second cookie, whose name ends in "_long".
 	Cookie http.Cookie
 
 	// MayWrite reports whether a request gets a token even if no write was seen. The Guard cannot see a write that uses another context
@@ -69,9 +70,13 @@ type Guard struct {
 
 // A token is how long the user's requests fence.
 type token struct {
-	text   string
-	cookie string // the value of Set-Cookie
+	text    string
+	cookies []string // the values of Set-Cookie
 }
+
+// longSuffix ends the name of a second cookie for the long token. The response to a concurrent request may replace the first cookie
+// with a short token. Older nodes read only the first.
+const longSuffix = "_long"
 
 // streamTime is how long after its header a response may end without a wait.
 const streamTime = time.Minute
@@ -96,14 +101,21 @@ func New(options Options) (*Guard, error) {
 	if err := options.Cookie.Valid(); err != nil {
 		return nil, fmt.Errorf("session: Options.Cookie: %w", err)
 	}
-	return &Guard{options: options, bound: bound, short: newToken(options.Cookie, bound), long: newToken(options.Cookie, bound+streamTime)}, nil
+	name := options.Cookie.Name
+	short, long := newToken(options.Cookie, bound, name), newToken(options.Cookie, bound+streamTime, name, name+longSuffix)
+	return &Guard{options: options, bound: bound, short: short, long: long}, nil
 }
 
-func newToken(cookie http.Cookie, lifetime time.Duration) token {
+func newToken(cookie http.Cookie, lifetime time.Duration, names ...string) token {
 	text := strconv.Itoa(roundUp(lifetime, time.Millisecond))
 	// Some cookie jars count Max-Age from the start of the current second.
 	cookie.Value, cookie.MaxAge = text, roundUp(lifetime, time.Second)+1
-	return token{text, cookie.String()}
+	t := token{text: text}
+	for _, name := range names {
+		cookie.Name = name
+		t.cookies = append(t.cookies, cookie.String())
+	}
+	return t
 }
 
 // roundUp returns d in whole units.

@@ -151,6 +151,25 @@ func TestAnotherPostDoesNotShortenTheTokenOfAStream(t *testing.T) {
 	})
 }
 
+// The other request has left without the stream's token, so its response has a short one.
+func TestAnEarlierPostDoesNotShortenTheTokenOfAStream(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		guard, write, wantSeen := twoNodes(t)
+		b := newBrowser()
+		earlier := b.send(guard.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })), http.MethodPost)
+		<-b.send(guard.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.(http.Flusher).Flush()
+			<-earlier
+			time.Sleep(10 * time.Second)
+			write(r.Context())
+		})), http.MethodPost)
+		wantSeen(b)
+		if time.Sleep(time.Minute); fenced(func() { wantSeen(b) }) {
+			t.Error("the token does not end")
+		}
+	})
+}
+
 func TestAStreamWithoutAWriteDoesNotWait(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		guard, _, _ := twoNodes(t)
