@@ -125,7 +125,7 @@ func (m *member) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		return next
 	}
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		defer m.report(cmd)
+		defer m.report(ctx, cmd)
 		return next(ctx, cmd)
 	}
 }
@@ -136,13 +136,14 @@ func (m *member) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 		return next
 	}
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		defer m.report(cmds...)
+		defer m.report(ctx, cmds...)
 		return next(ctx, cmds)
 	}
 }
 
-// report passes on the effects of commands whose chain is older than the cache.
-func (m *member) report(cmds ...redis.Cmder) {
+// report passes on the effects of commands whose chain is older than the cache. Nothing would invalidate a derived value that has read them.
+func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
+	adapter.RecordUncached(ctx)
 	var e adapter.Effects
 	var s scope // without a cache, nothing is exempt
 	hooked := m.hook.Load() != nil

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
@@ -118,6 +119,24 @@ func TestLockOnAServerAddedToARing(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDerivedValueFromARingServerWithoutACache(t *testing.T) {
+	inRing(t, 1, func(r testRing) {
+		pages, err := derived.New(r.attach().Client(), derived.Config[string, string]{
+			Name: "pages", Compute: func(ctx context.Context, key string) (string, error) { return r.Get(ctx, key).Result() },
+		})
+		check(r, err)
+		r.b.Disable("CLIENT TRACKING")
+		r.SetAddrs(addressesOf(r.a, r.b))
+		key := r.keyOn(r.b, "test:")
+		for _, value := range []string{"old", "new"} {
+			r.b.set(r.T, key, value)
+			if got, err := pages.Get(r.Context(), key, nearcache.Fresh()); got != value {
+				r.Errorf("the page is %q, %v; want %q", got, err, value)
+			}
+		}
+	})
 }
 
 func TestRingIsFollowed(t *testing.T) {
