@@ -93,6 +93,32 @@ func TestAbsentItemsAreInputs(t *testing.T) {
 	}
 }
 
+// A bus does not announce loads, so only NegativeTTL allows a reader without a loader to miss one.
+func TestAnAbsenceOnABusLastsForNegativeTTL(t *testing.T) {
+	t.Parallel()
+	for _, negativeTTL := range []time.Duration{0, time.Minute} {
+		RunVirtual(t, negativeTTL.String(), func(t *testing.T) {
+			server, network := StartMemory(t), broadcast.NewNetwork(broadcast.NetworkOptions{})
+			onBus := func(o *nearcache.Options) {
+				bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
+				Check(t, err)
+				t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+				o.Bus, o.Tracking = bus, nearcache.RequireBus
+			}
+			s := siteOn(t, server, onBus, func(c *nearcache.Config[string]) { c.NegativeTTL = negativeTTL })
+			loads := siteOn(t, server, onBus, func(c *nearcache.Config[string]) { c.Load = Always("loaded") })
+			Acquaint(t)
+			if want(t, s.pages, "a", "-"); negativeTTL > 0 {
+				wantHit(t, s.pages, "a", "-")
+			}
+			Want(t, loads.items, "a", "loaded")
+			time.Sleep(negativeTTL)
+			Want(t, s.items, "a", "loaded")
+			keep(t, s.pages, "a", "loaded")
+		})
+	}
+}
+
 func TestTagsAreInputs(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)
