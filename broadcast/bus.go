@@ -140,6 +140,8 @@ func (b *Bus) Capabilities() Capabilities { return b.capabilities }
 // is away the message waits in the outbox and is tried again, until ctx ends or Options.OutboxTimeout is over. The payload and
 // the headers are not kept.
 //
+// If ctx ends while the message is being sent, Publish returns and the bus goes on sending it. So subscribers see no gap.
+//
 // Messages of one goroutine arrive in the order published. Messages of several arrive in the order in which the bus took them.
 // What several goroutines publish on a topic at the same time shares frames.
 //

@@ -278,6 +278,32 @@ func TestGivenUpMessageIsNotSent(t *testing.T) {
 	})
 }
 
+// TestInterruptedMessageIsSent: the context of a publisher ends while the broker has its frame. Only a long wait counts against the broker.
+func TestInterruptedMessageIsSent(t *testing.T) {
+	for wait, live := range map[time.Duration]bool{time.Millisecond: true, time.Second: false} {
+		virtualtime.Test(t, func(t *testing.T) {
+			g, publisher, r := gatedPair(t, broadcast.Options{})
+			ctx, cancel := context.WithTimeout(t.Context(), wait)
+			defer cancel()
+			began := time.Now()
+			err := publisher.Publish(ctx, broadcast.Message{Topic: "topic", Payload: []byte("interrupted")})
+			if !errors.Is(err, broadcast.ErrUndelivered) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != wait {
+				t.Errorf("got %v after %v, want ErrUndelivered and DeadlineExceeded after %v", err, time.Since(began), wait)
+			}
+			if publisher.Live("topic") != live {
+				t.Errorf("after %v, Live is %t", wait, !live)
+			}
+			go publish(t, publisher, "next")
+			g.gate <- nil
+			g.gate <- nil
+			synctest.Wait()
+			if got := payloads(r); !slices.Equal(got, []string{"interrupted", "next"}) || len(r.Gaps()) > 0 {
+				t.Errorf("delivered %q with the gaps %v, want both messages and no gap", got, r.Gaps())
+			}
+		})
+	}
+}
+
 func TestRetryIsOneMessage(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		g, publisher, r := gatedPair(t, broadcast.Options{})

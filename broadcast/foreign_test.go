@@ -166,8 +166,10 @@ type lateFailure struct {
 
 func (lateFailure) SendsDirectly() {}
 
-func (l lateFailure) Send(context.Context, broadcast.Frame) error {
-	l.cancel()
+func (l lateFailure) Send(ctx context.Context, frame broadcast.Frame) error {
+	if l.cancel(); ctx.Err() == nil { // the bus sends the frame again
+		return l.Transport.Send(ctx, frame)
+	}
 	return io.ErrUnexpectedEOF
 }
 

@@ -194,6 +194,8 @@ func (l *lane) quietLocked() {
 }
 
 // sendAlone sends one message on the publisher's goroutine: no hand-over, no waiting. The lane is busy and is given up.
+//
+// The message has its number, which subscribers would miss. So a runner repeats the frame if the broker is away, and also if ctx ends.
 func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error {
 	buffer := buffers.Get().(*[]byte)
 	frame := appendDataStart(append((*buffer)[:0], l.dataLead...), first, 1)
@@ -201,24 +203,30 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 	sending, cancel := context.WithTimeout(ctx, sendTimeout)
 	err := l.send(sending, Frame{Topic: l.topic, Data: frame})
 	cancel()
-	if err != nil && ctx.Err() == nil && retryable(err) {
-		// The broker is away. The frame goes on being tried by a runner; this publisher waits like the others.
+	if err != nil && retryable(err) {
 		o := l.outgoing(record)
-		o.record, o.done = nil, make(chan error, 1) // the record's buffer is the caller's
-		l.bus.running.Go(func() {
-			l.deliver(Frame{Topic: l.topic, Data: frame}, first, []*outgoing{o}, err)
-			returnBuffer(buffer, frame)
-			l.run()
-		})
-		return l.await(ctx, o)
+		o.record, o.done, o.tried = nil, make(chan error, 1), true // the record's buffer is the caller's
+		repeat := func(failure error) {
+			l.bus.running.Go(func() {
+				l.deliver(Frame{Topic: l.topic, Data: frame}, first, []*outgoing{o}, failure)
+				returnBuffer(buffer, frame)
+				l.run()
+			})
+		}
+		if ctx.Err() == nil {
+			repeat(err)
+			return l.await(ctx, o)
+		}
+		repeat(nil) // without a pause, because the broker has not failed
+	} else {
+		l.bus.outbox.release(1, len(record))
+		if errors.Is(err, ErrTooLarge) {
+			l.takeBack(first, 1)
+		}
+		l.news()
+		l.yield()
+		returnBuffer(buffer, frame)
 	}
-	l.bus.outbox.release(1, len(record))
-	if errors.Is(err, ErrTooLarge) {
-		l.takeBack(first, 1)
-	}
-	l.news()
-	l.yield()
-	returnBuffer(buffer, frame)
 	if err == nil {
 		return nil
 	}

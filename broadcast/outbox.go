@@ -52,6 +52,7 @@ type outgoing struct {
 const (
 	sendTimeout   = 5 * time.Second
 	maxRetryDelay = 500 * time.Millisecond
+	slowSend      = 500 * time.Millisecond // a Send that its context interrupts sooner says nothing about the broker
 )
 
 // deliver sends a frame until it is accepted, its messages' time is up, or the bus is closed, and tells the outcome. It sends the
@@ -196,7 +197,11 @@ func retryable(err error) bool {
 
 // send hands a frame to the transport, and to this bus's own subscriptions if the transport does not.
 func (l *lane) send(ctx context.Context, frame Frame) error {
+	began := time.Now()
 	err := l.bus.options.Transport.Send(ctx, frame)
+	if err != nil && ctx.Err() != nil && time.Since(began) < slowSend {
+		return err
+	}
 	l.failing.Store(err != nil && !errors.Is(err, ErrTooLarge))
 	if err != nil {
 		l.bus.counters.sendErrors.Add(1)

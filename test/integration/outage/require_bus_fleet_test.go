@@ -9,10 +9,11 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// A brokerLink is one node's connection to the broker. A test can delay what it receives, and refuse what it sends.
+// A brokerLink is one node's connection to the broker. A test can delay what it receives, and delay or refuse what it sends.
 type brokerLink struct {
 	broadcast.Fencer
 
@@ -21,6 +22,7 @@ type brokerLink struct {
 	caughtUp chan struct{} // nil unless the link lags
 	late     [][]byte
 	refuses  bool
+	sendTime time.Duration // of each frame with messages
 }
 
 func (l *brokerLink) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
@@ -45,10 +47,15 @@ func (d delaying) Frame(data []byte) {
 
 func (l *brokerLink) Send(ctx context.Context, frame broadcast.Frame) error {
 	l.mu.Lock()
-	refuses := l.refuses
+	refuses, sendTime := l.refuses, l.sendTime
 	l.mu.Unlock()
 	if refuses && !frame.Control {
 		return errors.New("the broker is full")
+	}
+	if sendTime > 0 && !frame.Control {
+		if err := background.Pause(ctx, sendTime); err != nil {
+			return err
+		}
 	}
 	return l.Fencer.Send(ctx, frame)
 }
@@ -87,6 +94,12 @@ func (l *brokerLink) refuse(yes bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refuses = yes
+}
+
+func (l *brokerLink) sendIn(sendTime time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sendTime = sendTime
 }
 
 // A boundedFleet is nodes with RequireBus and the staleness bound Bound.

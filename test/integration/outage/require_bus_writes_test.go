@@ -9,6 +9,24 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
+// A request is cancelled while the broker has its announcement. That concerns neither the next write nor other keys.
+func TestRequireBusCancelledWriteFlushesNothing(t *testing.T) {
+	withAndWithoutRedis(t, func(t *testing.T, f *boundedFleet) {
+		writer, _, writes, reads := f.pair(t)
+		writer.link.sendIn(Bound / 5)
+		f.source.Set("k", "new")
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(Bound/10, cancel)
+		wantPending(t, writes.Delete(ctx, "k"))
+		Check(t, writes.Delete(t.Context(), "a/k"))
+		awaitDelivered(t, writer)
+		Want(t, reads, "k", "new", nearcache.Fresh())
+		if !InLocal(reads, "other") {
+			t.Error("the cancelled write has flushed the L1 of another node")
+		}
+	})
+}
+
 // A bus does not bring a node its own announcement. The node has read the old value again while its command was delayed.
 func TestRequireBusEvictsAfterItsOwnLateCommand(t *testing.T) {
 	Virtual(t, func(t *testing.T) { evictsAfterItsOwnLateCommand(t, func(*nearcache.Options) {}) })
