@@ -16,7 +16,7 @@ import (
 func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
-	live := l.Status().Live
+	live, fences := l.Status().Live, l.fences.Load()
 	if l.down = gap.Open; gap.Open {
 		if live {
 			l.lost(errors.New(gap.String()))
@@ -35,7 +35,14 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	}
 	if !live {
 		l.stopStaleLimit()
-		l.live(!gap.MustFlush())
+		if gap.MustFlush() {
+			l.covered = fences
+		}
+		if l.mayResume() {
+			l.live(!gap.MustFlush())
+		} else {
+			l.beatNow.Give() // the replay may have ended before the fence that failed
+		}
 	}
 	l.askBypasses()
 }

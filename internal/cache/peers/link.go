@@ -63,13 +63,17 @@ type Link struct {
 	log            ratelimit.Limit
 	stopStaleLimit func() // of the subscription's goroutine
 	heartbeats     background.Group
+	beatNow        background.Signal // ends the pause between heartbeats
+	fences         atomic.Uint64     // numbers the fences as they begin
 
 	answerDue  atomic.Bool // a goroutine is about to tell the bypasses
 	nextAnswer time.Time   // owned by that goroutine
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
-	down     bool // a gap is open
+	down     bool   // a gap is open
+	failed   uint64 // the number of the latest fence that has failed
+	covered  uint64 // L1 has applied every write that preceded the fence with this number
 
 	mu      sync.Mutex
 	status  tracking.Status
@@ -78,7 +82,7 @@ type Link struct {
 
 // New makes the link, which Subscribe opens.
 func New(config Config) *Link {
-	l := &Link{Config: config, stopStaleLimit: func() {}, attached: make(map[*servers.Tracking]bool)}
+	l := &Link{Config: config, stopStaleLimit: func() {}, beatNow: background.NewSignal(), attached: make(map[*servers.Tracking]bool)}
 	l.status.Server.Address = l.Bus.Capabilities().System
 	// Live first: what comes before Subscribe returns may already be told by a gap.
 	l.live(false)

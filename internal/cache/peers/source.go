@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -46,26 +45,30 @@ func (l *Link) Fence(ctx context.Context) error {
 }
 
 // fence waits until limited ends. Unless the caller's ctx has ended, a failure counts as a disconnect, so that reads need not wait for fences of
-// their own. A later success resumes L1, because no message is lost without a gap.
+// their own. The success of a later fence resumes L1, because no message is lost without a gap.
 func (l *Link) fence(ctx, limited context.Context) error {
-	began, epoch := time.Now(), l.Status().Epoch
+	began, number := time.Now(), l.fences.Add(1)
 	err := l.subscription.Fence(limited)
 	switch {
 	case err == nil:
-		l.confirm(began)
+		l.confirm(number, began)
 		return nil
 	case ctx.Err() != nil:
 		return err
-	case l.suspend(epoch, err):
+	case l.suspend(number, err):
 		l.Servers.Warn(ctx, "nearcache: the bus confirms no messages: L1 is suspended until it does", err)
 	}
 	return fmt.Errorf("%.0w%w", tracking.ErrLinkDown, err) // it matches ErrLinkDown without its text
 }
 
-func (l *Link) confirm(asOf time.Time) {
+// mayResume reports whether L1 covers every fence that has failed. A session's request goes on after its fence has failed, and must not find
+// an entry from before its write. The caller holds delivery.
+func (l *Link) mayResume() bool { return l.covered >= l.failed }
+
+func (l *Link) confirm(fence uint64, asOf time.Time) {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
-	if !l.Status().Live && !l.down {
+	if l.covered = max(l.covered, fence); !l.Status().Live && !l.down && l.mayResume() {
 		l.live(true)
 	}
 	for t := range l.attached {
@@ -78,11 +81,11 @@ func (l *Link) confirm(asOf time.Time) {
 	}
 }
 
-// suspend marks the link as down and reports true, if it is still live in this epoch.
-func (l *Link) suspend(epoch uint64, why error) bool {
+// suspend records a failed fence. It marks a live link as down and reports true, unless L1 covers that fence by now.
+func (l *Link) suspend(fence uint64, why error) bool {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
-	if status := l.Status(); !status.Live || status.Epoch != epoch || l.Servers.IsClosed() {
+	if l.failed = max(l.failed, fence); !l.Status().Live || l.mayResume() || l.Servers.IsClosed() {
 		return false
 	}
 	l.lost(why)
@@ -91,7 +94,13 @@ func (l *Link) suspend(epoch uint64, why error) bool {
 
 func (l *Link) heartbeatLoop(ctx context.Context) {
 	timeout := max(tracking.DefaultDeadline, l.Servers.RemoteTimeout, l.Servers.MaxStaleness)
-	for took := time.Duration(0); background.Pause(ctx, l.Servers.Heartbeat-took) == nil; {
+	for took := time.Duration(0); ; {
+		select {
+		case <-time.After(l.Servers.Heartbeat - took):
+		case <-l.beatNow:
+		case <-ctx.Done():
+			return
+		}
 		l.mu.Lock()
 		l.beating = time.Now()
 		l.mu.Unlock()

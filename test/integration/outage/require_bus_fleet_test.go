@@ -3,6 +3,7 @@ package outage_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ type brokerLink struct {
 	caughtUp chan struct{} // nil unless the link lags
 	late     [][]byte
 	refuses  bool
+	fenceErr error
 	sendTime time.Duration // of each frame with messages
 }
 
@@ -62,8 +64,11 @@ func (l *brokerLink) Send(ctx context.Context, frame broadcast.Frame) error {
 
 func (l *brokerLink) Fence(ctx context.Context, topic string) error {
 	l.mu.Lock()
-	caughtUp := l.caughtUp
+	caughtUp, err := l.caughtUp, l.fenceErr
 	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	if caughtUp != nil {
 		select {
 		case <-caughtUp:
@@ -102,11 +107,18 @@ func (l *brokerLink) sendIn(sendTime time.Duration) {
 	l.sendTime = sendTime
 }
 
+func (l *brokerLink) failFences() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.fenceErr = errors.New("the broker has no leader")
+}
+
 // A boundedFleet is nodes with RequireBus and the staleness bound Bound.
 type boundedFleet struct {
-	network *broadcast.Network
-	redis   Redis // nil without one
-	source  *Source
+	network   *broadcast.Network
+	redis     Redis // nil without one
+	source    *Source
+	busLogger *slog.Logger // may be nil
 }
 
 type fleetNode struct {
@@ -138,7 +150,7 @@ func (f *boundedFleet) options(bus *broadcast.Bus) (options nearcache.Options) {
 func (f *boundedFleet) open(t *testing.T, changes ...func(*nearcache.Options)) fleetNode {
 	t.Helper()
 	link := &brokerLink{Fencer: f.network.Transport().(broadcast.Fencer)}
-	bus, err := broadcast.New(broadcast.Options{Transport: link})
+	bus, err := broadcast.New(broadcast.Options{Transport: link, Logger: f.busLogger})
 	Check(t, err)
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
 	options := f.options(bus)
