@@ -3,6 +3,7 @@ package peers
 import (
 	"context"
 	"encoding/json"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -36,30 +37,37 @@ func (l *Link) TellBypasses(ctx context.Context, settings map[string]Bypass) err
 
 // askBypasses asks the other nodes for what this one has missed.
 func (l *Link) askBypasses() {
-	l.later(func(ctx context.Context) error { return l.publish(ctx, announcementAskBypass, nil) })
+	l.later(&l.question, func(ctx context.Context) error { return l.publish(ctx, announcementAskBypass, nil) })
 }
 
-// answerInterval is the least time between two answers of a node. After a broker's restart all nodes ask, and all receive each answer.
-const answerInterval = 250 * time.Millisecond
-
-// answerBypasses tells the known settings, if there are any. Questions that arrive before an answer is sent share it.
+// answerBypasses tells the known settings, if there are any.
 func (l *Link) answerBypasses() {
-	if len(l.News.Bypasses()) == 0 || !l.answerDue.CompareAndSwap(false, true) {
+	if len(l.News.Bypasses()) > 0 {
+		l.later(&l.answer, func(ctx context.Context) error { return l.TellBypasses(ctx, l.News.Bypasses()) })
+	}
+}
+
+// throttleInterval is the least time between two questions of a node, and between two answers. After a broker's restart a node may see a gap
+// and a question for each other node. A message for each of those would send every node the square of the fleet's size.
+const throttleInterval = 250 * time.Millisecond
+
+// A throttle limits the rate of one type of message.
+type throttle struct {
+	due  atomic.Bool // a goroutine is about to publish
+	next time.Time   // owned by that goroutine
+}
+
+// later publishes in the background: handlers of messages must not wait for the bus. Calls that precede a message share it.
+func (l *Link) later(t *throttle, publish func(context.Context) error) {
+	if !t.due.CompareAndSwap(false, true) {
 		return
 	}
-	l.later(func(ctx context.Context) error {
-		if err := background.Pause(ctx, time.Until(l.nextAnswer)); err != nil {
-			return err // the node is closing
-		}
-		l.nextAnswer = time.Now().Add(answerInterval)
-		l.answerDue.Store(false)
-		return l.TellBypasses(ctx, l.News.Bypasses())
-	})
-}
-
-// later publishes in the background: handlers of messages must not wait for the bus.
-func (l *Link) later(publish func(context.Context) error) {
 	l.Spawn(func(ctx context.Context) {
+		if background.Pause(ctx, time.Until(t.next)) != nil {
+			return // the node is closing
+		}
+		t.next = time.Now().Add(throttleInterval)
+		t.due.Store(false)
 		if err := publish(ctx); err != nil && !l.Servers.IsClosed() {
 			l.Servers.Warn(ctx, "nearcache: the bus failed: other nodes may miss a bypass", err)
 		}

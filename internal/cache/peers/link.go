@@ -66,8 +66,7 @@ type Link struct {
 	beatNow        background.Signal // ends the pause between heartbeats
 	fences         atomic.Uint64     // numbers the fences as they begin
 
-	answerDue  atomic.Bool // a goroutine is about to tell the bypasses
-	nextAnswer time.Time   // owned by that goroutine
+	question, answer throttle // about the bypasses
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool

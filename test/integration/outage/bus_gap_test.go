@@ -309,3 +309,31 @@ func TestBypassAnswersAfterABrokerRestartAreLinear(t *testing.T) {
 		}
 	})
 }
+
+// A broker without replay has lost a message of each node, so each node sees a gap for every other one.
+func TestBypassQuestionsAfterLostMessagesAreLinear(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newBoundedFleet(nil)
+		nodes := make([]fleetNode, 20)
+		for i := range nodes {
+			nodes[i] = f.open(t)
+		}
+		f.network.SetFaults(broadcast.Faults{Loss: 1})
+		for _, node := range nodes {
+			Check(t, node.Invalidate(t.Context(), Prefix+"k"))
+		}
+		Check(t, nodes[1].SetBypass(t.Context(), "", nearcache.BypassL1))
+		f.network.SetFaults(broadcast.Faults{})
+		before := nodes[0].bus.Stats().Published
+		time.Sleep(3 * time.Second)
+		if sent := nodes[0].bus.Stats().Published - before; sent > 5 {
+			t.Errorf("a node sent %d messages, want at most two questions and three answers", sent)
+		}
+		cache := StringCache(t, nodes[0].Client, f.source.Load)
+		Want(t, cache, "k", "old")
+		Want(t, cache, "k", "old")
+		if f.source.Loads.Load() != 2 {
+			t.Error("the node has not learned the bypass that it had missed")
+		}
+	})
+}
