@@ -65,9 +65,9 @@ func (n *Node) help(ctx context.Context, full []string) {
 	done := make(chan struct{})
 	if ctx.Done() == nil || !n.spawn(ctx, nil, func(ctx context.Context) {
 		defer close(done)
-		n.degradedPeers.Help(ctx, full)
+		n.Peers.Help(ctx, full)
 	}) {
-		n.degradedPeers.Help(ctx, full)
+		n.Peers.Help(ctx, full)
 		return
 	}
 	_ = background.Wait(ctx, done)
@@ -136,11 +136,7 @@ func (n *Node) Flush(ctx context.Context) error {
 		return errs.ErrClosed
 	}
 	n.FlushLocal(servers.FlushManual)
-	announce := n.Remote.AnnounceEverything
-	if n.degradedPeers != nil {
-		announce = n.degradedPeers.AnnounceEverything
-	}
-	if err := announce(ctx); err != nil {
+	if err := n.Remote.AnnounceEverything(ctx); err != nil {
 		return fmt.Errorf("nearcache: flush: %w", err)
 	}
 	return nil

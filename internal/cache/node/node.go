@@ -96,8 +96,6 @@ type Node struct {
 	derivedShard *localcache.Shard       // nil until there is a derived cache; guarded by registering
 	untracking   sync.Mutex              // serializes SetUntracked
 
-	degradedPeers *peers.Link // Peers, if the bus only serves degraded nodes
-
 	watching sync.Mutex // serializes Watch
 	activity atomic.Pointer[Activity]
 
@@ -190,8 +188,7 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 		n.Servers.UseBus(n.Peers)
 		n.Remote.UseBus(n.Peers)
 	} else {
-		n.degradedPeers = n.Peers
-		n.Remote.HelpNodes(n.help, n.Peers.HelpLater)
+		n.Remote.HelpNodes(n.help, n.Peers.HelpLater, n.Peers.AnnounceEverything)
 	}
 	if n.NoRedis {
 		n.Servers.OpenWithoutRedis(config.Bus.Capabilities().System, n.Peers)

@@ -43,11 +43,12 @@ type helping struct {
 	store *Store
 	help  func(ctx context.Context, keys []string)
 	later func(keys []string)
+	flush func(ctx context.Context) error
 }
 
-// HelpNodes makes all writes end with help, or with later where nothing may wait. It must precede them.
-func (r *Store) HelpNodes(help func(ctx context.Context, keys []string), later func(keys []string)) {
-	r.Announcer = helping{store: r, help: help, later: later}
+// HelpNodes makes all writes end with help, or with later where nothing may wait. It must precede them. flush announces all keys.
+func (r *Store) HelpNodes(help func(ctx context.Context, keys []string), later func(keys []string), flush func(ctx context.Context) error) {
+	r.Announcer = helping{store: r, help: help, later: later, flush: flush}
 }
 
 func (h helping) Announce(ctx context.Context, keys []string) error {
@@ -61,7 +62,8 @@ func (h helping) AnnounceDeleted(ctx context.Context, keys []string, gone time.D
 	return h.Announce(ctx, h.store.withNotes(keys, gone))
 }
 
-func (h helping) announceLater(keys ...string) { h.later(keys) }
+func (h helping) AnnounceEverything(ctx context.Context) error { return h.flush(ctx) }
+func (h helping) announceLater(keys ...string)                 { h.later(keys) }
 
 // withNotes returns deleted keys, followed by the notes that make other nodes drop their last good values.
 func (r *Store) withNotes(keys []string, gone time.Duration) []string {

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // Waiting describes the invalidations that Redis did not accept at once.
@@ -331,6 +332,4 @@ func (u *Undelivered) Stats() Waiting {
 }
 
 // UnderOneOf reports whether a key begins with one of the prefixes.
-func UnderOneOf(key string, prefixes []string) bool {
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-}
+func UnderOneOf(key string, prefixes []string) bool { return servers.UnderOneOf(key, prefixes) }

@@ -51,7 +51,7 @@ var errCanaryUnheard = errors.New("nearcache: the server acknowledged the canary
 // test writes once. A fence tells a late push from a lost one. The verdict concerns only the connection of that epoch, whose loss ends the wait.
 func (c *canary) test(ctx context.Context, source doubtable) {
 	s, p, status := c.server, c.server.pool, source.Status()
-	if !underOneOf(c.key, p.prefixes.wanted()) || !s.Tracking.mayOwn(c.key) {
+	if !UnderOneOf(c.key, p.prefixes.wanted()) || !s.Tracking.mayOwn(c.key) {
 		c.key = s.Tracking.newKey("canary")
 	}
 	if !status.Live || c.key == "" {

@@ -63,12 +63,13 @@ func (t *Tracking) retrack() {
 func (t *Tracking) prefixes() []string {
 	s, wanted := t.server, t.server.pool.prefixes.wanted()
 	heartbeats := replica.HeartbeatsOf(s.Node.Address)
-	if s.Primary == nil || !s.Primary.MayFollowReplica() || underOneOf(heartbeats, wanted) {
+	if s.Primary == nil || !s.Primary.MayFollowReplica() || UnderOneOf(heartbeats, wanted) {
 		return wanted
 	}
 	return append(slices.Clone(wanted), heartbeats)
 }
 
-func underOneOf(key string, prefixes []string) bool {
+// UnderOneOf reports whether a key begins with one of the prefixes.
+func UnderOneOf(key string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
