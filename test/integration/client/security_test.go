@@ -20,6 +20,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -122,6 +123,28 @@ func TestUserAndPassword(t *testing.T) {
 
 // everything does all that a client can do with Redis, and returns the first failure. Later calls might wait for a lease that cannot be given back.
 func everything(ctx context.Context, client *nearcache.Client) error {
+	if err := everythingTyped(ctx, client); err != nil {
+		return err
+	}
+	wrapped, err := client.Rueidis()
+	if err != nil {
+		return err
+	}
+	if err := wrapped.Do(ctx, wrapped.B().Set().Key(Prefix+"r").Value("v").Build()).Error(); err != nil {
+		return fmt.Errorf("drop-in SET: %w", err)
+	}
+	if err := wrapped.DoCache(ctx, wrapped.B().Get().Key(Prefix+"r").Cache(), time.Minute).Error(); err != nil {
+		return fmt.Errorf("drop-in DoCache: %w", err)
+	}
+	results := wrapped.DoMultiCache(ctx, rueidis.CT(wrapped.B().Get().Key(Prefix+"r").Cache(), time.Minute), rueidis.CT(wrapped.B().Get().Key(Prefix+"s").Cache(), time.Minute))
+	if absent := results[1].Error(); !rueidis.IsRedisNil(absent) {
+		return errors.Join(results[0].Error(), absent)
+	}
+	return results[0].Error()
+}
+
+// everythingTyped is everything without the drop-in client, which needs tracking.
+func everythingTyped(ctx context.Context, client *nearcache.Client) error {
 	config := nearcache.Config[string]{Name: "plain", Prefix: Prefix + "plain:", Codec: nearcache.String()}
 	plain, err := nearcache.New(client, config)
 	if err != nil {
@@ -171,21 +194,6 @@ func everything(ctx context.Context, client *nearcache.Client) error {
 		try(name+" DeleteMany", func() error { return cache.DeleteMany(ctx, []string{"a", "b"}) })
 		try(name+" Clear", func() error { return errorOf(cache.Clear(ctx, nearcache.BulkOptions{})) })
 	}
-	wrapped, err := client.Rueidis()
-	if err != nil {
-		return err
-	}
-	try("Rueidis SET", func() error { return wrapped.Do(ctx, wrapped.B().Set().Key(Prefix+"r").Value("v").Build()).Error() })
-	try("Rueidis DoCache", func() error {
-		return wrapped.DoCache(ctx, wrapped.B().Get().Key(Prefix+"r").Cache(), time.Minute).Error()
-	})
-	try("Rueidis DoMultiCache", func() error {
-		results := wrapped.DoMultiCache(ctx, rueidis.CT(wrapped.B().Get().Key(Prefix+"r").Cache(), time.Minute), rueidis.CT(wrapped.B().Get().Key(Prefix+"s").Cache(), time.Minute))
-		if absent := results[1].Error(); !rueidis.IsRedisNil(absent) {
-			return errors.Join(results[0].Error(), absent)
-		}
-		return results[0].Error()
-	})
 	try("Fence", func() error { return client.Fence(ctx) })
 	try("Flush", func() error { return client.Flush(ctx) })
 	return failure
@@ -193,14 +201,24 @@ func everything(ctx context.Context, client *nearcache.Client) error {
 
 func errorOf[V any](_ V, err error) error { return err }
 
+// textBlock returns the first text block of a section of the manual.
+func textBlock(t *testing.T, page, section string) string {
+	t.Helper()
+	content, err := os.ReadFile(root + "/docs/" + page)
+	Check(t, err)
+	_, block, _ := strings.Cut(string(content), "\n## "+section+"\n")
+	_, block, found := strings.Cut(block, "```text\n")
+	if !found {
+		t.Fatalf("%s has no text block under %q", page, section)
+	}
+	block, _, _ = strings.Cut(block, "```")
+	return block
+}
+
 // redis-cli executes each line of its input, so a command that the page wraps would create a user with too few permissions.
 func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(root + "/docs/operations.md")
-	Check(t, err)
-	_, command, _ := strings.Cut(string(page), "\n## ACL permissions\n")
-	_, command, _ = strings.Cut(command, "```text\n")
-	command, _, _ = strings.Cut(command, "```")
+	command := textBlock(t, "operations.md", "ACL permissions")
 	program, err := exec.LookPath("redis-cli")
 	if err != nil {
 		program = "valkey-cli"
@@ -223,6 +241,57 @@ func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 		if right != "+client|setinfo" && !slices.Contains(strings.Fields(command), right) { // older servers would reject the command
 			t.Errorf("the command lacks %s", right)
 		}
+	}
+}
+
+// The user of the manual's command loses +client|tracking, and gets the additions for RequireBus on Redis Streams.
+func TestTheManualsACLSufficesForRequireBus(t *testing.T) {
+	t.Parallel()
+	usual := strings.NewReplacer("~user:*", "~"+Prefix+"*", "+client|tracking ", "").Replace(textBlock(t, "operations.md", "ACL permissions"))
+	command := strings.Fields(usual + textBlock(t, "transports.md", "The bound on a bus"))
+	for name, start := range map[string]func(*testing.T) *redistest.Server{
+		"one server": func(t *testing.T) *redistest.Server { return redistest.Start(t, redistest.Config{}) },
+		"cluster": func(t *testing.T) *redistest.Server {
+			node, err := redistest.RunLoneNode(t.Context())
+			Check(t, err)
+			t.Cleanup(func() { Check(t, node.Close()) })
+			return node
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := start(t)
+			server.Do(t, command...)
+			open := func() *nearcache.Client {
+				options := OptionsAt(server.Addr())
+				options.Redis.Username, options.Redis.Password = "node", "password"
+				transport, err := broadcast.NewRedisStreams(broadcast.RedisStreamsOptions{RedisOptions: broadcast.RedisOptions{Client: options.Redis}})
+				Check(t, err)
+				options.Bus, err = broadcast.New(broadcast.Options{Transport: transport})
+				Check(t, err)
+				t.Cleanup(func() { Check(t, options.Bus.Close(context.Background())) })
+				options.Tracking, options.MaxStaleness = nearcache.RequireBus, Lenient
+				return Open(t, options)
+			}
+			writer, reader := open(), open()
+			Check(t, everythingTyped(Bounded(t), writer))
+			writes, reads := StringCache(t, writer, nil), StringCache(t, reader, nil)
+			for _, value := range []string{"old", "new"} {
+				Check(t, writes.Set(t.Context(), "k", value))
+				Fence(t, reader)
+				Want(t, reads, "k", value)
+				Warm(t, reads, "k", value)
+			}
+			log := server.Do(t, "ACL", "LOG", "100")
+			entries, err := log.ToArray()
+			Check(t, err)
+			for _, message := range entries {
+				entry, _ := message.AsStrMap() // also with fields that are no strings
+				if object := entry["object"]; object != "client|setinfo" && (object != "client" || server.Version().AtLeast(7, 0)) {
+					t.Errorf("refused: %v", entry)
+				}
+			}
+		})
 	}
 }
 
