@@ -66,10 +66,24 @@ func (l *Link) later(t *throttle, publish func(context.Context) error) {
 		if background.Pause(ctx, time.Until(t.next)) != nil {
 			return // the node is closing
 		}
+		l.catchUp(ctx)
 		t.next = time.Now().Add(throttleInterval)
 		t.due.Store(false)
 		if err := publish(ctx); err != nil && !l.Servers.IsClosed() {
 			l.Servers.Warn(ctx, "nearcache: the bus failed: other nodes may miss a bypass", err)
 		}
 	})
+}
+
+// catchUpTimeout is how long a backlog may delay a question or an answer.
+const catchUpTimeout = 10 * time.Second
+
+// catchUp waits until a bounded link has handled its backlog. Otherwise a node that lags would publish in every interval, which adds to the
+// lag of all nodes, and keeps their L1 suspended.
+func (l *Link) catchUp(ctx context.Context) {
+	if subscription := l.subscription.Load(); l.Bounded && subscription != nil {
+		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+		defer cancel()
+		_ = subscription.Fence(ctx) // the heartbeat reports failures
+	}
 }

@@ -59,7 +59,7 @@ type News interface {
 //   - Otherwise it serves degraded nodes. All nodes announce what they write, degraded or not.
 type Link struct {
 	Config
-	subscription   *broadcast.Subscription
+	subscription   atomic.Pointer[broadcast.Subscription] // its handler may run before it is set
 	log            ratelimit.Limit
 	stopStaleLimit func() // of the subscription's goroutine
 	heartbeats     background.Group
@@ -89,17 +89,18 @@ func New(config Config) *Link {
 }
 
 // Subscribe begins to hear the other nodes. A bounded link also tests its fence.
-func (l *Link) Subscribe(ctx context.Context) (err error) {
-	l.subscription, err = l.Bus.Subscribe(ctx, l.Topic, broadcast.Handler{Message: l.message, Gap: l.gap, Closed: l.closed})
+func (l *Link) Subscribe(ctx context.Context) error {
+	subscription, err := l.Bus.Subscribe(ctx, l.Topic, broadcast.Handler{Message: l.message, Gap: l.gap, Closed: l.closed})
 	if err != nil {
 		return fmt.Errorf("nearcache: Options.Bus: %w", err)
 	}
+	l.subscription.Store(subscription)
 	siblings.add(l)
 	l.askBypasses()
 	if !l.Bounded {
 		return nil
 	}
-	if err := l.subscription.Fence(ctx); err != nil {
+	if err := subscription.Fence(ctx); err != nil {
 		return fmt.Errorf("nearcache: Options.Tracking is RequireBus, which needs a fence of Options.Bus: %w", err)
 	}
 	l.heartbeats.Start(l.heartbeatLoop)
@@ -266,9 +267,9 @@ func (l *Link) Snapshot() telemetry.LinkSnapshot {
 
 // Close ends the subscription, if there is one. The bus belongs to the caller.
 func (l *Link) Close(ctx context.Context) error {
-	if l == nil || l.subscription == nil {
+	if l == nil || l.subscription.Load() == nil {
 		return nil
 	}
 	siblings.remove(l)
-	return errors.Join(l.heartbeats.Stop(ctx), l.subscription.Close(ctx))
+	return errors.Join(l.heartbeats.Stop(ctx), l.subscription.Load().Close(ctx))
 }

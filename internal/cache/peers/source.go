@@ -48,7 +48,7 @@ func (l *Link) Fence(ctx context.Context) error {
 // their own. The success of a later fence resumes L1, because no message is lost without a gap.
 func (l *Link) fence(ctx, limited context.Context) error {
 	began, number := time.Now(), l.fences.Add(1)
-	err := l.subscription.Fence(limited)
+	err := l.subscription.Load().Fence(limited)
 	switch {
 	case err == nil:
 		l.confirm(number, began)

@@ -337,3 +337,30 @@ func TestBypassQuestionsAfterLostMessagesAreLinear(t *testing.T) {
 		}
 	})
 }
+
+// A slow node reads the questions of a reconnect over seconds. More answers would slow the other nodes down, which would then answer more too.
+func TestALaggingNodeAnswersItsBacklogOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newBoundedFleet(nil)
+		nodes := make([]fleetNode, 20)
+		for i := range nodes {
+			nodes[i] = f.open(t)
+		}
+		slow := nodes[0]
+		Check(t, slow.SetBypass(t.Context(), "", nearcache.BypassL1))
+		time.Sleep(Bound)
+		before := slow.bus.Stats().Published
+		slow.link.lag()
+		for _, node := range nodes[1:] {
+			node.link.receiver.Gap(linkDown)
+			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Resumed})
+			time.Sleep(time.Millisecond)
+		}
+		slow.link.trickle(100 * time.Millisecond)
+		time.Sleep(time.Second)
+		if sent := slow.bus.Stats().Published - before; sent != 1 {
+			t.Errorf("the node sent %d answers, want 1", sent)
+		}
+		AwaitReady(t, slow.Client)
+	})
+}

@@ -95,6 +95,19 @@ func (l *brokerLink) catchUp() {
 	l.caughtUp, l.late = nil, nil
 }
 
+// trickle is catchUp with a pause after each frame that is late now.
+func (l *brokerLink) trickle(pause time.Duration) {
+	l.mu.Lock()
+	late := l.late
+	l.late = nil
+	l.mu.Unlock()
+	for _, data := range late {
+		l.receiver.Frame(data)
+		time.Sleep(pause)
+	}
+	l.catchUp()
+}
+
 func (l *brokerLink) refuse(yes bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
