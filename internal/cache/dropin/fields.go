@@ -52,22 +52,25 @@ type fieldSupport struct {
 	answers sync.Map // supportKey → supportAnswer
 }
 
-type supportKey struct {
-	command string
-	server  *servers.Server
+// A supportKey has the server's address, because a pointer would keep every former server in memory.
+type supportKey struct{ command, address string }
+
+func supportKeyOf(command string, s *servers.Server) supportKey {
+	return supportKey{command, s.Node.Address}
 }
 
 type supportAnswer struct {
 	process   servers.Process
 	supported bool
+	guessed   bool // another node of the cluster may have answered, and its version may differ
 }
 
-// of reports whether a server may have the command for the TTLs of a container, and whether that is certain.
-func (f *fieldSupport) of(c container, s *servers.Server) (supported, certain bool) {
-	if found, ok := f.answers.Load(supportKey{c.ttl, s}); ok && found.(supportAnswer).process == s.Process() {
-		return found.(supportAnswer).supported, true
+// of returns whether a server has the command for the TTLs of a container. Until that is known, it counts as supported.
+func (f *fieldSupport) of(c container, s *servers.Server) (_ supportAnswer, known bool) {
+	if found, ok := f.answers.Load(supportKeyOf(c.ttl, s)); ok && found.(supportAnswer).process == s.Process() {
+		return found.(supportAnswer), true
 	}
-	return true, false
+	return supportAnswer{supported: true}, false
 }
 
 // askAboutFields gives a miss the questions that fieldTTL needs.
@@ -78,9 +81,9 @@ func (r *Client) askAboutFields(m *Miss, parts []string) {
 		names = []string{""} // only to find out whether the server has the command
 	}
 	for _, c := range containers {
-		supported, certain := r.fieldSupport.of(c, m.Server)
-		mayExpire = mayExpire || supported
-		if !certain || supported && !all {
+		answer, known := r.fieldSupport.of(c, m.Server)
+		mayExpire, m.guessed = mayExpire || answer.supported, m.guessed || answer.guessed
+		if !known || answer.supported && !all {
 			m.Questions = append(m.Questions, Question{Parts: append([]string{c.ttl, m.Key, c.keyword, strconv.Itoa(len(names))}, names...), KeyAt: 1})
 		}
 	}
@@ -90,7 +93,8 @@ func (r *Client) askAboutFields(m *Miss, parts []string) {
 }
 
 // fieldTTL returns how long the fields of a reply live, at most m.ttl. The reply is brief if that is unknown.
-func (r *Client) fieldTTL(m *Miss) (left time.Duration, brief bool) {
+// Only a reply that L1 may store shows what the tracked server supports. During an upgrade, others can come from an older version.
+func (r *Client) fieldTTL(m *Miss, from *Reply) (left time.Duration, brief bool) {
 	left = m.ttl
 	for _, q := range m.Questions {
 		if q.Parts[0] == "OBJECT" {
@@ -102,7 +106,9 @@ func (r *Client) fieldTTL(m *Miss) (left time.Duration, brief bool) {
 			brief = true
 			continue
 		}
-		r.fieldSupport.answers.Store(supportKey{q.Parts[0], m.Server}, supportAnswer{m.Server.Process(), !lacking})
+		if process := m.Server.Process(); m.token.Of(from.Shard) && m.token.Current() { // in this order, since a new process ends the token
+			r.fieldSupport.answers.Store(supportKeyOf(q.Parts[0], m.Server), supportAnswer{process, !lacking, lacking && from.Unidentified})
+		}
 		ttls, _ := q.Answer.([]any)
 		for _, ttl := range ttls {
 			if ms, ok := ttl.(int64); ok && ms >= 0 {
@@ -110,8 +116,14 @@ func (r *Client) fieldTTL(m *Miss) (left time.Duration, brief bool) {
 			}
 		}
 	}
+	if m.guessed && !from.Unidentified { // the next miss asks
+		for _, c := range m.fields {
+			r.fieldSupport.answers.Delete(supportKeyOf(c.ttl, m.Server))
+		}
+		return left, true
+	}
 	return left, brief && slices.ContainsFunc(m.fields, func(c container) bool {
-		supported, _ := r.fieldSupport.of(c, m.Server)
-		return supported
+		answer, _ := r.fieldSupport.of(c, m.Server)
+		return answer.supported || answer.guessed
 	})
 }

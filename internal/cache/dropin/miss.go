@@ -29,6 +29,7 @@ type Miss struct {
 	ttlUnit time.Duration // if the command is TTL or PTTL
 	ttl     time.Duration // the longest that L1 may keep the reply
 	fields  []container   // the types of key whose fields the reply may depend on
+	guessed bool          // a question was left out because of an unidentified node's answer
 	element bool          // of MGET, which returns nil for a key of another type
 
 	token   localcache.Token
@@ -204,7 +205,7 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 		return 0, nil
 	}
 	// PTTL ran before the command, and its answer counts from before the request. So the reply expires no later here than in Redis.
-	left, brief := r.fieldTTL(m)
+	left, brief := r.fieldTTL(m, reply)
 	if brief = brief || reply.Unidentified; brief {
 		left = min(left, briefTTL, r.staleness)
 	}
