@@ -46,7 +46,8 @@ func (h *hook) readParts(parts []string, cmd redis.Cmder) []string {
 	if name == "" || len(args) < 2 || codecOf(cmd) == nil {
 		return nil
 	}
-	if _, isSlice := cmd.(*redis.SliceCmd); name == "mget" && !isSlice {
+	_, isString := cmd.(*redis.StringCmd)
+	if _, isSlice := cmd.(*redis.SliceCmd); name == "mget" && !isSlice || name == "get" && !isString { // the two share their replies
 		return nil
 	}
 	parts = append(parts, name)

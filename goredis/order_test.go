@@ -242,3 +242,16 @@ func TestMGetAnswersFromOneMoment(t *testing.T) {
 		})
 	}
 }
+
+// MGET shares the replies of GET, whatever type of command has parsed those.
+func TestMGetAfterGetOfAnotherType(t *testing.T) {
+	inBubble(t, func(b bubble) {
+		ctx := b.Context()
+		b.outside("SET", "test:n", "7")
+		time.Sleep(maxStaleness)
+		check(b, b.rdb.Process(ctx, redis.NewIntCmd(ctx, "get", "test:n")))
+		if got, err := one(b.rdb.MGet(ctx, "test:n")); got != "7" || err != nil {
+			b.Errorf("read %q, %v", got, err)
+		}
+	})
+}
