@@ -92,3 +92,23 @@ func TestDerivedValuesObeyTheBoundOfAContext(t *testing.T) {
 		})
 	}
 }
+
+// A ring moves keys to another server without an invalidation, and that server may have no cache.
+func TestDerivedValueFollowsARing(t *testing.T) {
+	inRing(t, 1, func(r testRing) {
+		r.b.Disable("CLIENT TRACKING")
+		pages, err := derived.New(r.attach().Client(), derived.Config[string, string]{Name: "pages", Compute: func(ctx context.Context, key string) (string, error) {
+			return r.Get(ctx, key).Result()
+		}})
+		check(r, err)
+		key := r.keyOn(r.b, "test:")
+		for _, value := range []string{"on the first server", "on the added server", "overwritten there"} {
+			check(r, r.Set(r.Context(), key, value, 0).Err())
+			time.Sleep(maxStaleness)
+			if page, err := pages.Get(r.Context(), key); page != value || err != nil {
+				r.Errorf("read %q, %v; want %q", page, err, value)
+			}
+			r.SetAddrs(addressesOf(r.a, r.b))
+		}
+	})
+}

@@ -13,6 +13,10 @@ import (
 // record makes the commands of a Compute its inputs. The caller sends them with the returned context, which keeps the handshakes
 // and questions that go with them out of the recording. It then passes its error to end.
 func (c *chain) record(ctx context.Context, q *adapter.Query, cmds ...redis.Cmder) (_ context.Context, end func(error)) {
+	if c.ring != nil { // a ring moves keys between its servers without an invalidation
+		adapter.RecordUncached(ctx)
+		return adapter.Unrecorded(ctx), func(error) {}
+	}
 	recording := c.cache.Record(q)
 	for _, cmd := range cmds {
 		recording.Add(c.readParts(nil, cmd))
