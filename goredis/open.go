@@ -112,19 +112,24 @@ func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
 
 // explain adds the remedy in terms of go-redis to an error of Open, which may be nil.
 func explain(rdb redis.UniversalClient, err error) error {
-	onConnect := false
+	onConnect, nameOnly := false, false
 	switch rdb := rdb.(type) {
 	case *redis.Client:
 		if adapter.IsClusterNode(err) { // Options sets ForceSingleClient
 			return partOfCluster(rdb)
 		}
-		onConnect = rdb.Options().OnConnect != nil
+		o := rdb.Options()
+		onConnect, nameOnly = o.OnConnect != nil, o.Username != "" && o.Password == ""
 	case *redis.ClusterClient:
-		onConnect = rdb.Options().OnConnect != nil
+		o := rdb.Options()
+		onConnect, nameOnly = o.OnConnect != nil, o.Username != "" && o.Password == ""
 	}
 	if onConnect && (errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
 		return fmt.Errorf("%w; nearcache does not run OnConnect: if that authenticates, set Username and Password or a CredentialsProvider in the options of go-redis, "+
 			"or Redis.Username and Redis.Password in those of AttachWithOptions", err)
+	}
+	if nameOnly && errors.Is(err, tracking.ErrCredentials) {
+		return fmt.Errorf("%w; go-redis ignores a Username without a Password, but nearcache sends it: if the default user is meant, leave Username out", err)
 	}
 	return err
 }

@@ -156,6 +156,17 @@ func TestAuthenticationInOnConnectIsNamed(t *testing.T) {
 	untilHit(t, attachWithOptions(t, rdb, options), func() { check(t, rdb.Get(ctx, "test:k").Err(), redis.Nil) })
 }
 
+func TestUsernameWithoutPasswordIsNamed(t *testing.T) {
+	t.Parallel()
+	rdb := redis.NewClient(&redis.Options{Addr: redistest.Start(t, redistest.Config{}).Addr(), ReadTimeout: slow, Username: "unused"})
+	defer rdb.Close()
+	check(t, rdb.Ping(t.Context()).Err())
+	_, err := goredis.AttachWithOptions(t.Context(), rdb, nearcache.Options{Prefixes: []string{"test:"}, RemoteTimeout: slow})
+	if err == nil || !strings.Contains(err.Error(), "leave Username out") {
+		t.Errorf("got %v; want an error with the remedy", err)
+	}
+}
+
 func TestClusterWithItsOwnNewClient(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
