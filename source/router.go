@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -37,8 +38,8 @@ type router struct {
 	store  relay.Store
 	client relay.Client
 
-	claims     []relay.Claim // as last registered
-	registered time.Time     // zero before the first registration
+	claims     atomic.Pointer[[]relay.Claim] // as last registered
+	registered time.Time                     // zero before the first registration
 	sweepsDue  background.Signal
 	claimed    background.Signal // new claims may have unclaimed changes
 	running    sync.WaitGroup
@@ -56,7 +57,7 @@ func newRouter(r *Relay, client relay.Client) *router {
 // register renews the claims when they change or are due. The first success starts the goroutines, which run until ctx ends.
 func (r *router) register(ctx context.Context) error {
 	claims := r.client.Claims()
-	if time.Since(r.registered) < relay.Renewal && slices.Equal(claims, r.claims) {
+	if time.Since(r.registered) < relay.Renewal && slices.Equal(claims, *r.claims.Load()) {
 		return nil
 	}
 	query, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -67,6 +68,7 @@ func (r *router) register(ctx context.Context) error {
 		}
 		return err
 	}
+	r.claims.Store(&claims)
 	if r.registered.IsZero() {
 		r.running.Go(func() { r.sweep(ctx) })
 		r.running.Go(func() { r.monitor(ctx) })
@@ -75,8 +77,18 @@ func (r *router) register(ctx context.Context) error {
 		}
 	}
 	r.claimed.Give()
-	r.claims, r.registered = claims, time.Now()
+	r.registered = time.Now()
 	return nil
+}
+
+// hasLost reports whether the client has closed the cache of one of the claims. What the relay has just delivered may then have
+// missed that cache on the other nodes. It must be delivered again, after the next registration.
+func (r *router) hasLost(claims []relay.Claim) bool {
+	current := map[relay.Claim]bool{}
+	for _, claim := range r.client.Claims() {
+		current[claim] = true
+	}
+	return slices.ContainsFunc(claims, func(claim relay.Claim) bool { return !current[claim] })
 }
 
 // take delivers one batch of keys.
@@ -93,6 +105,9 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 		for _, keys := range [][]string{own, foreign} { // an ACL that forbids one foreign key fails its whole command
 			again, err := r.invalidate(ctx, keys)
 			failed, failure = append(failed, again...), errors.Join(failure, err)
+		}
+		if r.hasLost(*r.claims.Load()) {
+			return slices.Concat(own, foreign)
 		}
 		return failed
 	})
@@ -122,11 +137,12 @@ func (r *router) sweep(ctx context.Context) {
 	}
 }
 
-// step advances the next sweep for DeliveryTimeout, and saves its cursor. It returns nil if there is no sweep.
+// step advances the next sweep for DeliveryTimeout, and saves its cursor. It returns nil if there is no sweep for this relay.
 func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	lease := 2*r.options.DeliveryTimeout + saveTimeout
 	query, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+	claims := *r.claims.Load()
 	sweep, err := r.store.TakeSweep(query, lease)
 	if sweep == nil {
 		return nil, err
@@ -136,6 +152,10 @@ func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	}
 	query, cancel = context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
+	if r.hasLost(claims) {
+		sweep.Done = false
+		return nil, r.store.SaveSweep(query, sweep, 0)
+	}
 	return sweep, cmp.Or(ofTarget(err), r.store.SaveSweep(query, sweep, lease))
 }
 

@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -13,6 +14,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	internal "github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/source"
+	"github.com/go-nearcache/nearcache/source/postgres"
 )
 
 // A row can name a key that a Tagged cache rejects. So can the escaped spelling of a valid key.
@@ -128,4 +132,64 @@ func TestRelayLeavesAReadOnlyServer(t *testing.T) {
 	w.set("user:1")
 	run(t, w.pool, `UPDATE users SET name = 'new'`)
 	eventually(t, "the recovery", func() bool { return !w.has("user:1") && r.Stats().LastError == nil })
+}
+
+// An interrupted outbox calls a function after it has handed out keys or a sweep, and before the relay works on them.
+type interrupted struct {
+	*postgres.Outbox
+	interrupt func()
+}
+
+func (o interrupted) Routing() internal.Store {
+	return interruptedStore{o.Outbox.Routing(), o.interrupt}
+}
+
+type interruptedStore struct {
+	internal.Store
+	interrupt func()
+}
+
+func (s interruptedStore) Take(ctx context.Context, limit int, deliver func(context.Context, []string, []string) []string) (internal.Batch, error) {
+	return s.Store.Take(ctx, limit, func(ctx context.Context, own, foreign []string) []string {
+		s.interrupt()
+		return deliver(ctx, own, foreign)
+	})
+}
+
+func (s interruptedStore) TakeSweep(ctx context.Context, lease time.Duration) (*internal.Sweep, error) {
+	sweep, err := s.Store.TakeSweep(ctx, lease)
+	if sweep != nil {
+		s.interrupt()
+	}
+	return sweep, err
+}
+
+// A node closes its Tagged cache while its relay holds a change. The other nodes still need that change.
+func TestClosedCacheLosesNoChange(t *testing.T) {
+	for name, c := range map[string]struct{ change, want string }{"key": {`UPDATE users SET name = 'new'`, "new"}, "sweep": {`TRUNCATE users`, "absent"}} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			open := func() (*nearcache.Client, *nearcache.Tagged[string]) {
+				client := w.client("user:")
+				users, err := nearcache.NewTagged(client, w.users(), func(string) []string { return []string{"all"} })
+				check(t, err)
+				return client, users
+			}
+			leaving, closing := open()
+			staying, users := open()
+			w.reads(users, "old")
+			run(t, w.pool, c.change)
+			outbox, err := postgres.Open(w.pool, postgres.Options{})
+			check(t, err)
+			r, err := source.Start(interrupted{outbox, func() { _ = closing.Close(t.Context()) }}, leaving, brisk) // no load runs
+			check(t, err)
+			t.Cleanup(func() {
+				ctx := context.WithoutCancel(t.Context())
+				check(t, errors.Join(r.Close(ctx), outbox.Close(ctx)))
+			})
+			eventually(t, "the delivery", func() bool { return r.Stats().Delivered > 0 })
+			relay(t, w.pool, staying, brisk)
+			w.reads(users, c.want)
+		})
+	}
 }
