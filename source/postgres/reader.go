@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -16,6 +17,9 @@ const stepsPerBatch = 4
 // savepoint precedes the first removal of a transaction.
 const savepoint = "removing"
 
+// errOtherDatabase means that the relay must register again. After a restore or a switch, the IDs of its claims may be another service's.
+var errOtherDatabase = errors.New("the database is not the one that has the relay's claims: point all connections of the pool at one primary")
+
 // A reader is a relay's position in the queues that it delivers.
 type reader struct {
 	queues  []string  // the first two have a cursor; a third is dueSweeps
@@ -23,6 +27,8 @@ type reader struct {
 	first   int       // the cursor that fills the next batch first
 	pace    pace
 	more    bool // the last batch has left something to read at once
+
+	claimedIn int64 // the incarnation of the last registration
 
 	wasRetry   bool // the last batch was one; retries and other batches take turns
 	retried    int  // the cursor of the last retry
@@ -120,6 +126,9 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 	sights, err := o.look(ctx, tx, r)
 	if err != nil {
 		return err
+	}
+	if r == o.routed && sights[0].Incarnation != r.claimedIn {
+		return errOtherDatabase
 	}
 	h.sweeps = len(sights) > 2 && len(sights[2].Recent) > 0
 	for i, c := range r.cursors {

@@ -3,6 +3,7 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -191,5 +192,19 @@ func TestClosedCacheLosesNoChange(t *testing.T) {
 			relay(t, w.pool, staying, brisk)
 			w.reads(users, c.want)
 		})
+	}
+}
+
+// After a blue-green switch or a restore, the IDs of a relay's claims are unknown, or belong to another service.
+func TestRelayRegistersAgainInAnotherDatabase(t *testing.T) {
+	pool := database(t)
+	d := newDriver(t, pool, "user:")
+	check(t, d.take())
+	run(t, pool, `DROP SCHEMA nearcache CASCADE`)
+	check(t, postgres.Install(t.Context(), pool, ""))
+	run(t, pool, `INSERT INTO nearcache.claims (prefix, kind, renewed) VALUES ('cart:', 'tagged', now()); SELECT nearcache.announce('user:1', 'cart:1')`)
+	check(t, d.take())
+	if handoffs := count(t, pool, "handoffs"); handoffs != 1 || !slices.Equal(d.keys, []string{"user:1"}) {
+		t.Errorf("the relay has delivered %q as its own keys, and handed off %d", d.keys, handoffs)
 	}
 }

@@ -21,7 +21,8 @@ func (o *Outbox) Routing() relay.Store { return &store{Outbox: o} }
 // A store implements relay.Store with the SQL functions whose names begin with relay_. Each group of fields belongs to one goroutine.
 type store struct {
 	*Outbox
-	format2 position
+	format2    position
+	registered []relay.Claim
 
 	sweepPace  pace
 	sweepAfter int64 // where the search for a sweep continues
@@ -55,15 +56,18 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 		}
 	}
 	var held []int64
+	var incarnation int64
 	err := s.call(ctx, "register the client's prefixes", func(tx pgx.Tx) error {
 		if err := s.checkFormat(ctx, tx); err != nil || s.format.Load() < 2 {
 			return err
 		}
-		function := "relay_claim"
 		if s.format.Load() < currentFormat {
-			function = "relay_register"
+			return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_register($1, $2)`, unprepared, prefixes, kinds).Scan(&held)
 		}
-		return tx.QueryRow(ctx, `SELECT `+s.schema+`.`+function+`($1, $2)`, unprepared, prefixes, kinds).Scan(&held)
+		if err := tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_claim($1, $2)`, unprepared, prefixes, kinds).Scan(&held); err != nil {
+			return err
+		}
+		return tx.QueryRow(ctx, `SELECT incarnation FROM `+s.schema+`.relay_look('{outbox}', NULL, 0)`, unprepared).Scan(&incarnation)
 	})
 	switch {
 	case err != nil:
@@ -75,6 +79,7 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 		s.routed.cursors[1] = cursor{} // it has passed the handoffs of the new claims
 	}
 	s.held.Store(&held)
+	s.registered, s.routed.claimedIn = claims, incarnation
 	return nil
 }
 
@@ -99,8 +104,10 @@ func (s *store) Take(ctx context.Context, limit int, deliver func(ctx context.Co
 	var h haul
 	if isEarlier {
 		h, err = s.readFormat2(ctx, limit, use)
-	} else {
-		h, err = s.read(ctx, s.routed, limit, use)
+	} else if h, err = s.read(ctx, s.routed, limit, use); errors.Is(err, errOtherDatabase) {
+		if err = s.Register(ctx, s.registered); err == nil {
+			h, err = s.read(ctx, s.routed, limit, use)
+		}
 	}
 	if err != nil {
 		return relay.Batch{Progress: h.shrunk, More: h.shrunk}, err
