@@ -2,11 +2,13 @@ package postgres_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
@@ -308,4 +310,40 @@ func TestTwoPhaseCommit(t *testing.T) {
 		`BEGIN; INSERT INTO users VALUES (1); SELECT nearcache.announce('a'), nearcache.announce_prefix('b'); PREPARE TRANSACTION 'one'`, "",
 		`COMMIT PREPARED 'one'`, "a b* user:1",
 	)
+}
+
+// Each relay checks all watched tables every few seconds.
+func TestCheckOfTriggersIsLinear(t *testing.T) {
+	pool := database(t)
+	notices := 0
+	config := pool.Config().ConnConfig
+	config.OnNotice = func(*pgconn.PgConn, *pgconn.Notice) { notices++ }
+	conn, err := pgx.ConnectConfig(t.Context(), config)
+	check(t, err)
+	defer func() { check(t, conn.Close(t.Context())) }()
+	cost := func(first, last int) (plans, rows int) {
+		run(t, pool, fmt.Sprintf(`DO $$ BEGIN FOR n IN %d .. %d LOOP
+			EXECUTE format('CREATE TABLE t%%1$s (id int) PARTITION BY RANGE (id); CREATE TABLE p%%1$s PARTITION OF t%%1$s DEFAULT', n);
+			PERFORM nearcache.watch(('t' || n)::regclass, 'user:{id}');
+		END LOOP; END $$; ANALYZE pg_trigger, pg_inherits`, first, last))
+		const read = `(SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_sys_tables WHERE relname IN ('pg_trigger', 'pg_inherits'))`
+		plans, rows = math.MaxInt, math.MaxInt
+		for range 3 { // the first check costs more, and so does one after autovacuum has analyzed a catalog
+			var before, after int
+			check(t, pgx.BeginFunc(t.Context(), conn, func(tx pgx.Tx) error {
+				check(t, tx.QueryRow(t.Context(), `SELECT `+read).Scan(&before))
+				notices = 0
+				_, err := tx.Exec(t.Context(), `SET LOCAL log_planner_stats = on; SET LOCAL client_min_messages = log; SELECT nearcache.relay_problems(); RESET ALL`)
+				check(t, err)
+				plans = min(plans, notices)
+				return tx.QueryRow(t.Context(), `SELECT `+read).Scan(&after)
+			}))
+			rows = min(rows, after-before)
+		}
+		return plans, rows
+	}
+	fewPlans, fewRows := cost(1, 3)
+	if plans, rows := cost(4, 12); plans > fewPlans || rows > 8*fewRows || rows == 0 { // linear is about 4 times, and quadratic 16
+		t.Errorf("a check of 3 tables makes %d plans and reads %d rows, and one of 12 makes %d and reads %d", fewPlans, fewRows, plans, rows)
+	}
 }

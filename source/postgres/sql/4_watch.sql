@@ -1,9 +1,16 @@
+-- Relays call tree, wanted_triggers, broken_triggers and files_of for each watched table, every few seconds. So these are in PL/pgSQL,
+-- which keeps their plans. Their settings and OFFSET 0 keep the index lookups, because scanning a catalog for each table is quadratic.
+
 -- tree returns a table with its partitions and inheritance children, at any depth. It takes no lock.
 CREATE OR REPLACE FUNCTION nearcache.tree(root regclass) RETURNS SETOF pg_catalog.pg_class
-LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp AS $$
-	WITH RECURSIVE member (id) AS (SELECT root::oid UNION SELECT inhrelid FROM pg_inherits JOIN member ON inhparent = id)
-	SELECT * FROM pg_class WHERE oid = ANY (ARRAY(SELECT id FROM member)) AND (oid = root OR relpersistence <> 't')
-$$;
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+BEGIN
+	RETURN QUERY WITH RECURSIVE member (id) AS (
+		SELECT root::oid UNION SELECT inhrelid FROM member, LATERAL (SELECT * FROM pg_inherits WHERE inhparent = id OFFSET 0) i
+	)
+	SELECT * FROM pg_class WHERE oid = ANY (ARRAY(SELECT id FROM member)) AND (oid = root OR relpersistence <> 't');
+END $$;
 
 -- wanted_triggers lists the triggers that watching a table needs, beside those that exist. clause is null for a trigger that
 -- PostgreSQL clones to a partition. The names on descendants have a suffix, because each of them can also be watched itself.
@@ -14,17 +21,21 @@ $$;
 --   - It is the only one in a tree with an outside parent, or with foreign tables, which transition tables do not support.
 CREATE OR REPLACE FUNCTION nearcache.wanted_triggers(watched regclass, function_name name)
 RETURNS TABLE (relation regclass, trigger_name name, clause text, is_current boolean, state "char", is_optional boolean, yields boolean)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	WITH member AS MATERIALIZED (
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+	RETURN QUERY WITH member AS MATERIALIZED (
 		SELECT c.oid::regclass AS id, c.relkind, c.oid <> watched AND c.relispartition AS cloned,
 			CASE WHEN c.oid = watched THEN '' ELSE '_' || right(function_name, 5) END AS suffix,
 			NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid
-				AND (starts_with(tgname, 'nearcache_truncate_') OR tgname = 'nearcache_row' AND tgenabled = 'D')) AS is_new
+				AND (starts_with(tgname, 'nearcache_truncate_') OR tgname = 'nearcache_row' AND tgenabled = 'D') OFFSET 0) AS is_new
 		FROM nearcache.tree(watched) c
 	), shape AS MATERIALIZED (
 		SELECT CASE -- the condition of the row trigger; null if there are no statement triggers
 			WHEN EXISTS (SELECT FROM member WHERE relkind = 'f') THEN NULL
-			WHEN EXISTS (SELECT FROM member JOIN pg_inherits ON inhrelid = id WHERE inhparent NOT IN (SELECT id::oid FROM member)) THEN NULL
+			WHEN EXISTS (SELECT FROM member, LATERAL (SELECT * FROM pg_inherits WHERE inhrelid = id OFFSET 0) i
+				WHERE inhparent NOT IN (SELECT id::oid FROM member)) THEN NULL
 			WHEN relkind = 'r' THEN $e$ WHEN (current_setting('session_replication_role') = 'replica' OR pg_partition_root(%L) IS NOT NULL)$e$
 			ELSE ' WHEN (true)'
 		END AS guard
@@ -46,8 +57,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 	SELECT w.id, w.name, w.clause, coalesce(p.proname = function_name AND (t.tgqual IS NOT NULL) = w.is_guarded, false), t.tgenabled, w.is_optional, w.yields
 	FROM wanted w
 	LEFT JOIN pg_trigger t ON t.tgrelid = w.id AND t.tgname = w.name
-	LEFT JOIN pg_proc p ON p.oid = t.tgfoid AND p.pronamespace = 'nearcache'::regnamespace
-$$;
+	LEFT JOIN pg_proc p ON p.oid = t.tgfoid AND p.pronamespace = 'nearcache'::regnamespace;
+END $$;
 
 -- broken_triggers lists the triggers of a watched table that are missing or would not fire. remedy is null if watch is the remedy.
 --
@@ -55,8 +66,10 @@ $$;
 -- trigger of a subscribed table. A partition without a TRUNCATE trigger needs none: see files_of.
 CREATE OR REPLACE FUNCTION nearcache.broken_triggers(watched regclass, function_name name)
 RETURNS TABLE (is_missing boolean, is_replicated boolean, problem text, remedy text)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-	WITH wanted AS MATERIALIZED (
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+	RETURN QUERY WITH wanted AS MATERIALIZED (
 		SELECT t.*, is_current AND EXISTS (SELECT FROM pg_subscription_rel) AND CASE
 			WHEN trigger_name = 'nearcache_truncate' OR starts_with(trigger_name, 'nearcache_row') AND (SELECT relkind = 'r' FROM pg_class WHERE oid = relation)
 				THEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = ANY (relation::oid || ARRAY(SELECT pg_partition_ancestors(relation)::oid)))
@@ -72,8 +85,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 	FROM wanted
 	WHERE CASE WHEN NOT is_current THEN NOT is_optional
 		WHEN is_replicated THEN state <> 'A' AND NOT (state = 'R' AND yields)
-		ELSE state NOT IN ('O', 'A') AND NOT yields END
-$$;
+		ELSE state NOT IN ('O', 'A') AND NOT yields END;
+END $$;
 
 -- owned_triggers lists the triggers that watch has created for a table.
 CREATE OR REPLACE FUNCTION nearcache.owned_triggers(watched regclass) RETURNS TABLE (relation regclass, trigger_name name)
@@ -93,15 +106,20 @@ $$;
 --
 -- DETACH CONCURRENTLY hides a partition before it waits for older transactions. PostgreSQL has inhdetachpending from version 14.
 CREATE OR REPLACE FUNCTION nearcache.files_of(watched regclass) RETURNS TABLE (relation oid, file oid)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	WITH RECURSIVE member (id, is_hidden) AS (
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+	RETURN QUERY WITH RECURSIVE member (id, is_hidden) AS (
 		SELECT watched::oid, false
-		UNION SELECT inhrelid, to_jsonb(i) @> '{"inhdetachpending": true}' FROM pg_inherits i JOIN member ON inhparent = id WHERE NOT is_hidden
+		UNION SELECT inhrelid, to_jsonb(i) @> '{"inhdetachpending": true}'
+		FROM member, LATERAL (SELECT * FROM pg_inherits WHERE inhparent = id OFFSET 0) i WHERE NOT is_hidden
 	)
-	SELECT c.oid, CASE WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND starts_with(tgname, 'nearcache_truncate'))
+	SELECT c.oid, CASE WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND starts_with(tgname, 'nearcache_truncate') OFFSET 0)
 		OR c.oid = watched OR c.relkind = 'f' THEN c.oid ELSE c.relfilenode END
-	FROM nearcache.tree(watched) c WHERE c.oid IN (SELECT id FROM member WHERE NOT is_hidden) AND (c.relkind = 'r' OR c.relkind = 'f' AND c.oid <> watched)
-$$;
+	FROM member JOIN pg_class c ON c.oid = id
+	WHERE NOT is_hidden AND (c.oid = watched OR c.relpersistence <> 't') AND (c.relkind = 'r' OR c.relkind = 'f' AND c.oid <> watched);
+END $$;
 
 -- define_trigger_function creates the function that generate describes, for a caller that may call watch.
 -- It also notes whether the table has lost a trigger, before watch restores it.
