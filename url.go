@@ -28,8 +28,9 @@ import (
 // The scheme may have any case. White space and quotes around the URL are ignored.
 // No error quotes the URL, so none contains its password.
 //
-// With rediss://, every server and sentinel needs a certificate for the first HOST. If each has one for its own name only, clear
-// Redis.TLSConfig.ServerName. Otherwise a failover can lead to a server that the client rejects.
+// With rediss://, each server and sentinel needs a certificate for the first HOST, or for the host at which it is dialed. Only
+// Redis.TLSConfig.ServerName counts if you change it, clone the tls.Config, or set a dial function. Clear it then if each server has
+// its own name, or if a proxy routes by SNI.
 //
 // With rediss:// and master_set, Redis.Sentinel.TLSConfig points to the same tls.Config as Redis.TLSConfig. Set it to nil for
 // plaintext sentinels. The credentials of the URL are for the primary, not for the sentinels.
@@ -83,6 +84,9 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 		option.Username, option.Password = "", option.Username
 	}
 	option.Username, option.Password = cmp.Or(option.Username, query.Get("username")), cmp.Or(option.Password, query.Get("password"))
+	if option.TLSConfig != nil {
+		conn.AcceptOwnNames(option.TLSConfig)
+	}
 	if option.Sentinel.MasterSet != "" {
 		option.Sentinel.TLSConfig, option.Sentinel.Dialer = option.TLSConfig, option.Dialer
 	}

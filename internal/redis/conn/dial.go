@@ -98,7 +98,7 @@ func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err err
 	case option.DialFn != nil:
 		c, err = option.DialFn(address, &dialer, option.TLSConfig)
 	case option.TLSConfig != nil:
-		c, err = (&tls.Dialer{NetDialer: &dialer, Config: option.TLSConfig}).DialContext(ctx, "tcp", address)
+		c, err = dialTLS(ctx, &dialer, option.TLSConfig, address)
 	default:
 		c, err = dialer.DialContext(ctx, "tcp", address)
 	}
