@@ -77,7 +77,7 @@ func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}
 // role. A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
 func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) bool {
 	untracked := c.pinned.options.Redis.InitAddress != nil && !c.pinned.live.Load()
-	return !gen.cluster && (IsFromPrimary(ctx) || untracked && c.retryable(commands))
+	return !gen.cluster && !c.pinned.options.Replica && (IsFromPrimary(ctx) || untracked && c.retryable(commands))
 }
 
 // sendWithRoleCheck sends ROLE and then the commands. A demoted server still answers reads, with outdated data. Its replies are

@@ -32,6 +32,10 @@ type Options struct {
 	// retried here, because the caller knows where to send them. Default: the address may come to lead to another server.
 	Fixed bool
 
+	// Replica means that the server is a replica, whose role the caller checks. Its address may lead to many replicas, as a reader
+	// endpoint does. It needs Fixed. Default: the server must be a primary.
+	Replica bool
+
 	// Verify may reject a new connection to an unknown server while no tracking connection is live. Default: any primary is accepted.
 	Verify func(context.Context) error
 
@@ -143,7 +147,7 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	p.dialed = c.server
 	switch {
 	case !p.dialed.Same(current.server):
-	case p.dialed.Replica:
+	case p.dialed.Replica && !p.options.Replica:
 		p.rotate(ID{})
 	default:
 		p.primaryAt = now
@@ -326,7 +330,7 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
 		if seen[c.server.Run] < dialsToConfirm && tries < maxDials && !gen.isRetired.Load() {
 			continue
 		}
-		if tries == maxDials && len(seen) == maxDials && p.disableRunIDs(gen) {
+		if tries == maxDials && len(seen) == maxDials && !p.options.Replica && p.disableRunIDs(gen) {
 			continue
 		}
 		p.onWrongServer(c.server, gen, refusal)
@@ -356,7 +360,7 @@ func (p *Pinned) admit(c *conn, gen *generation) error {
 	switch {
 	case gen.isRetired.Load():
 		return ErrWrongServer
-	case c.server.Replica:
+	case c.server.Replica && !p.options.Replica:
 		return fmt.Errorf("%s: %w", p.options.Redis.InitAddress[0], ErrNotPrimary)
 	case gen.server.Run != "" && !gen.server.Same(c.server):
 		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, gen.server)
@@ -421,7 +425,7 @@ func (p *Pinned) backoffError() error {
 // onReadOnly handles a write that the server of a generation has refused.
 func (p *Pinned) onReadOnly(gen *generation, refusal error) {
 	p.mu.Lock()
-	current, live := p.current.Load() == gen, p.live.Load()
+	current, live := p.current.Load() == gen && !p.options.Replica, p.live.Load()
 	if current {
 		p.rotate(ID{})
 	}

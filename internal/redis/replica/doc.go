@@ -17,6 +17,8 @@
 // A read goes to the replica only if that watermark satisfies it beforehand. ROLE or INFO precedes the read, and its offset must not be below the
 // watermark's, because a restarted replica may go back. In every other case the read goes to the primary without waiting.
 //
+//   - Reads go only to the server of the tracking connection, even if the address leads to several replicas. Another one may not yet have applied
+//     a write that was already pushed, and nothing would invalidate its reply.
 //   - A fence asks the primary, and then the replica. If the replica has not caught up by its second reply, L1 does not serve its entries until it
 //     has.
 //   - Read-your-writes and monotonic reads. The node records, by key hash, when it wrote a key or read it at the primary. A replica must reach that

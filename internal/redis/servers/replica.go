@@ -26,6 +26,7 @@ import (
 type replicaState struct {
 	server, primary *Server
 	tracker         *tracking.Tracker // set before the replica is a candidate
+	pinned          *conn.Pinned      // if it is read: keeps the data connections on the replica that pushes
 	clock           replica.Clock
 	delivered       atomic.Pointer[tracking.Position] // up to which it has pushed; nil while unknown
 	since           atomic.Int64                      // the localcache.Instant since which it has skipped no push
@@ -42,6 +43,7 @@ func (r *replicaState) isFollowed() bool { return r.primary.replicas.followed.Lo
 func (r *replicaState) DeadlineOption() string { return r.server.Tracking.DeadlineOption() }
 
 func (r *replicaState) Live(time.Time) {
+	r.pinned.Live()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.server.Send.Circuit.Close()
@@ -95,7 +97,10 @@ func (r *replicaState) flush(why FlushReason) {
 	}
 }
 
-func (r *replicaState) Lost(err error) { r.suspend(err) }
+func (r *replicaState) Lost(err error) {
+	r.suspend(err)
+	r.pinned.Lost(false)
+}
 
 // suspend stops all use of the replica until its connection is live again.
 func (r *replicaState) suspend(why error) {

@@ -252,13 +252,19 @@ func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (_ *rep
 	r := &replicaState{primary: primary}
 	r.server = p.newServer(node, func(s *Server, config *send.Config) { s.Primary, config.Replica = primary, true })
 	options := r.server.Tracking.options(p.serverOption(node.Address), r)
+	if p.readsReplicas() {
+		if r.pinned, err = conn.New(conn.Options{Redis: options.Redis, Timeout: p.RemoteTimeout, Fixed: true, Replica: true}); err != nil {
+			r.server.Shard.Close()
+			return nil, err
+		}
+		r.server.Send.Redis = &replica.Client{Client: r.pinned.Client(), Delivered: &r.delivered, Cluster: p.Slotted()}
+		options.Redis, options.Position = r.pinned.TrackingOption(), r.onPosition
+	}
 	if primary.MayFollowReplica() {
 		options.Redis = conn.ReportRunID(options.Redis, r.clock.Reset)
 	}
-	if p.readsReplicas() {
-		options.Position = r.onPosition
-	}
 	if r.tracker, err = tracking.Open(ctx, options); err != nil {
+		r.pinned.Close()
 		r.server.Shard.Close()
 		return nil, err
 	}
@@ -270,11 +276,9 @@ func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (_ *rep
 	if !p.readsReplicas() {
 		return r, nil
 	}
-	redis, err := conn.NewClient(p.serverOption(node.Address))
-	if redis != nil {
-		r.server.Send.Redis = &replica.Client{Client: redis, Delivered: &r.delivered, Cluster: p.Slotted()}
-	}
-	if err == nil {
+	limited, cancel := context.WithTimeout(ctx, p.dialTimeout()+p.RemoteTimeout)
+	defer cancel()
+	if err = r.pinned.Reach(limited); err == nil {
 		err = r.server.Tracking.probe(ctx)
 	}
 	if err != nil {
