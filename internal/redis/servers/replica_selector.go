@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -76,17 +77,17 @@ const reselectInterval = 10 * time.Second
 // A selection is the state of selectLoop.
 type selection struct {
 	*replicaSelector
-	current, previous *replicaState // previous stays followed until current is
-	lastUsable        time.Time     // of current
-	unusable          int           // replicas in a row
-	failed            string        // the address to skip
-	failedUntil       time.Time
+	current, previous *replicaState           // previous stays followed until current is
+	lastUsable        time.Time               // of current
+	unusable          int                     // replicas in a row
+	failed            []string                // the addresses to skip
+	failedUntil       time.Time               // failed is cleared afterwards, once a replica is usable; or when no other is chosen
 	restUntil         time.Time               // no replica is chosen before
 	zones             map[string]string       // by address
 	logged            map[string]errs.Repeats // by address
 }
 
-// selectLoop keeps the chosen replica open while it is in the topology and usable. It skips a failed replica while there are others.
+// selectLoop keeps the chosen replica open while it is in the topology and usable. It skips failed replicas while there are others.
 func (rs *replicaSelector) selectLoop(ctx context.Context) {
 	s := selection{replicaSelector: rs, lastUsable: time.Now(), zones: make(map[string]string), logged: make(map[string]errs.Repeats)}
 	defer func() { rs.close(s.previous); rs.close(s.current) }()
@@ -101,7 +102,7 @@ func (rs *replicaSelector) selectLoop(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-rs.changed:
-			s.restUntil, s.failedUntil = time.Time{}, time.Time{}
+			s.restUntil, s.failed = time.Time{}, nil
 		case <-ctx.Done():
 			return
 		}
@@ -115,11 +116,6 @@ func (s *selection) review(nodes []tracking.Node) {
 	if follows {
 		grace += 3 * replica.LeaseTTL // there may be no heartbeat writer yet
 	}
-	if s.failed == "" {
-		s.failedUntil = time.Now().Add(reselectInterval)
-	} else if follows && time.Now().After(s.failedUntil) {
-		s.failed = "" // it may be the preferred one
-	}
 	if s.previous != nil && !s.previous.isFollowed() {
 		s.close(s.previous)
 		s.previous = nil
@@ -129,10 +125,12 @@ func (s *selection) review(nodes []tracking.Node) {
 	case !slices.Contains(nodes, s.current.server.Node) && (p.readsReplicas() || !s.current.usable()):
 		s.closeCurrent()
 	case s.current.usable():
-		s.lastUsable, s.unusable = time.Now(), 0
+		if s.lastUsable, s.unusable = time.Now(), 0; s.lastUsable.After(s.failedUntil) {
+			s.failed = nil // one of them may be the preferred one
+		}
 	case time.Since(s.lastUsable) <= grace:
 	case len(nodes) > 1:
-		s.failed = s.current.server.Node.Address
+		s.skip(s.current.server.Node)
 		s.closeCurrent()
 		if s.unusable++; follows && s.unusable >= len(nodes) {
 			s.restUntil, s.unusable = time.Now().Add(reselectInterval), 0 // otherwise the fleet would cycle through the replicas
@@ -140,6 +138,16 @@ func (s *selection) review(nodes []tracking.Node) {
 	default:
 		s.fallBackToPrimary(s.current, replica.ErrBehind)
 	}
+}
+
+func (s *selection) skip(node tracking.Node) {
+	if s.failedUntil = time.Now().Add(reselectInterval); !slices.Contains(s.failed, node.Address) {
+		s.failed = append(s.failed, node.Address)
+	}
+}
+
+func (s *selection) withoutFailed(nodes []tracking.Node) []tracking.Node {
+	return lists.Filter(nodes, func(node tracking.Node) bool { return !slices.Contains(s.failed, node.Address) })
 }
 
 func (s *selection) closeCurrent() {
@@ -150,8 +158,8 @@ func (s *selection) closeCurrent() {
 
 // prefersOther reports whether another replica ranks higher for this node. A ReadNodeSelector is asked only once.
 func (s *selection) prefersOther(nodes []tracking.Node) bool {
-	best := s.preferred(nodes)
-	return s.primary.MayFollowReplica() && !s.primary.pool.readsReplicas() && best != s.current.server.Node && best.Address != s.failed
+	nodes = s.withoutFailed(nodes)
+	return s.primary.MayFollowReplica() && !s.primary.pool.readsReplicas() && len(nodes) > 0 && s.preferred(nodes) != s.current.server.Node
 }
 
 // preferred spreads nodes over replicas by rendezvous hashing. A new replica gets its share, and no other node moves.
@@ -168,20 +176,20 @@ func (s *selection) preferred(nodes []tracking.Node) (best tracking.Node) {
 func (s *selection) openNext(ctx context.Context, nodes []tracking.Node) {
 	node, ok := s.choose(ctx, nodes)
 	if !ok {
-		if s.failed == "" {
+		if s.failed == nil {
 			s.restUntil = time.Now().Add(reselectInterval)
 		}
-		s.failed = ""
+		s.failed = nil
 		return
 	}
 	next, err := s.open(ctx, node)
 	logged := s.logged[node.Address]
 	s.primary.pool.warnOnce(ctx, &logged, "nearcache: a replica cannot be used, and another server is; will try again", node.Address, err)
 	if s.logged[node.Address] = logged; err != nil {
-		s.failed, s.failedUntil = node.Address, time.Now().Add(reselectInterval)
+		s.skip(node)
 		return
 	}
-	s.previous, s.current, s.failed, s.lastUsable = s.current, next, "", time.Now()
+	s.previous, s.current, s.lastUsable = s.current, next, time.Now()
 	s.nominate(next)
 	if s.primary.pool.readsReplicas() {
 		s.reading.Store(next)
@@ -190,12 +198,10 @@ func (s *selection) openNext(ctx context.Context, nodes []tracking.Node) {
 
 // choose asks the ReadNodeSelector, if there is one. ok is false if the primary is chosen.
 func (s *selection) choose(ctx context.Context, nodes []tracking.Node) (node tracking.Node, ok bool) {
-	p, candidates := s.primary.pool, []tracking.Node{s.primary.Node}
-	for _, node := range nodes {
-		if node.Address != s.failed || len(nodes) == 1 {
-			candidates = append(candidates, node)
-		}
+	if len(nodes) > 1 {
+		nodes = s.withoutFailed(nodes)
 	}
+	p, candidates := s.primary.pool, append([]tracking.Node{s.primary.Node}, nodes...)
 	if len(candidates) == 1 || !p.readsReplicas() {
 		return s.preferred(candidates[1:]), len(candidates) > 1
 	}
