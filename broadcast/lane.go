@@ -33,6 +33,7 @@ type lane struct {
 	settled  time.Time     // no number of an earlier frame was given after this; written while the lane is busy
 	failure  error         // of a message that nobody waits for, until Flush tells it
 	trouble  error         // why the frame that is on its way has not been accepted yet
+	drops    logLimit
 	pulse
 }
 

@@ -180,8 +180,13 @@ func (l *lane) report(left []*outgoing, cause error) {
 		return
 	}
 	l.bus.counters.undelivered.Add(uint64(messages))
-	l.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError, "broadcast: enqueued messages were not delivered",
-		slog.String("topic", l.topic), slog.Int("messages", messages), slog.Any("error", cause))
+	l.mu.Lock()
+	more, ok := l.drops.allow()
+	l.mu.Unlock()
+	if ok {
+		l.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError, "broadcast: enqueued messages were not delivered",
+			slog.String("topic", l.topic), slog.Int("messages", messages), slog.Any("error", cause), slog.Int("more", more))
+	}
 }
 
 func (l *lane) undelivered(cause error) error {
