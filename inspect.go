@@ -290,7 +290,7 @@ func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string)
 			return
 		}
 	}
-	http.Error(w, fmt.Sprintf("no cache has a prefix of the key %q", full), http.StatusNotFound)
+	http.Error(w, fmt.Sprintf("no typed cache has a prefix of the key %q: keys of mirrors and drop-in clients cannot be explained", full), http.StatusNotFound)
 }
 
 func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values) {

@@ -188,20 +188,20 @@ func troublesOf(answers []answer[explanation]) []string {
 	return troubles
 }
 
-// missedBy returns a node that was told of a change which this one must have missed, since it serves what is older. Times are compared by the clock here, and
-// doubts count for the node.
+// missedBy returns a node that was told of a change which this one must have missed, since it serves what is older, and its watermark is past the change.
+// Times are compared by the clock here, and doubts count for the node.
 func missedBy(a answer[explanation], others []answer[explanation]) (told string, ok bool) {
 	if a.err != nil || a.body.Local == nil || !a.body.Local.Servable || a.body.Link.Mode != "tracking" {
 		return "", false
 	}
 	const grace = 2 * time.Second // one for a date in whole seconds, and one for the way of the announcement
-	filled := a.came.Add(-a.body.Local.Age)
+	filled, watermark := a.came.Add(-a.body.Local.Age), a.sent.Add(-a.body.Link.Staleness)
 	for _, other := range others {
 		last := other.body.LastInvalidation
 		if other.err != nil || last == nil || last.Why != "tracking" || other.date.IsZero() {
 			continue
 		}
-		if change := other.sent.Add(-other.date.Sub(last.At)); filled.Before(change.Add(-grace)) {
+		if change := other.sent.Add(-other.date.Sub(last.At)); filled.Before(change.Add(-grace)) && watermark.After(change) {
 			return other.node.name, true
 		}
 	}

@@ -81,3 +81,18 @@ func TestExplainTellsABusThatIsDownFromADegradedNode(t *testing.T) {
 		}
 	}
 }
+
+// With a long MaxStaleness, a node may serve the old value while the invalidation is on its way. Its watermark shows that.
+func TestExplainTellsALateInvalidationFromAMissedOne(t *testing.T) {
+	now := time.Now()
+	told := answer[explanation]{sent: now, came: now, date: now}
+	told.body.LastInvalidation = &occurrence{Why: "tracking", At: now.Add(-5 * time.Second)}
+	for staleness, want := range map[time.Duration]bool{time.Second: true, 8 * time.Second: false} {
+		serves := answer[explanation]{sent: now, came: now, date: now}
+		check(t, json.Unmarshal([]byte(`{"key":"k","local":{"servable":true,"age_ns":60000000000},"link":{"mode":"tracking","live":true}}`), &serves.body))
+		serves.body.Link.Staleness = staleness
+		if _, got := missedBy(serves, []answer[explanation]{told}); got != want {
+			t.Errorf("with a watermark of %v ago: missed is %v, want %v", staleness, got, want)
+		}
+	}
+}

@@ -99,6 +99,9 @@ func run(ctx context.Context, arguments []string, env func(string) string, stdou
 	c.SetOutput(io.Discard) // errors are printed below
 	c.BoolVar(&c.json, "json", false, "write JSON")
 	err := c.run(ctx, c)
+	if c.out.failure != nil {
+		err = fmt.Errorf("the output is incomplete: %w", c.out.failure)
+	}
 	wrong, isWrong := errors.AsType[usageError](err)
 	switch {
 	case errors.Is(err, flag.ErrHelp):

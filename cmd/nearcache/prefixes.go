@@ -158,7 +158,9 @@ func (t *target) followers(ctx context.Context) (most *uint64) {
 func (s *survey) judge(seen []answer[activity]) {
 	var worth []keycodec.Text
 	uses := make(map[keycodec.Text]*use)
-	for _, a := range seen {
+	for i := range seen {
+		a := &seen[i]
+		a.body.Caches = joinTagged(a.body.Caches)
 		seconds := a.body.For.Seconds()
 		worth = append(worth, a.body.Mirrors...) // a mirror cannot work without its prefix
 		s.Strange += float64(a.body.Strange) / seconds
@@ -204,6 +206,24 @@ func (s *survey) judge(seen []answer[activity]) {
 			s.Choose = append(s.Choose, prefix)
 		}
 	}
+}
+
+// joinTagged makes one cache of the items and the tags of each tagged cache. Hits on tags do not count, because every read has several.
+func joinTagged(caches []cacheActivity) []cacheActivity {
+	byName := make(map[string]*cacheActivity, len(caches))
+	for i := range caches {
+		byName[caches[i].Name] = &caches[i]
+	}
+	joined := make(map[string]bool)
+	for _, items := range byName {
+		prefix, isItems := strings.CutSuffix(string(items.Prefix), "item:")
+		if tags := byName[items.Name+" tags"]; isItems && tags != nil && string(tags.Prefix) == prefix+"tag:" {
+			items.Prefix, joined[tags.Name] = keycodec.Text(prefix), true
+			items.Announced += tags.Announced
+			items.Evicted += tags.Evicted
+		}
+	}
+	return slices.DeleteFunc(caches, func(c cacheActivity) bool { return joined[c.Name] })
 }
 
 // dropInPrefixes returns the prefixes that drop-in clients may read: those of their nodes that are not the prefix of a typed cache.

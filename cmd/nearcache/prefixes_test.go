@@ -192,3 +192,16 @@ func TestPrefixesEstimatesCPUAsTheManualDoes(t *testing.T) {
 	c.show(&survey{Changes: 500, Told: new(uint64(1000)), Prefixes: []writes{{Prefix: "user:", Rate: 500, Share: 1}}})
 	says(t, out.String(), " 35 %\n")
 }
+
+// Nodes report the items and the tags of a tagged cache as two caches. Neither works without the other.
+func TestPrefixesJudgesATaggedCacheAsOne(t *testing.T) {
+	for hits, want := range map[uint64][]keycodec.Text{100: {"doc:"}, 8: nil} {
+		var s survey
+		s.judge([]answer[activity]{{body: activity{For: time.Second, Caches: []cacheActivity{
+			{Name: "docs", Prefix: "doc:item:", Hits: hits, Announced: 10}, {Name: "docs tags", Prefix: "doc:tag:", Hits: 3 * hits, Announced: 10},
+		}}}})
+		if !slices.Equal(s.Choose, want) || len(s.Caches) != 1 || s.Caches[0].Hits != float64(hits) || s.Caches[0].Told != 20 {
+			t.Errorf("%d hits: %q from %+v, want %q", hits, s.Choose, s.Caches, want)
+		}
+	}
+}

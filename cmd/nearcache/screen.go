@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -16,6 +17,14 @@ type screen struct {
 	terminal bool
 	width    int // of a line; 0 if lines may be of any length
 	coloured bool
+	failure  error // of the first write that failed
+}
+
+// Write remembers a failure, so that callers need not check each line.
+func (s *screen) Write(text []byte) (int, error) {
+	n, err := s.Writer.Write(text)
+	s.failure = cmp.Or(s.failure, err)
+	return n, err
 }
 
 func newScreen(w io.Writer, env func(string) string) *screen {

@@ -64,7 +64,9 @@ func watch(ctx context.Context, c *call) error {
 					over = time.After(*period)
 				}
 			}
-			w.show(change)
+			if w.show(change); w.out.failure != nil {
+				stop()
+			}
 		case <-over:
 			stop()
 		case <-second:

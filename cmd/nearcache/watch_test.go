@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -116,4 +117,20 @@ func TestWatchOutlivesTheClusterNodeInItsURL(t *testing.T) {
 	command.await("tracking " + replica.Addr())
 	interrupt()
 	command.end()
+}
+
+type fullDisk struct{}
+
+func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+// A script must not take a truncated file for the answer. Without -for, only the failure ends watch.
+func TestOutputThatCannotBeWritten(t *testing.T) {
+	s, _ := start(t, redistest.Config{})
+	for _, command := range []string{"watch", "watch -json", "prefixes -for 10ms", "doctor"} {
+		var stderr strings.Builder
+		code := run(bounded(t), append(strings.Fields(command), "redis://"+s.Addr()), func(string) string { return "" }, fullDisk{}, &stderr)
+		if code != exitProblem || !strings.Contains(stderr.String(), syscall.ENOSPC.Error()) {
+			t.Errorf("%s: exit code %d: %s", command, code, &stderr)
+		}
+	}
 }
