@@ -50,6 +50,7 @@ groups:
       - alert: NearcacheStalenessNearBound
         expr: >-
           max by (nearcache_name, instance, server_address, server_port) (avg_over_time(nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[1m])) > 0.7
+          and on (nearcache_name, instance, server_address, server_port) nearcache_tracking_staleness_seconds{nearcache_role!="replica"}
           unless max by (nearcache_name, instance, server_address, server_port) (max_over_time(nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[1m])) > 10
           unless sum by (nearcache_name, instance, server_address, server_port) (increase(nearcache_tracking_reconnects_total{nearcache_role!="replica"}[15m])) > 4
         for: 30s

@@ -31,3 +31,16 @@ func TestAlertsTellServicesApart(t *testing.T) {
 		}
 	}
 }
+
+// A server without a watermark has a series only while it is down. One sample of a short outage must not pass for the mean of a minute.
+func TestAShortOutageIsNoStaleness(t *testing.T) {
+	const series = `nearcache_tracking_staleness_seconds{nearcache_name="default",nearcache_role="primary"}`
+	p, rule := newPrometheus(t, nil), alerts(t)["NearcacheStalenessNearBound"]
+	for _, exported := range []synthetic{{series: {3}}, {`up`: {1}}} {
+		p.now = p.now.Add(scrapeInterval)
+		check(t, p.scraped.Scrape(t.Context(), exported.handler(), labels.FromStrings("job", "shop"), p.now))
+	}
+	if found := p.query(rule.Expr); len(found) != 0 {
+		t.Errorf("the alert holds after the outage: %v", found)
+	}
+}
