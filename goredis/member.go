@@ -145,7 +145,7 @@ func (m *member) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	adapter.RecordUncached(ctx)
 	var e adapter.Effects
-	var s scope // without a cache, nothing is exempt
+	s := scope{prefixes: m.ring.prefixes()} // without a cache, nothing is exempt
 	hooked := m.hook.Load() != nil
 	if hooked {
 		s = scopeOf(m.cache)
@@ -153,6 +153,7 @@ func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	for _, cmd := range cmds {
 		s.addEffects(&e, cmd)
 	}
+	e.NoteWrites(ctx) // other nodes may have a cache of this server already
 	if hooked {
 		m.cache.After(&e)
 	}

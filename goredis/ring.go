@@ -189,6 +189,14 @@ func (r *ring) clients() (clients []*nearcache.Client) {
 	return clients
 }
 
+// prefixes returns Options.Prefixes as the cache of a member has them.
+func (r *ring) prefixes() []string {
+	if slices.Contains(r.options.Prefixes, nearcache.AllKeys) {
+		return []string{""}
+	}
+	return r.options.Prefixes
+}
+
 // synchronize makes a lock on one server order the reads of all.
 func (r *ring) synchronize() {
 	for _, m := range *r.cached.Load() {

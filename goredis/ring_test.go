@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/session"
 )
 
 const ringBytes = 16 << 20
@@ -137,6 +138,28 @@ func TestDerivedValueFromARingServerWithoutACache(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Another node may have a cache of the added server already.
+func TestSessionSeesAWriteToARingServerWithoutACache(t *testing.T) {
+	for _, prefix := range []string{"test:", nearcache.AllKeys} {
+		inRing(t, 1, func(r testRing) {
+			r.options.Prefixes = []string{prefix}
+			guard, err := session.New(session.Options{Clients: r.attach().Clients()})
+			check(r, err)
+			r.b.near.SetLatency(400 * time.Millisecond)
+			r.SetAddrs(addressesOf(r.a, r.b))
+			ctx, err := guard.Begin(r.Context(), "")
+			check(r, err)
+			key := r.keyOn(r.b, "test:")
+			if check(r, r.Get(ctx, key).Err(), redis.Nil); guard.Token(ctx) != "" {
+				r.Errorf("prefix %q: a read has a token", prefix)
+			}
+			if check(r, r.Set(ctx, key, "new", 0).Err()); guard.Token(ctx) == "" {
+				r.Errorf("prefix %q: a write has no token", prefix)
+			}
+		})
+	}
 }
 
 func TestRingIsFollowed(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
 // Effects are what commands that bypass L1 mean for it. The zero value has none.
@@ -34,6 +35,13 @@ func (e *Effects) Opaque() bool { return e.effects.Opaque() }
 
 // Plain reports whether the commands neither are opaque nor can block, whatever is exempt from ordering.
 func (e *Effects) Plain() bool { return e.effects.Plain() }
+
+// NoteWrites tells the context's session if the commands write. It is for a server without a [Cache], whose Before does the same.
+func (e *Effects) NoteWrites(ctx context.Context) {
+	if e.effects.Writes() {
+		wrote.Note(ctx)
+	}
+}
 
 // Before must be called before commands are sent. It may wait for pending deletions, for at most Options.RemoteTimeout.
 func (c Cache) Before(ctx context.Context, e *Effects) { c.client.Before(ctx, &e.effects) }

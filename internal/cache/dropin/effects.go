@@ -97,6 +97,9 @@ func (e *Effects) Keys() []string {
 	return append(slices.Clip(e.written), e.read...)
 }
 
+// Writes reports whether a command may change a key under the prefixes.
+func (e *Effects) Writes() bool { return len(e.written) > 0 || e.traits&cmdinfo.Flushes != 0 }
+
 // ReadsCachedKeys reports whether a command reads a key under the prefixes.
 func (e *Effects) ReadsCachedKeys() bool { return len(e.read) > 0 }
 
@@ -132,7 +135,7 @@ func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 			err = r.sendPending(ctx, e.read)
 		}
 	}
-	if len(e.written) > 0 || e.traits&cmdinfo.Flushes != 0 {
+	if e.Writes() {
 		wrote.Note(ctx)
 		r.evict(e)
 	}
