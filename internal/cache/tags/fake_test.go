@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -97,14 +98,14 @@ func (f *fake) CreateMany(_ context.Context, values []l2.Lease, _ time.Duration)
 	}
 }
 
-func (f *fake) AddNotes(_ context.Context, notes []l2.Note) error {
+func (f *fake) AddNotes(_ context.Context, notes []l2.Note) []error {
 	if f.down != nil {
-		return f.down
+		return slices.Repeat([]error{f.down}, len(notes))
 	}
 	for _, note := range notes {
 		f.set(note.Key, fmt.Sprintf("%s %s=%d", f.get(note.Key).Data, note.Text, note.TTL))
 	}
-	return nil
+	return make([]error, len(notes))
 }
 
 func (f *fake) DeleteEach(_ context.Context, keys []string) []error {

@@ -37,7 +37,7 @@ type Generations interface {
 type Redis interface {
 	FetchMany(ctx context.Context, keys []string) []l2.Reply
 	CreateMany(ctx context.Context, values []l2.Lease, ttl time.Duration)
-	AddNotes(ctx context.Context, notes []l2.Note) error
+	AddNotes(ctx context.Context, notes []l2.Note) []error
 	DeleteEach(ctx context.Context, keys []string) []error
 	QueueLookup(name string, find func(context.Context) (string, error))
 	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error

@@ -55,11 +55,11 @@ func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Du
 			keys, taggings, wanted = append(keys, key), append(taggings, tagging), append(wanted, ttls[i])
 		}
 	}
-	return x.register(ctx, keys, taggings, wanted)
+	return cmp.Or(x.register(ctx, keys, taggings, wanted)...)
 }
 
-// register fails only on network errors. A user without the permission for scripts, which Set does not need, can still write.
-func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []time.Duration) error {
+// register returns one result per key. It fails only on network errors. A user without the permission for scripts, which Set does not need, can still write.
+func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []time.Duration) []error {
 	if len(keys) == 0 {
 		return nil
 	}

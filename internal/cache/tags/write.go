@@ -46,13 +46,13 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 		}
 	}
 	var registered []l2.Reply
-	var unregistered error
+	unregistered := make([]error, len(keys))
 	var asking sync.WaitGroup
 	if change != Touch {
 		asking.Go(func() { registered = x.Redis.FetchMany(ctx, lists.Map(keys, x.registryKey)) })
 	}
 	if ttls != nil {
-		asking.Go(func() { unregistered = x.register(ctx, keys, taggings, ttls) })
+		asking.Go(func() { copy(unregistered, x.register(ctx, keys, taggings, ttls)) })
 	}
 	options := writerOptions
 	if x.Unpushed { // Redis may hold a generation that nobody has announced yet
@@ -68,7 +68,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 
 	var located []int
 	for i, key := range keys {
-		if failures[i] = cmp.Or(failures[i], unregistered); failures[i] == nil {
+		if failures[i] = cmp.Or(failures[i], unregistered[i]); failures[i] == nil {
 			located = append(located, i)
 		} else if change == Set || change == Delete {
 			failures[i] = x.deleteLater(change, key, failures[i])

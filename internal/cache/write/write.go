@@ -26,7 +26,7 @@ import (
 // Redis is the part of l2.Store that a Writer uses.
 type Redis interface {
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
-	SetManyAfter(ctx context.Context, keys []string, values []l2.Setting) []error
+	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
 	QueueDelete(key string)
@@ -192,11 +192,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	var failures Failures
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
-		if err := w.Tombstones.WriteLag(lasting, full...); err != nil {
-			failures = slices.Repeat(Failures{err}, len(full))
-		} else {
-			failures = w.Redis.SetManyAfter(lasting, full, settings)
-		}
+		failures = w.Redis.PutMany(lasting, full, settings)
 		for i, err := range failures {
 			failures[i] = w.dropUnwritten(lasting, full[i], err)
 		}

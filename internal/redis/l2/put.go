@@ -104,8 +104,26 @@ func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []
 	}), rueidis.RedisResult.Error)
 }
 
-// SetManyAfter is setMany after the pending deletions of the keys.
-func (r *Store) SetManyAfter(ctx context.Context, keys []string, values []Setting) []error {
+// PutMany stores values after their lag tombstones, and returns one result per key. A shard that fails holds up no other.
+func (r *Store) PutMany(ctx context.Context, keys []string, values []Setting) []error {
+	results := make([]error, len(keys))
+	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
+		if err := r.Tombstones.WriteLag(ctx, own...); err != nil {
+			for _, i := range indexes {
+				results[i] = err
+			}
+			return nil
+		}
+		for n, err := range r.setManyAfter(ctx, own, lists.Pick(values, indexes)) {
+			results[indexes[n]] = err
+		}
+		return nil
+	})
+	return results
+}
+
+// setManyAfter is setMany after the pending deletions of the keys.
+func (r *Store) setManyAfter(ctx context.Context, keys []string, values []Setting) []error {
 	failures, done := r.Pending.awaitDeletesFor(ctx, true, keys...)
 	if failures == nil {
 		return r.setMany(ctx, keys, values)

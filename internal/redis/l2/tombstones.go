@@ -265,11 +265,16 @@ type Note struct {
 	TTL       time.Duration
 }
 
-// AddNotes adds notes to their keys. It returns only the first network error, so that a user whose ACL denies scripts can still write.
-func (r *Store) AddNotes(ctx context.Context, notes []Note) error {
+// AddNotes adds notes to their keys. It returns one result per note: only network errors, so that a user whose ACL denies scripts can still write.
+func (r *Store) AddNotes(ctx context.Context, notes []Note) []error {
 	keys := lists.Map(notes, func(n Note) string { return n.Key })
 	now := strconv.FormatInt(time.Now().Unix(), 10)
-	return firstNetworkError(lists.Map(r.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	return lists.Map(r.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Eval().Script(lua.Note).Numkeys(1).Key(keys[i]).Arg(notes[i].Text, milliseconds(notes[i].TTL), now).Build()
-	}), rueidis.RedisResult.Error))
+	}), func(result rueidis.RedisResult) error {
+		if err := result.Error(); reply.IsNetworkError(err) {
+			return err
+		}
+		return nil
+	})
 }
