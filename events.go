@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -120,7 +121,7 @@ func (f *feed) send(kind EventKind, key, cause string, err error) {
 	if f.switches.Flags()&readthrough.Subscribed == 0 {
 		return
 	}
-	event := Event{Kind: kind, Key: f.keys.User(key), Cause: cause, Err: err, At: time.Now()}
+	event := Event{Kind: kind, Key: strings.Clone(f.keys.User(key)), Cause: cause, Err: err, At: time.Now()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for events := range f.subscribers {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -37,6 +38,7 @@ func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
 		s.counts.Skipped.Add(1)
 		return
 	}
+	hit.Key = strings.Clone(hit.Key)
 	s.reads.Scope.Go(ctx, func(ctx context.Context) {
 		defer s.busy.Store(false)
 		s.compare(ctx, hit)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -51,6 +52,7 @@ func (v *Verify[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
 }
 
 func (v *Verify[V]) enqueue(hit readthrough.Hit[V]) bool {
+	hit.Key = strings.Clone(hit.Key)
 	select {
 	case v.Verifier.queue <- func(ctx context.Context) {
 		if usercode.Run(func() { v.compare(ctx, hit) }) != nil { // the codec may end the goroutine

@@ -3,6 +3,7 @@ package readthrough
 import (
 	"cmp"
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -23,7 +24,7 @@ type flight[V any] = inflight.Flight[job[V]]
 // A job is the pipeline's state of a flight.
 type job[V any] struct {
 	// These never change.
-	key        string
+	key        string            // a copy, because the caller may reuse its memory before the flight ends
 	span       trace.SpanContext // of the leader
 	loaderless bool              // the leader has no loader
 	stealable  bool              // the leader is a batch, so the load may wait in its queue
@@ -132,7 +133,7 @@ func (r *read[V]) coalesce(s *slot[V]) {
 		joinBound = localcache.Never
 	}
 	prepare := func(j *job[V]) {
-		j.key, j.span, j.beganAt = s.Key, r.span, r.clock.Load()
+		j.key, j.span, j.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
 		j.loaderless, j.stealable = !r.plan.loads(), r.plan.batch && !apart
 	}
 	name := inflight.Name{Key: s.Hash}

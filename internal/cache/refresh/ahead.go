@@ -4,6 +4,7 @@ package refresh
 import (
 	"context"
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,7 +58,7 @@ func (a *Ahead[V]) Due(ctx context.Context, key string, hash localcache.Key, sin
 	if a.Batches && load == nil {
 		alone, delay = false, linger
 	}
-	a.batcher.add(ctx, a.Spawn, dueKey{key, hash}, alone, delay, func(ctx context.Context, due []dueKey) {
+	a.batcher.add(ctx, a.Spawn, dueKey{strings.Clone(key), hash}, alone, delay, func(ctx context.Context, due []dueKey) {
 		pauses := make([]time.Duration, len(due))
 		defer func() { a.end(due, pauses) }()
 		pauses = a.Refresh(ctx, lists.Map(due, func(d dueKey) string { return d.key }), load)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -102,6 +103,7 @@ func (x *Index) deleteLater(change Change, key string, cause error) error {
 		return cause
 	}
 	x.changes.Add(1) // readers may be sharing a throwaway location
+	key = strings.Clone(key)
 	x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
 	x.evictGenerations(key)
 	return errs.Pending(cause)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,7 +35,7 @@ func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool)
 		return none, nil, errs.ErrClosed
 	}
 	defer w.Node.End()
-	defer w.updates.lock(ctx, key, w.LeaseTTL)()
+	defer w.updates.lock(ctx, strings.Clone(key), w.LeaseTTL)()
 	for range maxTries {
 		value, swapped, failures, err := w.tryUpdate(ctx, key, change, override)
 		if failures != nil || err != nil {
