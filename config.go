@@ -33,6 +33,9 @@ type Config[V any] struct {
 	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
 	// readers of the key get a PanicError.
 	//
+	// A load may outlive its caller, as a refresh does. So do not read with a context that a framework recycles, such as a *gin.Context
+	// or a *fasthttp.RequestCtx: Load could see the values of another request. Pass the request's context.Context instead.
+	//
 	// Load may read other caches with its context. Those reads see every write that was acknowledged before the load began, at the
 	// cost of one fence. If one of them returns a stale value (see Item.Stale), the result is also stale and is not stored.
 	Load func(ctx context.Context, key string) (V, error)
@@ -209,6 +212,8 @@ const DefaultShadowPerSecond = 10
 //
 // A difference counts if L1 would still serve the value after a fence. A writer between its commit and its Set or Delete also causes
 // one. So a few differences are normal, while differences that persist without writes are a fault.
+//
+// Values are compared through the codec, also without Redis. So a change in a field that the codec leaves out is not found.
 type Shadow struct {
 	// SampleRate is the share of hits that is compared, from 0 to 1. Default 0: none.
 	SampleRate float64
