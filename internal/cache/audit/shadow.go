@@ -38,10 +38,11 @@ func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
 		s.counts.Skipped.Add(1)
 		return
 	}
-	hit.Key = strings.Clone(hit.Key)
+	own := hit // declared here, so that a skipped sample allocates nothing
+	own.Key = strings.Clone(hit.Key)
 	s.reads.Scope.Go(ctx, func(ctx context.Context) {
 		defer s.busy.Store(false)
-		s.compare(ctx, hit)
+		s.compare(ctx, own)
 	})
 }
 
