@@ -1,7 +1,7 @@
 package telemetry
 
 import (
-	"maps"
+	"sync"
 	"sync/atomic"
 )
 
@@ -9,28 +9,21 @@ import (
 // moving through thousands of server addresses in a process's life.
 const memoLimit = 1024
 
-// memo keeps what is built once per key and read on every measurement. Readers take no lock and allocate nothing. A writer copies the map,
-// which is rare. At the limit the map starts afresh, and values are built again.
+// memo keeps what is built once per key and read on every measurement. Readers take no lock and allocate nothing. At the limit the memo
+// starts afresh, and values are built again. A large cluster does that continually, so adding an entry must not copy the others.
 type memo[K comparable, V any] struct {
-	entries atomic.Pointer[map[K]V]
+	entries sync.Map // from K to V
+	added   atomic.Uint64
 }
 
 func (m *memo[K, V]) get(key K, build func(K) V) V {
-	if entries := m.entries.Load(); entries != nil {
-		if value, ok := (*entries)[key]; ok {
-			return value
-		}
+	if value, ok := m.entries.Load(key); ok {
+		return value.(V)
 	}
 	value := build(key)
-	for {
-		old := m.entries.Load()
-		entries := make(map[K]V)
-		if old != nil && len(*old) < memoLimit {
-			maps.Copy(entries, *old)
-		}
-		entries[key] = value
-		if m.entries.CompareAndSwap(old, &entries) {
-			return value
-		}
+	if m.added.Add(1)%memoLimit == 0 {
+		m.entries.Clear()
 	}
+	m.entries.Store(key, value)
+	return value
 }

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -176,6 +177,21 @@ func TestWithoutSDK(t *testing.T) {
 	}
 }
 
+// A large cluster has more pairs of a command and a server than a memo keeps. Each measurement must stay cheap.
+func TestMemoCostsLittlePastItsLimit(t *testing.T) {
+	var m memo[int, int]
+	var before, after runtime.MemStats
+	const gets, most = 3 * memoLimit, 1 << 10
+	runtime.ReadMemStats(&before)
+	for i := range gets {
+		m.get(i%(memoLimit+100), func(key int) int { return key })
+	}
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / gets; each > most {
+		t.Errorf("a get allocates %d bytes, want at most %d", each, most)
+	}
+}
+
 func TestMemoIsBounded(t *testing.T) {
 	var m memo[int, int]
 	double := func(key int) int { return 2 * key }
@@ -183,7 +199,11 @@ func TestMemoIsBounded(t *testing.T) {
 		if got := m.get(key, double); got != 2*key {
 			t.Fatalf("get(%d) = %d, want %d", key, got, 2*key)
 		}
-		if size := len(*m.entries.Load()); size > memoLimit {
+		size := 0
+		for range m.entries.Range {
+			size++
+		}
+		if size > memoLimit {
 			t.Fatalf("%d entries, want at most %d", size, memoLimit)
 		}
 	}
