@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -30,9 +32,9 @@ const (
 // relook is how often a cluster or sentinels are asked which servers there are.
 const relook = 2 * time.Second
 
-// follow tells of every change under the prefixes, or of all if there is none, on all primaries, until ctx ends. It fails only if there is no link in the
-// beginning. tell is called on the goroutines that read the links: it must not block.
-func (t *target) follow(ctx context.Context, prefixes []string, tell func(change)) error {
+// follow tells of every change under the prefixes, or of all if there is none, on all primaries, until ctx ends. It fails only if a primary has no link
+// in the beginning. Otherwise it calls ready once. tell is called on the goroutines that read the links: it must not block.
+func (t *target) follow(ctx context.Context, prefixes []string, ready func(), tell func(change)) error {
 	links := make(map[tracking.Node]*tracking.Tracker)
 	defer func() {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -42,30 +44,37 @@ func (t *target) follow(ctx context.Context, prefixes []string, tell func(change
 		}
 	}()
 	var known []primary
+	reported := make(map[tracking.Node]bool) // new primaries whose first link has failed
 	for first := true; ; first = false {
 		nodes, err := t.primaries(ctx, known...)
 		if err == nil {
 			known = nodes
-		}
-		for _, node := range nodes {
-			if links[node.Node] != nil || err != nil {
-				continue
-			}
-			link, failure := t.link(ctx, node.Node, prefixes, tell)
-			if failure != nil {
-				err = failure
-				continue
-			}
-			links[node.Node] = link
-		}
-		if first && err != nil {
+		} else if first {
 			return err
+		}
+		added := slices.DeleteFunc(slices.Clone(nodes), func(p primary) bool { return links[p.Node] != nil })
+		opened, failures := make([]*tracking.Tracker, len(added)), make([]error, len(added))
+		background.ForEach(len(added), func(i int) { opened[i], failures[i] = t.link(ctx, added[i].Node, prefixes, tell) })
+		for i, p := range added {
+			if failures[i] == nil {
+				links[p.Node] = opened[i]
+				delete(reported, p.Node)
+			} else if !first && !reported[p.Node] && ctx.Err() == nil {
+				reported[p.Node] = true
+				tell(change{At: time.Now(), Server: p.Address, Event: lost, Error: failures[i].Error()})
+			}
+		}
+		if first {
+			if err := cmp.Or(failures...); err != nil {
+				return err
+			}
+			ready()
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
 		for node, link := range links {
-			if err == nil && !slices.ContainsFunc(nodes, func(p primary) bool { return p.Node == node }) {
+			if !slices.ContainsFunc(known, func(p primary) bool { return p.Node == node }) {
 				_ = link.Close(ctx)
 				delete(links, node)
 				tell(change{At: time.Now(), Server: node.Address, Event: lost, Error: "it is no longer a primary"})

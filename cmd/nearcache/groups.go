@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,8 +14,9 @@ import (
 type group struct {
 	prefix  string
 	changes uint64
-	most    int // parts; past that the group is a whole
+	most    int // parts; past that the group is a whole, unless it is the top
 	parts   map[string]*group
+	crowded bool // the top has dropped rare parts
 }
 
 const (
@@ -31,7 +33,9 @@ func (g *group) add(rest string) {
 	}
 	part := g.parts[rest[:end]]
 	if part == nil {
-		if len(g.parts) == g.most {
+		if len(g.parts) == mostGroups {
+			g.dropRareParts()
+		} else if len(g.parts) == g.most {
 			g.most, g.parts = 0, nil
 			return
 		}
@@ -42,6 +46,15 @@ func (g *group) add(rest string) {
 		g.parts[part.prefix[len(g.prefix):]] = part
 	}
 	part.add(rest[end:])
+}
+
+// dropRareParts makes room at the top. Keys such as e-mail addresses fill it with parts, which must not hide the real prefixes.
+func (g *group) dropRareParts() {
+	names := slices.SortedFunc(maps.Keys(g.parts), func(a, b string) int { return cmp.Compare(g.parts[a].changes, g.parts[b].changes) })
+	for _, name := range names[:len(names)/2] {
+		delete(g.parts, name)
+	}
+	g.crowded = true
 }
 
 // numberedName matches a first part such as "v2:", "oauth2:" or "i18n:".
@@ -57,6 +70,9 @@ func (g *group) leaves() []*group {
 	within := uint64(0)
 	var all []*group
 	for _, part := range g.parts {
+		if g.crowded && part.changes*mostGroups < g.changes {
+			continue // as rare as those that were dropped
+		}
 		within += part.changes
 		all = append(all, part.leaves()...)
 	}

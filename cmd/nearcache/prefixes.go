@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -80,16 +81,15 @@ func (c *call) survey(ctx context.Context, t *target, fleet []node, period time.
 	following, stop := context.WithCancel(ctx)
 	defer stop()
 	ready, ended := background.NewSignal(), make(chan error, 1)
-	var losses sync.Map // a problem for each server
+	var losses sync.Map      // a problem for each server
+	var sampling atomic.Bool // every primary is tracked, so each has the same period
 	go func() {
-		ended <- t.follow(following, c.prefixes, func(c change) {
+		ended <- t.follow(following, c.prefixes, ready.Give, func(c change) {
 			switch c.Event {
 			case changed:
-				if !isLibraryKey(string(c.Key)) {
+				if sampling.Load() && !isLibraryKey(string(c.Key)) {
 					found.add(string(c.Key))
 				}
-			case live:
-				ready.Give()
 			case lost:
 				if following.Err() == nil {
 					losses.LoadOrStore(c.Server, fmt.Sprintf("changes on %s may be missing, so sample again: %s", c.Server, c.Error))
@@ -103,6 +103,7 @@ func (c *call) survey(ctx context.Context, t *target, fleet []node, period time.
 		return nil, cmp.Or(err, ctx.Err()) // without an error, it was interrupted
 	}
 	began := time.Now()
+	sampling.Store(true)
 	s := &survey{Choose: []keycodec.Text{}, asked: len(fleet) > 0}
 	var seen []answer[activity]
 	var looking sync.WaitGroup

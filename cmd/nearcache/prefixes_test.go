@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/mirror"
 )
@@ -161,6 +162,25 @@ func TestGroups(t *testing.T) {
 		if !slices.Equal(got, test.want) || total != 0 {
 			t.Errorf("%q: %q, and %d changes nowhere; want %q", test.keys, got, total, test.want)
 		}
+	}
+}
+
+// A shared server also has keys that begin with an ID, such as an e-mail address.
+func TestGroupsAmongManyRareOnes(t *testing.T) {
+	g := newGroups(nil)
+	for i := range 20 * mostGroups {
+		g.add(fmt.Sprintf("%c%c%c%c@example.com", 'a'+i%20, 'a'+i/20%20, 'a'+i/400%20, 'a'+i/8000))
+		if i%10 == 0 {
+			g.add("user:1")
+		}
+		if i >= 19*mostGroups {
+			g.add("late:1")
+		}
+	}
+	all, _ := g.ranked()
+	got := lists.Map(all, func(one *group) string { return fmt.Sprint(one.prefix, one.changes) })
+	if want := []string{"20000", "user:2000", "late:1000"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
 	}
 }
 

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/hotkeys"
 )
 
@@ -51,19 +53,18 @@ func watch(ctx context.Context, c *call) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- t.follow(ctx, c.prefixes, w.hear) }()
+	ready, ended := background.NewSignal(), make(chan error, 1)
+	go func() { ended <- t.follow(ctx, c.prefixes, ready.Give, w.hear) }()
 	second := time.Tick(time.Second)
 	var over <-chan time.Time
-	for started := false; ; {
+	for {
 		select {
-		case change := <-w.changes:
-			if change.Event == live && !started { // the period begins when there is something to see
-				started, w.began = true, time.Now()
-				if *period > 0 {
-					over = time.After(*period)
-				}
+		case <-ready: // the period begins when every primary is tracked
+			w.began = time.Now()
+			if *period > 0 {
+				over = time.After(*period)
 			}
+		case change := <-w.changes:
 			if w.show(change); w.out.failure != nil {
 				stop()
 			}
@@ -140,7 +141,8 @@ func (w *watching) endSecond() {
 
 func (w *watching) summarize() {
 	const most = 5
-	seen, top := w.seen.Load(), w.keys.Top(most)
+	seen := w.seen.Load()
+	top := slices.DeleteFunc(w.keys.Top(most), func(key hotkeys.Count) bool { return key.Count < w.keys.Floor() })
 	took := time.Since(w.began)
 	if w.json {
 		_ = json.NewEncoder(w.out).Encode(map[string]any{"event": "end", "for_ns": took, "changes": seen, "left_out": w.allLeftOut, "top": top})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 func TestWatch(t *testing.T) {
@@ -86,6 +88,21 @@ func TestWatchLeavesOutWhatNobodyCouldRead(t *testing.T) {
 	}
 }
 
+func TestWatchNamesNoKeyThatChangedOnceAmongMany(t *testing.T) {
+	var out bytes.Buffer
+	w := &watching{call: &call{out: newScreen(&out, func(string) string { return "" })}}
+	for i := range 50_000 {
+		w.keys.Add("once:", strconv.Itoa(i))
+		if i%20 == 0 {
+			w.keys.Add("often:", "1")
+		}
+	}
+	w.summarize()
+	if text := out.String(); strings.Contains(text, "once:") || !strings.Contains(text, "often:1") {
+		t.Errorf("it shows:\n%s", text)
+	}
+}
+
 func TestWatchShowsALossBehindAFloodOfChanges(t *testing.T) {
 	var out bytes.Buffer
 	w := &watching{call: &call{out: newScreen(&out, func(string) string { return "" })}, rate: 1, changes: make(chan change, waiting)}
@@ -115,6 +132,38 @@ func TestWatchOutlivesTheClusterNodeInItsURL(t *testing.T) {
 	primaries[0].Kill()
 	check(t, cluster.Failover(ctx, replica, "TAKEOVER"))
 	command.await("tracking " + replica.Addr())
+	interrupt()
+	command.end()
+}
+
+func TestWatchLinksEachPrimaryIndependently(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	ctx, interrupt := context.WithCancel(bounded(t))
+	defer interrupt()
+	slow, err := cluster.Owner(ctx, 0)
+	check(t, err)
+	quick, err := cluster.Owner(ctx, tracking.Slots-1)
+	check(t, err)
+
+	// A slow primary delays the period, and no other link.
+	check(t, slow.Pause())
+	command := begin(t, ctx, nil, "watch", "redis://"+quick.Addr(), "-for", "1ns")
+	command.await("tracking " + quick.Addr())
+	check(t, slow.Resume())
+	_, out := command.end()
+	says(t, out, "tracking "+slow.Addr())
+
+	// A new primary that refuses its link is reported, and tried again.
+	added, err := cluster.AddPrimary(ctx)
+	check(t, err)
+	added.Do(t, "ACL", "SETUSER", "default", "-client")
+	command = begin(t, ctx, nil, "watch", "redis://"+quick.Addr())
+	command.await("tracking " + quick.Addr())
+	check(t, cluster.MigrateSlot(ctx, 0, added))
+	command.await("missing the invalidations of " + added.Addr())
+	added.Do(t, "ACL", "SETUSER", "default", "+client")
+	command.await("tracking " + added.Addr())
 	interrupt()
 	command.end()
 }

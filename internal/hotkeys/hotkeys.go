@@ -66,6 +66,15 @@ func (c *Counter) halve() {
 	}
 }
 
+// Floor returns the least count that is evidence of a frequent key. A sample also contains keys that came once, with a multiple of their count.
+func (c *Counter) Floor() uint64 {
+	const samples = 8
+	if halved := c.halved.Load(); halved > 0 {
+		return samples << halved
+	}
+	return 1
+}
+
 // Top returns the n keys that have come most often, the most frequent first.
 func (c *Counter) Top(n int) []Count {
 	c.mu.Lock()
