@@ -123,8 +123,7 @@ func (h *history) lastGood(r *read) *read {
 	if h.config.FailSafe.MaxAge <= r.ended.at || !h.fits(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
 		return nil
 	}
-	abandoned := func(c *call) bool { return c.began.before(r.ended) && errors.Is(c.err, nearcache.ErrPending) }
-	if !h.redis && (h.affected(everyNode, 0, r.ended.at, cutBus, loseMessages, cut, cutLink) || slices.ContainsFunc(h.calls, abandoned)) {
+	if !h.redis && h.affected(everyNode, 0, r.ended.at, cutBus, loseMessages, cut, cutLink) {
 		return nil // a lost message may have been a deletion
 	}
 	// With a source nobody may have written the item. Without one, it was written once and Redis still holds it.
@@ -151,7 +150,8 @@ func checkFailSafe(h *history, r *read) string {
 	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
 		return (e.node == r.node || e.node == everyNode) && (e.do == untrack && e.began.before(r.ended) || slices.Contains(networkFaults, e.do) && e.ended.before(r.ended))
 	})
-	if r.bypassed&nearcache.BypassRedis != 0 && mayMissDeletions {
+	// In a full Redis, a deletion writes one tombstone for the whole cache.
+	if mayMissDeletions && (r.bypassed&nearcache.BypassRedis != 0 || h.affected(everyNode, 0, r.ended.at, fillRedis)) {
 		return ""
 	}
 	soft := h.config.FailSafe.SoftTimeout
