@@ -11,8 +11,11 @@ import (
 // waitedFor reports whether a read may have got the result of a load without anybody storing it. A load ends for its readers when its lease is
 // released. A flight that waits for a slot may take that result much later.
 func (h *history) waitedFor(r *read, l *load) bool {
+	waits := func(other *read) bool {
+		return other.node == r.node && other.took() > 0 && other.overlaps(r.ended.at, r.ended.at)
+	}
 	return l.overlaps(r.began.at-h.margin(), r.ended.at) || h.affected(l.node, l.ended.at, r.began.at, with(dataStalls, cut)...) ||
-		h.config.MaxConcurrentLoads > 0 && r.took() > 0
+		h.config.MaxConcurrentLoads > 0 && slices.ContainsFunc(h.items[r.item].reads, waits)
 }
 
 // checkDiscarded looks for a loaded value that must go to its readers alone.

@@ -42,9 +42,17 @@ var regressions = map[string]scenario{
 	"BypassRedis gets no last good value on a bus": {options: []string{"RequireBus", "no loader", "FailSafe", "LocalTTL"}, steps: []step{
 		{after: ms, do: getItem}, {after: 450 * ms, do: delayPushes, lasts: 1500 * ms}, {do: getItem, bypass: nearcache.BypassRedis},
 	}},
-	"without Redis, an abandoned announcement ends the last good values": {options: []string{"RequireBus without Redis", "FailSafe"}, steps: []step{
+	"without Redis, an abandoned announcement keeps the last good values": {options: []string{"RequireBus without Redis", "FailSafe"}, steps: []step{
 		{do: getItem, key: 2}, {after: 100 * ms, do: invalidate, node: 1}, {after: 20 * ms, do: invalidate, node: 1, deadline: 200 * time.Microsecond},
 		{after: 100 * ms, do: failSource, lasts: 300 * ms}, {do: getItem, key: 2},
+	}},
+	"on a bus, a deletion in a full Redis ends the last good values": {options: []string{"RequireBus", "FailSafe"}, steps: []step{
+		{do: fillRedis, lasts: 1500 * ms}, {do: getItem, key: 2}, {after: 20 * ms, do: invalidate, node: 1},
+		{after: 100 * ms, do: failSource, lasts: 300 * ms}, {do: getItem, key: 2},
+	}},
+	"a read joins a flight in the instant in which that gets its slot": {options: []string{"bus only", "latency 0", "MaxConcurrentLoads"}, steps: []step{
+		{do: getItem}, {do: failSource, lasts: 1500 * ms}, {do: getItem, key: 1, repeat: 2, every: 60 * ms},
+		{do: getMany, keys: 3, bound: fresh, repeat: 2, every: 10 * ms},
 	}},
 	"a node reads its own abandoned InvalidateTag on a bus": {options: []string{"RequireBus", "Tagged"}, steps: []step{
 		{after: 20 * ms, do: getItem, repeat: 2, every: 100 * ms}, {after: 300 * ms, do: fillRedis, lasts: 1500 * ms},
