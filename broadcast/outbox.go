@@ -21,7 +21,8 @@ type outbox struct {
 
 // reserve takes room for one message of the size; false means that there is none.
 func (o *outbox) reserve(size int) bool {
-	if o.messages.Add(1) > o.maxMessages || o.bytes.Add(int64(size)) > o.maxBytes && o.messages.Load() > 1 {
+	messages, bytes := o.messages.Add(1), o.bytes.Add(int64(size))
+	if messages > o.maxMessages || bytes > o.maxBytes && messages > 1 {
 		o.release(1, size)
 		return false
 	}

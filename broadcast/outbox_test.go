@@ -1,6 +1,7 @@
 package broadcast_test
 
 import (
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -30,5 +31,25 @@ func TestLogOfRejectedMessagesIsShort(t *testing.T) {
 		if got, err := publisher.Stats().Undelivered, publisher.Flush(t.Context()); got != 101 || err == nil {
 			t.Errorf("%d messages count as undelivered, and Flush returns %v: want 101 and an error", got, err)
 		}
+	})
+}
+
+func TestRefusedMessagesLeaveTheByteLimit(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g, publisher, _ := gatedPair(t, broadcast.Options{Heartbeat: time.Minute, OutboxMessages: 2, OutboxBytes: 1000})
+		enqueue := func(size int, want error) {
+			t.Helper()
+			if err := publisher.Enqueue(t.Context(), broadcast.Message{Topic: "topic", Payload: make([]byte, size)}); !errors.Is(err, want) {
+				t.Fatalf("a message of %d bytes: got %v, want %v", size, err, want)
+			}
+			synctest.Wait()
+		}
+		enqueue(1, nil)
+		enqueue(1, nil)
+		enqueue(5000, broadcast.ErrOutboxFull) // for the number of messages
+		g.gate <- nil
+		synctest.Wait()
+		enqueue(2000, broadcast.ErrOutboxFull) // for its size
+		enqueue(500, nil)
 	})
 }
