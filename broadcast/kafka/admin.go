@@ -49,7 +49,7 @@ func inspect(ctx context.Context, client *kgo.Client, topics []string) map[strin
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	answers := make(map[string]answer, len(topics))
-	identify(ctx, client, topics, answers)
+	identify(ctx, anyBroker{client}, topics, answers)
 	listOffsets(ctx, client, answers, fromStart, func(a *answer, p kmsg.ListOffsetsResponseTopicPartition) { a.start = p.Offset })
 	listOffsets(ctx, client, answers, fromEnd, noteEnd)
 	return answers
@@ -57,6 +57,39 @@ func inspect(ctx context.Context, client *kgo.Client, topics []string) map[strin
 
 func noteEnd(a *answer, p kmsg.ListOffsetsResponseTopicPartition) {
 	a.end, a.epoch = p.Offset, p.LeaderEpoch
+}
+
+// hedgeDelay is how long a request for metadata waits for one broker before it also asks the next.
+const hedgeDelay = 250 * time.Millisecond
+
+// anyBroker sends a request for metadata, and returns the first answer. The client picks a broker at random. A broker that has crashed stays in its list
+// for a while, and would take all of the request's time.
+type anyBroker struct{ client *kgo.Client }
+
+// Request implements [kmsg.Requestor]. Its other attempts end with ctx.
+func (a anyBroker) Request(ctx context.Context, request kmsg.Request) (kmsg.Response, error) {
+	type outcome struct {
+		response kmsg.Response
+		err      error
+	}
+	first := make(chan outcome, 1)
+	for delay := hedgeDelay; ; delay *= 2 {
+		attempt := *request.(*kmsg.MetadataRequest) // the client sets its version
+		go func() {
+			response, err := a.client.Request(ctx, &attempt)
+			select {
+			case first <- outcome{response, err}:
+			default:
+			}
+		}()
+		select {
+		case o := <-first:
+			return o.response, o.err
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(delay):
+		}
+	}
 }
 
 // identify asks for the topics' IDs, by which one that was deleted and made anew is told apart.
@@ -95,6 +128,8 @@ func listOffsets(
 ) {
 	request := kmsg.NewPtrListOffsetsRequest()
 	request.ReplicaID = -1
+	// Brokers use the timeout only for tiered storage. But the client waits that long for a silent broker, and its requests for metadata queue behind.
+	request.TimeoutMillis = 1000
 	for topic, a := range answers {
 		if a.err != nil {
 			continue
@@ -190,10 +225,11 @@ func probeAt(topic string, id [16]byte, offset int64) kmsg.FetchRequestTopic {
 func (t *transport) ensure(ctx context.Context, client *kgo.Client, h *health, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	h.topics.Store(topic, client)
 	ctx, forget := h.impatient(ctx)
 	defer forget()
 	answers := make(map[string]answer, 1)
-	identify(ctx, client, []string{topic}, answers)
+	identify(ctx, anyBroker{client}, []string{topic}, answers)
 	err := answers[topic].err
 	switch {
 	case err == nil && !t.options.Existing:

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -167,5 +168,21 @@ func TestRefusals(t *testing.T) {
 	}
 	if _, err := transport.Listen(ctx, "refused", newCounter()); !errors.Is(err, broadcast.ErrRejected) {
 		t.Errorf("listen gave %v, want ErrRejected", err)
+	}
+}
+
+// TestListOffsetsTimeout: the client adds a request's timeout to the time for which it keeps the connection to a silent broker.
+func TestListOffsetsTimeout(t *testing.T) {
+	fake := newFakeCluster(t)
+	live := fake.live
+	var timeout atomic.Int32
+	live.ControlKey(kmsg.ListOffsets.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		live.KeepControl()
+		timeout.CompareAndSwap(0, r.(*kmsg.ListOffsetsRequest).TimeoutMillis)
+		return nil, nil, false
+	})
+	newFencer(t, newHarness(fake, nil))
+	if got := timeout.Load(); got == 0 || got > 1000 {
+		t.Errorf("the timeout is %d ms, want 1 to 1000", got)
 	}
 }

@@ -98,3 +98,24 @@ func TestFenceAfterElection(t *testing.T) {
 		})
 	}
 }
+
+// TestFenceLeavesSilentLeader: the old leader stays in the cluster, and each fence has less time than a request to it takes.
+func TestFenceLeavesSilentLeader(t *testing.T) {
+	fake := newFakeCluster(t)
+	h := &fakeHarness{harness: newHarness(fake, nil)}
+	f, live := newFencer(t, h.harness), fake.live
+	old := live.LeaderFor(prefix+f.topic, 0)
+	live.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		live.KeepControl()
+		if r.(*kmsg.FetchRequest).MaxWaitMillis == 0 && live.CurrentNode() == old {
+			live.SleepControl(func() { <-t.Context().Done() })
+		}
+		return nil, nil, false
+	})
+	h.Promote(t, f.topic)
+	testutil.Eventually(t, "a fence", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		return f.Fence(ctx, f.topic) == nil
+	})
+}

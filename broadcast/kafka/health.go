@@ -18,6 +18,7 @@ type health struct {
 	key    int16  // of the requests
 	onLoss func() // called when they are not answered any more; it must not block
 	known  *atomic.Bool
+	topics sync.Map // topic → the *kgo.Client that uses it
 
 	mu      sync.Mutex
 	broken  chan struct{} // closed while they are not
@@ -40,16 +41,30 @@ func newHealth(key int16, known *atomic.Bool, onLoss func()) *health {
 }
 
 // OnBrokerConnect implements [kgo.HookBrokerConnect].
-func (h *health) OnBrokerConnect(_ kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
-	if err == nil {
+func (h *health) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	if err == nil || errors.Is(err, context.Canceled) { // a canceled attempt says nothing about the broker
 		return
 	}
-	h.fail(err)
+	if !h.isBystander(broker.NodeID) {
+		h.fail(err)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, cancel := range h.waiting {
 		cancel(err)
 	}
+}
+
+// isBystander reports whether only other brokers lead the client's topics. The client asks any broker for metadata.
+func (h *health) isBystander(broker int32) (bystander bool) {
+	for topic, client := range h.topics.Range {
+		leader, _, _ := client.(*kgo.Client).PartitionLeader(topic.(string), partition) // the leader is negative if it is unknown
+		if leader == broker {
+			return false
+		}
+		bystander = bystander || leader >= 0
+	}
+	return bystander
 }
 
 // OnBrokerWrite implements [kgo.HookBrokerWrite].

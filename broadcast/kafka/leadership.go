@@ -42,6 +42,7 @@ func (l *leadership) fetchEnd(ctx context.Context, client *kgo.Client, topic str
 	request.Topics[0].Partitions[0].CurrentLeaderEpoch = l.epoch
 	response, err := request.RequestWith(ctx, client.Broker(int(l.broker)))
 	if err != nil {
+		*l = leadership{} // a silent broker takes all of this fence's time, so the next one must look for the leader
 		return 0, false
 	}
 	l.byID = response.Version >= fetchByID
@@ -55,7 +56,7 @@ func (l *leadership) fetchEnd(ctx context.Context, client *kgo.Client, topic str
 // confirm finds the leader and asks it for the high watermark. It then asks the same broker which topic that was: others may lag.
 func (l *leadership) confirm(ctx context.Context, client *kgo.Client, topic string) (int64, error) {
 	answers := make(map[string]answer, 1)
-	identify(ctx, client, []string{topic}, answers)
+	identify(ctx, anyBroker{client}, []string{topic}, answers)
 	found := answers[topic]
 	if found.err != nil {
 		return 0, found.err
