@@ -114,9 +114,9 @@ func (x *exchange) roundTrip(ctx context.Context, cmds []redis.Cmder, effects *a
 	}
 	switch {
 	case asksRole:
-		err = x.fromPrimary(ctx, x.batch, cmds)
+		err = x.fromPrimary(ctx, cmds, alone)
 	case extended:
-		err = errorOf(x.nextPipeline(ctx, x.batch), x.batch, cmds)
+		err = errorOf(x.sendBatch(ctx, alone), x.batch, cmds)
 	case alone:
 		err = x.next(ctx, cmds[0])
 	default:
@@ -133,6 +133,19 @@ func (x *exchange) roundTrip(ctx context.Context, cmds []redis.Cmder, effects *a
 		}
 	}
 	return err
+}
+
+// sendBatch sends the batch so that go-redis can retry it as it would the user's commands.
+func (x *exchange) sendBatch(ctx context.Context, alone bool) error {
+	switch {
+	case alone && len(x.batch) == 1:
+		err := x.next(ctx, x.batch[0])
+		x.batch[0].SetErr(err)
+		return err
+	case alone && x.fills && !x.cluster:
+		return x.nextPipeline(ctx, retryable(x.batch))
+	}
+	return x.nextPipeline(ctx, x.batch)
 }
 
 // If go-redis cannot open a connection for a pipeline, it tries its main pool too. So a hung server could cost a read two timeouts for each attempt, only because questions go

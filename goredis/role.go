@@ -99,25 +99,26 @@ func errorLike[E ~string](_ E, text string) E { return E(text) }
 
 var errReplica = errors.New("goredis: the connections of go-redis lead to a replica")
 
-// fromPrimary sends a batch after the question for the role, and returns the error of the user's commands in it. They fail if only replicas answer.
-func (c *chain) fromPrimary(ctx context.Context, batch, cmds []redis.Cmder) error {
-	replicas := 0
+// fromPrimary sends the batch after the question for the role, and returns the error of the user's commands in it. They fail if only replicas answer.
+func (x *exchange) fromPrimary(ctx context.Context, cmds []redis.Cmder, alone bool) error {
+	batch, replicas := x.batch, 0
 	for round, rounds := 0, 1; round < rounds; round++ {
-		role := roleQuestion{c.roleCommand(ctx), &replicas}
+		role := roleQuestion{x.roleCommand(ctx), &replicas}
 		all := append([]redis.Cmder{role}, batch...)
-		err := c.nextPipeline(ctx, all)
-		if c.noteRoleError(role.Err()); replicas > 0 {
-			c.doubt()
+		err := x.nextPipeline(ctx, retryable(all))
+		if x.noteRoleError(role.Err()); replicas > 0 {
+			x.doubt()
 		}
 		switch {
 		case adapter.IsReadOnly(role.Err()):
 			if round == 0 {
-				rounds += c.roundsToDrainPool()
+				rounds += x.roundsToDrainPool()
 			}
 			continue
 		case adapter.IsLoading(err): // go-redis retries only if the first command fails so
 			all = batch
-			err = c.nextPipeline(ctx, all)
+			clearJSONErrors(all)
+			err = x.sendBatch(ctx, alone)
 		}
 		err = errorOf(err, all, cmds)
 		for _, cmd := range cmds {
