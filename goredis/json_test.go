@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -108,6 +109,23 @@ func TestJSONGetAfterAReplicaHasAnswered(t *testing.T) {
 		_, err := p.Exec(ctx)
 		if !errors.Is(err, redis.Nil) || first.Val() != "of a" || second.Val() != "of b" || demoted.Load() {
 			b.Errorf("got %v, %v, %v", first, second, err)
+		}
+	})
+}
+
+func TestNestedSlicesBelongToTheCaller(t *testing.T) {
+	inBubble(t, func(b bubble) {
+		b.outside("SET", "test:object", "12345678")
+		rdb, near := jsonClient(b, jsonConn{rewrite: strings.NewReplacer("$8\r\n12345678\r\n", "*1\r\n*1\r\n+key\r\n").Replace})
+		for range 2 {
+			untilHit(b, near, func() {
+				cmd := redis.NewSliceCmd(b.Context(), "JSON.OBJKEYS", "test:object")
+				check(b, rdb.Process(b.Context(), cmd))
+				if got := fmt.Sprint(cmd.Val()); got != "[[key]]" {
+					b.Fatalf("got %s", got)
+				}
+				cmd.Val()[0].([]any)[0] = "changed"
+			})
 		}
 	})
 }

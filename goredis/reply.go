@@ -98,9 +98,28 @@ func mapCodec[V any](behind func(V) int) codec {
 
 func length(text string) int { return len(text) }
 
-func boxedLength(value any) int {
-	text, _ := value.(string)
-	return stringBytes + len(text)
+// boxedLength returns the bytes behind an element of a reply. JSON.OBJKEYS nests arrays.
+func boxedLength(value any) (size int) {
+	nested, ok := value.([]any)
+	if !ok {
+		text, _ := value.(string)
+		return stringBytes + len(text)
+	}
+	for _, element := range nested {
+		size += int(unsafe.Sizeof(element)) + boxedLength(element)
+	}
+	return size + int(unsafe.Sizeof(nested))
+}
+
+// cloneValues copies an array and those in it.
+func cloneValues(values []any) []any {
+	copies := slices.Clone(values)
+	for i, value := range copies {
+		if nested, ok := value.([]any); ok {
+			copies[i] = cloneValues(nested)
+		}
+	}
+	return copies
 }
 
 // cloneStrings copies strings into one allocation.
@@ -125,7 +144,7 @@ var (
 	hashCodec     = mapCodec(length)
 	setCodec      = mapCodec(func(struct{}) int { return 0 })
 	stringsCodec  = sliceCodec(cloneStrings, length)
-	valuesCodec   = sliceCodec(slices.Clone[[]any], boxedLength)
+	valuesCodec   = sliceCodec(cloneValues, boxedLength)
 	intsCodec     = sliceCodec(slices.Clone[[]int64], nil)
 	boolsCodec    = sliceCodec(slices.Clone[[]bool], nil)
 	floatsCodec   = sliceCodec(slices.Clone[[]float64], nil)
