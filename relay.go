@@ -74,7 +74,7 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 			kind = append(kind, relay.FailSafe)
 		}
 		if prefix != "" && (len(kind) > len(common) || len(prefixes) == 0) {
-			claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(kind, " ")})
+			claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(kind, " "), Cache: entry.Serial})
 		}
 	}
 	slices.SortFunc(claims, func(a, b relay.Claim) int {

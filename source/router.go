@@ -81,8 +81,8 @@ func (r *router) register(ctx context.Context) error {
 	return nil
 }
 
-// hasLost reports whether the client has closed the cache of one of the claims. What the relay has just delivered may then have
-// missed that cache on the other nodes. It must be delivered again, after the next registration.
+// hasLost reports whether the client has closed the cache of one of the claims, even if it has reopened it. What the relay has just
+// delivered may then have missed that cache on the other nodes. It must be delivered again, after the next registration.
 func (r *router) hasLost(claims []relay.Claim) bool {
 	current := map[relay.Claim]bool{}
 	for _, claim := range r.client.Claims() {

@@ -15,6 +15,9 @@ type Claim struct {
 	// Kind is empty if deleting a key in Redis invalidates it. Otherwise it lists, with spaces, why only a client with the same claim
 	// can invalidate the key. The database stores these words.
 	Kind string
+
+	// Cache tells a reopened cache from the closed one. It is 0 for a prefix of the client. The database does not store it.
+	Cache uint64
 }
 
 // The words of Claim.Kind.

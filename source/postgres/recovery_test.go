@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -192,6 +193,44 @@ func TestClosedCacheLosesNoChange(t *testing.T) {
 			relay(t, w.pool, staying, brisk)
 			w.reads(users, c.want)
 		})
+	}
+}
+
+// A reopening client has its Tagged cache closed during its first delivery, and opens it again before that returns.
+type reopening struct {
+	*nearcache.Client
+	closeCache, openCache func()
+}
+
+func (c *reopening) Invalidate(ctx context.Context, keys ...string) error {
+	c.closeCache()
+	defer c.openCache()
+	return c.Client.Invalidate(ctx, keys...)
+}
+
+// The new cache has the claim of the closed one, but the delivery has reached neither.
+func TestReopenedCacheLosesNoChange(t *testing.T) {
+	w := newWorld(t)
+	open := func(client *nearcache.Client) *nearcache.Tagged[string] {
+		users, err := nearcache.NewTagged(client, w.users(), func(string) []string { return []string{"all"} })
+		if err != nil {
+			t.Error(err)
+		}
+		return users
+	}
+	client := w.client("user:")
+	closing, users := open(client), open(w.client("user:"))
+	w.reads(users, "old")
+	run(t, w.pool, `UPDATE users SET name = 'new'`)
+	relay(t, w.pool, &reopening{
+		Client:     client,
+		closeCache: sync.OnceFunc(func() { _ = closing.Close(t.Context()) }), // no load runs
+		openCache:  sync.OnceFunc(func() { open(client) }),
+	}, brisk)
+	w.awaitEmpty("outbox")
+	name, err := users.Get(t.Context(), "1", nearcache.Fresh())
+	if check(t, err); name != "new" {
+		t.Errorf("another node reads %q after the delivery", name)
 	}
 }
 

@@ -38,6 +38,7 @@ type Typed interface {
 // A Cache is an entry of the directory.
 type Cache struct {
 	Name, Prefix string
+	Serial       uint64 // unique in the node; set by Register
 	Member
 	Typed Typed // nil for the drop-in client
 
@@ -161,6 +162,8 @@ func (n *Node) register(c *Cache, build func()) (inner, outer *Cache, err error)
 	if taken {
 		return nil, nil, errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), fmt.Sprintf("is the one of the cache %q: two caches would decode each other's values", d.caches[i].Name))
 	}
+	n.lastSerial++
+	c.Serial = n.lastSerial
 	build()
 	d = newDirectory(slices.Insert(slices.Clone(d.caches), i, c))
 	n.directory.Store(d)

@@ -90,6 +90,7 @@ type Node struct {
 	registering  sync.Mutex // serializes changes of the directory, of bypasses and of tracked prefixes
 	directory    atomic.Pointer[directory]
 	mirrors      atomic.Pointer[[]*Mirror]
+	lastSerial   uint64                  // of a cache; guarded by registering
 	overlaps     int                     // logged so far; guarded by registering
 	bypasses     map[string]peers.Bypass // by cache name; guarded by registering
 	derived      map[string]Derived      // by name; guarded by registering
