@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,14 +82,19 @@ func (r *router) register(ctx context.Context) error {
 	return nil
 }
 
-// hasLost reports whether the client has closed the cache of one of the claims, even if it has reopened it. What the relay has just
-// delivered may then have missed that cache on the other nodes. It must be delivered again, after the next registration.
-func (r *router) hasLost(claims []relay.Claim) bool {
+// lostPrefixes returns the prefixes of the claims whose cache the client has closed, even if it has reopened it. What the relay has
+// just delivered under them may have missed that cache on the other nodes. It must be delivered again, after the next registration.
+func (r *router) lostPrefixes(claims []relay.Claim) (lost []string) {
 	current := map[relay.Claim]bool{}
 	for _, claim := range r.client.Claims() {
 		current[claim] = true
 	}
-	return slices.ContainsFunc(claims, func(claim relay.Claim) bool { return !current[claim] })
+	for _, claim := range claims {
+		if !current[claim] {
+			lost = append(lost, claim.Prefix)
+		}
+	}
+	return lost
 }
 
 // take delivers one batch of keys.
@@ -106,8 +112,11 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 			again, err := r.invalidate(ctx, keys)
 			failed, failure = append(failed, again...), errors.Join(failure, err)
 		}
-		if r.hasLost(*r.claims.Load()) {
-			return slices.Concat(own, foreign)
+		lost := r.lostPrefixes(*r.claims.Load())
+		for _, key := range own {
+			if slices.ContainsFunc(lost, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+				failed = append(failed, key)
+			}
 		}
 		return failed
 	})
@@ -152,7 +161,9 @@ func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	}
 	query, cancel = context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
-	if r.hasLost(claims) {
+	if slices.ContainsFunc(r.lostPrefixes(claims), func(prefix string) bool {
+		return strings.HasPrefix(prefix, sweep.Prefix) || strings.HasPrefix(sweep.Prefix, prefix)
+	}) {
 		sweep.Done = false
 		return nil, r.store.SaveSweep(query, sweep, 0)
 	}

@@ -196,7 +196,7 @@ func TestClosedCacheLosesNoChange(t *testing.T) {
 	}
 }
 
-// A reopening client has its Tagged cache closed during its first delivery, and opens it again before that returns.
+// A reopening client closes a cache before a delivery, and opens it again before that returns.
 type reopening struct {
 	*nearcache.Client
 	closeCache, openCache func()
@@ -231,6 +231,29 @@ func TestReopenedCacheLosesNoChange(t *testing.T) {
 	name, err := users.Get(t.Context(), "1", nearcache.Fresh())
 	if check(t, err); name != "new" {
 		t.Errorf("another node reads %q after the delivery", name)
+	}
+}
+
+// A service with a cache per tenant may close one during every batch.
+func TestClosedCacheHoldsUpNoOtherKey(t *testing.T) {
+	w := newWorld(t)
+	client, config := w.client("user:", "tenant:"), w.users()
+	config.Prefix = "tenant:"
+	var tenant *nearcache.Tagged[string]
+	open := func() {
+		var err error
+		if tenant, err = nearcache.NewTagged(client, config, func(string) []string { return nil }); err != nil {
+			t.Error(err)
+		}
+	}
+	open()
+	var batches atomic.Int32
+	closeTenant := func() { batches.Add(1); _ = tenant.Close(t.Context()) } // no load runs
+	run(t, w.pool, `UPDATE users SET name = 'new'`)
+	r := relay(t, w.pool, &reopening{client, closeTenant, open}, brisk)
+	eventually(t, "the delivery", func() bool { return r.Stats().Delivered > 0 || batches.Load() > 1 })
+	if batches.Load() > 1 {
+		t.Error("the relay has delivered the key of another cache again")
 	}
 }
 
