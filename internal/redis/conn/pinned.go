@@ -33,7 +33,8 @@ type Options struct {
 	Fixed bool
 
 	// Replica means that the server is a replica, whose role the caller checks. Its address may lead to many replicas, as a reader
-	// endpoint does. It needs Fixed. Default: the server must be a primary.
+	// endpoint does. Doubt is called once it has led only to other servers for Timeout. Replica needs Fixed. Default: the server must
+	// be a primary.
 	Replica bool
 
 	// Verify may reject a new connection to an unknown server while no tracking connection is live. Default: any primary is accepted.
@@ -390,7 +391,11 @@ func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
 		return
 	}
 	p.recordFailure(refusal, live || server.Replica)
-	if live && (demoted || !server.Replica) {
+	moved := demoted || !server.Replica
+	if p.options.Replica { // a reader endpoint often leads elsewhere, so only a lasting failure counts
+		moved = time.Since(p.FailingSince()) > p.options.Timeout
+	}
+	if live && moved {
 		p.options.Doubt(refusal)
 	}
 }

@@ -259,7 +259,8 @@ func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (_ *rep
 	r.server = p.newServer(node, func(s *Server, config *send.Config) { s.Primary, config.Replica = primary, true })
 	options := r.server.Tracking.options(p.serverOption(node.Address), r)
 	if p.readsReplicas() {
-		if r.pinned, err = conn.New(conn.Options{Redis: options.Redis, Timeout: p.RemoteTimeout, Fixed: true, Replica: true}); err != nil {
+		data := conn.Options{Redis: options.Redis, Timeout: p.RemoteTimeout, Doubt: r.server.Tracking.doubt, Fixed: true, Replica: true}
+		if r.pinned, err = conn.New(data); err != nil {
 			r.server.Shard.Close()
 			return nil, err
 		}

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -50,6 +52,36 @@ func TestReaderEndpointOverSeveralReplicas(t *testing.T) {
 		tracked.Do(t, "CLIENT", "KILL", "ID", LinkOf(t, tracked))
 		Eventually(t, "the other replica pushes", func() bool { return Followers(t, other) == 1 && Followers(t, tracked) == 0 })
 	}
+}
+
+// The endpoint no longer leads to the replica that pushes, which stays up. So the tracking connection must follow the data connection.
+func TestReaderEndpointLeavesAReplica(t *testing.T) {
+	t.Parallel()
+	var endpoint *forward.Forwarder
+	n := StartReplicated(t, 2, func(n *Replicated, o *nearcache.Options) {
+		Follow(t, n.Replicas[0], n.Primary.Addr()) // both name the same primary
+		var err error
+		endpoint, err = forward.New(n.Replicas[0].Addr())
+		Check(t, err)
+		t.Cleanup(endpoint.Close)
+		OneConnection(o)
+		o.RemoteTimeout, o.Redis.Dialer.Timeout = 2*time.Second, Slow
+		o.Redis.Standalone.ReplicaAddress = []string{endpoint.Addr()}
+	})
+	n.AwaitReplica(t)
+	former, next := n.Replicas[0], n.Replicas[1]
+	endpoint.Lead(next.Addr())
+	for client := range strings.Lines(Text(t, former, "CLIENT", "LIST")) {
+		if strings.Contains(client, " flags=N ") && strings.Contains(client, " user=default ") { // a data connection
+			former.Do(t, "CLIENT", "KILL", "ID", strings.TrimPrefix(strings.Fields(client)[0], "id="))
+		}
+	}
+	before, reads := fetches(t, next), 0
+	Eventually(t, "the other replica is read", func() bool {
+		reads++
+		_, _ = n.Cache.Get(t.Context(), fmt.Sprint(reads))
+		return fetches(t, next) > before
+	})
 }
 
 // Only the replica that is dialed last is up, so the node must skip all the others.
