@@ -64,7 +64,7 @@ func (t *Tracking) recoveryLoop(ctx context.Context) {
 		}
 		connection, up := t.server.mode.connection()
 		switch due := changed || !time.Now().Before(next); {
-		case t.source() == nil && due:
+		case t.source() == nil && (due || t.server.Unreachable()): // only an answer ends the outage
 			next = time.Now().Add(recoveryInterval)
 			_ = t.reopen(ctx) // Status has the error
 		case up && t.server.Degraded() && due:

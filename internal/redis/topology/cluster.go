@@ -130,15 +130,22 @@ func (u *unknown) Kind() Kind { return u.kind }
 func (u *unknown) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
 	if u.kind != Name {
 		view, err := u.cluster.Discover(ctx, known)
-		failure, _ := errors.AsType[*tracking.LinkError](err)
 		switch {
 		case err == nil:
 			u.kind = Cluster
 			return view, nil
-		case u.kind == Cluster || !reply.IsRefusal(err) || failure == nil || failure.Step != conn.StepSlots:
+		case u.kind == Cluster || !isSingleServer(err):
 			return tracking.Topology{}, err
 		}
-		u.kind = Name // the server has said that it is in no cluster
+		u.kind = Name
 	}
 	return single(u.Redis.InitAddress[0], NamedReplicas(u.Redis)), nil
+}
+
+// isSingleServer reports whether a failed query shows a server outside a cluster. Without RESP3, only a single server can be used.
+func isSingleServer(err error) bool {
+	if failure, ok := errors.AsType[*tracking.LinkError](err); ok && failure.Step == conn.StepSlots {
+		return reply.IsRefusal(err)
+	}
+	return errors.Is(err, tracking.ErrNoTracking)
 }

@@ -179,17 +179,20 @@ func TestDegradedTTL(t *testing.T) {
 	})
 }
 
+// withoutHello makes a proxy answer that HELLO is unknown.
+func withoutHello(args []string) ([]string, bool) {
+	if (Request{Args: args}).Is("HELLO") {
+		args = append([]string{"HELLO?"}, args[1:]...)
+	}
+	return args, true
+}
+
 // A proxy that does not know RESP3, and is replaced by one that does.
 func TestDegradeBehindAProxyWithoutRESP3(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	p := StartProxy(t, server)
-	p.SetIntercept(func(args []string) ([]string, bool) {
-		if (Request{Args: args}).Is("HELLO") {
-			args = append([]string{"HELLO?"}, args[1:]...)
-		}
-		return args, true
-	})
+	p.SetIntercept(withoutHello)
 	options := OptionsFor(p)
 	_, err := nearcache.Open(Bounded(t), options)
 	if !errors.Is(err, nearcache.ErrNoTracking) {
@@ -245,6 +248,48 @@ func TestDegradeInRESP2(t *testing.T) {
 	if health := client.Health(); !health.Ready || health.Mode != nearcache.ModeTTL || !strings.Contains(health.Reason, "AlwaysRESP2") {
 		t.Errorf("%+v", health)
 	}
+}
+
+// A node that has started without Redis must accept every server that Open accepts.
+func TestDegradeAfterStartWithoutRedis(t *testing.T) {
+	t.Parallel()
+	for name, resp2 := range map[string]bool{"AlwaysRESP2": true, "a proxy without RESP3": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := StartProxy(t, redistest.Start(t, redistest.Config{}))
+			p.SetIntercept(withoutHello)
+			p.Refuse(true)
+			options := OptionsFor(p)
+			options.StartWithoutRedis, options.Redis.AlwaysRESP2 = true, resp2
+			Degrading(&options, time.Minute)
+			client, err := nearcache.Open(Bounded(t), options)
+			Check(t, err)
+			defer CloseNode(t, client)
+			p.Refuse(false)
+			AwaitReady(t, client)
+			AwaitMode(t, client, nearcache.ModeTTL)
+			Check(t, StringCache(t, client, nil).Set(t.Context(), "k", "v"))
+		})
+	}
+}
+
+// A degraded node retries tracking rarely, but that must not prolong an outage.
+func TestDegradedNodeIsReadySoonAfterAnOutage(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		server.Server.Disable("CLIENT TRACKING")
+		options := OptionsFor(server)
+		Degrading(&options, time.Minute)
+		client := Open(t, options)
+		server.Kill()
+		AwaitDown(t, client)
+		AwaitPast(time.Now().Add(10 * time.Second))
+		Check(t, server.Restart(t.Context()))
+		AwaitPast(time.Now().Add(options.RemoteTimeout))
+		if health := client.Health(); !health.Ready {
+			t.Errorf("one RemoteTimeout after the outage: %s", health.Reason)
+		}
+	})
 }
 
 // A proxy that takes the command and passes nothing on: only a write shows it.
