@@ -154,6 +154,7 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 	if ctx.Err() != nil {
 		return a, context.Cause(ctx)
 	}
+	key = cloneKey(key)
 	text, err := keycodec.Format(key) // it may call the user's code, whose panic belongs to the reader
 	if err != nil {
 		return a, err
