@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -30,6 +31,7 @@ func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
 		}
 		return running.next
 	}
+	key = strings.Clone(key) // the flights outlive the read, whose caller may reuse the memory
 	first := &flight[V]{done: make(chan struct{})}
 	lists.Put(&m.flights, key, first)
 	m.flying.Go(func() {

@@ -1,10 +1,13 @@
 package mirror_test
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -226,5 +229,29 @@ func TestInvalidatingAnotherPrefixConcernsNoMirror(t *testing.T) {
 		f.redis.Refuse(memoryredis.None)
 		time.Sleep(10 * time.Second)
 		f.wantAll(items{})
+	})
+}
+
+// Some web frameworks hand out strings whose bytes belong to the next request once the handler has returned.
+func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"revoked": "yes"})
+		f.refuseLinks()
+		time.Sleep(2 * bound)
+		f.redis.Freeze(memoryredis.Data)
+		buffer := []byte("revoked")
+		ctx, cancel := context.WithTimeout(t.Context(), timeout/10)
+		defer cancel()
+		if _, err := f.Get(ctx, rueidis.BinaryString(buffer)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("the read did not time out: %v", err)
+		}
+		reused := make(chan struct{})
+		time.AfterFunc(timeout/10, func() { // the next read is waiting for the fetch of the first
+			defer close(reused)
+			copy(buffer, "allowed")
+			f.redis.Freeze(memoryredis.None)
+		})
+		f.want("revoked", "yes")
+		<-reused
 	})
 }
