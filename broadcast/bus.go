@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -184,6 +185,12 @@ func (b *Bus) Enqueue(ctx context.Context, m Message) error {
 
 // prepare starts the span of a message, completes and checks the message, and finds its lane.
 func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span telemetry.Publish, l *lane, err error) {
+	if known, ok := b.lanes.Load(m.Topic); ok {
+		l = known.(*lane)
+		m.Topic = l.topic
+	} else {
+		m.Topic = strings.Clone(m.Topic) // the lane and the telemetry keep it, and the caller may reuse its memory
+	}
 	ctx, span = b.telemetry.Load().StartPublish(ctx, b.destination(m.Topic), 1)
 	span.SetServer(b.broker)
 	if err = validateMessage(m); err != nil {
@@ -195,7 +202,9 @@ func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span 
 		size := recordSizeHint(&traced)
 		return validateMessage(&traced) == nil && (size <= fitsAnywhere || size <= b.MaxPayload(m.Topic)+maxRecordLead)
 	})
-	l, err = b.lane(m.Topic)
+	if l == nil {
+		l, err = b.lane(m.Topic)
+	}
 	return ctx, span, l, err
 }
 
@@ -240,6 +249,7 @@ func (b *Bus) Subscribe(
 	if handler.Message == nil {
 		return nil, fmt.Errorf("broadcast: Handler.Message is nil: a subscription needs a function that takes messages")
 	}
+	topic = strings.Clone(topic) // the caller may reuse its memory
 	l, err := b.lane(topic)
 	if err != nil || b.isClosing() {
 		return nil, ErrClosed

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -732,5 +734,30 @@ func TestTopicThatCannotDecode(t *testing.T) {
 	}
 	if got := subscriber.Stats().HandlerErrors; got != 1 {
 		t.Errorf("%d handler errors, want 1", got)
+	}
+}
+
+// Some web frameworks hand out strings whose bytes belong to the next request once the handler has returned.
+func TestTheMemoryOfATopicMayBeReusedAfterTheCall(t *testing.T) {
+	for _, call := range []string{"Subscribe", "Publish"} {
+		virtualtime.Test(t, func(t *testing.T) {
+			_, publisher, subscriber := pair(t, broadcast.NetworkOptions{})
+			r, buffer := broadcasttest.NewRecorder(nil), []byte("topic")
+			topics := map[string]string{"Subscribe": "topic", "Publish": "topic"}
+			topics[call] = rueidis.BinaryString(buffer)
+			if _, err := subscriber.Subscribe(t.Context(), topics["Subscribe"], r.Handler()); err != nil {
+				t.Fatal(err)
+			}
+			if err := publisher.Publish(t.Context(), broadcast.Message{Topic: topics["Publish"], Payload: []byte("one")}); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			copy(buffer, "other")
+			publish(t, publisher, "two")
+			synctest.Wait()
+			if got := payloads(r); !slices.Equal(got, []string{"one", "two"}) {
+				t.Errorf("after %s, the subscriber got %q", call, got)
+			}
+		})
 	}
 }
