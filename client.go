@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -137,7 +138,7 @@ func (c *Client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 	case b&^bypassAll != 0:
 		return fmt.Errorf("nearcache: SetBypass: %v: use the constants that start with Bypass", b)
 	}
-	return c.node.SetBypass(ctx, cache, uint8(b))
+	return c.node.SetBypass(ctx, strings.Clone(cache), uint8(b))
 }
 
 // SetUntracked stops invalidations for some of Options.Prefixes on this node, and resumes them for all others. It replaces the

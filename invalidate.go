@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // Invalidate evicts items on all nodes after their change was committed elsewhere: in the database, or by another program.
@@ -46,7 +47,7 @@ func (c *Client) invalidate(ctx context.Context, keys []string, goneTTL time.Dur
 	if len(keys) == 0 {
 		return nil
 	}
-	keys = slices.Clone(keys) // the deletions outlive ctx, and the caller may reuse the slice
+	keys = lists.Map(keys, strings.Clone) // the deletions outlive ctx, and the caller may reuse the memory
 	failures := make([]error, len(keys))
 	copy(failures, c.node.Delete(ctx, keys, goneTTL))
 	for _, t := range c.taggedCaches() {
@@ -81,7 +82,7 @@ func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 		return ErrClosed
 	}
 	defer c.node.End()
-	err := c.node.DeletePrefix(ctx, prefix)
+	err := c.node.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
 			err = errs.Join(err, t.InvalidateAll(ctx)) // the Redis keys of its items do not begin with the prefix
@@ -117,6 +118,7 @@ func (c *Client) Forget(ctx context.Context, keys ...string) error {
 	defer c.node.End()
 	for _, t := range c.taggedCaches() {
 		if items, _ := itemsOf(t, keys); len(items) > 0 {
+			items = lists.Map(items, strings.Clone) // the scan outlives ctx
 			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error { return t.erase(ctx, items) }))
 		}
 	}

@@ -216,6 +216,7 @@ func (u *Undelivered) remove(key string) {
 }
 
 // due returns the pending deletions of keys, without duplicates.
+// It copies their names, because a drop-in client's caller may reuse that memory.
 func (u *Undelivered) due(keys ...string) (due []deletion) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -226,9 +227,9 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 		}
 		seen[key] = true
 		if p := u.keys[key]; p != nil {
-			due = append(due, deletion{key, p.version, p.find})
+			due = append(due, deletion{strings.Clone(key), p.version, p.find})
 		} else if p := u.covering(key); p != nil && !p.done[key] {
-			due = append(due, deletion{name: key, version: p.version})
+			due = append(due, deletion{name: strings.Clone(key), version: p.version})
 		}
 	}
 	return due

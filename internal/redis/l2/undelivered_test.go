@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
@@ -18,6 +20,18 @@ func TestDeletedUnderAPrefix(t *testing.T) {
 	}
 	if due := u.due(keys...); len(due) > 0 {
 		t.Errorf("%d keys are to be deleted again", len(due))
+	}
+}
+
+// The drop-in clients pass their caller's keys, whose memory a web framework may reuse for the next request.
+func TestTheMemoryOfADeletedKeyMayBeReused(t *testing.T) {
+	u := &Undelivered{keys: make(map[string]*pendingKey), prefixes: make(map[string]*pendingPrefix)}
+	u.BeginPrefix("p:")
+	buffer := []byte("p:a")
+	u.complete(u.due(rueidis.BinaryString(buffer))[0], false)
+	copy(buffer, "p:b")
+	if due := u.due("p:a", "p:b"); len(due) != 1 || due[0].name != "p:b" {
+		t.Errorf("%+v are to be deleted, want only p:b", due)
 	}
 }
 

@@ -89,4 +89,38 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 			t.Errorf("the deleted item is %q, %v", value, err)
 		}
 	})
+	for name, invalidate := range map[string]func(*nearcache.Client, context.Context, string) error{
+		"Invalidate":       func(c *nearcache.Client, ctx context.Context, key string) error { return c.Invalidate(ctx, key) },
+		"Forget":           func(c *nearcache.Client, ctx context.Context, key string) error { return c.Forget(ctx, key) },
+		"InvalidatePrefix": (*nearcache.Client).InvalidatePrefix,
+	} {
+		RunVirtual(t, "a pending "+name, func(t *testing.T) {
+			redis := StartMemory(t)
+			client := Open(t, OptionsFor(redis))
+			redis.Do(t, "SET", Prefix+"a", "deleted")
+			redis.Do(t, "SET", Prefix+"b", "kept")
+			redis.Refuse(memoryredis.Links | memoryredis.Data)
+			redis.Cut(memoryredis.Links | memoryredis.Data)
+			buffer := []byte(Prefix + "a")
+			if err := invalidate(client, t.Context(), rueidis.BinaryString(buffer)); !errors.Is(err, nearcache.ErrPending) {
+				t.Fatalf("the deletion is not pending: %v", err)
+			}
+			copy(buffer, Prefix+"b")
+			redis.Refuse(memoryredis.None)
+			time.Sleep(time.Minute)
+			for key, want := range map[string]string{"a": "", "b": "kept"} {
+				if value, _ := Stored(t, redis, Prefix+key); value != want {
+					t.Errorf("Redis holds %q for %s, want %q", value, key, want)
+				}
+			}
+		})
+	}
+	RunVirtual(t, "the name of a bypassed cache", func(t *testing.T) {
+		client, buffer := Open(t, OptionsFor(StartRedis(t))), []byte("later")
+		Check(t, client.SetBypass(t.Context(), rueidis.BinaryString(buffer), nearcache.BypassL1))
+		copy(buffer, "other")
+		if bypass := NewCache(t, client, nearcache.Config[string]{Name: "later"}).Bypass(); bypass != nearcache.BypassL1 {
+			t.Errorf("the bypass is %v", bypass)
+		}
+	})
 }
