@@ -364,7 +364,8 @@ func (p *Pinned) admit(c *conn, gen *generation) error {
 	case c.server.Replica && !p.options.Replica:
 		return fmt.Errorf("%s: %w", p.options.Redis.InitAddress[0], ErrNotPrimary)
 	case gen.server.Run != "" && !gen.server.Same(c.server):
-		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, gen.server)
+		tracked := ID{Run: gen.server.Run, Replica: p.options.Replica}
+		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, tracked)
 	case !p.live.Load() && gen.server.Run == "":
 		gen.server = c.server
 	}

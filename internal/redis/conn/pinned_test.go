@@ -9,6 +9,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -277,6 +278,25 @@ func TestAnotherPrimaryIsEvidenceAgainstTheLink(t *testing.T) {
 	link(t, g)
 	if err := <-written; err != nil || !holds(t, two, "k") {
 		t.Errorf("after the new link: %v", err)
+	}
+}
+
+// A reader endpoint often leads to another replica. That is evidence against the tracking connection only if it lasts for Timeout.
+func TestAnotherReplicaIsEvidenceOnlyIfItLasts(t *testing.T) {
+	primary := redistest.Start(t, redistest.Config{})
+	one, two := redistest.StartReplica(t, primary, redistest.Config{}), redistest.StartReplica(t, primary, redistest.Config{})
+	name := redistest.StartName(t, one)
+	var evidence error
+	g := newGuard(t, name.Addr(), func(o *Options) { o.Fixed, o.Replica, o.Doubt = true, true, func(err error) { evidence = err } })
+	link(t, g)
+	name.Lead(two)
+	if _, err := g.dial(t.Context(), g.current.Load()); !errors.Is(err, ErrWrongServer) || evidence != nil {
+		t.Fatalf("the first dial: %v, with the evidence %v", err, evidence)
+	}
+	g.failingSince, g.retryAt = time.Now().Add(-2*patience), time.Time{}
+	_, _ = g.dial(t.Context(), g.current.Load())
+	if want := fmt.Sprintf("the tracking connection leads to the replica %.8s", g.RunID()); !strings.HasSuffix(fmt.Sprint(evidence), want) {
+		t.Errorf("the evidence is %v, and should end in %q", evidence, want)
 	}
 }
 
