@@ -70,18 +70,6 @@ func (t *transport) connect() error {
 	}
 	own := []kgo.Opt{kgo.SeedBrokers(t.options.Brokers...), kgo.WithContext(t.ctx)}
 
-	t.sender = &sender{transport: t, topics: make(map[string]*outgoing)}
-	t.sender.health = newHealth(kmsg.Produce.Int16(), &t.known, func() {})
-	var err error
-	t.sender.client, err = kgo.NewClient(slices.Concat(defaults, []kgo.Opt{kgo.ProduceRequestTimeout(produceTimeout)}, t.options.Client, own, []kgo.Opt{
-		kgo.RequiredAcks(kgo.AllISRAcks()),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), // the bus has packed what can travel together
-		kgo.WithHooks(t.sender.health),
-	})...)
-	if err != nil {
-		return fmt.Errorf("kafka: Options.Client: %w", err)
-	}
 	t.subscriber = newSubscriber(t)
 	consuming := []kgo.Opt{
 		kgo.FetchMaxWait(fetchWait),
@@ -90,8 +78,23 @@ func (t *transport) connect() error {
 		kgo.KeepRetryableFetchErrors(),              // nothing is read while the client retries, which is a gap
 		kgo.WithHooks(t.subscriber.health),
 	}
+	var err error
 	if t.subscriber.client, err = kgo.NewClient(slices.Concat(defaults, t.options.Client, own, consuming)...); err != nil {
-		t.sender.client.Close()
+		return fmt.Errorf("kafka: Options.Client: %w", err)
+	}
+	t.sender = &sender{transport: t, topics: make(map[string]*outgoing)}
+	t.sender.health = newHealth(kmsg.Produce.Int16(), &t.known, func() {})
+	dialer := &pausingDialer{next: t.subscriber.client.OptValue(kgo.Dialer).(dialFunc)} // it includes the user's TLS settings
+	t.sender.client, err = kgo.NewClient(slices.Concat(defaults, []kgo.Opt{kgo.ProduceRequestTimeout(produceTimeout)}, t.options.Client, own, []kgo.Opt{
+		kgo.RequiredAcks(kgo.AllISRAcks()),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(0), // the bus has packed what can travel together
+		kgo.WithHooks(t.sender.health, dialer),
+		kgo.DialTLSConfig(nil), // the client refuses both
+		kgo.Dialer(dialer.dial),
+	})...)
+	if err != nil {
+		t.subscriber.client.Close()
 		return fmt.Errorf("kafka: Options.Client: %w", err)
 	}
 	if t.options.Group == "" {
