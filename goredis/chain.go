@@ -244,6 +244,7 @@ func (c *chain) relay(ctx context.Context, how *reading, cmds []redis.Cmder, sen
 	defer c.refuse(ctx)
 	if x := how.exchange; x != nil && x.cache == c.cache && c.transaction == nil {
 		if c.node != nil {
+			clearJSONErrors(cmds) // of an earlier attempt
 			x.noteNode(c.node, cmds)
 			defer x.noteRedirection(cmds)
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 // A JSON command of go-redis that has an error returns it again, and leaves its reply for the next command. A pipeline sets errors in each attempt, unlike a single command.
-// So a pipeline that this package has made or extended must clear them before it is repeated. A cluster sets them for single commands too, so it needs nothing.
+// So a pipeline that this package has made or extended must clear them before it is repeated. In a cluster, each attempt passes the hook of a node, which does that.
 
 // retryable prepares a batch that begins with a question for any number of attempts on one server.
 func retryable(batch []redis.Cmder) []redis.Cmder {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // The tests have no server with the JSON module. So a connection sends its reads as GET, and can rewrite replies.
@@ -44,6 +45,12 @@ func (c jsonConn) Read(into []byte) (int, error) {
 		copy(into, c.rewrite(string(into[:n])))
 	}
 	return n, err
+}
+
+// SetReadDeadline succeeds, as it does after the server has closed a connection.
+func (c jsonConn) SetReadDeadline(deadline time.Time) error {
+	_ = c.Conn.SetReadDeadline(deadline)
+	return nil
 }
 
 // jsonClient returns an attached client whose connections are like conn.
@@ -87,6 +94,27 @@ func TestJSONGetIsRetried(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// With MaxRetries, the node of a cluster retries a single JSON.GET too.
+func TestJSONGetIsRetriedInACluster(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	var breaks atomic.Bool
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addresses(), ReadTimeout: slow, MaxRetries: 1,
+		Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			return jsonConn{Conn: conn, breaks: &breaks}, err
+		}})
+	defer rdb.Close()
+	near := attachWith(t, rdb, nearcache.Options{RemoteTimeout: slow})
+	check(t, rdb.Set(ctx, "test:k", "v", 0).Err())
+	untilHit(t, near, func() { check(t, rdb.Get(ctx, "test:k").Err()) })
+	breaks.Store(true)
+	if got, err := rdb.JSONGet(ctx, "test:k").Result(); got != "v" || err != nil || breaks.Load() {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 
