@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -122,7 +123,8 @@ func (x *exchange) roundTrip(ctx context.Context, cmds []redis.Cmder, effects *a
 	default:
 		return x.nextPipeline(ctx, cmds)
 	}
-	if x.redirected.Load() {
+	if x.redirected.Load() || alone && extended && refusesPipeline(err) {
+		cmds[0].SetErr(nil)
 		err = x.next(withReading(callers, reading{bound: -1, exchange: x}), cmds[0])
 	}
 	if alone {
@@ -173,6 +175,12 @@ func (x *exchange) noteRedirection(cmds []redis.Cmder) {
 		x.redirected.Store(true)
 		x.abort()
 	}
+}
+
+// refusesPipeline reports whether a cluster client has sent nothing because of a command's routing policy. The dynamic resolver of go-redis 9.23 does that for MGET and EXISTS.
+// The error has no type.
+func refusesPipeline(err error) bool {
+	return err != nil && strings.HasPrefix(err.Error(), "redis: cannot pipeline command ")
 }
 
 func isTimeout(err error) bool {

@@ -143,6 +143,37 @@ func TestMissFollowsARedirectionAtOnce(t *testing.T) {
 	}
 }
 
+// With the dynamic resolver, go-redis may refuse MGET and EXISTS in a pipeline. A single one must not fail because questions go with it.
+func TestMissThatCannotBePipelined(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	newClient := func() *redis.ClusterClient {
+		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addresses(), ReadTimeout: slow})
+		t.Cleanup(func() { _ = rdb.Close() })
+		rdb.SetCommandInfoResolver(rdb.NewDynamicResolver())
+		return rdb
+	}
+	known, hidden := newClient(), newClient()
+	near := attachWith(t, known, nearcache.Options{RemoteTimeout: slow})
+	hook, err := goredis.NewHook(near.Client())
+	check(t, err)
+	hidden.AddHook(hook)
+	for name, rdb := range map[string]*redis.ClusterClient{"Attach": known, "NewHook": hidden} {
+		key := "test:{" + name + "}"
+		for _, value := range []string{"old", "new"} {
+			check(t, rdb.Set(ctx, key, value, 0).Err())
+			if got, err := rdb.MGet(ctx, key, key+"absent").Result(); err != nil || !slices.Equal(got, []any{value, nil}) {
+				t.Errorf("%s: MGET returned %v, %v", name, got, err)
+			}
+			if got, err := rdb.Exists(ctx, key).Result(); got != 1 || err != nil {
+				t.Errorf("%s: EXISTS returned %v, %v", name, got, err)
+			}
+			untilHit(t, near, func() { check(t, rdb.Get(ctx, key).Err()) })
+		}
+	}
+}
+
 // A plain client for a node of a cluster is refused with the line to write, whoever opens the memory.
 func TestNodeOfCluster(t *testing.T) {
 	t.Parallel()
