@@ -58,7 +58,11 @@ type Table[T any] struct {
 type stripe[T any] struct {
 	sync.Mutex
 	flights map[Name]*Flight[T]
+	crowded bool // flights has exceeded keptFlights
 }
+
+// keptFlights limits the map that an idle stripe keeps. Go's maps do not shrink, and a batch for the fields of one hash has all its flights in one stripe.
+const keptFlights = 128
 
 func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
 	s := &t.stripes[k.Part(len(t.stripes))]
@@ -102,6 +106,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	}
 	prepare(&f.Data)
 	lists.Put(&s.flights, name, f)
+	s.crowded = s.crowded || len(s.flights) > keptFlights
 	return f, true
 }
 
@@ -197,6 +202,9 @@ func (t *Table[T]) Remove(f *Flight[T]) {
 	defer s.Unlock()
 	if s.flights[f.Name] == f {
 		delete(s.flights, f.Name)
+	}
+	if s.crowded && len(s.flights) == 0 {
+		s.flights, s.crowded = nil, false
 	}
 }
 

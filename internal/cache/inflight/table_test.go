@@ -1,6 +1,7 @@
 package inflight
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -102,5 +103,32 @@ func TestAnOvertakenFlightGetsNoNewToken(t *testing.T) {
 	_, table, first, second, _ := twoFlights(t)
 	if table.Renew(first, nil) || first.Token.Current() || !second.Token.Current() {
 		t.Error("the overtaken flight has displaced the later one")
+	}
+}
+
+// The map of a stripe is outside the memory budget. So it must not stay as large as a batch for one key has made it.
+func TestIdleStripeKeepsNoLargeMap(t *testing.T) {
+	local, err := localcache.New(localcache.Options{MaxBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer local.Close()
+	view, server := localcache.NewView[string](local, "test"), &servers.Server{Shard: local.NewShard()}
+	table := &Table[string]{View: view}
+	s := &table.stripes[view.Key("k").Part(len(table.stripes))]
+	for _, size := range []int{10 * keptFlights, keptFlights} {
+		flights := make([]*Flight[string], size)
+		for i := range flights {
+			flights[i], _ = table.Join(Name{Key: view.Key("k"), Command: strconv.Itoa(i)}, server, 0, func(*string) {})
+		}
+		for i, f := range flights {
+			if len(s.flights) != size-i {
+				t.Fatalf("%d flights are left after %d of %d have ended", len(s.flights), i, size)
+			}
+			table.Remove(f)
+		}
+		if kept := s.flights != nil; kept != (size <= keptFlights) {
+			t.Errorf("after %d flights, the map is kept: %v", size, kept)
+		}
 	}
 }
