@@ -94,8 +94,10 @@ func (h *history) undisturbed(series []*computation) bool {
 	from, to := first.began.at, series[len(series)-1].began.at
 	bypasses := slices.ContainsFunc(h.calls, func(c *call) bool { return c.node == first.node && c.bypassed != 0 && c.overlaps(from-h.margin(), to) })
 	// A Tagged cannot locate an item whose write has failed. So its node evicts the generations, which other items share.
-	unlocated := h.of(first.key.Cache).tagged && slices.ContainsFunc(h.calls, func(c *call) bool {
-		return c.node == first.node && c.overlaps(from-h.leaseTTL(), to) && slices.ContainsFunc(c.writes, func(w *write) bool { return w.acked == never })
+	// On a bus, a node's first write under a generation announces it, so all nodes evict it.
+	evicts := h.of(first.key.Cache).tagged && slices.ContainsFunc(h.calls, func(c *call) bool {
+		return c.node == first.node && c.overlaps(from-h.leaseTTL(), to) && slices.ContainsFunc(c.writes, func(w *write) bool { return w.acked == never }) ||
+			h.requiresBus() && c.overlaps(from-h.margin()-pushDelay, to) && slices.Contains(writeActions, c.do)
 	})
 	// Late pushes must not cost a computation, as long as a fence has the time for its two round trips. A read with a tight bound does not wait for it.
 	fenceInTime := min(h.options.RemoteTimeout, h.options.MaxStaleness) > 4*pushDelay &&
@@ -111,7 +113,7 @@ func (h *history) undisturbed(series []*computation) bool {
 			since = min(since, l.wanted())
 		}
 	}
-	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || unlocated || h.affected(first.node, from, to, bypassCache, bypassFleet) {
+	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || h.affected(first.node, from, to, bypassCache, bypassFleet) {
 		return false
 	}
 	for _, m := range series[:len(series)-1] {

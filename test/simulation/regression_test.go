@@ -54,6 +54,10 @@ var regressions = map[string]scenario{
 		{do: getItem}, {do: failSource, lasts: 1500 * ms}, {do: getItem, key: 1, repeat: 2, every: 60 * ms},
 		{do: getMany, keys: 3, bound: fresh, repeat: 2, every: 10 * ms},
 	}},
+	"a node's first tagged write on a bus ends the derived values of other items": {options: []string{"RequireBus", "Tagged", "derived"}, steps: []step{
+		{do: getItem, level: 1}, {do: getItem, level: 1}, {do: invalidate, key: 1}, {after: 5 * ms, do: getItem, level: 1},
+		{after: 60 * ms, do: invalidate, node: 1, key: 1},
+	}},
 	"a node reads its own abandoned InvalidateTag on a bus": {options: []string{"RequireBus", "Tagged"}, steps: []step{
 		{after: 20 * ms, do: getItem, repeat: 2, every: 100 * ms}, {after: 300 * ms, do: fillRedis, lasts: 1500 * ms},
 		{do: invalidateTag, node: 1, deadline: 200 * time.Microsecond, thenRead: true}, {after: 10 * ms, do: getItem},
