@@ -299,6 +299,9 @@ var regressions = map[string]scenario{
 		{after: 1100 * ms, do: warm, node: 1, keys: 3, repeat: 2, every: 60 * ms}, {do: warm, node: 1, keys: 3, level: 1, repeat: 2},
 		{do: getItem, node: everyNode, key: 2, repeat: 2, every: 410 * ms},
 	}},
+	"no refresh starts in the last milliseconds of a value": {options: []string{"RefreshAhead", "Until"}, steps: []step{
+		{do: get}, {after: 2038400 * time.Microsecond, do: get}, {after: 100 * ms, do: get, node: 1},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

@@ -47,8 +47,9 @@ func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []
 		lagging = r.Node.Remote.Tombstones.WithinLag(ctx, keys, r.LeaseTTL())
 	}
 	for i, a := range elected {
-		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips.
-		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)
+		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips,
+		// and the TTL is rounded to a millisecond.
+		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)+time.Millisecond
 		if _, final := r.interpret(ctx, &a.Data); final || late || lagging[i] || a.refusal != nil {
 			r.release(ctx, []*attempt[V]{a})
 			r.end(a.flight, outcome[V]{})
