@@ -52,20 +52,22 @@ type Table[T any] struct {
 	// Ordered means that a later flight never finds an older value, because all values come from loads that run one at a time.
 	Ordered bool
 
-	stripes [64]stripe[T]
+	stripes [stripes]stripe[T]
+	crowded [stripes]bool // the stripe has exceeded keptFlights; guarded by its lock, and kept outside it to avoid padding
 }
+
+const stripes = 64
 
 type stripe[T any] struct {
 	sync.Mutex
 	flights map[Name]*Flight[T]
-	crowded bool // flights has exceeded keptFlights
 }
 
 // keptFlights limits the map that an idle stripe keeps. Go's maps do not shrink, and a batch for the fields of one hash has all its flights in one stripe.
 const keptFlights = 128
 
 func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
-	s := &t.stripes[k.Part(len(t.stripes))]
+	s := &t.stripes[k.Part(stripes)]
 	s.Lock()
 	return s
 }
@@ -106,7 +108,9 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	}
 	prepare(&f.Data)
 	lists.Put(&s.flights, name, f)
-	s.crowded = s.crowded || len(s.flights) > keptFlights
+	if len(s.flights) > keptFlights {
+		t.crowded[name.Key.Part(stripes)] = true
+	}
 	return f, true
 }
 
@@ -203,8 +207,8 @@ func (t *Table[T]) Remove(f *Flight[T]) {
 	if s.flights[f.Name] == f {
 		delete(s.flights, f.Name)
 	}
-	if s.crowded && len(s.flights) == 0 {
-		s.flights, s.crowded = nil, false
+	if crowded := &t.crowded[f.Key.Part(stripes)]; *crowded && len(s.flights) == 0 {
+		s.flights, *crowded = nil, false
 	}
 }
 
