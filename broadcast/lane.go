@@ -218,7 +218,7 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 			repeat(err)
 			return l.await(ctx, o)
 		}
-		repeat(nil) // without a pause, because the broker has not failed
+		repeat(errInterrupted)
 	} else {
 		l.bus.outbox.release(1, len(record))
 		if errors.Is(err, ErrTooLarge) {

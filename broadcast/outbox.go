@@ -56,14 +56,20 @@ const (
 	slowSend      = 500 * time.Millisecond // a Send that its context interrupts sooner says nothing about the broker
 )
 
+// errInterrupted is the outcome of an attempt whose publisher has left.
+var errInterrupted = errors.New("broadcast: the publisher's context has ended")
+
 // deliver sends a frame until it is accepted, its messages' time is up, or the bus is closed, and tells the outcome. It sends the
 // same bytes each time, so that a repetition is recognised. first is the number of the frame's first message, and err the outcome
 // of an attempt made before.
 func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) {
-	pause := background.Backoff{Max: maxRetryDelay}
-	for {
+	pause, timeout := background.Backoff{Max: maxRetryDelay}, sendTimeout
+	if errors.Is(err, errInterrupted) { // the broker has not failed, but further publishers must soon learn if it is silent
+		err, timeout = nil, 2*slowSend
+	}
+	for ; ; timeout = sendTimeout {
 		if err == nil {
-			ctx, cancel := context.WithTimeout(l.bus.sending, sendTimeout)
+			ctx, cancel := context.WithTimeout(l.bus.sending, timeout)
 			err = l.send(ctx, frame)
 			cancel()
 		}

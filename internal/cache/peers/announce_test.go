@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
@@ -88,6 +89,8 @@ func TestWritesDoNotWaitForAnAbsentBroker(t *testing.T) {
 		if err := announce(helping); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the first announcement gave %v, want DeadlineExceeded", err)
 		}
+		time.Sleep(time.Second) // one short deadline says nothing about the broker, so the bus tries the message again
+		synctest.Wait()
 		start := time.Now()
 		for range 100 {
 			if err := announce(helping); err != nil {
