@@ -17,8 +17,8 @@ func cloneStrings(v reflect.Value) {
 	case reflect.String:
 		*(*string)(v.Addr().UnsafePointer()) = strings.Clone(v.String())
 	case reflect.Struct:
-		for i := range v.NumField() {
-			cloneStrings(v.Field(i))
+		for _, field := range v.Fields() {
+			cloneStrings(field)
 		}
 	case reflect.Array:
 		for i := range v.Len() {
