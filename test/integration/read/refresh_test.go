@@ -297,9 +297,9 @@ func TestRefreshAheadFollowsTheTTLOfTheItem(t *testing.T) {
 					}
 					wantFunc(t, cache, "k", source.Load, "old")
 				}
-				AwaitPast(began.Add(ttl * 95 / 100))
+				AwaitPast(began.Add(ttl * 85 / 100)) // with Jitter, the new value may expire after one second
 				if value, _ := Stored(t, server, Prefix+"k"); value != "new" || source.Loads.Load() != 1 {
-					t.Errorf("shortly before the end of %v Redis holds %q, after %d loads", ttl, value, source.Loads.Load())
+					t.Errorf("at 85 %% of %v Redis holds %q, after %d loads", ttl, value, source.Loads.Load())
 				}
 			})
 		}
