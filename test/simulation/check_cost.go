@@ -24,8 +24,9 @@ func (h *history) awaited(r *read) (n int) {
 	local := !h.redis || !h.calm(r.began.at, r.ended.at) || h.config.MaxConcurrentLoads > 0
 	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
 		// Nested loads come first in the queue. So do earlier reads of a Tagged, which under other generations are reads of other keys.
+		// A read reaches the queue once it has its generations, so one that began a moment later may be earlier there.
 		ahead := h.config.MaxConcurrentLoads > 0 && l.caller != nil &&
-			(l.caller.inner && !r.inner || h.tagged && l.caller.began.before(r.began) && l != h.loadOf(r))
+			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= r.began.at+h.margin() && l != h.loadOf(r))
 		return l.shared() && !ahead && l.took() > 0 && (!local || l.node == r.node) && l.began.before(r.ended)
 	})
 	explained := r.began.at
