@@ -81,7 +81,7 @@ type Options struct {
 	// client whose bus is closed stops using L1. Default nil.
 	//
 	// Unless Tracking is RequireBus, a change is seen when its message arrives, and nothing bounds that delay. A read with
-	// Fresh or MaxStaleness then goes to the loader.
+	// Fresh or MaxStaleness then goes to the loader. The loader's own reads of other caches may miss a change until its message arrives.
 	Bus *broadcast.Bus
 
 	// MaxStaleness bounds reads from L1. A read never returns a value that had been overwritten for longer than this when it began.

@@ -139,7 +139,9 @@ func checkFresh(h *history, r *read) string {
 	if r.bound != fresh && (r.skips&nearcache.BypassL1 == 0 || h.tagged) {
 		return ""
 	}
-	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(r.began) }))
+	// On a bus without a bound, the loader's own read is a plain one. The message of a write arrives within the same instant.
+	plainInput := h.nested && r.cache == 1 && !h.redis && !h.confirms()
+	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(r.began) && (!plainInput || w.acked.at < r.began.at) }))
 }
 
 // checkFence covers every read after a successful fence of its node.
