@@ -3,7 +3,6 @@ package derived
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -69,7 +68,7 @@ func (c *Cache[K, V]) start(ctx context.Context, run *computation[K, V], ended f
 	run.answer.result = r
 	finish := func() {
 		_ = r.inputs.Seal() // compute has reported the error
-		runtime.AddCleanup(r.pin, (*deps.Set).Drop, r.inputs)
+		deps.DropAfter(r.pin, r.inputs)
 		ended()
 		close(run.done)
 	}

@@ -11,9 +11,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -284,6 +286,29 @@ func TestEvictionKeepsDependenciesAndFreesTheIndex(t *testing.T) {
 		Eventually(t, "evicted values leave the index", func() bool {
 			runtime.GC()
 			return n.Inputs.Len() <= 2*budget/size
+		})
+	})
+}
+
+// A connection may keep the context of the read that has dialed it. Here the loader does so, which is deterministic.
+func TestAClosedClientIsGarbage(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		closed := func() weak.Pointer[node.Node] {
+			client, err := nearcache.Open(t.Context(), OptionsFor(StartMemory(t)))
+			Check(t, err)
+			var contexts []context.Context
+			items, err := nearcache.New(client, nearcache.Config[string]{Name: "items", Prefix: Prefix, Load: func(ctx context.Context, _ string) (string, error) {
+				contexts = append(contexts, ctx)
+				return "1", nil
+			}})
+			Check(t, err)
+			keep(t, newPages(t, client, "pages", joining(items)), "a", "1")
+			Check(t, client.Close(t.Context()))
+			return weak.Make(extension.NodeOf(client))
+		}()
+		Eventually(t, "the client is garbage", func() bool {
+			runtime.GC()
+			return closed.Value() == nil
 		})
 	})
 }

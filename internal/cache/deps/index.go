@@ -25,6 +25,9 @@ type Index struct {
 	graph    sync.Mutex
 	local    *localcache.Cache
 	retained int64 // the bytes of the sets that outlive their results
+
+	owned      map[uint64]*Set // by ticket: see DropAfter
+	lastTicket uint64
 }
 
 // SetBudget names the L1 that pays for the sets that outlive their results. They may take half of it. Call it before NewSet.

@@ -342,8 +342,8 @@ func (s *Set) Len() int {
 }
 
 const (
-	setBytes  = int64(unsafe.Sizeof(Set{}))
-	linkBytes = 48 + 48 // a link as the allocator rounds it, and a slot in a half-full map
+	setBytes  = int64(unsafe.Sizeof(Set{})) + 32 // with its slot in Index.owned
+	linkBytes = 48 + 48                          // a link as the allocator rounds it, and a slot in a half-full map
 )
 
 // Bytes returns the memory of the set, with its share of the index, and without its nested sets.
