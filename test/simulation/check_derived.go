@@ -134,7 +134,9 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 		return !h.mayExpire(r.item, from, until)
 	}
 	reloaded := slices.ContainsFunc(t.loads, func(l *load) bool {
-		return l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || l.ended.at > first.ended.at || l.began.at < from && l.ended.at > from-h.margin())
+		// A node evicts what it has stored once more at the reply. Without latency, a whole computation can fit between the push and that.
+		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && l.caller != first.input
+		return l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin())
 	})
 	ttl := h.config.LocalTTL
 	if !r.found {
