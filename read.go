@@ -175,7 +175,7 @@ type Bypass uint8
 
 const (
 	// BypassL1 reads from Redis, or from the loader if Redis has nothing, whatever L1 holds. L1 then stores the result. Use it to
-	// compare the tiers: it costs as much as a miss. To avoid a stale value, use [Fresh] instead.
+	// compare the tiers: it costs as much as a miss. To avoid a stale value, use [Fresh] instead. A [Tagged] still reads its tags from L1.
 	BypassL1 Bypass = 1 << iota
 	// BypassRedis neither reads nor writes Redis. The read returns what L1 holds within the bound, or else calls the loader for
 	// itself, without a lease. So concurrent readers each call the loader. The result is not stored, because nothing would

@@ -83,7 +83,7 @@ func overwrittenBy(w *write) string {
 
 // mayBeStale reports whether a policy may have served the read past its bound. Only GetItem tells for sure.
 func (h *history) mayBeStale(r *read) bool {
-	if r.strict() {
+	if r.strict() && (!h.tagged || r.bound == fresh || r.bound == bounded) { // BypassL1 does not apply to the tags
 		return false
 	}
 	if r.told {
