@@ -19,7 +19,7 @@ import (
 )
 
 // costOfTelling is what it costs the server to tell one client of one change. docs/operations.md plans with the same figure.
-const costOfTelling = 700 * time.Nanosecond
+const costOfTelling = 2 * time.Microsecond
 
 // mostRows is how many prefixes people are shown.
 const mostRows = 20

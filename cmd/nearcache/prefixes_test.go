@@ -205,12 +205,12 @@ func TestPrefixesKeepsThoseOfADropInClient(t *testing.T) {
 	}
 }
 
-// The manual plans with 0.7 µs for each write and node.
+// The manual plans with 2 µs for each write and node.
 func TestPrefixesEstimatesCPUAsTheManualDoes(t *testing.T) {
 	var out strings.Builder
 	c := &call{out: &screen{Writer: &out}}
 	c.show(&survey{Changes: 500, Told: new(uint64(1000)), Prefixes: []writes{{Prefix: "user:", Rate: 500, Share: 1}}})
-	says(t, out.String(), " 35 %\n")
+	says(t, out.String(), " 100 %\n")
 }
 
 // Nodes report the items and the tags of a tagged cache as two caches. Neither works without the other.
