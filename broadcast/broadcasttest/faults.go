@@ -359,7 +359,8 @@ func (s *suite) loss(disturber Disturber) {
 	disturber.Disturb(s, 0.2)
 	t := s.traffic(topic, publishers...)
 	finishFencing := s.fencingUnder("loss-20%", recorders[0])
-	s.flowing(s.config.Patience, 300, publishers, recorders...)
+	const messages = 300
+	s.flowing(s.config.Patience+2*messages*s.pace(), messages, publishers, recorders...) // a large fleet publishes slowly
 	t.end() // and the heartbeats that tell of lost last messages may be lost too
 	finishFencing()
 	s.balance(t.ledger, "loss-20%", recorders...)
