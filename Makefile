@@ -31,7 +31,7 @@ test-go-redis: ## run go-redis's own tests with and without Attach, on the oldes
 faults: ## put the bus under every fault of every transport with a large fleet: NODES (default 100); TESTFLAGS go to go test
 	@scripts/install redis-server rabbitmq-server
 	@for module in broadcast broadcast/gossip broadcast/kafka broadcast/nats broadcast/rabbitmq; do \
-		(cd $$module && NEARCACHE_FAULT_NODES=$(or $(NODES),100) go test -tags full -v -count=1 -timeout 60m -run 'Conformance|Fault' $(TESTFLAGS) .) || exit 1; \
+		(cd $$module && NEARCACHE_FAULT_NODES=$(or $(NODES),100) go test -tags full -v -count=1 -parallel 1 -timeout 60m -run 'Conformance|Fault' $(TESTFLAGS) .) || exit 1; \
 	done
 
 bench: ## measure side by side with other caches, and write bench/RESULTS.md and the chart: ONLY (suites with commas), ROUNDS (default 21)
