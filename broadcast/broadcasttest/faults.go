@@ -360,7 +360,8 @@ func (s *suite) loss(disturber Disturber) {
 	t := s.traffic(topic, publishers...)
 	finishFencing := s.fencingUnder("loss-20%", recorders[0])
 	const messages = 300
-	s.flowing(s.config.Patience+2*messages*s.pace(), messages, publishers, recorders...) // a large fleet publishes slowly
+	patience := s.config.Patience + 2*messages*s.pace() // a large fleet publishes slowly
+	s.flowing(patience, messages, publishers, recorders...)
 	t.end() // and the heartbeats that tell of lost last messages may be lost too
 	finishFencing()
 	s.balance(t.ledger, "loss-20%", recorders...)
