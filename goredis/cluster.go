@@ -2,6 +2,7 @@ package goredis
 
 import (
 	"context"
+	"net"
 	"sync"
 	"sync/atomic"
 
@@ -34,8 +35,20 @@ func (n *nodeHooks) add(node *redis.Client) {
 		n.hooked[node] = true
 	}
 	h := newHook(n.parent.cache, n.parent.closed)
-	h.node = node
+	h.node, h.siblings = node, n
 	node.AddHook(h)
+}
+
+// reloadOnFailure makes go-redis reload its slot map when a node cannot be dialed. By itself it does so only after a redirection, or once a minute.
+// L1 answers the reads that would have been redirected, so the map may still name a node that has been removed.
+func (n *nodeHooks) reloadOnFailure(dial redis.DialHook) redis.DialHook {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil && !n.parent.closed.Load() {
+			n.cluster.ReloadState(ctx) // in the background, and one at a time
+		}
+		return conn, err
+	}
 }
 
 // hookExisting hooks the nodes from before Attach. It is called after a miss, because listing the nodes creates them. During Attach that would fail while the cluster is

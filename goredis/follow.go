@@ -67,7 +67,7 @@ func (c *chain) identifyConnection(ctx context.Context) error {
 // DialHook implements redis.Hook.
 func (h *hook) DialHook(next redis.DialHook) redis.DialHook {
 	if h.node != nil {
-		return next
+		return h.siblings.reloadOnFailure(next)
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := next(ctx, network, address)

@@ -30,6 +30,8 @@ type hook struct {
 	node    *redis.Client // set if the hook is on a node of a cluster, and only observes
 	closed  *atomic.Bool
 
+	siblings *nodeHooks // set with node
+
 	anonymous bool // see family.unknown
 
 	identity

@@ -143,6 +143,31 @@ func TestMissFollowsARedirectionAtOnce(t *testing.T) {
 	}
 }
 
+// A client whose reads hit sees no redirection while a node loses its slots. It must still find their new owner once the node is removed.
+func TestClientThatOnlyHitsSurvivesScaleIn(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	staying := cluster.Nodes()[0]
+	leaving, err := cluster.AddPrimary(ctx)
+	check(t, err)
+	slot, err := cluster.Slot(ctx, "test:k")
+	check(t, err)
+	check(t, cluster.MigrateSlot(ctx, slot, leaving))
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{staying.Addr()}, ReadTimeout: slow, ClusterStateReloadInterval: time.Hour})
+	defer rdb.Close()
+	near := attachWith(t, rdb, nearcache.Options{RemoteTimeout: slow})
+	check(t, rdb.Set(ctx, "test:k", "a", 0).Err())
+	untilHit(t, near, func() { check(t, rdb.Get(ctx, "test:k").Err()) })
+
+	check(t, cluster.MigrateSlot(ctx, slot, staying))
+	check(t, cluster.Remove(ctx, leaving))
+	testutil.Eventually(t, "a write reaches the new owner", func() bool { return rdb.Set(ctx, "test:k", "b", 0).Err() == nil })
+	if got, err := rdb.Get(ctx, "test:k").Result(); got != "b" || err != nil {
+		t.Errorf("read %q, %v", got, err)
+	}
+}
+
 // With the dynamic resolver, go-redis may refuse MGET and EXISTS in a pipeline. A single one must not fail because questions go with it.
 func TestMissThatCannotBePipelined(t *testing.T) {
 	t.Parallel()
