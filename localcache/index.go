@@ -14,6 +14,10 @@ import (
 type index struct {
 	directory []atomic.Pointer[page]
 	pages     []*page
+
+	// deepest masks the address bits of the deepest page. The directory repeats itself after the slots that it selects.
+	// So a cache that is far from full reads only a few CPU cache lines of the directory.
+	deepest atomic.Uint64
 }
 
 // A page fills 4 KiB, including the allocator's eight bytes. Its buckets are aligned to CPU cache lines.
@@ -40,11 +44,11 @@ type bucket struct {
 }
 
 func newIndex(maxBytes int64) index {
-	ix := index{directory: make([]atomic.Pointer[page], powerOfTwoUpTo(maxBytes/directoryShare)), pages: []*page{new(page)}}
-	for i := range ix.directory {
-		ix.directory[i].Store(ix.pages[0])
+	directory, only := make([]atomic.Pointer[page], powerOfTwoUpTo(maxBytes/directoryShare)), new(page)
+	for i := range directory {
+		directory[i].Store(only)
 	}
-	return ix
+	return index{directory: directory, pages: []*page{only}}
 }
 
 // bytes is the memory of the index.
@@ -65,9 +69,9 @@ const (
 	highBits = 0x0080808080808080
 )
 
-// first returns the most likely bucket of k. first and guess are short enough to be inlined into each read.
+// first returns the most likely bucket of k. During a split it may be in the wrong half. first and guess are short enough to be inlined into each read.
 func (ix *index) first(k Key) *bucket {
-	return ix.directory[k.lo&uint64(len(ix.directory)-1)].Load().bucket(k.lo * goldenRatio >> 32 * pageBuckets >> 32)
+	return ix.directory[k.lo&ix.deepest.Load()].Load().bucket(k.lo * goldenRatio >> 32 * pageBuckets >> 32)
 }
 
 // bucket returns &p.buckets[i] for a non-nil page. It avoids the compiler's nil check, which would load another cache line.
@@ -193,6 +197,7 @@ func (ix *index) split(p *page, low uint64) {
 	for i := low; i < uint64(len(ix.directory)); i += 1 << p.depth {
 		ix.directory[i].Store(halves[i>>p.depth&1])
 	}
+	ix.deepest.Or(1 << p.depth)
 	ix.pages[p.number] = halves[0]
 	ix.pages = append(ix.pages, halves[1])
 }
