@@ -75,8 +75,8 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 	hash, s := m.View.Key(key), m.Node.Servers.Of(m.Keys.Prefix, key)
 	e := Explanation{Key: m.Keys.Full(key), Link: linkStatsOf(m.Node, s), LastRejection: (*Rejection)(m.Rejections.Of(hash))}
 	if found, info, ok := m.View.PeekValue(hash); ok {
-		fresh := found.Unstored || e.Link.Staleness <= m.Node.Servers.MaxStaleness || s.Degraded() || m.Node.Unbounded
-		bypassed := m.Query(context.Background(), readthrough.Options{}).NotBefore == localcache.Never
+		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
+		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
 		e.Local = LocalExplanation{Present: true, Servable: fresh && !bypassed && info.State == localcache.Servable, Late: found.Unstored, Info: info}
 	}
 	if last, ok := m.View.LastInvalidation(hash); ok {

@@ -70,10 +70,10 @@ func (c Config[V]) validate(n *node.Node) error {
 	switch prefixes, tagged := n.Servers.Prefixes, overlappingTagged(n.Caches(), c.Prefix); {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
-	case !n.NoRedis && !n.Servers.Protocol.Tracks():
-		return fmt.Errorf("%w: the mirror %q needs it, and Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case n.NoRedis:
 		return fmt.Errorf("%w: the mirror %q needs one: set Options.Redis, or use nearcachetest.NewRedis in a test", errs.ErrNoRedis, c.Name)
+	case !n.Servers.Protocol.Tracks():
+		return fmt.Errorf("%w: the mirror %q needs it, and Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case c.Prefix == "":
 		return errs.Config(c.Name, "Prefix", `""`, "is required: without one the mirror would hold every key of the server")
 	case !l2.UnderOneOf(c.Prefix, prefixes):

@@ -80,7 +80,7 @@ func (p *Pipeline[V]) recordMiss(set *deps.Set, full string, s *slot[V]) {
 		set.Confirm(full, j.from.Shard.Epoch(), deadline)
 	case j.outcome.err == nil || j.outcome.absent: // a batch may still be writing the TTL into this reply
 		set.Refuse(full, notStored)
-	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.Node.Servers.Protocol.Tracks():
+	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
 		// Redis pushes any write of the item, so the absence needs no Config.NegativeTTL. A bus does not announce another node's load.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
 	default:

@@ -43,7 +43,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			case ended <- o:
 			case <-ctx.Done():
 				late(o.err)
-				if !r.Servers.Protocol.Tracks() || s.Degraded() {
+				if !s.Pushes() {
 					r.Caches.Announced(key) // a bus does not bring a node its own announcement
 				}
 				r.announceLater(key) // the caller's announcement may have preceded the command

@@ -64,10 +64,14 @@ func newPrimaries(pool *Pool, newSource func(topology.Options) topology.Source) 
 	pool.primaries = &primaries{
 		pool: pool, servers: make(map[tracking.Node]*Server), ready: make(map[*Server]bool),
 		opening: make(map[*Server]context.CancelFunc), opened: make(chan *Server),
-		source: newSource(topology.Options{Redis: pool.Redis, Timeout: pool.RemoteTimeout, Replicas: pool.readsReplicas() || pool.FollowReplicas, Changed: pool.Refresh, Bus: !pool.Protocol.Tracks()}),
+		source: newSource(pool.topologyOptions()),
 	}
 	pool.primaries.route()
 	return pool.primaries
+}
+
+func (p *Pool) topologyOptions() topology.Options {
+	return topology.Options{Redis: p.Redis, Timeout: p.RemoteTimeout, Replicas: p.readsReplicas() || p.FollowReplicas, Changed: p.Refresh, Bus: !p.Protocol.Tracks()}
 }
 
 // connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
@@ -162,7 +166,7 @@ func (p *primaries) tracks(address string) bool {
 
 // checkMember returns an error unless an address still leads to a node of the cluster.
 func (p *primaries) checkMember(ctx context.Context, address string) error {
-	return topology.CheckMember(ctx, topology.Options{Redis: p.pool.Redis, Bus: !p.pool.Protocol.Tracks()}, address, *p.members.Load())
+	return topology.CheckMember(ctx, p.pool.topologyOptions(), address, *p.members.Load())
 }
 
 // add makes a server that is not open yet.
