@@ -19,6 +19,7 @@ const (
 	maxRoundTrips = 2                     // beyond this many at once, a node is busy and batches
 	maxBatch      = 128                   // commands or fetches in a shared round trip
 	batchingTime  = 10 * time.Millisecond // how long a node batches after a write has ended beside other round trips
+	promptTime    = 20 * time.Millisecond // how long the callers of a batch share one timer
 )
 
 // A batcher sends the commands of concurrent callers in one pipeline. rueidis flushes as soon as it has one command, so under load
@@ -37,6 +38,39 @@ type batch struct {
 	commands rueidis.Commands
 	results  []rueidis.RedisResult
 	done     chan struct{} // closed when results is set
+
+	prompt    context.Context // ends after done is closed, or after promptTime
+	endPrompt context.CancelFunc
+}
+
+func newBatch() *batch {
+	b := &batch{commands: make(rueidis.Commands, 0, 16), done: make(chan struct{})}
+	b.prompt, b.endPrompt = context.WithTimeout(context.Background(), promptTime)
+	return b
+}
+
+func (b *batch) finish(results []rueidis.RedisResult) {
+	b.results = results
+	close(b.done)
+	b.endPrompt()
+}
+
+// await waits for the results until ctx ends. Most batches end promptly, and so start no timer of their callers.
+func (b *batch) await(ctx context.Context) error {
+	if timeout, lazy := ctx.(*lazyTimeout); lazy {
+		timeout.awaitEarlier(b.prompt)
+	}
+	select {
+	case <-b.done:
+		return nil
+	default:
+	}
+	select {
+	case <-b.done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // startIfBusy is called after an answered write. A lone command is faster on its own connection. Unanswered writes do not count,
@@ -69,24 +103,22 @@ func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 	}
 	b.mu.Lock()
 	if b.next == nil || len(b.next.commands) >= maxBatch {
-		b.next = &batch{commands: make(rueidis.Commands, 0, 16), done: make(chan struct{})}
+		b.next = newBatch()
 	}
 	joined, first := b.next, len(b.next.commands)
 	joined.commands = append(joined.commands, commands...)
 	b.mu.Unlock()
-	switch {
+	switch _, limited := ctx.Deadline(); {
 	case first > 0:
-	case ctx.Done() == nil:
+	case !limited && ctx.Done() == nil:
 		b.send(joined)
 	default:
 		background.Go(func() { b.send(joined) })
 	}
-	select {
-	case <-joined.done:
-		return joined.results[first : first+len(commands)]
-	case <-ctx.Done():
-		return conn.FailAll(ctx.Err(), len(commands))
+	if err := joined.await(ctx); err != nil {
+		return conn.FailAll(err, len(commands))
 	}
+	return joined.results[first : first+len(commands)]
 }
 
 func (b *batcher) send(full *batch) {
@@ -96,6 +128,5 @@ func (b *batcher) send(full *batch) {
 		b.next = nil
 	}
 	b.mu.Unlock()
-	full.results = b.Client.DoMulti(context.Background(), full.commands...)
-	close(full.done)
+	full.finish(b.Client.DoMulti(context.Background(), full.commands...))
 }

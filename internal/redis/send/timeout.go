@@ -41,6 +41,16 @@ func (l *lazyTimeout) Done() <-chan struct{} {
 	return l.timed.Load().Done()
 }
 
+// awaitEarlier waits until other or the caller's context ends, and starts no timer. It returns at once unless other has an earlier deadline.
+func (l *lazyTimeout) awaitEarlier(other context.Context) {
+	if deadline, ok := other.Deadline(); ok && deadline.Before(l.deadline) {
+		select {
+		case <-other.Done():
+		case <-l.Context.Done():
+		}
+	}
+}
+
 // Err is nil until Done is closed, as for every context. So it needs no clock.
 func (l *lazyTimeout) Err() error { return l.inner().Err() }
 
