@@ -99,10 +99,8 @@ const (
 // PollInterval returns when a waiter that began at since must read a key again to notice a change, at most limit.
 func (n *Node) PollInterval(full string, since localcache.Instant, limit time.Duration) time.Duration {
 	switch s := n.Servers.Of("", full); {
-	case !n.Servers.Protocol.Tracks(): // the end of a lease is not announced, so polling is the usual case
+	case !s.Pushes() || !n.tracks(full): // the interval grows with the wait, so a short load is noticed soon
 		return min(limit, unpushedPoll, max(localcache.Now().Sub(since)/2, shortestPoll))
-	case !s.Pushes() || !n.tracks(full):
-		return min(limit, unpushedPoll)
 	case s.FollowedReplica() != "":
 		return min(limit, followedPoll)
 	}

@@ -179,6 +179,30 @@ func TestDegradedTTL(t *testing.T) {
 	})
 }
 
+// No push tells a degraded node that another node's load has ended. Its wait must still be in proportion to that load.
+func TestDegradedWaitersNoticeTheEndOfALease(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const load = 4 * time.Millisecond
+		server := StartMemory(t)
+		server.Server.Disable("CLIENT TRACKING")
+		options := OptionsFor(server)
+		Degrading(&options, Endless)
+		loads := StringCache(t, Open(t, options), func(context.Context, string) (string, error) {
+			time.Sleep(load)
+			return "shared", nil
+		})
+		waits := StringCache(t, Open(t, options), func(context.Context, string) (string, error) { return "loaded again", nil })
+		loading := Reading(t.Context(), loads, "k")
+		time.Sleep(load / 4)
+		began := time.Now()
+		Want(t, waits, "k", "shared")
+		if waited := time.Since(began); waited > 2*load {
+			t.Errorf("the read waited %v for a load of %v", waited, load)
+		}
+		Receive(t, "the load", loading)
+	})
+}
+
 // withoutHello makes a proxy answer that HELLO is unknown.
 func withoutHello(args []string) ([]string, bool) {
 	if (Request{Args: args}).Is("HELLO") {
