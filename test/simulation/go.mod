@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261227101244-eb70266aea1d
+	github.com/go-nearcache/nearcache v0.0.0-20261227101800-6a30d91250b4
 	pgregory.net/rapid v1.3.0
 )
 
