@@ -130,6 +130,9 @@ func (c *call) list(all iter.Seq2[mirror.Item[value], error]) error {
 	c.fail(nearcache.ErrNotFound)
 	var keys []string
 	for got, err := range all {
+		if err != nil && prefixOf(mirrored)+got.Key == oversizedKey { // its push has arrived, but Redis has not returned it
+			continue
+		}
 		if slices.Contains(keys, got.Key) {
 			err = fmt.Errorf("the key %q is listed twice", got.Key)
 		} else if got.Key != "" {

@@ -161,6 +161,10 @@ var regressions = map[string]scenario{
 		{do: getItem, node: everyNode}, {do: getItem, node: 1, bypass: nearcache.BypassL1}, {do: update, node: 2},
 		{do: getItem, node: 1}, {do: get, node: 1, repeat: 6, every: 60 * ms},
 	}},
+	"a mirror lists a new key that it cannot read": {options: []string{"RemoteTimeout 200ms", "derived", "mirror"}, steps: []step{
+		{after: 20 * ms, do: getItem, cache: 2, level: 1, repeat: 2, every: 100 * ms}, {after: 300 * ms, do: freezeData, cache: 2, lasts: 1500 * ms},
+		{do: overfillMirror, cache: 2, lasts: 1500 * ms}, {do: invalidate, node: 1, cache: 2}, {after: 1010 * ms, do: getMany, cache: 2, keys: 3, level: 1},
+	}},
 	"a read after InvalidatePrefix joins no earlier load while the link is down": {steps: []step{
 		{do: cutLink, lasts: 1500 * ms}, {after: 10 * ms, do: get},
 		{after: 5 * ms, do: invalidatePrefix, node: 1}, {after: 5 * ms, do: invalidatePrefix}, {after: 10 * ms, do: get},
