@@ -174,10 +174,13 @@ func (m *member[V]) reread(ctx context.Context, keys []string) {
 	if m.Flags()&readthrough.Bypass != 0 {
 		return
 	}
+	if m.tagged != nil {
+		keys = m.tagged.current(ctx, keys)
+	}
 	m.rereads.Add(uint64(len(keys)))
 	if o := (readthrough.Options{Flags: readthrough.Optional}); len(keys) > 1 {
 		m.GetMany(ctx, keys, o)
-	} else {
+	} else if len(keys) == 1 {
 		q := m.Query(ctx, o)
 		m.Get(ctx, m.Look(keys[0], q), q, nil)
 	}

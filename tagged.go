@@ -55,6 +55,7 @@ type taggedCache interface {
 	InvalidateAll(ctx context.Context) error
 	prefix() string
 	itemOf(full string) (key string, ok bool)
+	current(ctx context.Context, locations []string) []string
 	deleteEach(ctx context.Context, keys []string) []error
 	erase(ctx context.Context, keys []string) error
 }
@@ -429,6 +430,10 @@ func (t *Tagged[V]) prefix() string { return strings.TrimSuffix(t.index.Items.Pr
 
 func (t *Tagged[V]) itemOf(full string) (key string, ok bool) {
 	return strings.CutPrefix(full, t.prefix())
+}
+
+func (t *Tagged[V]) current(ctx context.Context, locations []string) []string {
+	return t.index.Current(ctx, locations)
 }
 
 // taggedCaches returns the client's open Tagged caches.

@@ -53,6 +53,17 @@ func (x *Index) LocateMany(ctx context.Context, keys []string, r Reader) (locati
 	return locations, failures
 }
 
+// Current returns the locations that readers still use. The others belong to generations that have been replaced, or that are unknown.
+func (x *Index) Current(ctx context.Context, locations []string) (current []string) {
+	now, failures, _ := x.locateMany(ctx, lists.Map(locations, KeyOf), readthrough.Options{Flags: readthrough.Optional})
+	for i, location := range locations {
+		if failures[i] == nil && now[i] == location {
+			current = append(current, location)
+		}
+	}
+	return current
+}
+
 // record lets a write of this node find the derived values that have read an item. The item's Redis key is not enough:
 // the writer may use a newer generation, whose push has not arrived yet.
 func (x *Index) record(ctx context.Context, keys ...string) {

@@ -32,6 +32,26 @@ func TestRefreshInvalidated(t *testing.T) {
 	})
 }
 
+// After InvalidateTag, no reader asks for the item's former Redis key. Its expiry must not cause a load.
+func TestRefreshInvalidatedSkipsItemsOfAnInvalidatedTag(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const ttl = 2 * time.Second
+		var source Versions
+		cache := NewTagged(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{Codec: nearcache.String(), Load: source.Load, TTL: ttl, RefreshInvalidated: 100})
+		for range 2000 {
+			WantTagged(t, cache, "7/hot", "0 7/hot")
+			time.Sleep(time.Microsecond)
+		}
+		if time.Sleep(ttl * 3 / 2); source.Loads.Load() != 2 {
+			t.Fatalf("%d loads, want one more when the hot item expires", source.Loads.Load())
+		}
+		Check(t, cache.InvalidateTag(t.Context(), "tenant:7"))
+		if time.Sleep(2 * ttl); source.Loads.Load() != 2 {
+			t.Errorf("%d loads stored a value that no reader can find", source.Loads.Load()-2)
+		}
+	})
+}
+
 // The push of a stored load may arrive long before the reply. The key comes back to L1 all the same.
 func TestRefreshInvalidatedWhenThePushOvertakesTheReply(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
