@@ -65,10 +65,12 @@ func TestAScanConcernsOnlyWhatMayHaveChanged(t *testing.T) {
 	wantWalked("a slot that changes its keys", func() {
 		_, err := c.BeginMigration(ctx, slot, from)
 		Check(t, err)
-		c.Write(t, "{tag}orphan", "v")
+		c.write("{tag}orphan", "v")
+		c.wantFresh() // so the mirror has seen the migration, and notices its end
 		for _, s := range []*redistest.Server{to, from} {
 			s.Do(t, "CLUSTER", "SETSLOT", strconv.Itoa(slot), "STABLE")
 		}
+		delete(c.held, "{tag}orphan")
 		c.wantFresh()
 		Check(t, c.StealSlot(ctx, slot, from))
 		for key := range c.held {
