@@ -52,7 +52,13 @@ func (c *Cache[V]) Name() string { return c.reads.Keys.Cache }
 // New calls fail with an error that matches ErrClosed. Running loads may finish until ctx ends, and are then cancelled, in which
 // case the error wraps that of ctx. The channels of Events are closed. Removing the cache's entries scans all of L1.
 // A second call waits for the first.
-func (c *Cache[V]) Close(ctx context.Context) error {
+//
+// The cache's pending invalidations get one attempt, even if ctx has ended, for at most Options.RemoteTimeout.
+// The client goes on delivering those that are left.
+func (c *Cache[V]) Close(ctx context.Context) error { return c.close(ctx, c.reads.Keys.Prefix) }
+
+// close is Close with an attempt for the pending invalidations under the prefixes.
+func (c *Cache[V]) close(ctx context.Context, prefixes ...string) error {
 	m := c.member
 	m.Set(readthrough.Closed, true)
 	m.Node.Inputs.Bypass(m.Keys.Prefix)
@@ -62,7 +68,7 @@ func (c *Cache[V]) Close(ctx context.Context) error {
 		m.Node.Local.Reserve(-emptyCacheBytes)
 		m.Close()
 		m.lastGood.Close()
-	})
+	}, prefixes...)
 }
 
 // emptyCacheBytes is what a cache takes from the budget of L1 besides its views. TestManyCachesAreSmall measures it.
@@ -91,7 +97,8 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	if role.items != nil {
 		keys.Hidden = tags.LocationBytes
 	}
-	m := &member[V]{entry: node.Cache{Name: config.Name, Prefix: config.Prefix, Reloads: config.loads() || role.generations}, tagged: role.items}
+	m := &member[V]{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
+	m.entry.Supply.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
 	return n.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
@@ -107,7 +114,7 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
 			Check: m.Check, Read: m.ForUpdate, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(),
-			NoRedis: n.NoRedis, Reloads: m.entry.Reloads, LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
+			NoRedis: n.NoRedis, Supply: &m.entry.Supply, LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
 		}}
 	})
 }

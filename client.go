@@ -93,7 +93,8 @@ func (o Options) nodeConfig() node.Config {
 // Close ends the client. New calls fail with ErrClosed at once. A second call waits for the first.
 //
 // Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations are delivered
-// until ctx ends. The error wraps that of ctx if loads were cancelled, and names the invalidations that are left.
+// until ctx ends, and get one attempt even if ctx has ended already. The error wraps that of ctx if loads were cancelled,
+// and names the invalidations that are left.
 //
 // Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no connection
 // behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or cluster node may take

@@ -48,6 +48,7 @@ var (
 
 	// ErrPending means that Redis has not accepted an invalidation yet. The client queues it, and delivers it as soon as Redis
 	// answers and before this node reads the key again. You need not repeat it unless the process ends first: Client.Close reports what is left.
+	// If the queue is full and an invalidation of the call is lost, the error says so and does not match ErrPending.
 	//
 	// With RequireBus it may also mean that the bus has not accepted a write's announcement. Redis may then hold the write, so do not repeat an Update.
 	ErrPending = errs.ErrPending
@@ -144,7 +145,7 @@ func (e *keyErrors) Unwrap() []error { return e.failures }
 // eachKeyError joins a KeyError for each key that failed.
 func eachKeyError(keys []string, failures []error) error {
 	var failed keyErrors
-	for i, err := range failures {
+	for i, err := range errs.PreferLost(failures) {
 		failed.add(keys[i], err)
 	}
 	return failed.orNil()
@@ -153,7 +154,10 @@ func eachKeyError(keys []string, failures []error) error {
 // failureOfKeys is eachKeyError, except that it returns the failure of a single key unwrapped.
 func failureOfKeys(keys []string, failures []error) error {
 	if len(keys) == 1 {
-		return cmp.Or(failures...)
+		return failureOfOne(failures)
 	}
 	return eachKeyError(keys, failures)
 }
+
+// failureOfOne returns the failure of a write of one key, or nil.
+func failureOfOne(failures []error) error { return cmp.Or(errs.PreferLost(failures)...) }

@@ -101,7 +101,7 @@ func (c *Client) serves(mirrors node.MirrorHealth) bool {
 	if s := c.node.Servers.Uncovered(); s != nil {
 		all = append(slices.Clone(all), s)
 	}
-	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.Reloads })
+	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.Supply.HasLoader() })
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
 		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()
 		return failing || !loaded && !s.AnswersReads()
@@ -114,8 +114,9 @@ func (c *Client) serves(mirrors node.MirrorHealth) bool {
 //	{"ready":false,"mode":"tracking","serving":true,"reason":"the tracking connection is down: …","since":"2026-01-02T15:04:05Z","links":[{"server":"10.0.0.7:6379","live":false,…}]}
 //
 // It answers GET and HEAD without asking Redis. The reason may include the server's address, so do not expose it to the public.
-// While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would be left. The field
-// "ready" says whether L1 is coherent. Neither state is a reason to restart a node.
+// While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would be left. A cache
+// without Config.Load has a loader from its first GetFunc on this node. The field "ready" says whether L1 is coherent.
+// Neither state is a reason to restart a node.
 func (c *Client) HealthHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !onlyReads(w, r) {

@@ -46,7 +46,11 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 //
 // GetMany, and loads that no reader starts, such as those of RefreshInvalidated, call Config.Load. A cache that is read only
 // with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.
+// From its first GetFunc, the cache has a loader for Health.Serving and for pending invalidations: see docs/errors.md.
 func (c *Cache[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (V, error) {
+	if load != nil {
+		c.member.entry.Supply.NoteGetFunc()
+	}
 	q := c.reads.Query(ctx, readOptions(options))
 	answer := c.reads.Get(ctx, c.reads.Look(key, q), q, safeLoad(load))
 	return answer.Value, answer.Err

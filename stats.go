@@ -84,7 +84,7 @@ type UndeliveredStats struct {
 	Prefixes  int       `json:"prefixes"`  // pending now: those of InvalidatePrefix, and caches with too many pending keys
 	Since     time.Time `json:"since"`     // when the oldest pending one was queued; zero if there is none
 	Delivered uint64    `json:"delivered"` // late, since Open
-	Lost      uint64    `json:"lost"`      // since Open, because too many were pending in a cache without a loader
+	Lost      uint64    `json:"lost"`      // since Open, because too many were pending in a cache that no loader restores in full
 }
 
 // RecencyStats counts the hits that were reported to Redis, so that it does not evict the most read keys. Nothing is reported unless

@@ -89,12 +89,13 @@ const itemsPrefix = "item:"
 func openTagged[V any](client *Client, config Config[V], tagsOf func(key string) []string) (*Tagged[V], error) {
 	n := client.node
 	index := &tags.Index{
-		Tags: tagsOf, Node: n, Loads: config.loads(),
+		Tags: tagsOf, Node: n,
 		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
 		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + "tag:"},
 		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
 	}
 	t := &Tagged[V]{items: new(Cache[V]), index: index}
+	index.HasLoader = func() bool { return t.items.member.entry.Supply.HasLoader() }
 	role := tagRole{items: t}
 	if !n.NoRedis {
 		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Protocol.Tracks(), index
@@ -143,7 +144,7 @@ func (t *Tagged[V]) Name() string { return t.items.Name() }
 
 // Close is [Cache.Close].
 func (t *Tagged[V]) Close(ctx context.Context) error {
-	return errors.Join(t.items.Close(ctx), t.generations.Close(ctx))
+	return errors.Join(t.items.close(ctx, t.prefix()), t.generations.close(ctx)) // one attempt covers items and tags
 }
 
 // InvalidateTag invalidates every item that has one of the tags, in Redis and on all nodes. After it returns nil, reads on this
@@ -174,7 +175,7 @@ func (t *Tagged[V]) pinBypass(options []ReadOption) []ReadOption {
 }
 
 func (t *Tagged[V]) reader(options []ReadOption, hasLoader bool) tags.Reader {
-	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.index.Loads}
+	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.items.reads.Loads()}
 }
 
 // Get is [Cache.Get].
@@ -189,6 +190,9 @@ func (t *Tagged[V]) Get(ctx context.Context, key string, options ...ReadOption) 
 
 // GetFunc is [Cache.GetFunc].
 func (t *Tagged[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (value V, err error) {
+	if load != nil { // also if the tags cannot be read
+		t.items.member.entry.Supply.NoteGetFunc()
+	}
 	options = t.pinBypass(options)
 	location, err := t.index.Locate(ctx, key, t.reader(options, load != nil))
 	if err != nil {
@@ -272,7 +276,7 @@ func (t *Tagged[V]) Set(ctx context.Context, key string, value V, options ...Wri
 	failures, err := t.set(ctx, []string{key}, []V{value}, options, func(locations []string, values []V, ttl time.Duration) ([]error, error) {
 		return t.items.writes.Set(ctx, locations[0], values[0], ttl)
 	})
-	return writeFailure(t.Name(), "set", err, cmp.Or(failures...))
+	return writeFailure(t.Name(), "set", err, failureOfOne(failures))
 }
 
 // SetMany is [Cache.SetMany].
@@ -343,7 +347,7 @@ func (t *Tagged[V]) Update(ctx context.Context, key string, change func(current 
 		}, ttl)
 		return failures, err
 	})
-	return value, writeFailure(t.Name(), "update", err, cmp.Or(failures...))
+	return value, writeFailure(t.Name(), "update", err, failureOfOne(failures))
 }
 
 // Touch is [Cache.Touch].
@@ -359,7 +363,7 @@ func (t *Tagged[V]) Touch(ctx context.Context, key string, options ...WriteOptio
 	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, func(locations []string, _ []int) ([]error, error) {
 		return t.items.writes.Touch(ctx, locations[0], ttl)
 	})
-	return writeFailure(t.Name(), "touch", err, cmp.Or(failures...))
+	return writeFailure(t.Name(), "touch", err, failureOfOne(failures))
 }
 
 // Delete is [Cache.Delete].

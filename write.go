@@ -1,7 +1,6 @@
 package nearcache
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -47,7 +46,7 @@ func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...Writ
 		return err
 	}
 	failures, err := c.writes.Set(ctx, key, value, ttl)
-	return writeFailure(c.Name(), "set", err, cmp.Or(failures...))
+	return writeFailure(c.Name(), "set", err, failureOfOne(failures))
 }
 
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time.
@@ -99,7 +98,7 @@ func (c *Cache[V]) Update(ctx context.Context, key string, change func(current V
 		return *new(V), err
 	}
 	value, failures, err := c.writes.Update(ctx, key, change, ttl)
-	return value, writeFailure(c.Name(), "update", err, cmp.Or(failures...))
+	return value, writeFailure(c.Name(), "update", err, failureOfOne(failures))
 }
 
 // Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option overrides it.
@@ -110,7 +109,7 @@ func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption
 		return err
 	}
 	failures, err := c.writes.Touch(ctx, key, ttl)
-	return writeFailure(c.Name(), "touch", err, cmp.Or(failures...))
+	return writeFailure(c.Name(), "touch", err, failureOfOne(failures))
 }
 
 // Delete removes the item from Redis and from every node, and voids a running load of it. With Config.Remove it removes the item

@@ -42,7 +42,7 @@ type Cache struct {
 	Member
 	Typed Typed // nil for the drop-in client
 
-	Reloads         bool          // a deleted item comes back by itself
+	Supply          Supply
 	LagTTL, GoneTTL time.Duration // of the markers that a deletion leaves in Redis; 0 for none
 
 	Reported Reported

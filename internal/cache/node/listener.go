@@ -87,10 +87,10 @@ func (l *listener) PrefixOf(key string) string {
 	return ""
 }
 
-func (l *listener) CacheOf(key string) (prefix string, others []string, reloads bool) {
+func (l *listener) CacheOf(key string) (prefix string, others []string, maySweep bool) {
 	c := (*Node)(l).holder(key)
 	if c == nil || c.Typed == nil {
 		return "", nil, false
 	}
-	return c.Prefix, (*Node)(l).prefixesUnder(c.Prefix), c.Reloads
+	return c.Prefix, (*Node)(l).prefixesUnder(c.Prefix), c.Supply.MaySweep()
 }

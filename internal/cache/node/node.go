@@ -232,6 +232,8 @@ func (n *Node) Close(ctx context.Context) error {
 	}
 	defer close(n.done)
 	n.Servers.Suspend()
+	n.Remote.Undelivered.Attempt("") // a stuck loader may use up the time before their turn
+	n.Remote.Unannounced.Attempt("")
 	grace := n.Servers.RemoteTimeout * 3 / 4
 	graceOver, cancelGrace := outlast(ctx, grace)
 	defer cancelGrace()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -53,14 +54,28 @@ func (s *Scope) GoOn(ctx context.Context, do func(context.Context)) {
 	s.node.run(ctx, &s.work, do)
 }
 
-// Close waits for the scope's goroutines, cancels them when ctx ends, and then calls release. A second call waits for the first.
-func (s *Scope) Close(ctx context.Context, release func()) error {
+// Close waits for the scope's goroutines, cancels them when ctx ends, and then calls release. Meanwhile it makes one
+// attempt to deliver the pending invalidations under the prefixes. A second call waits for the first.
+func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) error {
 	if !s.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, s.done)
 	}
 	defer close(s.done)
 	defer release()
-	return s.work.Close(ctx, s.node.Servers.RemoteTimeout)
+	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.node.Servers.RemoteTimeout)
+	defer cancel()
+	var attempts []l2.Attempt
+	for _, prefix := range prefixes {
+		attempts = append(attempts, s.node.Remote.Undelivered.Attempt(prefix))
+	}
+	err := s.work.Close(ctx, s.node.Servers.RemoteTimeout)
+	for _, attempt := range attempts {
+		attempt.Wait(limit)
+	}
+	for _, prefix := range prefixes { // a deletion queues its announcement
+		s.node.Remote.Unannounced.Attempt(prefix).Wait(limit)
+	}
+	return err
 }
 
 // spawn is Scope.Go for the work of a cache, or of the node itself if cache is nil.

@@ -38,7 +38,7 @@ type fake struct {
 func (f *fake) index(tags ...string) *Index {
 	return &Index{
 		Tags: func(string) []string { return tags }, Items: keycodec.Space{Prefix: "item:"}, TagKeys: keycodec.Space{Prefix: tagPrefix},
-		Generations: f, Node: f, Redis: f, Loads: true,
+		Generations: f, Node: f, Redis: f, HasLoader: func() bool { return true },
 		Renew: func(_ context.Context, names []string) error {
 			for _, name := range names {
 				data, _ := NewGeneration().Encode()
@@ -115,8 +115,9 @@ func (f *fake) DeleteEach(_ context.Context, keys []string) []error {
 	return make([]error, len(keys))
 }
 
-func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error)) {
+func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error)) bool {
 	f.pending = append(f.pending, find)
+	return true
 }
 
 func (f *fake) SendPendingNamed(ctx context.Context, _ []string, _ func(string) string, deliver bool) []error {

@@ -39,7 +39,7 @@ type Redis interface {
 	CreateMany(ctx context.Context, values []l2.Lease, ttl time.Duration)
 	AddNotes(ctx context.Context, notes []l2.Note) []error
 	DeleteEach(ctx context.Context, keys []string) []error
-	QueueLookup(name string, find func(context.Context) (string, error))
+	QueueLookup(name string, find func(context.Context) (string, error)) (queued bool)
 	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
 	CircuitOpen(key string) bool
 }
@@ -74,8 +74,8 @@ type Index struct {
 	// Watermark is that of a client without Redis, or nil if it has none.
 	Watermark func() localcache.Instant
 
-	Loads    bool // the cache has a loader
-	LeaseTTL time.Duration
+	HasLoader func() bool
+	LeaseTTL  time.Duration
 
 	changes atomic.Uint64 // that this node made and Generations does not count
 

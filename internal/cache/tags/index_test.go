@@ -142,7 +142,7 @@ func TestAWriteThatCannotLocateItsItemBecomesADeletion(t *testing.T) {
 	}{{Set, true, true}, {Set, false, false}, {Delete, false, true}, {Touch, true, false}} {
 		var f fake
 		x := f.index("a")
-		x.Loads = c.loads
+		x.HasLoader = func() bool { return c.loads }
 		stored, err := write(t, &f, x, Set)
 		must(t, err)
 		f.down = errs.ErrUnavailable

@@ -99,14 +99,15 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 // deleteLater queues the deletion of an item whose location Redis did not tell, and returns the write's error.
 // A value that cannot be loaded again is left alone.
 func (x *Index) deleteLater(change Change, key string, cause error) error {
-	if change != Delete && !x.Loads || errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
+	if change != Delete && !x.HasLoader() || errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
 		return cause
 	}
 	x.changes.Add(1) // readers may be sharing a throwaway location
 	key = strings.Clone(key)
-	x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) })
+	find := func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) }
+	queued := x.Redis.QueueLookup(x.itemName(key), find)
 	x.evictGenerations(key)
-	return errs.Pending(cause)
+	return errs.Unaccepted(cause, queued)
 }
 
 // findForDeletion deletes an item's other locations and returns the Redis key of its own. It bypasses L1, because the client may be closing.

@@ -92,8 +92,8 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 		var err error
 		swapped, err = w.swap(ctx, key, lock, old, value, s)
 		conflict = !swapped && err == nil
-		leased = leased && reply.IsError(err) // otherwise the lease is gone, or l2 removes it
-		if reply.IsNetworkError(err) && w.Reloads {
+		leased = leased && reply.IsError(err)                 // otherwise the lease is gone, or l2 removes it
+		if reply.IsNetworkError(err) && w.Supply.Configured { // the next update could not load the item with GetFunc
 			w.Redis.QueueDelete(full[0])
 		}
 		return one(err)
@@ -110,6 +110,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 // swap replaces old with the value, if the key still holds old. lock is nil without Store.
 func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value V, s l2.Setting) (bool, error) {
 	if w.Store == nil {
+		w.Supply.NoteSetAlone()
 		return w.replace(ctx, key, old, s)
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
@@ -119,7 +120,8 @@ func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.
 	}
 	lock.Dirty = true
 	err := w.storeUnder(ctx, marker, key, value, s)
-	lock.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrClosed) // Redis has not confirmed the deletion
+	// After these errors, Redis has not confirmed the deletion.
+	lock.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrLost) || errors.Is(err, errs.ErrClosed)
 	return true, err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -29,7 +30,7 @@ type Redis interface {
 	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
-	QueueDelete(key string)
+	QueueDelete(key string) (queued bool)
 	RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error
 }
 
@@ -70,6 +71,7 @@ type Writer[V any] struct {
 	Leases     Leases
 	Tombstones Tombstones
 	Node       Node
+	Supply     *node.Supply
 
 	Check       func(key string) error                                                                 // whether the cache is open and can hold the key
 	Read        func(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
@@ -82,7 +84,6 @@ type Writer[V any] struct {
 	Remove func(ctx context.Context, key string) error
 
 	NoRedis bool // a write is only its announcement
-	Reloads bool // a deleted item comes back by itself
 
 	LeaseTTL, RemoteTimeout time.Duration
 
@@ -173,13 +174,14 @@ func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, over
 }
 
 func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
+	w.Supply.NoteSetAlone()
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
 	began := localcache.Now()
 	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
-		if w.Reloads && (err != nil || localcache.Now().Sub(began) > w.RemoteTimeout) {
+		if w.Supply.HasLoader() && (err != nil || localcache.Now().Sub(began) > w.RemoteTimeout) {
 			w.Redis.QueueDelete(full) // a late value might replace a newer one
 		}
 	})
@@ -190,6 +192,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 }
 
 func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
+	w.Supply.NoteSetAlone()
 	var failures Failures
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.PutMany(lasting, full, settings)
@@ -210,14 +213,15 @@ func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Se
 // dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. It returns the write's error.
 func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error) error {
 	switch {
-	case cause == nil || !w.Reloads:
+	case cause == nil || !w.Supply.HasLoader():
 		return cause
 	case !reply.IsNetworkError(cause):
 		return errs.Join(cause, w.delete(ctx, full))
-	case !errors.Is(cause, errs.ErrClosed):
-		w.Redis.QueueDelete(full)
+	case errors.Is(cause, errs.ErrClosed):
+		return errs.Pending(cause)
 	}
-	return errs.Pending(cause)
+	queued := w.Redis.QueueDelete(full)
+	return errs.Unaccepted(cause, queued)
 }
 
 func (w *Writer[V]) delete(ctx context.Context, full string) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -56,7 +57,7 @@ func (f *fake) Begin() bool                              { return !f.closed }
 func (f *fake) End()                                     {}
 func (f *fake) Overwritten(...string)                    { _ = f.step("evict") }
 func (f *fake) Announce(context.Context, []string) error { return f.step("announce") }
-func (f *fake) QueueDelete(string)                       { _ = f.step("delete-later") }
+func (f *fake) QueueDelete(string) bool                  { return f.step("delete-later") == nil }
 
 func (f *fake) AnnounceDeleted(context.Context, []string, time.Duration) error {
 	return f.step("announce")
@@ -93,7 +94,7 @@ func (f *fake) writer() *Writer[string] {
 			Marshal:   func(value string) ([]byte, error) { return []byte(value), nil },
 			Unmarshal: func(data []byte) (string, error) { return string(data), nil },
 		},
-		Redis: f, Leases: f, Tombstones: f, Node: f, Reloads: true, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
+		Redis: f, Leases: f, Tombstones: f, Node: f, Supply: &node.Supply{Configured: true}, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
 		Check: keycodec.Space{}.Check, TraceParent: func(context.Context) string { return "" }, Storing: func(string, time.Duration) {},
 		Read: func(context.Context, string) (string, bool, l2.Reply, error) {
 			return "old", true, l2.Reply{State: f.held}, f.step("read")
@@ -107,7 +108,7 @@ func TestTheStepsOfAWrite(t *testing.T) {
 		return w.Set(ctx, "k", "v", 0)
 	}
 	setOnlyCopy := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
-		w.Reloads = false
+		w.Supply.Configured = false
 		return set(ctx, w, f)
 	}
 	setNoStore := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {

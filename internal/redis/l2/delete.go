@@ -124,8 +124,8 @@ func (u *Undelivered) retryLater(cause error, keys ...string) error {
 		pending.denied = time.Now()
 	}
 	_, pending.inFlight = errors.AsType[*detachedError](cause)
-	u.enqueue(pending, keys...)
-	return errs.Pending(cause)
+	queued := u.enqueue(pending, keys...)
+	return errs.Unaccepted(cause, queued)
 }
 
 // delete deletes keys and returns the first error. Like every write, it is not retried.

@@ -49,8 +49,8 @@ type Caches interface {
 	Emptied(chosen func(prefix string) bool) []Emptied
 	// PrefixOf returns the prefix of a key's cache, or "".
 	PrefixOf(key string) string
-	// CacheOf returns the prefix of a key's cache, the prefixes of the caches nested in it, and whether the cache reloads deleted items.
-	CacheOf(key string) (prefix string, nested []string, reloads bool)
+	// CacheOf returns the prefix of a key's cache, the prefixes of the caches nested in it, and whether all its items may be deleted.
+	CacheOf(key string) (prefix string, nested []string, maySweep bool)
 }
 
 // New returns the Store of a client.

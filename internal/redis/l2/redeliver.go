@@ -47,10 +47,12 @@ func (u *Undelivered) Wake() {
 // run makes passes over the queue until it is empty.
 func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<- struct{}) {
 	defer close(ended)
+	var attempts []chan struct{}
 	for backoff := (background.Backoff{Min: firstPause}); ; {
 		last := u.IsClosing() // nothing is queued after the start of this pass
+		attempts = append(attempts, u.takeAttempts()...)
 		u.logLost()
-		progress, blocked, err := u.send(ctx)
+		progress, blocked, err := u.send(forAttempts(ctx, attempts))
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
 			u.warned = true // the error that queued a deletion is not logged: it may only say that the caller left
 			u.store.Servers.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
@@ -60,6 +62,12 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 		u.mu.Unlock()
 		if u.removeMarkers(ctx) || progress {
 			backoff.Reset()
+		}
+		if err != nil || !progress {
+			for _, stalled := range attempts {
+				close(stalled)
+			}
+			attempts = nil
 		}
 		if u.stopIfEmpty() || last && blocked != nil && !u.hasMarkers() {
 			return
@@ -185,7 +193,7 @@ func (u *Undelivered) logLost() {
 	}
 	u.mu.Unlock()
 	if prefix != nil {
-		u.store.Servers.Logger.Error("nearcache: an invalidation is lost: too many are pending, and the cache has no loader to restore its items",
+		u.store.Servers.Logger.Error("nearcache: an invalidation is lost: too many are pending, and no loader would restore all items of the cache",
 			slog.String("prefix", *prefix), slog.Uint64("lost since Open", u.lost.Load()))
 	}
 }
@@ -213,8 +221,8 @@ func (u *Undelivered) stopIfEmpty() bool {
 // IsClosing reports whether Close has begun.
 func (u *Undelivered) IsClosing() bool { return u.closing.Load() }
 
-// Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Denied deletions get one attempt.
-// Markers, which expire anyway, get one attempt even after ctx has ended. Nothing is awaited beyond the end of grace.
+// Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Everything gets one
+// attempt even after ctx has ended, and denied deletions get no more. Nothing is awaited beyond the end of grace.
 func (u *Undelivered) Close(ctx, grace context.Context) error {
 	u.mu.Lock()
 	u.closing.Store(true)
@@ -224,7 +232,10 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 	if ended == nil {
 		return nil
 	}
-	if background.Wait(ctx, ended) != nil && u.hasMarkers() {
+	attempt := u.Attempt("")
+	_ = background.Wait(ctx, ended) // the queue shows what is left
+	attempt.Wait(grace)
+	if u.hasMarkers() {
 		_ = background.Wait(grace, ended)
 	}
 	stop()

@@ -20,7 +20,7 @@ type Waiting struct {
 	Prefixes  int       // pending now: those of InvalidatePrefix, and caches that had too many pending keys
 	Since     time.Time // when the queue stopped being empty; zero if nothing is pending
 	Delivered uint64    // late, since Open
-	Lost      uint64    // since Open, because a cache without a loader had too many pending keys
+	Lost      uint64    // since Open, because a cache that may not be swept had too many pending keys
 }
 
 // Undelivered is the queue of pending deletions. Every failed write becomes a deletion: a late deletion costs at most a load,
@@ -46,6 +46,7 @@ type Undelivered struct {
 	blocked    error             // set if only an ACL error or a closed bus made the last pass fail
 	wake       background.Signal // ends the loop's pause
 	ended      chan struct{}     // closed when the loop has ended; nil if there is no loop
+	attempts   []chan struct{}   // that wait for the next pass: see Attempt
 	stop       context.CancelFunc
 }
 
@@ -55,7 +56,7 @@ type pendingKey struct {
 	remaining int       // deletions still to send: see QueueDelete
 	denied    time.Time // of the last ACL error
 
-	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue loses nothing.
+	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue need not sweep yet.
 	inFlight bool
 
 	// find returns the Redis key of a tagged item. It is nil if the name is the key.
@@ -101,22 +102,28 @@ const (
 )
 
 // QueueDelete queues a key whose failed write may still reach Redis. The first deletion may overtake that write, so a second follows.
-func (r *Store) QueueDelete(key string) {
-	r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
+// It reports false if the deletion is lost.
+func (r *Store) QueueDelete(key string) (queued bool) {
+	return r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
 }
 
-// QueueLookup queues, under a name, the deletion of the key that find will return.
-func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) {
-	r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
+// QueueLookup queues, under a name, the deletion of the key that find will return. It reports false if that is lost.
+func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
+	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 
-func (u *Undelivered) enqueue(pending pendingKey, keys ...string) {
+// enqueue reports whether the node will deliver all of the keys.
+func (u *Undelivered) enqueue(pending pendingKey, keys ...string) (queued bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	queued = true
 	for _, key := range keys {
-		u.add(key, pending)
+		if !u.add(key, pending) {
+			queued = false
+		}
 	}
 	u.start()
+	return queued
 }
 
 // enqueueMarker queues the removal of a marker. Beyond maxPending, markers are left to expire.
@@ -154,8 +161,8 @@ func (u *Undelivered) CompletePrefix(prefix string, version int) {
 // DeliverLater leaves the queued prefixes to the redelivery loop.
 func (u *Undelivered) DeliverLater() { u.enqueue(pendingKey{}) }
 
-// add queues one key. The caller holds the lock.
-func (u *Undelivered) add(key string, pending pendingKey) {
+// add queues one key, and reports whether the node will deliver it. The caller holds the lock.
+func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.remaining = max(p.remaining, pending.remaining)
@@ -166,19 +173,26 @@ func (u *Undelivered) add(key string, pending pendingKey) {
 		u.keys[key] = &pending
 		u.bytes += len(key)
 		u.Waiting.Add(1)
-	} else if !pending.inFlight {
-		u.overflow(key)
+	} else {
+		return u.overflow(key, pending.inFlight)
 	}
+	return true
 }
 
-// overflow queues the whole cache of a key that does not fit, unless that would delete items that cannot be reloaded. The caller holds the lock.
-func (u *Undelivered) overflow(key string) {
-	if prefix, nested, reloads := u.store.Caches.CacheOf(key); reloads || u.announces() {
+// overflow queues the whole cache of a key that does not fit, unless that would delete items that cannot be reloaded.
+// It reports whether the cache may be swept. The caller holds the lock.
+func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
+	prefix, nested, maySweep := u.store.Caches.CacheOf(key)
+	queued = maySweep || u.announces()
+	switch {
+	case inFlight: // the key comes here again if its running deletion fails
+	case queued:
 		u.addPrefix(prefix, nested)
-	} else {
+	default:
 		u.lost.Add(1)
 		u.lostPrefix = &prefix
 	}
+	return queued
 }
 
 // addPrefix queues a prefix in place of the keys under it. The caller holds the lock.

@@ -1,0 +1,133 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+)
+
+// A worker is a node with both kinds of caches.
+type worker struct {
+	client *nearcache.Client
+	plain  *nearcache.Cache[string]
+	tagged *nearcache.Tagged[string]
+}
+
+// startWorker opens a node that the test closes itself. With a network, the node has RequireBus.
+func startWorker(t *testing.T, server *Memory, network *broadcast.Network, source *Source) worker {
+	options := OptionsFor(server)
+	if network != nil {
+		bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
+		Check(t, err)
+		t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+		options.Bus, options.Tracking = bus, nearcache.RequireBus
+	}
+	client := Open(t, options)
+	return worker{
+		client: client,
+		plain:  NewCache(t, client, nearcache.Config[string]{Name: "plain", Prefix: Prefix + "p:", Load: source.Load}),
+		tagged: NewTagged(t, client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "t:", Load: source.Load}),
+	}
+}
+
+func endedContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	return ctx
+}
+
+// The process exits right after Close, so nothing that the node sends later counts.
+func TestCloseWithAnEndedContextDelivers(t *testing.T) {
+	const key = "7/k"
+	writes := map[string]struct {
+		tagged bool
+		do     func(context.Context, worker) error
+	}{
+		"a key":        {false, func(ctx context.Context, w worker) error { return w.plain.Delete(ctx, key) }},
+		"a prefix":     {false, func(ctx context.Context, w worker) error { return w.client.InvalidatePrefix(ctx, Prefix+"p:") }},
+		"a tagged key": {true, func(ctx context.Context, w worker) error { return w.tagged.Delete(ctx, key) }},
+		"a tagged Set": {true, func(ctx context.Context, w worker) error { return w.tagged.Set(ctx, key, "new") }},
+		"a tag":        {true, func(ctx context.Context, w worker) error { return w.tagged.InvalidateTag(ctx, Tenants(key)...) }},
+	}
+	for name, write := range writes {
+		for _, closed := range []string{"client", "cache"} {
+			for _, cause := range []string{"a signal", "an outage", "a signal with RequireBus"} {
+				RunVirtual(t, name+", "+closed+", after "+cause, func(t *testing.T) {
+					source, server := NewSource(map[string]string{key: "old"}), StartMemory(t)
+					var network *broadcast.Network
+					if cause == "a signal with RequireBus" {
+						network = broadcast.NewNetwork(broadcast.NetworkOptions{})
+					}
+					reader, writer := startWorker(t, server, network, source), startWorker(t, server, network, source)
+					Acquaint(t)
+					read, closeCache := reader.plain.Get, writer.plain.Close
+					if write.tagged {
+						read, closeCache = reader.tagged.Get, writer.tagged.Close
+					}
+					for range 2 { // the second read fills L1
+						_, err := read(t.Context(), key)
+						Check(t, err)
+					}
+					source.Set(key, "new")
+					ended := endedContext(t)
+					if cause == "an outage" {
+						server.Server.SetLoading(true)
+					}
+					if err := write.do(ended, writer); !errors.Is(err, nearcache.ErrPending) {
+						t.Fatalf("the write returned %v", err)
+					}
+					if cause == "an outage" {
+						time.Sleep(1200 * time.Millisecond) // the node is in its longest pause
+						server.Server.SetLoading(false)
+					}
+					if closed == "client" {
+						_ = writer.client.Close(ended) // it may report the write as cancelled
+					} else {
+						Check(t, closeCache(ended))
+					}
+					if left := writer.client.Health().Undelivered; left.Keys+left.Prefixes > 0 {
+						t.Errorf("Close has left %+v", left)
+					}
+					if got, err := read(t.Context(), key, nearcache.Fresh()); got != "new" || err != nil {
+						t.Errorf("another node reads %q, %v", got, err)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestTheLastAttemptOfCloseIsBrief(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault func(*Memory)
+		limit time.Duration
+	}{
+		"refused": {(*Memory).Kill, nearcache.DefaultRemoteTimeout / 2},
+		"frozen":  {func(m *Memory) { m.Freeze(memoryredis.All) }, nearcache.DefaultRemoteTimeout},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server, ended := StartMemory(t), endedContext(t)
+			w := startWorker(t, server, nil, NewSource(nil))
+			c.fault(server)
+			defer server.Freeze(memoryredis.None)
+			Mentions(t, w.tagged.Delete(ended, "7/k"), "pending")
+			Mentions(t, w.tagged.InvalidateAll(ended), "pending")
+			began := time.Now()
+			Check(t, w.tagged.Close(ended))
+			if took := time.Since(began); took > c.limit {
+				t.Errorf("Tagged.Close took %v", took)
+			}
+			began = time.Now()
+			Mentions(t, w.client.Close(ended), "still pending")
+			if took := time.Since(began); took > c.limit {
+				t.Errorf("Client.Close took %v", took)
+			}
+		})
+	}
+}

@@ -1,0 +1,155 @@
+package outage_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+)
+
+// A funcCache is a Cache or a Tagged.
+type funcCache interface {
+	nearcache.Items[string]
+	GetFunc(context.Context, string, func(context.Context, string) (string, error), ...nearcache.ReadOption) (string, error)
+	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
+	Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)
+	DeleteMany(context.Context, []string) error
+}
+
+// A funcNode is a node with one cache that has no Config.Load.
+type funcNode struct {
+	server *Memory
+	client *nearcache.Client
+	cache  funcCache
+}
+
+// onFuncNodes runs a test for a Cache and for a Tagged.
+func onFuncNodes(t *testing.T, name string, test func(*testing.T, funcNode)) {
+	for kind, tagged := range map[string]bool{"Cache": false, "Tagged": true} {
+		RunVirtual(t, kind+" "+name, func(t *testing.T) {
+			n := funcNode{server: StartMemory(t)}
+			n.client = Open(t, OptionsFor(n.server))
+			if tagged {
+				n.cache = NewTagged(t, n.client, nearcache.Config[string]{})
+			} else {
+				n.cache = NewCache(t, n.client, nearcache.Config[string]{})
+			}
+			test(t, n)
+		})
+	}
+}
+
+// reads expects a value from GetFunc, whose loader returns source.
+func (n funcNode) reads(t *testing.T, key, source, want string) {
+	t.Helper()
+	if got, err := n.cache.GetFunc(t.Context(), key, Always(source)); got != want || err != nil {
+		t.Errorf("GetFunc(%q) returned %q, %v; want %q", key, got, err, want)
+	}
+}
+
+// cutOff runs do while the node cannot reach Redis, and returns when the queue is empty again.
+func (n funcNode) cutOff(t *testing.T, do func()) {
+	n.server.Kill()
+	AwaitDown(t, n.client)
+	do()
+	n.server.Refuse(memoryredis.None)
+	AwaitReady(t, n.client)
+	Eventually(t, "the queue is empty", func() bool { return n.client.Health().Undelivered.Since.IsZero() })
+}
+
+// fillQueue makes as many invalidations pending as the queue holds. Four long keys reach its limit of 4 MiB.
+func (n funcNode) fillQueue(t *testing.T) {
+	for _, key := range Numbered("other:", 4) {
+		key += strings.Repeat("x", 1<<20-len(key))
+		if err := n.client.Invalidate(t.Context(), key); !errors.Is(err, nearcache.ErrPending) {
+			t.Fatalf("Invalidate returned %.200v", err)
+		}
+	}
+}
+
+func wantLost(t *testing.T, err error) {
+	t.Helper()
+	Mentions(t, err, "lost", "repeat")
+	if errors.Is(err, nearcache.ErrPending) {
+		t.Errorf("a lost invalidation matches ErrPending: %.300v", err)
+	}
+}
+
+func TestGetFuncKeepsANodeInService(t *testing.T) {
+	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
+		n.cutOff(t, func() {
+			time.Sleep(5 * time.Second)
+			_, _ = n.cache.GetFunc(t.Context(), "7/k", nil)
+			if n.client.Health().Serving {
+				t.Error("a node without a loader is serving")
+			}
+			n.reads(t, "7/k", "v", "v")
+			if !n.client.Health().Serving {
+				t.Error("a node that answers its reads is not serving")
+			}
+		})
+	})
+}
+
+func TestAFailedSetDeletesWhatGetFuncLoads(t *testing.T) {
+	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
+		n.reads(t, "7/k", "old", "old")
+		n.cutOff(t, func() {
+			if err := n.cache.Set(t.Context(), "7/k", "new"); !errors.Is(err, nearcache.ErrPending) {
+				t.Errorf("Set returned %v", err)
+			}
+		})
+		n.reads(t, "7/k", "new", "new")
+	})
+}
+
+func TestAFullQueueSweepsWhatGetFuncLoads(t *testing.T) {
+	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
+		n.reads(t, "7/k", "old", "old")
+		n.cutOff(t, func() {
+			n.fillQueue(t)
+			if err := n.cache.Delete(t.Context(), "7/k"); !errors.Is(err, nearcache.ErrPending) {
+				t.Errorf("Delete returned %v", err)
+			}
+		})
+		n.reads(t, "7/k", "new", "new")
+	})
+}
+
+func TestAFullQueueSparesWhatWasSetAlone(t *testing.T) {
+	for name, write := range map[string]func(context.Context, funcCache) error{
+		"Set":     func(ctx context.Context, c funcCache) error { return c.Set(ctx, "7/only", "v") },
+		"SetMany": func(ctx context.Context, c funcCache) error { return c.SetMany(ctx, map[string]string{"7/only": "v"}) },
+		"Update": func(ctx context.Context, c funcCache) error {
+			_, err := c.Update(ctx, "7/only", func(string, bool) (string, error) { return "v", nil })
+			return err
+		},
+	} {
+		onFuncNodes(t, name, func(t *testing.T, n funcNode) {
+			n.reads(t, "7/k", "old", "old")
+			Check(t, write(t.Context(), n.cache))
+			n.cutOff(t, func() {
+				if err := n.cache.Delete(t.Context(), "7/queued"); !errors.Is(err, nearcache.ErrPending) {
+					t.Errorf("Delete returned %v", err)
+				}
+				wantLost(t, n.cache.DeleteMany(t.Context(), Numbered("7/", 10_000)))
+				ended, cancel := context.WithCancel(t.Context())
+				cancel()
+				wantLost(t, n.cache.Delete(t.Context(), "7/k"))
+				wantLost(t, n.cache.Delete(ended, "7/k"))
+				wantLost(t, n.cache.DeleteMany(t.Context(), []string{"7/queued", "7/k"}))
+				wantLost(t, n.cache.Set(t.Context(), "7/k", "new"))
+				wantLost(t, n.client.Invalidate(t.Context(), Prefix+"7/k"))
+			})
+			n.reads(t, "7/only", "swept", "v")
+			if n.client.Health().Undelivered.Lost == 0 {
+				t.Error("no invalidation is counted as lost")
+			}
+		})
+	}
+}
