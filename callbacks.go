@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -83,7 +84,7 @@ func callSource(ctx context.Context, function string, timeout time.Duration, do 
 	if ending := usercode.Run(func() { err = safeError(do(ctx)) }); ending != nil {
 		return panicked(function, ending)
 	}
-	return err
+	return background.MaskCause(ctx, err)
 }
 
 func safeEntry[V any](keys keycodec.Space, entry func(string, V) EntryOptions) func(string, V) (expiry.Entry, error) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
@@ -49,7 +50,7 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 		return nil, err
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return nil, fmt.Errorf("nearcache: Open: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("nearcache: Open: %w", background.Cause(ctx))
 	}
 	if slices.Contains(options.Prefixes, AllKeys) {
 		options.Prefixes = []string{""} // every key begins with it

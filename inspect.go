@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -82,7 +83,7 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 	if last, ok := m.View.LastInvalidation(hash); ok {
 		e.LastInvalidation = &Invalidation{Cause: last.Cause, At: last.At.Time()}
 	}
-	if e.Remote.Err = cmp.Or(m.Check(key), context.Cause(ctx)); e.Remote.Err != nil {
+	if e.Remote.Err = cmp.Or(m.Check(key), background.Cause(ctx)); e.Remote.Err != nil {
 		return e
 	}
 	reply := m.Node.Remote.Fetch(ctx, e.Key)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -109,7 +110,7 @@ func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bulk
 	const maxListed = 100
 	var failed keyErrors
 	for batch := range lists.Batches(keys, readthrough.MaxBatch) {
-		if err := context.Cause(ctx); err != nil {
+		if err := background.Cause(ctx); err != nil {
 			return errors.Join(failed.orNil(), err)
 		}
 		_, failures := c.reads.GetMany(ctx, batch, readthrough.Options{Flags: readthrough.Warming})

@@ -70,7 +70,7 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 
 // openUnlessBusy shortens the wait of Open for a server that runs a script, if that fails the start of rueidis.
 func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
-	ctx, giveUp := context.WithCancelCause(ctx)
+	ctx, giveUp := background.WithCancelCause(ctx)
 	defer giveUp(nil)
 	if !options.StartWithoutRedis {
 		defer time.AfterFunc(max(options.RemoteTimeout, DefaultRemoteTimeout)*3/2, func() {
@@ -81,7 +81,7 @@ func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 	}
 	client, err := open(ctx, options, true)
 	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
+		err = background.Cause(ctx)
 	}
 	return client, err
 }

@@ -231,7 +231,7 @@ func (b *Bus) Flush(ctx context.Context) error {
 		case err := <-mark:
 			failures = append(failures, err)
 		case <-ctx.Done():
-			return fmt.Errorf("broadcast: messages are still waiting for the broker: %w", context.Cause(ctx))
+			return fmt.Errorf("broadcast: messages are still waiting for the broker: %w", background.Cause(ctx))
 		}
 	}
 	return errors.Join(failures...)

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 var (
@@ -43,7 +45,7 @@ func (s *Subscription) fence(ctx context.Context) error {
 	case ctx.Value(insideKey{s}) != nil:
 		return errFenceInHandler
 	case ctx.Err() != nil:
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	round, err := s.receiver.joinRound(s)
 	if err != nil {
@@ -55,7 +57,7 @@ func (s *Subscription) fence(ctx context.Context) error {
 	case <-s.ctx.Done():
 		return ErrClosed
 	case <-ctx.Done():
-		return fmt.Errorf("the broker has not confirmed it: %w", context.Cause(ctx))
+		return fmt.Errorf("the broker has not confirmed it: %w", background.Cause(ctx))
 	}
 	if round.err != nil {
 		return round.err
@@ -76,7 +78,7 @@ func (s *Subscription) awaitHandler(ctx context.Context) error {
 		case <-s.ctx.Done():
 			return ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("the handler has not finished with earlier messages: %w", context.Cause(ctx))
+			return fmt.Errorf("the handler has not finished with earlier messages: %w", background.Cause(ctx))
 		case <-slow:
 			if !s.warnedOfFence.Swap(true) {
 				s.bus.options.Logger.LogAttrs(ctx, slog.LevelWarn, "broadcast: a fence is waiting for a handler that is slow or has called Fence itself",
@@ -107,7 +109,7 @@ func (r *receiver) joinRound(s *Subscription) (*fenceRound, error) {
 	}
 	if r.nextRound == nil {
 		r.nextRound = &fenceRound{done: make(chan struct{})}
-		r.nextRound.ctx, r.nextRound.cancel = context.WithCancelCause(context.Background())
+		r.nextRound.ctx, r.nextRound.cancel = background.WithCancelCause(context.Background())
 	}
 	round := r.nextRound
 	round.callers++
@@ -137,7 +139,7 @@ func (r *receiver) beginRoundLocked() {
 	}
 	go func() {
 		if round.err = r.fenceTransport(round.ctx); round.ctx.Err() != nil {
-			round.err = context.Cause(round.ctx)
+			round.err = background.Cause(round.ctx)
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()

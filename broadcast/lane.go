@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -73,7 +74,7 @@ func returnBuffer(b *[]byte, used []byte) {
 // publish sends a message and waits until the broker has accepted it.
 func (l *lane) publish(ctx context.Context, m *Message) error {
 	if ctx.Err() != nil {
-		return l.undelivered(context.Cause(ctx)) // before it takes a number, which subscribers would miss
+		return l.undelivered(background.Cause(ctx)) // before it takes a number, which subscribers would miss
 	}
 	buffer := buffers.Get().(*[]byte)
 	record := appendRecord((*buffer)[:0], m)
@@ -231,7 +232,7 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 	if err == nil {
 		return nil
 	}
-	if ctx.Err() != nil && !errors.Is(err, context.Cause(ctx)) {
+	if ctx.Err() != nil && !errors.Is(err, background.Cause(ctx)) {
 		err = plumbing.Overdue(ctx, err)
 	}
 	return l.undelivered(err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // join adds a subscription, starting the transport's listener for the first one. It returns when the topic is live.
@@ -15,7 +16,7 @@ func (r *receiver) join(ctx context.Context, s *Subscription) error {
 	case r.listening <- struct{}{}:
 		defer func() { <-r.listening }()
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	if r.listener == nil {
 		listener, err := r.bus.options.Transport.Listen(ctx, r.topic, r)
@@ -56,7 +57,7 @@ func (r *receiver) leave(ctx context.Context, s *Subscription) error {
 	case r.listening <- struct{}{}:
 		defer func() { <-r.listening }()
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	r.mu.Lock()
 	used, round := len(r.subscriptions) > 0, r.round

@@ -176,7 +176,7 @@ func (t *memoryTransport) Capabilities() Capabilities {
 // Send implements [Transport].
 func (t *memoryTransport) Send(ctx context.Context, frame Frame) error {
 	if err := ctx.Err(); err != nil {
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	if limit := t.network.options.MaxFrame; limit > 0 && len(frame.Data) > limit {
 		return ErrTooLarge
@@ -194,7 +194,7 @@ func (t *memoryTransport) Listen(ctx context.Context, topic string, receiver Rec
 		select {
 		case <-back:
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			return nil, background.Cause(ctx)
 		}
 	}
 }

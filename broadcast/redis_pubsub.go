@@ -150,7 +150,7 @@ func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (
 			_, _ = c.do(c.ctx, "PING")
 		}
 		if witness.ctx.Err() != nil {
-			return context.Cause(witness.ctx)
+			return background.Cause(witness.ctx)
 		}
 		if isReplica(hello) {
 			server.Lost(true)
@@ -158,5 +158,5 @@ func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (
 		}
 		up()
 	}
-	return context.Cause(c.ctx)
+	return background.Cause(c.ctx)
 }

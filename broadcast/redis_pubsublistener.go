@@ -97,7 +97,7 @@ func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-c
 				return errReplaced
 			}
 		case <-c.ctx.Done():
-			return context.Cause(c.ctx)
+			return background.Cause(c.ctx)
 		case <-l.ctx.Done():
 			return ErrClosed
 		}

@@ -249,7 +249,7 @@ func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
 		return nil, fmt.Errorf("broadcast: RedisOptions.Client: %w", err)
 	}
 	s := &redisServer{Pinned: pinned, node: node}
-	s.ctx, s.retire = context.WithCancelCause(r.ctx)
+	s.ctx, s.retire = background.WithCancelCause(r.ctx)
 	if !r.running.Go(func() { <-s.ctx.Done(); pinned.CloseWithin(s.ctx) }) {
 		pinned.Close()
 		return nil, ErrClosed

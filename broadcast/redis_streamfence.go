@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
@@ -63,7 +64,7 @@ func (t *redisStreams) readUntilDone(ctx context.Context, key, position string) 
 	case err := <-done:
 		return read, err
 	case <-ctx.Done():
-		return countedRead{}, context.Cause(ctx)
+		return countedRead{}, background.Cause(ctx)
 	}
 }
 

@@ -66,7 +66,7 @@ func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscrib
 	if option.ConnWriteTimeout > 0 {
 		c.silence = max(option.Dialer.KeepAlive, heartbeatInterval(option)) + option.ConnWriteTimeout
 	}
-	c.ctx, c.fail = context.WithCancelCause(server.ctx)
+	c.ctx, c.fail = background.WithCancelCause(server.ctx)
 	c.running.Go(func() { c.fail(c.read(bufio.NewReaderSize(c, option.ReadBufferEachConn))) })
 	c.running.Go(func() { c.fail(c.write()) })
 	c.running.Go(func() {
@@ -179,9 +179,9 @@ func (c *subscriberConn) expect() (answer func(resp.Value, error), await awaitRe
 		case err := <-answered:
 			return value, err
 		case <-c.ctx.Done():
-			return resp.Value{}, context.Cause(c.ctx)
+			return resp.Value{}, background.Cause(c.ctx)
 		case <-ctx.Done():
-			return resp.Value{}, context.Cause(ctx)
+			return resp.Value{}, background.Cause(ctx)
 		}
 	}
 }

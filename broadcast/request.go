@@ -126,7 +126,7 @@ func (i *inbox) listen(ctx context.Context, b *Bus, topic string) (err error) {
 	case i.turn <- struct{}{}:
 		defer func() { <-i.turn }()
 	case <-ctx.Done():
-		return fmt.Errorf("broadcast: subscribe to %q: %w", topic, context.Cause(ctx))
+		return fmt.Errorf("broadcast: subscribe to %q: %w", topic, background.Cause(ctx))
 	}
 	linger := inboxBeats * b.options.Heartbeat
 	if i.subscription != nil {

@@ -166,7 +166,7 @@ func (c *Cache[K, V]) call(ctx context.Context, run *computation[K, V]) (value V
 		select {
 		case r = <-done:
 		case <-time.After(grace):
-			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, context.Cause(ctx))
+			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, background.Cause(ctx))
 		}
 	}
 	if ctx.Err() != nil {

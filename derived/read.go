@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
@@ -152,7 +153,7 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 		return a, err
 	}
 	if ctx.Err() != nil {
-		return a, context.Cause(ctx)
+		return a, background.Cause(ctx)
 	}
 	key = cloneKey(key)
 	text, err := keycodec.Format(key) // it may call the user's code, whose panic belongs to the reader

@@ -2,6 +2,8 @@ package derived
 
 import (
 	"context"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // A queue lets one shared computation of a key run at a time. Cache.mu guards it.
@@ -70,7 +72,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 			return a, nil
 		}
 		if ctx.Err() != nil { // it may have cut the fence short, and the result is then as good as before
-			return answer[K, V]{}, context.Cause(ctx)
+			return answer[K, V]{}, background.Cause(ctx)
 		}
 		c.mu.Lock()
 	}

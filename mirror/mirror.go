@@ -34,11 +34,11 @@ const DefaultMaxBytes = 64 << 20
 
 var (
 	// ErrTooLarge means that the keys do not fit Config.MaxBytes. All reads fail until a later scan finds that they fit.
-	ErrTooLarge = errors.New("nearcache: the mirror is too large")
+	ErrTooLarge = errs.Sentinel("nearcache: the mirror is too large")
 
 	// ErrLeased means that a cache is loading or writing the key, and that its previous state is too old for the read.
 	// The error that wraps it also matches nearcache.ErrUnavailable.
-	ErrLeased = errors.New("the key holds the lease of a load or a write: read it again later")
+	ErrLeased = errs.Sentinel("the key holds the lease of a load or a write: read it again later")
 )
 
 // A Config describes a mirror. Name and Prefix are required.
@@ -244,7 +244,7 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 	case <-m.done:
 		err = errs.ErrClosed
 	case <-ctx.Done():
-		return nil, errs.Join(fmt.Errorf("nearcache: start the mirror %q: %w", config.Name, context.Cause(ctx)), m.stop())
+		return nil, errs.Join(fmt.Errorf("nearcache: start the mirror %q: %w", config.Name, background.Cause(ctx)), m.stop())
 	}
 	if err != nil {
 		return nil, errs.Join(m.unavailable(err), m.Close(ctx))

@@ -94,7 +94,7 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 			progress, err = m.attempt(ctx, q, answer)
 		}
 		if err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
+			err = fmt.Errorf("%w: %w", background.Cause(ctx), err)
 		}
 		span.End(err)
 	}

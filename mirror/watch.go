@@ -91,7 +91,7 @@ func (m *Mirror[V]) Watch(ctx context.Context) iter.Seq2[Item[V], error] {
 
 // next returns the current state of the watcher's first key. Without a key, the error says why the watch has ended, if it has.
 func (m *Mirror[V]) next(ctx context.Context, w *watcher) (item Item[V], err error) {
-	if err := context.Cause(ctx); err != nil {
+	if err := background.Cause(ctx); err != nil {
 		return item, err
 	}
 	m.mu.Lock()

@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
@@ -141,9 +142,9 @@ func (g *Guard) Begin(ctx context.Context, token string) (context.Context, error
 var errBoundPassed = errors.New("session: MaxStaleness has passed")
 
 func fence(ctx context.Context, client *nearcache.Client) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, client.MaxStaleness(), errBoundPassed)
+	ctx, cancel := background.WithTimeoutCause(ctx, client.MaxStaleness(), errBoundPassed)
 	defer cancel()
-	if err := client.Fence(ctx); err != nil && !errors.Is(context.Cause(ctx), errBoundPassed) {
+	if err := client.Fence(ctx); err != nil && !errors.Is(background.Cause(ctx), errBoundPassed) {
 		return fmt.Errorf("session: fence: %w", err)
 	}
 	return nil

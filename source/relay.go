@@ -145,7 +145,7 @@ func (r *Relay) Close(ctx context.Context) error {
 	case <-r.ended:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("source: the relay has not ended: %w", context.Cause(ctx))
+		return fmt.Errorf("source: the relay has not ended: %w", background.Cause(ctx))
 	}
 }
 

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/metric"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // ErrClosed is returned by [Telemetry.Observe] after [Telemetry.Close].
-var ErrClosed = errors.New("telemetry: closed")
+var ErrClosed = errs.Sentinel("telemetry: closed")
 
 // Snapshot is a client's state at one instant, in plain numbers. Counters count from the client's start and never go down.
 type Snapshot struct {

@@ -2,34 +2,36 @@ package tracking
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 var (
 	// ErrNoTracking means that the server, a proxy or the user's ACL does not allow tracking. The [LinkError] that wraps it names
 	// the failed command and the remedy. A retry does not help.
-	ErrNoTracking = errors.New("tracking: the server sends no invalidations to this client")
+	ErrNoTracking = errs.Sentinel("tracking: the server sends no invalidations to this client")
 
 	// ErrNotPrimary means that the server is a replica or a sentinel. Its pushes do not reflect what the primary has acknowledged.
-	ErrNotPrimary = errors.New("tracking: the server is not a primary")
+	ErrNotPrimary = errs.Sentinel("tracking: the server is not a primary")
 
 	// ErrClusterNode means that the server is a cluster node and [Options.Topology] is not set. Slots could move away unnoticed.
-	ErrClusterNode = errors.New("tracking: the server is a node of a cluster")
+	ErrClusterNode = errs.Sentinel("tracking: the server is a node of a cluster")
 
 	// ErrCredentials means that the server refused the user name and password.
-	ErrCredentials = errors.New("tracking: the server refused the credentials")
+	ErrCredentials = errs.Sentinel("tracking: the server refused the credentials")
 
 	// ErrLinkDown means that there is no tracking connection at the moment: the server is unreachable, does not reply, or has closed
 	// the connection. The tracker retries until it is closed.
-	ErrLinkDown = errors.New("tracking: the connection is down")
+	ErrLinkDown = errs.Sentinel("tracking: the connection is down")
 
 	// ErrClosed means that the tracker has been closed.
-	ErrClosed = errors.New("tracking: the tracker is closed")
+	ErrClosed = errs.Sentinel("tracking: the tracker is closed")
 
 	// ErrProbeRefused means that [Probe] could not write its key, so the result is unknown.
-	ErrProbeRefused = errors.New("tracking: the probe's key could not be written")
+	ErrProbeRefused = errs.Sentinel("tracking: the probe's key could not be written")
 )
 
 // A LinkError explains why a tracking connection could not be opened or was dropped. It wraps the cause and one of ErrNoTracking,
@@ -56,7 +58,7 @@ func (e *LinkError) Unwrap() []error { return []error{e.Kind, e.Cause} }
 
 // withTimeout returns a context whose cause names the option that sets the timeout.
 func withTimeout(ctx context.Context, timeout time.Duration, option string) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no reply within %v (Options.%s)", timeout, option))
+	return background.WithTimeoutCause(ctx, timeout, fmt.Errorf("no reply within %v (Options.%s)", timeout, option))
 }
 
 // A deadlineNamer is a Handler of the root package. Its users set Options.Deadline through an option with another name.
@@ -78,7 +80,7 @@ func causeOf(ctx context.Context, err error) error {
 		<-ctx.Done() // the socket has the same deadline, and its timer may have fired first
 	}
 	if ctx.Err() != nil {
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	return err
 }

@@ -75,7 +75,7 @@ func (f *fenceQueue) pending() bool {
 // have been delivered.
 func (t *Tracker) Fence(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	tc := t.current.Load()
 	if tc == nil {
@@ -87,7 +87,7 @@ func (t *Tracker) Fence(ctx context.Context) error {
 	case <-tc.reported:
 		return downError(tc.err)
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 }
 

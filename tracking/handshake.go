@@ -19,7 +19,7 @@ func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
 	detach := tc.conn.connect(ctx, t.options.Redis, tc.fail)
 	err := tc.handshake(ctx)
 	if !detach() && err == nil {
-		err = tc.transient("connect", context.Cause(ctx), "")
+		err = tc.transient("connect", background.Cause(ctx), "")
 	}
 	if err != nil {
 		tc.fail(err)

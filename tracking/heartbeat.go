@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
@@ -27,7 +28,7 @@ func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
 		case <-tc.down:
 			return
 		case <-ctx.Done():
-			tc.fail(context.Cause(ctx))
+			tc.fail(background.Cause(ctx))
 			return
 		case <-renewal.due():
 			renewal.fetch()
@@ -122,7 +123,7 @@ func (tc *trackingConn) heartbeatError(ctx context.Context, err error) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		cause := context.Cause(ctx)
+		cause := background.Cause(ctx)
 		if errors.Is(cause, ErrClosed) {
 			return cause
 		}

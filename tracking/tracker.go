@@ -72,9 +72,9 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	t := &Tracker{options: options, prefixes: options.Prefixes, stopped: make(chan struct{})}
 	t.status.Server.Address = options.Redis.InitAddress[0]
 	t.status.Since = time.Now()
-	t.ctx, t.cancel = context.WithCancelCause(context.Background())
+	t.ctx, t.cancel = background.WithCancelCause(context.Background())
 
-	stopWaiting := context.AfterFunc(ctx, func() { t.cancel(context.Cause(ctx)) })
+	stopWaiting := context.AfterFunc(ctx, func() { t.cancel(background.Cause(ctx)) })
 	opened := make(chan error, 1)
 	t.work.Go(func() { t.run(opened) })
 	go func() {
@@ -83,7 +83,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	}()
 	err := t.await(ctx, opened)
 	if !stopWaiting() && err == nil {
-		err = context.Cause(ctx)
+		err = background.Cause(ctx)
 	}
 	if err != nil {
 		t.cancel(err)
@@ -110,7 +110,7 @@ func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 	case err := <-opened: // this error names the step
 		return err
 	case <-time.After(openGrace):
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 }
 
@@ -125,7 +125,7 @@ func (t *Tracker) Close(ctx context.Context) error {
 	case <-t.stopped:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 }
 

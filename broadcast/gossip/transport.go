@@ -197,7 +197,7 @@ func (t *Transport) Capabilities() broadcast.Capabilities {
 // Send implements [broadcast.Transport].
 func (t *Transport) Send(ctx context.Context, f broadcast.Frame) error {
 	if ctx.Err() != nil {
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	if len(f.Data) > maxFrame {
 		return fmt.Errorf("%w: a frame of %d bytes, at most %d are allowed", broadcast.ErrTooLarge, len(f.Data), maxFrame)
@@ -253,7 +253,7 @@ func (t *Transport) Listen(ctx context.Context, topic string, receiver broadcast
 	case <-t.ctx.Done():
 		return nil, broadcast.ErrClosed
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w", context.Cause(ctx), t.Health().Err)
+		return nil, fmt.Errorf("%w: %w", background.Cause(ctx), t.Health().Err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // partition is the one partition of a topic that is used. One partition gives a total order, and there is nothing to share out,
@@ -240,7 +241,7 @@ func (t *transport) ensure(ctx context.Context, client *kgo.Client, h *health, t
 	default:
 		err = makeTopic(ctx, client, topic, t.options)
 	}
-	if cause := context.Cause(ctx); err != nil && cause != nil {
+	if cause := background.Cause(ctx); err != nil && cause != nil {
 		err = fmt.Errorf("kafka: connect: %w", cause)
 	}
 	return t.rejection(err)

@@ -38,7 +38,7 @@ type epochEnd struct {
 // Fence implements [broadcast.Fencer]. It asks the partition's leader for the high watermark, and waits until the listener has reached it.
 func (t *transport) Fence(ctx context.Context, topic string) error {
 	s, name := t.subscriber, t.options.TopicName(topic)
-	ctx, abort := context.WithCancelCause(ctx)
+	ctx, abort := background.WithCancelCause(ctx)
 	defer abort(nil)
 	s.mu.Lock()
 	l := s.listeners[name]
@@ -57,7 +57,7 @@ func (t *transport) Fence(ctx context.Context, topic string) error {
 		return nil
 	}
 	if ctx.Err() != nil {
-		err = context.Cause(ctx)
+		err = background.Cause(ctx)
 	}
 	return t.rejection(fmt.Errorf("kafka: fence on topic %s: %w", name, err))
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // health learns from a client whether requests of one kind are answered. The client itself reconnects and asks again without
@@ -138,7 +140,7 @@ func (h *health) state() (broken <-chan struct{}, cause error) {
 func (h *health) impatient(ctx context.Context) (context.Context, context.CancelFunc) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := background.WithCancelCause(ctx)
 	h.waiting[ctx] = cancel
 	return ctx, func() {
 		h.mu.Lock()

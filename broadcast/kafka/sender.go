@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // sender publishes. The client repeats by itself what has not been acknowledged, and cannot be told to stop without losing its
@@ -61,7 +62,7 @@ func (s *sender) send(ctx context.Context, topic string, data []byte) error {
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	if !o.made {
 		if err := s.transport.ensure(ctx, s.client, s.health, topic); err != nil {
@@ -108,7 +109,7 @@ func (s *sender) await(ctx context.Context, topic string, o *outgoing) (known bo
 		case <-s.transport.ctx.Done():
 			return false, broadcast.ErrClosed
 		case <-ctx.Done():
-			return false, context.Cause(ctx)
+			return false, background.Cause(ctx)
 		}
 	}
 	refused := len(o.attempt.data)

@@ -204,7 +204,7 @@ func (c *client) await(ctx context.Context, ends func(trouble error) bool) (*lin
 		case <-c.ctx.Done():
 			return nil, broadcast.ErrClosed
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			return nil, background.Cause(ctx)
 		}
 	}
 }
@@ -288,7 +288,7 @@ func (l *link) explain(ctx context.Context, err error) error {
 	case l.client.ctx.Err() != nil:
 		return broadcast.ErrClosed
 	case ctx.Err() != nil:
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	case errors.Is(err, nats.ErrConnectionClosed), errors.Is(err, nats.ErrReconnectBufExceeded):
 		return errLost
 	}

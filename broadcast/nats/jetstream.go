@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // stored carries frames over one stream, in which each topic has a subject.
@@ -72,7 +73,7 @@ func (t *stored) ask(ctx context.Context, link *link, own func(subject string) b
 	}
 	ctx, stop := context.WithTimeout(ctx, answerTimeout)
 	defer stop()
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := background.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(link.ctx, func() { cancel(errLost) })()
 	defer t.refusals.watch(func(operation, subject string) bool { return operation == "Subscription" || own(subject) }, cancel)()

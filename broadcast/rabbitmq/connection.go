@@ -202,7 +202,7 @@ func (c *connector) get(ctx context.Context) (*connection, error) {
 	select {
 	case <-attempt:
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return nil, background.Cause(ctx)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 var (
@@ -52,9 +53,9 @@ func (t *fanout) Fence(ctx context.Context, topic string) error {
 	if l == nil {
 		return broadcast.ErrClosed
 	}
-	ctx, stop := context.WithTimeoutCause(ctx, markTimeout, errNoMark) // a purge may remove the mark
+	ctx, stop := background.WithTimeoutCause(ctx, markTimeout, errNoMark) // a purge may remove the mark
 	defer stop()
-	ctx, end := context.WithCancelCause(ctx)
+	ctx, end := background.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(l.Ctx, func() { end(broadcast.ErrClosed) })()
 	l.mu.Lock()
@@ -73,7 +74,7 @@ func (t *fanout) Fence(ctx context.Context, topic string) error {
 		end(err)
 	}
 	<-ctx.Done()
-	if err := context.Cause(ctx); !errors.Is(err, errArrived) {
+	if err := background.Cause(ctx); !errors.Is(err, errArrived) {
 		return err
 	}
 	return nil

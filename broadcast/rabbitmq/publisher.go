@@ -18,6 +18,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 var (
@@ -135,7 +136,7 @@ func (p *publisher) deliver(request *publication) (uint64, error) {
 	case <-l.lost:
 		return 0, l.cause
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return 0, background.Cause(ctx)
 	}
 	select {
 	case err := <-request.outcome:
@@ -146,7 +147,7 @@ func (p *publisher) deliver(request *publication) (uint64, error) {
 		}
 		return 0, l.cause
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return 0, background.Cause(ctx)
 	}
 }
 

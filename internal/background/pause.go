@@ -12,7 +12,7 @@ func Pause(ctx context.Context, while time.Duration) error {
 	case <-time.After(while):
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return Cause(ctx)
 	}
 }
 
@@ -22,7 +22,7 @@ func Wait(ctx context.Context, done <-chan struct{}) error {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return Cause(ctx)
 	}
 }
 

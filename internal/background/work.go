@@ -26,7 +26,7 @@ func (l *Work) Init(within *Work, ended error) {
 		parent = within.ctx
 	}
 	l.idle, l.ended = make(chan struct{}), ended
-	l.ctx, l.cancel = context.WithCancelCause(parent)
+	l.ctx, l.cancel = WithCancelCause(parent)
 }
 
 // Begin reports false if the client is closed.
@@ -73,12 +73,12 @@ func (l *Work) Close(ctx context.Context, while time.Duration) error {
 	case <-l.idle:
 	case <-time.After(while):
 	}
-	return fmt.Errorf("nearcache: loads were still running and have been cancelled: %w", context.Cause(ctx))
+	return fmt.Errorf("nearcache: loads were still running and have been cancelled: %w", Cause(ctx))
 }
 
 // Attach gives a load its context: the values of the caller that started it, and an end with the client.
 func (l *Work) Attach(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	ctx, cancel := WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(l.ctx, func() { cancel(l.ended) })
 	return ctx, func() {
 		stop()

@@ -9,19 +9,19 @@ import (
 
 // The root package documents each of these under the same name.
 var (
-	ErrNotFound     = errors.New("nearcache: not found")
-	ErrClosed       = errors.New("nearcache: the client is closed: open a new one")
-	ErrDisconnected = errors.New("nearcache: the tracking connection is down: with FailReads, read again once Health().Ready is true")
-	ErrUnavailable  = errors.New("nearcache: Redis is unavailable")
-	ErrNoRedis      = errors.New("nearcache: this is a client without Redis")
-	ErrConflict     = errors.New("nearcache: concurrent writes to the key won every attempt: try again later")
-	ErrInvalidKey   = errors.New("nearcache: invalid key")
-	ErrInvalidValue = errors.New("nearcache: invalid value")
-	ErrPending      = errors.New("nearcache: the invalidation is pending: this node delivers it when Redis or the bus accepts it")
+	ErrNotFound     = Sentinel("nearcache: not found")
+	ErrClosed       = Sentinel("nearcache: the client is closed: open a new one")
+	ErrDisconnected = Sentinel("nearcache: the tracking connection is down: with FailReads, read again once Health().Ready is true")
+	ErrUnavailable  = Sentinel("nearcache: Redis is unavailable")
+	ErrNoRedis      = Sentinel("nearcache: this is a client without Redis")
+	ErrConflict     = Sentinel("nearcache: concurrent writes to the key won every attempt: try again later")
+	ErrInvalidKey   = Sentinel("nearcache: invalid key")
+	ErrInvalidValue = Sentinel("nearcache: invalid value")
+	ErrPending      = Sentinel("nearcache: the invalidation is pending: this node delivers it when Redis or the bus accepts it")
 )
 
 // ErrLoadCycle is documented in the root package.
-var ErrLoadCycle = errors.New("nearcache: a loader would wait for itself")
+var ErrLoadCycle = Sentinel("nearcache: a loader would wait for itself")
 
 // Pending wraps the reason why Redis did not accept an invalidation in ErrPending.
 func Pending(cause error) error { return fmt.Errorf("%w: %w", ErrPending, cause) }

@@ -36,9 +36,9 @@ func Retry(ctx context.Context, attempt func() error, final ...error) (reason er
 // Overdue returns why ctx has ended, and what was wrong until then if trouble is not nil.
 func Overdue(ctx context.Context, trouble error) error {
 	if trouble == nil {
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
-	return fmt.Errorf("%w: %w", context.Cause(ctx), trouble)
+	return fmt.Errorf("%w: %w", background.Cause(ctx), trouble)
 }
 
 // Within calls do on a goroutine and waits for it. If ctx ends first, the error begins with undone.

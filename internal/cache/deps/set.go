@@ -8,7 +8,6 @@
 package deps
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"sync/atomic"
 	"unsafe"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -25,8 +25,8 @@ const Max = 10_000
 
 // Package derived documents these errors.
 var (
-	ErrTooMany     = fmt.Errorf("more than %d inputs: store the result in a cache with a loader, or read the keys from a mirror", Max)
-	ErrOtherClient = errors.New("an input belongs to another client: make all caches that Compute reads on the client of the derived cache")
+	ErrTooMany     = errs.Sentinel(fmt.Sprintf("more than %d inputs: store the result in a cache with a loader, or read the keys from a mirror", Max))
+	ErrOtherClient = errs.Sentinel("an input belongs to another client: make all caches that Compute reads on the client of the derived cache")
 )
 
 // An End says why a set is not valid.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
@@ -64,7 +65,7 @@ func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func(
 	if call == nil {
 		return ctx, func() {}
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := background.WithCancelCause(ctx)
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
 	seen := make(map[*Call]bool)

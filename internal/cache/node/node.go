@@ -206,7 +206,7 @@ func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
 	select {
 	case err = <-closed:
 	case <-overdue.Done():
-		err = fmt.Errorf("nearcache: connections are still closing in the background: %w", context.Cause(ctx))
+		err = fmt.Errorf("nearcache: connections are still closing in the background: %w", background.Cause(ctx))
 	}
 	n.Local.Close()
 	return errors.Join(err, n.Telemetry.Close())

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
@@ -61,7 +62,7 @@ func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flight
 		case <-ticket.Granted:
 			granted = true
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return background.Cause(ctx)
 		case <-leader:
 			leader = nil
 		}

@@ -8,6 +8,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -95,7 +96,7 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
 	switch {
 	case o.err == errDeclined && r.ctx.Err() != nil: //nolint:errorlint // a loader may wrap it
-		return Result[V]{Err: context.Cause(r.ctx)}
+		return Result[V]{Err: background.Cause(r.ctx)}
 	case o.stale == nil:
 		return Result[V]{Value: o.value, Err: o.err}
 	case r.plan.Bounded:
@@ -191,9 +192,9 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 				w.fallBackOverdue() // this goroutine was held up past both deadlines
 			}
 			if !w.plan.shared {
-				w.end(f, outcome[V]{err: context.Cause(ctx)}) // nobody else wants the result
+				w.end(f, outcome[V]{err: background.Cause(ctx)}) // nobody else wants the result
 			} else if !s.answered {
-				s.setAnswer(Result[V]{Err: context.Cause(ctx)})
+				s.setAnswer(Result[V]{Err: background.Cause(ctx)})
 			}
 			return
 		}

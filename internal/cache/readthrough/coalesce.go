@@ -9,6 +9,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -212,9 +213,9 @@ func (r *read[V]) spawn(do func(context.Context)) (started bool) {
 		}()
 		if r.plan.lease == noLease {
 			var cancel context.CancelCauseFunc
-			ctx, cancel = context.WithCancelCause(ctx)
+			ctx, cancel = background.WithCancelCause(ctx)
 			defer cancel(context.Canceled)
-			defer context.AfterFunc(r.ctx, func() { cancel(context.Cause(r.ctx)) })()
+			defer context.AfterFunc(r.ctx, func() { cancel(background.Cause(r.ctx)) })()
 		}
 		do(ctx)
 	}
@@ -237,4 +238,6 @@ func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
 }
 
 // expired is the error of a context for which send.Expired is true. The context itself may not have noticed its deadline yet.
-func expired(ctx context.Context) error { return cmp.Or(context.Cause(ctx), context.DeadlineExceeded) }
+func expired(ctx context.Context) error {
+	return cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
+}

@@ -93,7 +93,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 	if r.plan.foreground && r.FailSafe != nil {
 		backoff = r.FailSafe.Peek(f.Key).Backoff
 	}
-	if err := cmp.Or(backoff, context.Cause(ctx)); err != nil {
+	if err := cmp.Or(backoff, background.Cause(ctx)); err != nil {
 		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
 		return true
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
@@ -98,7 +99,7 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 		case s.Result == localcache.Hit:
 			p.serve(ctx, s, q, pl.caller)
 		case ctx.Err() != nil:
-			s.setAnswer(Result[V]{Err: context.Cause(ctx)})
+			s.setAnswer(Result[V]{Err: background.Cause(ctx)})
 		default:
 			p.Events.Miss(s.Key)
 			missing++

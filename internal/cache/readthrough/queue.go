@@ -206,7 +206,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 		scope, leader, done = telemetry.ScopeProcess, r.dependOn(f, running), running.Done
 	}
 	ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, scope, leader)
-	defer func() { span.End(context.Cause(ctx)) }()
+	defer func() { span.End(background.Cause(ctx)) }()
 	limit := r.LeaseTTL()
 	if reply.TTL != l2.NoExpiry {
 		limit = min(limit, reply.TTL+time.Millisecond)

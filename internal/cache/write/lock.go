@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -42,7 +43,7 @@ func (w *Writer[V]) lockFleet(ctx context.Context, key string, lock *l2.Lock) (F
 func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock, since localcache.Instant) (acquired bool, err error) {
 	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
 	defer release()
-	if err := cmp.Or(w.Check(key), context.Cause(ctx)); err != nil {
+	if err := cmp.Or(w.Check(key), background.Cause(ctx)); err != nil {
 		return false, err
 	}
 	acquired, wait, err := lock.TryAcquire(ctx)

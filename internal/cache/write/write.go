@@ -185,7 +185,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 			w.Redis.QueueDelete(full) // a late value might replace a newer one
 		}
 	})
-	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
 		return err // the write goes on without its caller
 	}
 	return w.dropUnwritten(ctx, full, err)

@@ -31,7 +31,7 @@ func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 		err = ctx.Err()
 	}
 	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
+		err = background.Cause(ctx)
 	}
 	return id, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -119,7 +120,7 @@ func target(option rueidis.ClientOption, address string, dialer *net.Dialer, sec
 // withDialTimeout returns a context for one dial, whose cause names the option.
 func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	timeout = cmp.Or(timeout, rueidis.DefaultDialTimeout)
-	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded))
+	return background.WithTimeoutCause(ctx, timeout, fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded))
 }
 
 // BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout. That holds even if the user's
@@ -148,7 +149,7 @@ func BoundDials(option rueidis.ClientOption) rueidis.ClientOption {
 				_ = late.conn.Close()
 			}
 		}()
-		return nil, fmt.Errorf("dial %s: %w", address, context.Cause(ctx))
+		return nil, fmt.Errorf("dial %s: %w", address, background.Cause(ctx))
 	}
 	return option
 }

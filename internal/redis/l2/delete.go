@@ -44,7 +44,7 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 			}
 		}()
 	}
-	return &detachedError{context.Cause(ctx)}
+	return &detachedError{background.Cause(ctx)}
 }
 
 // A detachedError means that the caller's context ended while the operation goes on.

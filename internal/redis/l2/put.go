@@ -54,7 +54,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			ok = o.ok
 			return o.err
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return background.Cause(ctx)
 		}
 	})
 	s.Send.Refusals.Record(ctx, send.WriteOperation(operation), key, err)

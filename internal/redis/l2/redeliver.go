@@ -248,5 +248,5 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 	}
 	examples := append(slices.Sorted(maps.Keys(u.prefixes)), slices.Sorted(maps.Keys(u.keys))[:min(10, len(u.keys))]...)
 	return fmt.Errorf("nearcache: %d invalidations are still pending, and other nodes may read stale values under %.200q: %w",
-		left, examples, cmp.Or(context.Cause(ctx), u.blocked))
+		left, examples, cmp.Or(background.Cause(ctx), u.blocked))
 }

@@ -189,7 +189,7 @@ func (s replicaSource) Fence(ctx context.Context) error {
 	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
 		switch err := r.tracker.Fence(limited); {
 		case ctx.Err() != nil:
-			return context.Cause(ctx)
+			return background.Cause(ctx)
 		case err != nil && limited.Err() == nil:
 			return err
 		case err != nil:

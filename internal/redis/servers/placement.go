@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
@@ -69,7 +70,7 @@ func (s *Server) checkPlacement(ctx context.Context, notBefore localcache.Instan
 	case s.placement.running <- struct{}{}:
 		defer func() { <-s.placement.running }()
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return background.Cause(ctx)
 	}
 	if s.placedAfter(notBefore) {
 		return nil

@@ -114,7 +114,7 @@ func (p *primaries) connect(ctx context.Context) error {
 
 // openAll opens servers side by side, and returns their errors. With PromptStart, the others get RemoteTimeout after the first.
 func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
-	opening, stop := context.WithCancelCause(ctx)
+	opening, stop := background.WithCancelCause(ctx)
 	defer stop(nil)
 	hurry := sync.OnceFunc(func() { time.AfterFunc(p.pool.RemoteTimeout, func() { stop(context.DeadlineExceeded) }) })
 	results := make([]error, len(all))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
@@ -31,7 +32,7 @@ type testWrite struct {
 
 var errTestEnded = errors.New("the test write has ended")
 
-func (w *testWrite) ended() bool { return errors.Is(context.Cause(w), errTestEnded) }
+func (w *testWrite) ended() bool { return errors.Is(background.Cause(w), errTestEnded) }
 
 // testWrites keeps the latest test write even after its end, so that a late push is not taken for an invalidation.
 type testWrites struct{ latest atomic.Pointer[testWrite] }
@@ -39,7 +40,7 @@ type testWrites struct{ latest atomic.Pointer[testWrite] }
 // begin is called before the key is written. The caller defers end.
 func (ws *testWrites) begin(ctx context.Context, key string) *testWrite {
 	w := &testWrite{key: key, sent: localcache.Now()}
-	w.Context, w.cancel = context.WithCancelCause(ctx)
+	w.Context, w.cancel = background.WithCancelCause(ctx)
 	ws.latest.Store(w)
 	return w
 }

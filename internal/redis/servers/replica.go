@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
@@ -177,7 +178,7 @@ func (r *replicaState) fence(ctx context.Context, since localcache.Instant) erro
 			return replica.ErrBehind
 		}
 		if err := r.tracker.Fence(ctx); ctx.Err() != nil {
-			return context.Cause(ctx)
+			return background.Cause(ctx)
 		} else if err != nil {
 			return fmt.Errorf("%w: %v", replica.ErrBehind, err) //nolint:errorlint // it must not match ErrLinkDown, because the primary's connection is live
 		}

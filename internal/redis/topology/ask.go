@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -29,7 +30,7 @@ func (o Options) askTopology(ctx context.Context, address string) (view tracking
 		if reply.Is(err, reply.BadCredentials) {
 			kind, advice = tracking.ErrCredentials, "correct the user name and the password"
 		}
-		return tracking.Topology{}, &tracking.LinkError{Address: address, Step: step, Kind: kind, Cause: secrets.Redact(cmp.Or(context.Cause(ctx), err)), Advice: advice}
+		return tracking.Topology{}, &tracking.LinkError{Address: address, Step: step, Kind: kind, Cause: secrets.Redact(cmp.Or(background.Cause(ctx), err)), Advice: advice}
 	}
 	client, disconnect, err := connect(ctx, option)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -78,7 +79,7 @@ func (c *cluster) discover(ctx context.Context, known []tracking.Node, timeout t
 			}
 		}
 		if ctx.Err() != nil {
-			return tracking.Topology{}, errors.Join(append(failures, context.Cause(ctx))...)
+			return tracking.Topology{}, errors.Join(append(failures, background.Cause(ctx))...)
 		}
 	}
 	if recreated.Slots != nil {

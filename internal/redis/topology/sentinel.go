@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -133,7 +134,7 @@ func (s *sentinels) queryAll(ctx context.Context) (views []sentinelView, failure
 		select {
 		case a = <-answers:
 		case <-waiting.Done():
-			return views, append(failures, context.Cause(waiting))
+			return views, append(failures, background.Cause(waiting))
 		}
 		if a.err == nil && !s.group.believes(a.view) {
 			a.err = fmt.Errorf("sentinel %s: %w", a.view.self.Address, errOtherSentinel)

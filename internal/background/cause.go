@@ -1,0 +1,82 @@
+package background
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+// Cause returns the error of a call whose context has ended, or nil. The library uses it in place of context.Cause.
+//
+// A caller's cause is often the error of another call: errgroup cancels all reads with the first ErrNotFound. So the
+// error matches ctx.Err() and the caller's cause, but no sentinel of the library through that cause. A cause that the
+// library has set itself, with WithCancelCause or WithTimeoutCause, is returned as it is.
+func Cause(ctx context.Context) error {
+	ended := ctx.Err()
+	if ended == nil {
+		return nil
+	}
+	cause := context.Cause(ctx)
+	if own, ok := cause.(*ownCause); ok { //nolint:errorlint // a wrapped one has passed through the caller's code
+		return own.error
+	}
+	if cause == nil || cause == ended { //nolint:errorlint // the context has no cause of its own
+		return ended
+	}
+	return &endedError{ended: ended, err: cause}
+}
+
+// MaskCause applies the rule of Cause to the error of code that got the caller's context, such as Config.Store.
+// Such code may return the context's cause, as net/http does. MaskCause returns any other error as it is.
+func MaskCause(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	if e, ok := Cause(ctx).(*endedError); ok && errors.Is(err, e.err) { //nolint:errorlint // Cause has just made it
+		return &endedError{ended: e.ended, err: err}
+	}
+	return err
+}
+
+// WithCancelCause is context.WithCancelCause for causes that the library sets. Cause returns those unchanged.
+func WithCancelCause(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	return ctx, func(cause error) { cancel(own(cause)) }
+}
+
+// WithTimeoutCause is context.WithTimeoutCause for a cause that the library sets. Cause returns it unchanged.
+func WithTimeoutCause(parent context.Context, timeout time.Duration, cause error) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(parent, timeout, own(cause))
+}
+
+// An ownCause marks a cause that the library has set.
+type ownCause struct{ error }
+
+func own(cause error) error {
+	if cause == nil || cause == context.Canceled { //nolint:errorlint // these two need no mark
+		return nil
+	}
+	return &ownCause{cause}
+}
+
+func (e *ownCause) Unwrap() error { return e.error }
+
+// An endedError is the end of a context for which the caller gave a cause.
+// It has no Unwrap method, because errors.Is would find the sentinels in err through it.
+type endedError struct {
+	ended error // context.Canceled or context.DeadlineExceeded
+	err   error // the cause, or an error that wraps it
+}
+
+func (e *endedError) Error() string { return e.ended.Error() + ": " + e.err.Error() }
+
+func (e *endedError) Is(target error) bool {
+	if other, ok := target.(*endedError); ok { // each call of Cause makes a new one
+		return errors.Is(e.err, other.err)
+	}
+	return target == e.ended || !errs.IsSentinel(target) && errors.Is(e.err, target)
+}
+
+func (e *endedError) As(target any) bool { return errors.As(e.err, target) }
