@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents services simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,6 +48,10 @@ patterns: ## compare the transports, check the staleness bound on them, and writ
 incidents: ## cause twelve incidents in real fleets and check the alerts, in three minutes on an idle machine; TESTFLAGS go to go test
 	@scripts/install redis-server
 	@go test -C examples/observability/incidents -tags full,incidents -count=1 -v -run TestAllIncidents $(TESTFLAGS)
+
+services: ## a service on Gin, chi, Fiber, GORM and pgx with and without the cache, every response judged: SEEDS (default 20), SEED (the first seed; alone, the only one); TESTFLAGS go to go test
+	@scripts/install redis-server postgres
+	@cd test/services && go test -tags nomsgpack -count=1 -v -run '^TestSameAnswers$$' -seed $(or $(SEED),0) -seeds $(or $(SEEDS),$(if $(SEED),1,20)) $(TESTFLAGS)
 
 simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one), OPTION (only seeds with it)
 	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -option '$(OPTION)' -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)

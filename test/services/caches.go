@@ -1,0 +1,152 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// features say how the caches of a seed are configured and read.
+type features struct {
+	RefreshAhead, StaleWhileRevalidate, RefreshInvalidated bool
+	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
+	LoadMany, GetFunc, Tags                                bool
+}
+
+// choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
+// of refresh.
+func choose(seed int) (framework, features) {
+	random := rand.New(rand.NewPCG(uint64(seed), 0))
+	coin := func() bool { return random.IntN(2) == 0 }
+	refresh := seed / len(frameworks) % 3
+	return frameworks[seed%len(frameworks)], features{
+		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
+		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
+		LoadMany: coin(), GetFunc: coin(), Tags: coin(),
+	}
+}
+
+// A store is a cache or its uncached stand-in.
+type store[V any] interface {
+	nearcache.Items[V]
+	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...nearcache.ReadOption) (V, error)
+	Update(context.Context, string, func(V, bool) (V, error), ...nearcache.WriteOption) (V, error)
+}
+
+// A node makes the stores of one service. The uncached service has no client.
+type node struct {
+	client *nearcache.Client
+	features
+}
+
+// newStore adds the node's features to a configuration that has the name and the callbacks.
+func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] {
+	if n.client == nil {
+		return direct[V]{config}
+	}
+	config.Prefix = harness.Prefix + config.Name + ":"
+	config.LoadTimeout = harness.Slow
+	config.TTL = time.Second
+	if n.RefreshAhead {
+		config.RefreshAhead = 0.75
+	}
+	if n.StaleWhileRevalidate {
+		config.TTL, config.StaleWhileRevalidate = 300*time.Millisecond, time.Minute
+	}
+	if n.RefreshInvalidated {
+		config.RefreshInvalidated = 1000
+	}
+	if n.Shadow {
+		config.Shadow = nearcache.Shadow{SampleRate: 0.2}
+	}
+	if n.NegativeTTL {
+		config.NegativeTTL = time.Second
+	}
+	if n.MaxConcurrentLoads {
+		config.MaxConcurrentLoads = 2
+	}
+	tagged := n.Tags && config.Store == nil
+	if n.FailSafe && !tagged {
+		config.FailSafe.MaxAge = time.Minute
+	}
+
+	load := config.Load
+	byGetFunc := n.GetFunc && load != nil
+	needsLoad := n.Shadow || config.Store != nil
+	if byGetFunc && !needsLoad {
+		config.Load = nil
+	}
+	var cache store[V]
+	var err error
+	if tagged {
+		cache, err = nearcache.NewTagged(n.client, config, tenantTag)
+	} else {
+		cache, err = nearcache.New(n.client, config)
+	}
+	harness.Check(t, err)
+	if byGetFunc {
+		return withGetFunc[V]{cache, load}
+	}
+	return cache
+}
+
+func tenantTag(key string) []string {
+	if tenant, _, ok := strings.Cut(key, "/"); ok {
+		return []string{tenant}
+	}
+	return nil
+}
+
+// withGetFunc reads a cache with GetFunc.
+type withGetFunc[V any] struct {
+	store[V]
+	load func(context.Context, string) (V, error)
+}
+
+func (s withGetFunc[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (V, error) {
+	return s.GetFunc(ctx, key, s.load, options...)
+}
+
+// direct is a store without a cache. It only calls the callbacks of its configuration.
+type direct[V any] struct{ config nearcache.Config[V] }
+
+func (d direct[V]) Get(ctx context.Context, key string, _ ...nearcache.ReadOption) (V, error) {
+	return d.config.Load(ctx, key)
+}
+
+func (direct[V]) GetFunc(
+	ctx context.Context, key string, load func(context.Context, string) (V, error), _ ...nearcache.ReadOption,
+) (V, error) {
+	return load(ctx, key)
+}
+
+func (d direct[V]) GetMany(ctx context.Context, keys []string, _ ...nearcache.ReadOption) (map[string]V, error) {
+	return d.config.LoadMany(ctx, keys)
+}
+
+func (d direct[V]) Set(ctx context.Context, key string, value V, _ ...nearcache.WriteOption) error {
+	return d.config.Store(ctx, key, value)
+}
+
+func (d direct[V]) Update(
+	ctx context.Context, key string, change func(V, bool) (V, error), _ ...nearcache.WriteOption,
+) (V, error) {
+	value, err := d.Get(ctx, key)
+	if err != nil && !errors.Is(err, nearcache.ErrNotFound) {
+		return value, err
+	}
+	value, err = change(value, err == nil)
+	if err != nil {
+		return value, err
+	}
+	return value, d.Set(ctx, key, value)
+}
+
+func (direct[V]) Delete(context.Context, string) error        { return nil }
+func (direct[V]) Invalidate(context.Context, ...string) error { return nil }
