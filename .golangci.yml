@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  build-tags: [full, incidents]
+  build-tags: [full, incidents, nomsgpack]
 
 linters:
   default: none
