@@ -191,6 +191,9 @@ func (r *read[V]) keepLater(flights []*flight[V]) {
 func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final bool) {
 	loads := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
 	o.reply = &j.reply
+	if r.plan.reloads && (j.reply.State == l2.Held || j.reply.State == l2.Negative) {
+		return o, false
+	}
 	switch j.reply.State {
 	case l2.Held:
 		value, err := r.Codec.Decode(j.reply.Data)

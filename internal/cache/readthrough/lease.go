@@ -161,7 +161,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 			l.Marker = l2.NewWriteMarker(traceParent)
 		}
 		r.Node.MissPredictor.Leasing(a.Key)
-		if state := a.Data.reply.State; state == l2.Held || state == l2.Leased {
+		if state := a.Data.reply.State; state == l2.Held || state == l2.Negative || state == l2.Leased {
 			l.Over = &a.Data.reply
 		} else if a.Data.presumed {
 			l.Found = &a.Data.reply

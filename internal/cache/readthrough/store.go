@@ -92,6 +92,9 @@ func (r *read[V]) encode(a *attempt[V]) (result storable) {
 	if a.err != nil {
 		return storable{ok: a.absent && a.stale == nil}
 	}
+	if r.plan.reloads {
+		return result
+	}
 	var err error
 	if r.plan.lease == toFill || r.plan.lease == toRefresh {
 		if result.entry, err = r.Expiry.Of(a.Data.key, a.value); err != nil && a.leased() {
