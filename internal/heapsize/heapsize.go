@@ -114,20 +114,6 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	return p
 }
 
-// Guarded reports whether a struct has a lock or an atomic of its own: others may change it, and its unexported fields are for its methods.
-func Guarded(t reflect.Type) bool {
-	for field := range t.Fields() {
-		f := field.Type
-		for f.Kind() == reflect.Array {
-			f = f.Elem()
-		}
-		if path := f.PkgPath(); path == "sync" || path == "sync/atomic" {
-			return true
-		}
-	}
-	return false
-}
-
 // foreign reports types that pointers share with the whole process.
 func foreign(t reflect.Type) bool {
 	return t == reflect.TypeFor[time.Location]() || t.PkgPath() == "reflect" || t.PkgPath() == "internal/abi"
