@@ -9,8 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 )
 
-// Keyed is a view of a cache with typed keys. A key is an integer, a bool, a string type, a type with MarshalText and UnmarshalText such as
-// a UUID, or a struct of these, such as a tenant and an ID:
+// Keyed is a view of a cache with typed keys. A key is an integer, a bool, a string type, a byte array, a pgtype.UUID,
+// a type with MarshalText and UnmarshalText, or a struct of these, such as a tenant and an ID:
 //
 //	type OrderID struct {
 //		Tenant string
@@ -27,6 +27,9 @@ import (
 // A key is encoded as most programs would by hand: a number in decimal, a bool as true or false, a string unchanged, and the fields of a struct joined by colons.
 // Within a field, a colon becomes %3A and a percent sign %25, so that no two keys collide. A struct that embeds a type with MarshalText
 // beside other fields is also encoded field by field, unless it declares its own MarshalText.
+//
+// A byte array without MarshalText is encoded in lowercase hexadecimal. A pgtype.UUID has its usual form with hyphens, and
+// NULL is "null". A pgtype.UUID that has bytes but is not Valid fails with ErrInvalidKey.
 //
 // For other methods of the cache, such as Update or Explain, [Keyed.Key] returns the encoded key. All methods may be called from any goroutine.
 type Keyed[K comparable, V any] struct{ items Items[V] }
@@ -48,7 +51,7 @@ func NewKeyed[K comparable, V any](cache Items[V]) (*Keyed[K, V], error) {
 	return &Keyed[K, V]{cache}, nil
 }
 
-// Key returns the encoded key, as the cache's methods take it. It fails if the key's MarshalText does.
+// Key returns the encoded key, as the cache's methods take it. An error wraps ErrInvalidKey.
 func (c *Keyed[K, V]) Key(key K) (string, error) { return keycodec.Format(key) }
 
 // Get is [Cache.Get].

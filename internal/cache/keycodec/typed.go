@@ -3,6 +3,7 @@ package keycodec
 
 import (
 	"encoding"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/url"
@@ -68,6 +69,8 @@ func CheckType(t reflect.Type, structs bool) error {
 		return errors.New("it names a place in memory and not an item: use what it points to")
 	case isText(t), kind == reflect.String, kind == reflect.Bool, kind >= reflect.Int && kind <= reflect.Uint64:
 		return nil
+	case isByteArray(t), isNullableUUID(t):
+		return nil
 	case kind == reflect.Struct && (structs || dropsFields(t)):
 		for field := range t.Fields() {
 			if !field.IsExported() {
@@ -81,7 +84,7 @@ func CheckType(t reflect.Type, structs bool) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%v is no integer, no string, no bool, no struct of these, and lacks MarshalText or UnmarshalText", t)
+	return fmt.Errorf("%v is no integer, no string, no bool, no byte array, no struct of these, and lacks MarshalText or UnmarshalText", t)
 }
 
 // formatPart and parsePart are for types that CheckType has let pass.
@@ -94,6 +97,10 @@ func formatPart(v reflect.Value) (string, error) {
 		return v.String(), nil
 	case v.Kind() == reflect.Bool:
 		return strconv.FormatBool(v.Bool()), nil
+	case v.Kind() == reflect.Array:
+		return hex.EncodeToString(v.Bytes()), nil
+	case isNullableUUID(v.Type()):
+		return formatUUID(v)
 	case v.Kind() == reflect.Struct:
 		return formatFields(v)
 	case v.CanInt():
@@ -142,6 +149,10 @@ func parsePart(v reflect.Value, text string) error {
 		b, err := strconv.ParseBool(text)
 		v.SetBool(b)
 		return err
+	case v.Kind() == reflect.Array:
+		return parseHex(v.Bytes(), text)
+	case isNullableUUID(v.Type()):
+		return parseUUID(v, text)
 	case v.Kind() == reflect.Struct:
 		return parseFields(v, text)
 	case v.CanInt():

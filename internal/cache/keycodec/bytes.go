@@ -1,0 +1,55 @@
+package keycodec
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+func isByteArray(t reflect.Type) bool {
+	return t.Kind() == reflect.Array && t.Elem().Kind() == reflect.Uint8 && t.Len() > 0
+}
+
+func parseHex(into []byte, text string) error {
+	if len(text) != 2*len(into) {
+		return fmt.Errorf("%d hexadecimal digits, and not %d", len(text), 2*len(into))
+	}
+	_, err := hex.Decode(into, []byte(text))
+	return err
+}
+
+// nullableUUID has the fields of pgtype.UUID, which this module must not import.
+type nullableUUID struct {
+	Bytes [16]byte
+	Valid bool
+}
+
+// nullUUID is the spelling of SQL's NULL. It differs from that of the UUID whose bytes are all zero.
+const nullUUID = "null"
+
+// isNullableUUID reports whether a type is pgtype.UUID, or has the same fields.
+func isNullableUUID(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && t.ConvertibleTo(reflect.TypeFor[nullableUUID]())
+}
+
+func formatUUID(v reflect.Value) (string, error) {
+	switch id := (nullableUUID{[16]byte(v.Field(0).Bytes()), v.Field(1).Bool()}); {
+	case id.Valid:
+		digits := hex.EncodeToString(id.Bytes[:])
+		return digits[:8] + "-" + digits[8:12] + "-" + digits[12:16] + "-" + digits[16:20] + "-" + digits[20:], nil
+	case id == nullableUUID{}:
+		return nullUUID, nil
+	}
+	return "", errors.New("the UUID has bytes but is not Valid: set Valid, or use the zero value for NULL")
+}
+
+// parseUUID accepts hyphens anywhere. Parse then refuses all spellings but one.
+func parseUUID(v reflect.Value, text string) error {
+	if text == nullUUID {
+		return nil
+	}
+	v.Field(1).SetBool(true)
+	return parseHex(v.Field(0).Bytes(), strings.ReplaceAll(text, "-", ""))
+}
