@@ -180,12 +180,13 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 }
 
 // overflow queues the whole cache of a key that does not fit, unless that would delete items that cannot be reloaded.
-// It reports whether the cache may be swept. The caller holds the lock.
+// It reports whether the key is expected to be delivered. The caller holds the lock.
 func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
 	prefix, nested, maySweep := u.store.Caches.CacheOf(key)
 	queued = maySweep || u.announces()
 	switch {
 	case inFlight: // the key comes here again if its running deletion fails
+		return queued || !u.store.Servers.Of("", key).Unreachable()
 	case queued:
 		u.addPrefix(prefix, nested)
 	default:
