@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -140,6 +141,9 @@ type member[V any] struct {
 func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
 	m.Events, m.Registry = &m.feed, role.registry
+	if config.RequestScoped {
+		m.Contexts.ScopeToCalls()
+	}
 	if config.SourceLag > 0 {
 		m.entry.LagTTL = config.SourceLag + m.LeaseTTL()
 	}
@@ -169,7 +173,8 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 	}
 	if config.RefreshInvalidated > 0 {
 		m.hot = &refresh.Hot[V]{
-			Spawn: m.Scope.Go, Read: m.reread, Batches: config.LoadMany != nil, PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
+			Spawn: m.Scope.Go, Read: m.reread, Observe: m.Contexts.Observe, Batches: config.LoadMany != nil,
+			PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
 		}
 		m.Samplers = append(m.Samplers, m.hot)
 	}
@@ -177,7 +182,7 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 }
 
 // reread reads hot keys for nobody. The next reader gets any error again.
-func (m *member[V]) reread(ctx context.Context, keys []string) {
+func (m *member[V]) reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
 	if m.Flags()&readthrough.Bypass != 0 {
 		return
 	}
@@ -185,12 +190,7 @@ func (m *member[V]) reread(ctx context.Context, keys []string) {
 		keys = m.tagged.current(ctx, keys)
 	}
 	m.rereads.Add(uint64(len(keys)))
-	if o := (readthrough.Options{Flags: readthrough.Optional}); len(keys) > 1 {
-		m.GetMany(ctx, keys, o)
-	} else if len(keys) == 1 {
-		q := m.Query(ctx, o)
-		m.Get(ctx, m.Look(keys[0], q), q, nil)
-	}
+	m.Reread(ctx, keys, observed)
 }
 
 func (m *member[V]) Invalidate(full string, cause localcache.Cause) {

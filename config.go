@@ -33,8 +33,9 @@ type Config[V any] struct {
 	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
 	// readers of the key get a PanicError.
 	//
-	// A load may outlive its caller, as a refresh does. So do not read with a context that a framework recycles, such as a *gin.Context
-	// or a *fasthttp.RequestCtx: Load could see the values of another request. Pass the request's context.Context instead.
+	// A load may outlive its caller, as a refresh does, and never sees the values of another request. A load that takes a
+	// transaction or a framework's pooled object from its context ends with its caller instead: see docs/loaders.md.
+	// All readers of a key share the result, so the key must name the tenant.
 	//
 	// Load may read other caches with its context. Those reads see every write that was acknowledged before the load began, at the
 	// cost of one fence. If one of them returns a stale value (see Item.Stale), the result is also stale and is not stored.
@@ -49,6 +50,15 @@ type Config[V any] struct {
 	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
 	// also logged. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
+
+	// RequestScoped keeps every load inside the call that started it. Set it if a loader uses something that ends with
+	// the request and that the library cannot see, such as a transaction in a closure for GetFunc. Default false: a load
+	// may outlive its caller.
+	//
+	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the key
+	// then load for themselves. A reader that finds an item due waits for the refresh. RefreshInvalidated only rereads
+	// Redis, and Shadow skips every sample.
+	RequestScoped bool
 
 	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node, over all callers. Further calls wait,
 	// without holding a lease, until their readers' contexts end. Reads go before refreshes. Default 0: no limit.
@@ -90,8 +100,8 @@ type Config[V any] struct {
 	// the item takes its remaining TTL at the first fetch for that.
 	//
 	// One node loads for the fleet. Meanwhile all nodes serve the current value, which is as coherent as before. The result is stored
-	// only if nobody has written the key since. Items that become due together are loaded with LoadMany, if it is set, with the context
-	// values of the first reader. At most 16 refreshes run at a time. After a failed refresh, no node tries the next one
+	// only if nobody has written the key since. Items that become due together are loaded with LoadMany, if it is set and their readers
+	// agree on the context values that it reads. At most 16 refreshes run at a time. After a failed refresh, no node tries the next one
 	// for LoadTimeout plus Options.RemoteTimeout. The cost is loads of items that may never be read again.
 	RefreshAhead float64
 
@@ -112,6 +122,8 @@ type Config[V any] struct {
 	// delay of up to 50 ms. The lease lets one node call the loader; without Redis each does. If a second brings more invalidations of
 	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
 	// counts those. The cost is reads and loads of items that may never be read again.
+	//
+	// A loader that needs a value from its reader's context, such as the tenant, is left to the next reader.
 	RefreshInvalidated int
 
 	// Shadow compares a sample of hits with what the loader returns. Default: off.

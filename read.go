@@ -24,6 +24,7 @@ import (
 //
 // A hit in L1 succeeds even if ctx has ended. Otherwise Get returns by the deadline of ctx, whatever is slow. The end of ctx does not end
 // a load that others may need. After a cancellation without a deadline, Get may wait for its own round trip, for at most Options.RemoteTimeout.
+// A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
 	p := c.reads
@@ -42,8 +43,8 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 //	order, err := orders.GetFunc(ctx, "42", tenant.Order)
 //
 // As with Config.Load, one load of a key runs at a time in the fleet, and all its readers share the result. So all loaders of a
-// key must return the same item. The load may outlive the call, and a refresh that this read starts also calls load. So load
-// must not use anything that ends with the call, such as a transaction.
+// key must return the same item. The load may outlive the call, and a refresh that this read starts also calls load.
+// Set Config.RequestScoped if load captures anything that ends with the request, such as a transaction or a *gin.Context.
 //
 // GetMany, and loads that no reader starts, such as those of RefreshInvalidated, call Config.Load. A cache that is read only
 // with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.

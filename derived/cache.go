@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -45,6 +46,7 @@ type Config[K comparable, V any] struct {
 	//
 	// ctx has the values of the reader that started the computation, but ends only after Timeout or with the cache. Other readers
 	// share the result. Under Config.MaxConcurrentLoads, loads of inputs go first, as those of a loader's reads do.
+	// A computation ends with its reader if one of those loads must: see nearcache.Config.RequestScoped.
 	Compute func(ctx context.Context, key K) (V, error)
 
 	// TTL limits how long a value is kept. Set it if Compute also depends on the time. Default 0: until the first input expires.
@@ -86,6 +88,7 @@ type Cache[K comparable, V any] struct {
 	scope      *node.Scope
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
+	contexts   reqctx.Keys
 	keySizes   heapsize.Sizer[K]
 	valueSizes heapsize.Sizer[V]
 	counts     counts

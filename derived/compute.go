@@ -3,6 +3,7 @@ package derived
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -11,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -42,6 +44,8 @@ type computation[K comparable, V any] struct {
 	flight inflight.Flight[struct{}] // with claim, its place in the search for cycles
 	claim  inflight.Claim
 
+	discarded atomic.Bool // it has ended with errDiscarded
+
 	done   chan struct{}
 	answer answer[K, V] // set before done is closed
 }
@@ -63,7 +67,7 @@ func (run *computation[K, V]) wait(ctx context.Context) (answer[K, V], error) {
 }
 
 // start runs a computation on a goroutine of its own. It calls ended after the result is in L1, and before the readers get it.
-func (c *Cache[K, V]) start(ctx context.Context, run *computation[K, V], ended func()) {
+func (c *Cache[K, V]) start(request *reqctx.Request, run *computation[K, V], ended func()) {
 	r := &result[K, V]{key: run.key, inputs: c.node.Inputs.NewSet(c.node.Servers), err: nearcache.ErrClosed, pin: new(pin)}
 	run.answer.result = r
 	finish := func() {
@@ -72,16 +76,19 @@ func (c *Cache[K, V]) start(ctx context.Context, run *computation[K, V], ended f
 		ended()
 		close(run.done)
 	}
-	if !c.scope.Go(ctx, func(ctx context.Context) {
+	if !c.scope.Go(request, func(ctx context.Context) {
 		defer finish()
-		c.compute(ctx, run)
+		c.compute(ctx, request, run)
 	}) {
 		finish()
 	}
 }
 
+// errDiscarded ends a computation that needed more of its request than it could get. Other readers start over.
+var errDiscarded = fmt.Errorf("nearcache: the computation was dropped, because its reader has left: %w", context.Canceled)
+
 // compute fills in the answer of a computation, and stores it.
-func (c *Cache[K, V]) compute(ctx context.Context, run *computation[K, V]) {
+func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run *computation[K, V]) {
 	r, previous := run.answer.result, c.peek(run.key)
 	if run.own == 0 {
 		c.settle(ctx, previous)
@@ -91,8 +98,17 @@ func (c *Cache[K, V]) compute(ctx context.Context, run *computation[K, V]) {
 	if c.config.TTL > 0 {
 		r.inputs.ExpireAt(localcache.Now().Add(c.config.TTL))
 	}
+	ctx, load := c.contexts.NewLoad(ctx, request)
+	defer load.End()
 	ctx, span := c.node.Telemetry.StartCompute(ctx, c.config.Name)
-	r.value, run.answer.stale, r.err = c.call(ctx, run)
+	r.value, run.answer.stale, r.err = c.call(ctx, load, run)
+	if !load.Usable() {
+		r.value, run.answer.stale, r.err = *new(V), nil, errDiscarded
+		r.inputs.Refuse("", errDiscarded.Error())
+		run.discarded.Store(true)
+		span.End(0, false, r.err)
+		return
+	}
 	if run.answer.stale != nil {
 		r.inputs.Refuse("", "an input was stale")
 	}
@@ -137,7 +153,7 @@ const (
 )
 
 // call calls Compute. It survives whatever Compute does.
-func (c *Cache[K, V]) call(ctx context.Context, run *computation[K, V]) (value V, stale *inflight.Staleness, err error) {
+func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computation[K, V]) (value V, stale *inflight.Staleness, err error) {
 	ctx, call, err := c.limiter.Enter(ctx, c.config.Name, []string{run.text}, []*inflight.Claim{&run.claim})
 	if err != nil {
 		return value, nil, err
@@ -150,6 +166,9 @@ func (c *Cache[K, V]) call(ctx context.Context, run *computation[K, V]) (value V
 	call.Bounded = run.own&readthrough.Bounded != 0
 	ctx, cancel := context.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
 	defer cancel()
+	if !load.Start() {
+		return value, nil, errDiscarded
+	}
 
 	type returned struct {
 		value V

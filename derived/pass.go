@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -45,6 +46,7 @@ func (p *pass) attach(ctx context.Context) context.Context {
 // A reader is a read that is no plain hit.
 type reader struct {
 	readthrough.Query
+	request   *reqctx.Request // set once the read is a miss
 	pass      *pass
 	notBefore localcache.Instant // the bound that a computation must have
 }
@@ -83,7 +85,7 @@ func (r reader) firstFlags() readthrough.Flags {
 
 // serves reports whether the result of a computation answers a reader, whatever happens to its inputs. run may be nil.
 func (run *computation[K, V]) serves(r reader) bool {
-	return run != nil && run.pass.serial >= r.pass.serial && run.notBefore >= r.notBefore
+	return run != nil && !run.discarded.Load() && run.pass.serial >= r.pass.serial && run.notBefore >= r.notBefore
 }
 
 // remembered returns the computation of a key that the reader's pass has used, or nil. It may still run.

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -155,7 +156,7 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 	if ctx.Err() != nil {
 		return a, background.Cause(ctx)
 	}
-	key = cloneKey(key)
+	key = reqctx.Clone(key)           // the computation outlives the read, whose caller may reuse the memory
 	text, err := keycodec.Format(key) // it may call the user's code, whose panic belongs to the reader
 	if err != nil {
 		return a, err
@@ -169,6 +170,19 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 			span.End(errs.Failure(a.err))
 		}
 	}()
+	r.request = c.contexts.Borrow(ctx)
+	defer r.request.Leave()
+	for {
+		a, err = c.await(ctx, key, text, r, refused)
+		discarded := err == nil && a.err == errDiscarded //nolint:errorlint // Compute may wrap it
+		if !discarded || r.request.Spoiled() {
+			return a, err
+		}
+	}
+}
+
+// await joins or starts a computation, and waits for it.
+func (c *Cache[K, V]) await(ctx context.Context, key K, text string, r reader, refused *result[K, V]) (a answer[K, V], err error) {
 	if r.firstFlags() == 0 {
 		// A shared computation accepts stale inputs. A read with a bound of its own then has to compute again.
 		if a, err = c.share(ctx, key, text, r, refused); err != nil || a.stale == nil || r.own() == 0 {

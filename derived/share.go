@@ -51,7 +51,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 			c.remember(mine.pass, mine)
 			c.remember(r.pass, mine)
 			c.mu.Unlock()
-			c.start(ctx, mine, func() {
+			c.start(r.request, mine, func() {
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				line.running = nil
@@ -88,7 +88,7 @@ func (c *Cache[K, V]) computeAlone(ctx context.Context, key K, text string, r re
 	run := newComputation[K, V](key, text, r, r.own())
 	c.remember(r.pass, run)
 	c.mu.Unlock()
-	c.start(ctx, run, func() {})
+	c.start(r.request, run, func() {})
 	return run.wait(ctx)
 }
 

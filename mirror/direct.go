@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // A flight fetches one key for the reads that the copy cannot answer. A key has at most one running flight, and one that waits for it.
@@ -34,8 +35,10 @@ func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
 	key = strings.Clone(key) // the flights outlive the read, whose caller may reuse the memory
 	first := &flight[V]{done: make(chan struct{})}
 	lists.Put(&m.flights, key, first)
+	request := reqctx.Borrow(ctx)
+	request.Leave()
 	m.flying.Go(func() {
-		ctx, cancel := context.WithCancel(conn.FromPrimary(context.WithoutCancel(ctx)))
+		ctx, cancel := context.WithCancel(conn.FromPrimary(request))
 		defer cancel()
 		defer context.AfterFunc(m.life, cancel)()
 		for f := first; f != nil; {

@@ -186,6 +186,7 @@ var dimensions = []dimension{
 	toggle("Shadow", 8, func(s *settings) { s.config.Shadow.SampleRate = 1 }),
 	toggle("MaxValueBytes", 6, func(s *settings) { s.config.MaxValueBytes = len(padding) }),
 	toggle("MaxConcurrentLoads", 4, func(s *settings) { s.config.MaxConcurrentLoads = 1 }),
+	toggle("RequestScoped", 8, func(s *settings) { s.config.RequestScoped = true }),
 	toggle("Clone", 5, func(s *settings) { s.config.Clone = func(v value) value { v.Copy = true; return v } }),
 	toggle("Version", 5, func(s *settings) { s.config.Version = "v2" }),
 	toggle("Codec", 2, func(s *settings) { s.config.Codec = binaryCodec }),

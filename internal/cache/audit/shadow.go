@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // Shadow is the readthrough.Sampler that compares the hits of one cache with its loader, one at a time.
@@ -38,17 +39,24 @@ func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
 		s.counts.Skipped.Add(1)
 		return
 	}
+	request := s.reads.Contexts.Borrow(ctx)
+	request.Leave()
+	if request.Scoped() {
+		s.busy.Store(false)
+		s.counts.Skipped.Add(1)
+		return
+	}
 	own := hit // declared here, so that a skipped sample allocates nothing
 	own.Key = strings.Clone(hit.Key)
-	s.reads.Scope.Go(ctx, func(ctx context.Context) {
+	s.reads.Scope.Go(request, func(ctx context.Context) {
 		defer s.busy.Store(false)
-		s.compare(ctx, own)
+		s.compare(ctx, request, own)
 	})
 }
 
-func (s *Shadow[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
+func (s *Shadow[V]) compare(ctx context.Context, request *reqctx.Request, hit readthrough.Hit[V]) {
 	p := s.reads
-	value, err := p.FromSource(ctx, hit.Key, hit.Caller)
+	value, err := p.FromSource(ctx, request, hit.Key, hit.Caller)
 	if hit.Found.Absent && errors.Is(err, errs.ErrNotFound) || !hit.Found.Absent && err == nil && p.Codec.Equal(hit.Found.Value, value) {
 		s.counts.Same.Add(1)
 		return

@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// errDeclined ends a flight that was dropped from a queue. Readers that still want it start over.
-var errDeclined = fmt.Errorf("nearcache: the load was dropped while it waited for its turn: %w", context.DeadlineExceeded)
+// errDeclined ends a flight that was dropped from a queue, or whose result was discarded. Readers that still want it
+// start over.
+var errDeclined = fmt.Errorf("nearcache: the load was dropped, because its caller has left: %w", context.DeadlineExceeded)
 
 // admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
 func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V], *inflight.Ticket) {
@@ -57,7 +58,10 @@ func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flight
 	if r.plan.shared && r.plan.priority == inflight.Background {
 		return errDeclined // users could join these flights, and would wait behind all others
 	}
-	for leader, granted := r.ctx.Done(), false; !granted; {
+	if r.plan.lease == toRefresh && r.plan.origin == nil {
+		return errDeclined // a reader that already has its value would wait
+	}
+	for leader, granted := r.caller.done, false; !granted; {
 		select {
 		case <-ticket.Granted:
 			granted = true

@@ -120,7 +120,8 @@ func (r *read[V]) retries(s *slot[V]) bool {
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
-		return r.ctx.Err() == nil && (!s.leads || r.plan.priority != inflight.Background)
+		wanted := r.ctx.Err() == nil && !r.origin().Spoiled()
+		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
 	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
 		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent
@@ -163,7 +164,7 @@ func (w *waiter[V]) waitAll(ctx context.Context, led bool) {
 func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
 	f := s.flight
 	if !s.leads && ctx.Err() == nil {
-		if f.Data.urgent.Store(true); w.maySteal(f) {
+		if f.Data.urgent.Store(true); w.maySteal(f) && !w.serial() {
 			w.hurry(f)
 		}
 	}
@@ -184,7 +185,7 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 		case <-timer:
 			if w.checked == nil {
 				w.check()
-			} else {
+			} else if !s.leads || !w.staysForLoad() {
 				w.fallBackOverdue()
 			}
 		case <-ctx.Done():
@@ -199,6 +200,17 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 			return
 		}
 	}
+}
+
+// staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
+// early, a slow item would never be loaded.
+func (w *waiter[V]) staysForLoad() bool {
+	last := lastMoment(w.ctx, w.plan.Began)
+	if last == w.plan.softDeadline || !w.borrow().Scoped() {
+		return false
+	}
+	w.plan.softDeadline = last
+	return true
 }
 
 // reason returns why a last good value is the better answer for a slot, or nil.
@@ -228,7 +240,7 @@ func (w *waiter[V]) check() {
 		}
 	}
 	checked, failSafe := make(chan struct{}), w.FailSafe
-	if w.checked = checked; len(hashes) == 0 || !w.Scope.Go(w.ctx, func(ctx context.Context) {
+	if w.checked = checked; len(hashes) == 0 || !w.Scope.Go(w.borrow(), func(ctx context.Context) {
 		defer close(checked)
 		failSafe.DropDeleted(ctx, hashes)
 	}) {

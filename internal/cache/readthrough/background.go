@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -31,14 +32,19 @@ func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcom
 
 // Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long
 // another attempt is useless: another node is at work, or the push of its result is on its way.
-func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFunc[V]) (pauses []time.Duration) {
-	if p.Scope.Err() != nil { // Close does not work through the queue of refreshes
+// origin is nil if ctx belongs to a reader that waits.
+func (p *Pipeline[V]) Refresh(ctx context.Context, origin reqctx.Origin, keys []string, caller LoadFunc[V]) (pauses []time.Duration) {
+	if p.Scope.Err() != nil || ctx.Err() != nil { // Close does not work through the queue of refreshes
 		return make([]time.Duration, len(keys))
 	}
 	pl := plan[V]{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
 	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}} })
-	p.run(inflight.Outside(ctx), pl, trace.SpanContextFromContext(ctx), batch)
+	if origin != nil {
+		pl.origin = origin
+		ctx = inflight.Outside(ctx)
+	}
+	p.run(ctx, pl, trace.SpanContextFromContext(ctx), batch)
 	return lists.Map(batch, func(s slot[V]) time.Duration {
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0
@@ -49,7 +55,7 @@ func (p *Pipeline[V]) Refresh(ctx context.Context, keys []string, caller LoadFun
 }
 
 // Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
-func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
+func (p *Pipeline[V]) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
 	return lists.Map(keys, func(key string) time.Duration {
 		if p.Scope.Err() != nil {
 			return 0
@@ -64,6 +70,18 @@ func (p *Pipeline[V]) Extend(ctx context.Context, keys []string, _ LoadFunc[V]) 
 		}
 		return time.Hour
 	})
+}
+
+// Reread reads items into L1 for no reader. It only asks Redis if the loader needs a reader's context.
+func (p *Pipeline[V]) Reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
+	q := p.Query(ctx, Options{Flags: Optional})
+	pl := p.planRead(ctx, q, nil, len(keys) > 1)
+	pl.origin = p.Contexts.NoReader(observed)
+	if p.Contexts.NeedReader(observed) {
+		pl.load, pl.loadMany, pl.fallsBack, pl.softDeadline = nil, nil, false, 0
+	}
+	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: p.Look(key, q)} })
+	p.readMany(ctx, pl, q, batch)
 }
 
 // warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.
@@ -93,8 +111,8 @@ func (p *Pipeline[V]) FromRedis(ctx context.Context, key string) (V, l2.State, e
 }
 
 // FromSource returns what the loader says, and stores nothing.
-func (p *Pipeline[V]) FromSource(ctx context.Context, key string, caller LoadFunc[V]) (V, error) {
-	pl := plan[V]{priority: inflight.Background}
+func (p *Pipeline[V]) FromSource(ctx context.Context, origin reqctx.Origin, key string, caller LoadFunc[V]) (V, error) {
+	pl := plan[V]{priority: inflight.Background, origin: origin}
 	pl.load, pl.loadMany = p.loaders(caller, false)
 	o := p.runOne(inflight.Outside(ctx), pl, key)
 	if o.stale != nil {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -200,41 +199,6 @@ func (p *Pipeline[V]) fail(flights []*flight[V], err error) {
 // guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a PanicError.
 func (p *Pipeline[V]) guarded(flights []*flight[V], stage func()) {
 	usercode.Catch(stage, func(ending *usercode.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
-}
-
-// spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on one.
-// A load that stores nothing ends with its caller.
-func (r *read[V]) spawn(do func(context.Context)) (started bool) {
-	run := func(ctx context.Context) {
-		defer func() {
-			r.spawning.Lock()
-			defer r.spawning.Unlock()
-			r.goroutines--
-		}()
-		if r.plan.lease == noLease {
-			var cancel context.CancelCauseFunc
-			ctx, cancel = background.WithCancelCause(ctx)
-			defer cancel(context.Canceled)
-			defer context.AfterFunc(r.ctx, func() { cancel(background.Cause(r.ctx)) })()
-		}
-		do(ctx)
-	}
-	r.spawning.Lock()
-	defer r.spawning.Unlock()
-	if r.goroutines > 0 {
-		r.Scope.GoOn(r.ctx, run)
-	} else if !r.Scope.Go(r.ctx, run) {
-		return false
-	}
-	r.goroutines++
-	return true
-}
-
-// detach hands flights to a stage on a new goroutine.
-func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
-	if !r.spawn(func(ctx context.Context) { r.guarded(flights, func() { stage(ctx) }) }) {
-		r.fail(flights, errs.ErrClosed)
-	}
 }
 
 // expired is the error of a context for which send.Expired is true. The context itself may not have noticed its deadline yet.

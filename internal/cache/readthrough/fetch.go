@@ -143,7 +143,7 @@ func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bo
 	for _, f := range flights {
 		switch o, final := r.interpret(ctx, &f.Data); {
 		case final && (withTTLs || !r.plan.fillsL1 || !holdsResult(f)):
-			r.keepFetched(ctx, f, o)
+			r.keepFetched(f, o)
 			r.dropReplaced(f)
 			r.end(f, o)
 		case final:
@@ -178,7 +178,7 @@ func (r *read[V]) keepLater(flights []*flight[V]) {
 		wanted := lists.Filter(flights, func(f *flight[V]) bool { return f.Token.Live() || r.plan.remembers })
 		r.askTTLs(ctx, wanted)
 		for _, f := range wanted {
-			r.keepFetched(ctx, f, f.Data.outcome)
+			r.keepFetched(f, f.Data.outcome)
 		}
 		for _, f := range flights {
 			r.remove(f)

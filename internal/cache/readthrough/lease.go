@@ -56,8 +56,13 @@ func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
 	if leased := r.lease(ctx, attempts); len(leased) > 0 {
 		began, validAt := localcache.Now(), r.clock.Add(1)
 		r.beginUnstored(leased)
-		r.load(ctx, leased)
+		usable := r.load(ctx, leased)
 		slot.Release()
+		if !usable {
+			r.release(ctx, leased)
+			r.fail(flightsOf(leased), errDeclined)
+			return
+		}
 		r.store(ctx, leased, began, validAt)
 	}
 }

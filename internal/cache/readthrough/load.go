@@ -18,7 +18,8 @@ import (
 )
 
 // load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
-func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) {
+// It reports false if the result must be discarded, because the loader needed more of its request than it could get.
+func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool) {
 	keys, claims := make([]string, 0, len(attempts)), make([]*inflight.Claim, 0, len(attempts))
 	first := make(map[string]*attempt[V], len(attempts)) // a tagged key can be in a batch under two generations
 	for _, a := range attempts {
@@ -29,18 +30,27 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) {
 			claims = append(claims, &a.claim.Claim)
 		}
 	}
+	ctx, load := r.Contexts.NewLoad(ctx, r.origin())
+	defer load.End()
 	ctx, call, err := r.Limiter.Enter(ctx, r.Keys.Cache, keys, claims)
 	if err != nil {
 		for _, a := range attempts {
 			a.err = err
 		}
-		return
+		return true
 	}
 	defer call.End()
 	ctx, cancel := context.WithTimeout(r.withPrevious(ctx, attempts[0]), r.LoadTimeout)
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
-	outcomes := r.callWithin(ctx, keys)
+	var outcomes []outcome[V]
+	if load.Start() {
+		outcomes = r.callWithin(ctx, keys)
+	}
+	if !load.Usable() {
+		span.End(errDeclined)
+		return false
+	}
 	var failure error
 	for i, key := range keys {
 		a := first[key]
@@ -54,6 +64,7 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) {
 		a.outcome = first[r.Keys.User(a.Data.key)].outcome
 	}
 	span.End(failure)
+	return true
 }
 
 const (

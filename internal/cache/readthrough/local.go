@@ -59,20 +59,14 @@ func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller L
 	if l.Found.Unstored {
 		return
 	}
-	for _, sampler := range p.Samplers {
-		sampler.Sample(ctx, Hit[V]{l, q, caller})
-	}
-	if l.Found.due(q.Began) && q.Stores() && p.refreshes(caller) {
-		p.Refresher.Due(ctx, l.Key, l.Hash, l.Found.at, caller)
+	if q.flags&Optional == 0 {
+		for _, sampler := range p.Samplers {
+			sampler.Sample(ctx, Hit[V]{l, q, caller})
+		}
 	}
 	if p.touch.Wants(&l.Found.lastTouch) {
 		p.touch.Queue(p.Keys.Prefix, l.Key, &l.Found.lastTouch)
 	}
-}
-
-// refreshes reports whether a reader can start a refresh. A cache that only GetFunc loads needs the reader's loader.
-func (p *Pipeline[V]) refreshes(caller LoadFunc[V]) bool {
-	return caller != nil || p.Loads() || p.Extends
 }
 
 // serve answers a slot with its record.
@@ -91,6 +85,7 @@ func (p *Pipeline[V]) serve(ctx context.Context, s *slot[V], q Query, caller Loa
 // key's server allows. It returns how many slots are left for Redis.
 func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []slot[V]) (missing int) {
 	fences := p.fenceAll(ctx, pl, batch)
+	var due []DueItem
 	for i := range batch {
 		s := &batch[i]
 		switch err := p.lookAgain(ctx, pl, s, fences); {
@@ -98,6 +93,7 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 			s.setAnswer(Result[V]{Err: err})
 		case s.Result == localcache.Hit:
 			p.serve(ctx, s, q, pl.caller)
+			due = appendDue(due, s.Lookup, q)
 		case ctx.Err() != nil:
 			s.setAnswer(Result[V]{Err: background.Cause(ctx)})
 		default:
@@ -108,6 +104,7 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 			pl.inputs.Refuse(p.Keys.Full(s.Key), deps.Failed)
 		}
 	}
+	p.refreshHits(ctx, due, pl.caller)
 	return missing
 }
 

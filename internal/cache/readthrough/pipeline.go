@@ -33,6 +33,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -80,12 +81,6 @@ type Events interface {
 	Loaded(key string, err error)
 }
 
-// A Refresher schedules refreshes.
-type Refresher[V any] interface {
-	// Due reports that an item was read in its refresh window, which opened at since. load is the reader's own loader, or nil.
-	Due(ctx context.Context, key string, hash localcache.Key, since localcache.Instant, load LoadFunc[V])
-}
-
 // A Registry must know of each key before a loaded value is stored under it.
 type Registry interface {
 	Register(ctx context.Context, keys []string, ttls []time.Duration) error
@@ -111,6 +106,7 @@ type Pipeline[V any] struct {
 	Counts     Counts
 	Rejections Rejections
 	Limiter    inflight.Limiter
+	Contexts   reqctx.Keys
 
 	reader   readpolicy.Reader[Record[V]]
 	flights  inflight.Table[job[V]]

@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -143,6 +144,7 @@ type plan[V any] struct {
 
 	priority inflight.Priority // of its loads
 	call     *inflight.Call    // the loader that makes this read, or nil
+	origin   reqctx.Origin     // of the context values for a background load; nil means the caller
 	inputs   *deps.Set         // of the Compute that makes this read, or nil
 
 	// softDeadline is when fail-safe answers although the flights still run, or 0. The hard deadline is that of the caller's context.
@@ -207,16 +209,22 @@ func callerOf(ctx context.Context) (*inflight.Call, inflight.Priority) {
 // deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
 const deadlineMargin = 20 * time.Millisecond
 
-func (p *Pipeline[V]) softDeadline(ctx context.Context, pl *plan[V]) (soft localcache.Instant) {
-	if pl.shared && p.SoftTimeout > 0 {
-		soft = pl.Began.Add(p.SoftTimeout)
+func (p *Pipeline[V]) softDeadline(ctx context.Context, pl *plan[V]) localcache.Instant {
+	last := lastMoment(ctx, pl.Began)
+	if !pl.shared || p.SoftTimeout == 0 {
+		return last
 	}
-	if deadline, ok := ctx.Deadline(); ok {
-		left := localcache.At(deadline).Sub(pl.Began)
-		hard := pl.Began.Add(left - min(left/10, deadlineMargin))
-		soft = min(hard, cmp.Or(soft, hard))
+	return min(pl.Began.Add(p.SoftTimeout), cmp.Or(last, localcache.Never))
+}
+
+// lastMoment returns when fail-safe must answer to meet the caller's deadline, or 0 if there is none.
+func lastMoment(ctx context.Context, began localcache.Instant) localcache.Instant {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return 0
 	}
-	return soft
+	left := localcache.At(deadline).Sub(began)
+	return began.Add(left - min(left/10, deadlineMargin))
 }
 
 // halfway is when a read with a soft deadline stops waiting for a fence, and starts to prepare fail-safe's answer.

@@ -42,7 +42,7 @@ func (r *read[V]) enqueue(flights []*flight[V]) {
 			continue
 		}
 		f.Data.queued.Store(true)
-		if f.Data.stealable && f.Data.urgent.Load() {
+		if f.Data.stealable && f.Data.urgent.Load() && !r.serial() {
 			r.hurry(f)
 		} else {
 			ready = append(ready, f)
@@ -63,6 +63,7 @@ func (r *read[V]) hurry(f *flight[V]) {
 
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
 func (r *read[V]) push(flights []*flight[V]) {
+	r.borrow()
 	q := &r.queue
 	q.mu.Lock()
 	q.ready = append(q.ready, flights...)
@@ -84,18 +85,22 @@ func (r *read[V]) push(flights []*flight[V]) {
 // deserted reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
 // serve later readers until the context ends or the cache closes.
 func (r *read[V]) deserted() bool {
-	return r.ctx.Err() != nil || (r.returned.Load() || r.plan.priority == inflight.Background) && r.Scope.Err() != nil
+	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
+	return r.caller.gaveUp() || unawaited && r.Scope.Err() != nil
 }
 
 func followed[V any](f *flight[V]) bool { return f.Data.followers.Load() > 0 }
 
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
+// Loads that share the caller's transaction also run one at a time.
 func (r *read[V]) maxWorkers() int {
-	if r.deserted() {
+	if r.deserted() || r.serial() {
 		return 1
 	}
 	return background.MaxParallel
 }
+
+func (r *read[V]) serial() bool { return r.plan.batch && r.borrow().Serial() }
 
 func (r *read[V]) batchSize() int {
 	if r.plan.loadMany != nil {
@@ -112,7 +117,8 @@ func (r *read[V]) next() (flights []*flight[V], ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	drops := r.plan.batch && q.started && r.deserted()
-	for ; len(q.ready) > 0 && len(flights) < r.batchSize() && q.workers <= r.maxWorkers(); q.ready = q.ready[1:] {
+	surplus := q.workers > r.maxWorkers()
+	for ; !surplus && len(q.ready) > 0 && len(flights) < r.batchSize(); q.ready = q.ready[1:] {
 		switch f := q.ready[0]; {
 		case !f.Data.queued.CompareAndSwap(true, false):
 		case drops && !followed(f):
@@ -143,6 +149,9 @@ func (r *read[V]) work(ctx context.Context) {
 	}()
 	for flights, ok := r.next(); ok; flights, ok = r.next() {
 		r.guarded(flights, func() { r.attempt(ctx, flights) })
+		if r.plan.batch && r.plan.load != nil {
+			r.push(nil) // the load may have shown that it uses no transaction
+		}
 	}
 	retired = true
 }

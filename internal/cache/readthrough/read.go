@@ -3,8 +3,6 @@ package readthrough
 import (
 	"context"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -52,14 +50,11 @@ func (s *slot[V]) setAnswer(answer Result[V]) { s.answer, s.answered = answer, t
 type read[V any] struct {
 	*Pipeline[V]
 	plan     plan[V]
-	ctx      context.Context   // the caller's
+	ctx      context.Context   // the caller's, which only the caller's goroutine may use: see caller.go
 	span     trace.SpanContext // the caller's
 	timeouts send.Timeouts
 	queue    queue[V]
-	returned atomic.Bool // the caller has its answers, which fail-safe may have given early
-
-	spawning   sync.Mutex
-	goroutines int // of this read, besides the caller's
+	caller   caller
 }
 
 // Look is the first look at L1.
@@ -75,6 +70,7 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 	s := &batch[0]
 	if l.Result == localcache.Hit && !l.Found.Absent {
 		p.serve(ctx, s, q, caller)
+		p.refreshHit(ctx, l, q, caller)
 	} else if pl := p.planRead(ctx, q, caller, false); p.local(ctx, &pl, q, batch[:]) > 0 {
 		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
 		if p.TraceKeys {
@@ -101,6 +97,7 @@ func (p *Pipeline[V]) Cached(ctx context.Context, key string, o Options) (value 
 	}
 	if p.NeedsHooks(q, l.Found) {
 		p.Served(ctx, l, q, nil)
+		p.refreshHit(ctx, l, q, nil)
 	}
 	return l.Found.Value, true
 }
@@ -110,12 +107,15 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	q := p.Query(ctx, o)
 	items = make(map[string]V, len(keys))
 	var batch []slot[V]
+	var due []DueItem
 	for i, key := range keys {
 		hash := p.View.Key(key)
 		found, result := p.View.Get(hash, q.Began, q.NotBefore)
 		if result == localcache.Hit && !found.Absent {
 			if p.NeedsHooks(q, found) {
-				p.Served(ctx, Lookup[V]{key, hash, found, result}, q, nil)
+				l := Lookup[V]{key, hash, found, result}
+				p.Served(ctx, l, q, nil)
+				due = appendDue(due, l, q)
 			}
 			items[key] = p.CopyForReader(found.Value)
 		} else if _, duplicate := items[key]; !duplicate {
@@ -126,18 +126,11 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 			batch = append(batch, slot[V]{Lookup: Lookup[V]{key, hash, found, result}})
 		}
 	}
+	p.refreshHits(ctx, due, nil)
 	if len(batch) == 0 {
 		return items, nil
 	}
-	pl := p.planRead(ctx, q, nil, true)
-	if missing := p.local(ctx, &pl, q, batch); missing > 0 {
-		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
-		span.SetKeyCount(missing)
-		if p.run(ctx, pl, span.SpanContext(), batch); pl.warms {
-			p.warm(ctx, pl, span.SpanContext(), batch)
-		}
-		span.End(firstFailure(batch))
-	}
+	p.readMany(ctx, p.planRead(ctx, q, nil, true), q, batch)
 	for i := range batch {
 		s := &batch[i]
 		if s.answer.Err == nil {
@@ -152,9 +145,25 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	return items, failures
 }
 
+// readMany answers a batch after the first look at L1.
+func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch []slot[V]) {
+	missing := p.local(ctx, &pl, q, batch)
+	if missing == 0 {
+		return
+	}
+	ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+	span.SetKeyCount(missing)
+	p.run(ctx, pl, span.SpanContext(), batch)
+	if pl.warms {
+		p.warm(ctx, pl, span.SpanContext(), batch)
+	}
+	span.End(firstFailure(batch))
+}
+
 // run answers the open slots of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
 	r := &read[V]{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	defer r.leave()
 	if pl.softDeadline != 0 && !slices.ContainsFunc(batch, func(s slot[V]) bool { return p.FailSafe.Peek(s.Hash).Value != nil }) {
 		r.plan.softDeadline = 0
 	}
@@ -166,7 +175,6 @@ func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContex
 		r.start(batch)
 		again = r.answer(batch)
 	}
-	r.returned.Store(true)
 }
 
 // firstFailure returns the first error of a key that L1 did not answer.

@@ -233,7 +233,7 @@ func (r *read[V]) handOver(a *attempt[V]) {
 }
 
 // keepFetched stores what Redis returned in L1 and fail-safe, and starts a refresh if the value is already due.
-func (r *read[V]) keepFetched(ctx context.Context, f *flight[V], o outcome[V]) {
+func (r *read[V]) keepFetched(f *flight[V], o outcome[V]) {
 	if r.plan.refill != nil && f.Data.reply.State != l2.Unavailable {
 		defer r.dropUnreplaced(f)
 	}
@@ -251,9 +251,7 @@ func (r *read[V]) keepFetched(ctx context.Context, f *flight[V], o outcome[V]) {
 	reply := &f.Data.reply
 	r.fill(f, o, entry, reply)
 	r.remember(f, o, entry, reply, false)
-	if r.plan.foreground && r.due(f.Data.key, reply) && r.refreshes(r.plan.caller) {
-		r.Refresher.Due(ctx, f.Data.key, f.Key, r.refreshAt(f.Data.key, reply), r.plan.caller)
-	}
+	r.refreshFetched(f)
 }
 
 // dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -30,10 +31,10 @@ type Ahead[V any] struct {
 	Batches bool           // the cache has LoadMany
 	Refused *atomic.Uint64 // counts the refreshes that maxPending prevents
 
-	// Refresh returns for each key how long no further attempt is useful.
-	Refresh func(ctx context.Context, keys []string, load readthrough.LoadFunc[V]) (pauses []time.Duration)
+	// Refresh is readthrough.Pipeline.Refresh.
+	Refresh func(context.Context, reqctx.Origin, []string, readthrough.LoadFunc[V]) (pauses []time.Duration)
 
-	batcher batcher[dueKey]
+	batcher batcher[scheduled]
 	mu      sync.Mutex
 	last    map[localcache.Key]attempt
 	sweeps  ratelimit.Limit
@@ -44,32 +45,66 @@ type attempt struct {
 	began, next localcache.Instant // next is localcache.Never while the attempt is pending
 }
 
-type dueKey struct {
-	key  string
-	hash localcache.Key
+// A scheduled item waits for its batch.
+type scheduled struct {
+	item    readthrough.DueItem
+	request *reqctx.Request
 }
 
-// Due schedules a refresh unless one is pending, or ran a moment ago for the same value.
-func (a *Ahead[V]) Due(ctx context.Context, key string, hash localcache.Key, since localcache.Instant, load readthrough.LoadFunc[V]) {
-	if !a.begin(hash, since) {
+// Schedule implements readthrough.Refresher. A batch holds only items whose readers agree on what the loader reads.
+func (a *Ahead[V]) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.LoadFunc[V]) {
+	learned := request.Learned()
+	group, complete := request.Group()
+	if !complete {
+		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
 	}
-	alone, delay := true, time.Duration(0)
+	how := grouping{alone: true}
 	if a.Batches && load == nil {
-		alone, delay = false, linger
+		how = grouping{group: group, delay: linger}
 	}
-	a.batcher.add(ctx, a.Spawn, dueKey{strings.Clone(key), hash}, alone, delay, func(ctx context.Context, due []dueKey) {
-		pauses := make([]time.Duration, len(due))
-		defer func() { a.end(due, pauses) }()
-		pauses = a.Refresh(ctx, lists.Map(due, func(d dueKey) string { return d.key }), load)
-	})
+	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, learned, load) }
+	for _, item := range items {
+		item.Key = strings.Clone(item.Key)
+		a.batcher.add(request, a.Spawn, scheduled{item, request}, how, run)
+	}
 }
 
-func (a *Ahead[V]) begin(hash localcache.Key, since localcache.Instant) bool {
+// runBatch refreshes items that were grouped when so many context keys were known.
+func (a *Ahead[V]) runBatch(ctx context.Context, batch []scheduled, learned int, load readthrough.LoadFunc[V]) {
+	items := lists.Map(batch, func(s scheduled) readthrough.DueItem { return s.item })
+	readers := reqctx.Batch(lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request }))
+	pauses := make([]time.Duration, len(batch))
+	defer func() {
+		regroups := readers[0].Learned() > learned // a new key may have made the load useless
+		for i, s := range batch {
+			if regroups && pauses[i] > 0 {
+				a.Schedule(s.request, items[i:i+1], load)
+			} else {
+				a.end(items[i:i+1], pauses[i:i+1])
+			}
+		}
+	}()
+	pauses = a.Refresh(ctx, readers, keysOf(items), load)
+}
+
+// Run implements readthrough.Refresher.
+func (a *Ahead[V]) Run(ctx context.Context, items []readthrough.DueItem, load readthrough.LoadFunc[V]) {
+	pauses := make([]time.Duration, len(items))
+	defer func() { a.end(items, pauses) }()
+	pauses = a.Refresh(ctx, nil, keysOf(items), load)
+}
+
+func keysOf(items []readthrough.DueItem) []string {
+	return lists.Map(items, func(item readthrough.DueItem) string { return item.Key })
+}
+
+// Claim reports false if a refresh of the item is pending, or ran a moment ago for the same value.
+func (a *Ahead[V]) Claim(item readthrough.DueItem) bool {
 	now := localcache.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if last := a.last[hash]; last.next == localcache.Never || now < last.next && since <= last.began {
+	if last := a.last[item.Hash]; last.next == localcache.Never || now < last.next && item.Since <= last.began {
 		return false
 	}
 	if a.sweeps.Allow(time.Second) {
@@ -79,17 +114,19 @@ func (a *Ahead[V]) begin(hash localcache.Key, since localcache.Instant) bool {
 		a.Refused.Add(1)
 		return false
 	}
-	lists.Put(&a.last, hash, attempt{now, localcache.Never})
+	lists.Put(&a.last, item.Hash, attempt{now, localcache.Never})
 	return true
 }
 
-func (a *Ahead[V]) end(due []dueKey, pauses []time.Duration) {
+func (a *Ahead[V]) end(items []readthrough.DueItem, pauses []time.Duration) {
 	now := localcache.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for i, d := range due {
-		if a.last[d.hash] = (attempt{a.last[d.hash].began, now.Add(pauses[i])}); pauses[i] == 0 {
-			delete(a.last, d.hash)
+	for i, item := range items {
+		if pauses[i] == 0 {
+			delete(a.last, item.Hash)
+		} else {
+			a.last[item.Hash] = attempt{a.last[item.Hash].began, now.Add(pauses[i])}
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -27,7 +28,7 @@ func newRecordedAhead(batches bool) *recordedAhead {
 	r := &recordedAhead{since: localcache.Now()}
 	r.Batches, r.Refused = batches, new(atomic.Uint64)
 	r.Spawn = func(ctx context.Context, do func(context.Context)) bool { go do(ctx); return true }
-	r.Refresh = func(_ context.Context, keys []string, _ readthrough.LoadFunc[string]) []time.Duration {
+	r.Refresh = func(_ context.Context, _ reqctx.Origin, keys []string, _ readthrough.LoadFunc[string]) []time.Duration {
 		r.mu.Lock()
 		r.sizes = append(r.sizes, len(keys))
 		r.mu.Unlock()
@@ -40,7 +41,10 @@ func newRecordedAhead(batches bool) *recordedAhead {
 // due reports n keys as due, waits, and returns the sizes of all batches so far, sorted.
 func (r *recordedAhead) due(n int, wait time.Duration) []int {
 	for i := range n {
-		r.Due(context.Background(), strconv.Itoa(i), localcache.Key{}.Derive(uint64(i)), r.since, nil)
+		item := readthrough.DueItem{Key: strconv.Itoa(i), Hash: localcache.Key{}.Derive(uint64(i)), Since: r.since}
+		if r.Claim(item) {
+			r.Schedule(reqctx.Borrow(context.Background()), []readthrough.DueItem{item}, nil)
+		}
 	}
 	time.Sleep(wait)
 	r.mu.Lock()

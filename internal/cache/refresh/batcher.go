@@ -7,6 +7,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // Spawn runs do on a goroutine that ends with the cache. It reports false if the cache is closed.
@@ -15,18 +17,24 @@ type Spawn = func(ctx context.Context, do func(context.Context)) bool
 // A batcher groups items that become due together, and runs a bounded number of batches at a time.
 type batcher[T any] struct {
 	mu    sync.Mutex
-	open  *[]T          // the batch that still accepts items, or nil
-	slots chan struct{} // holds one element for each running batch
+	open  map[reqctx.Group]*[]T // the batches that still accept items
+	slots chan struct{}         // holds one element for each running batch
 }
 
-// add puts an item into the open batch, or starts a batch that waits for more items until delay has passed and a slot is free.
-// A batch has the context values and the run function of its first item. An item that is alone gets a batch of its own.
-// add reports false if the cache is closed.
-func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, alone bool, delay time.Duration, run func(context.Context, []T)) bool {
+// A grouping says which batch an item joins.
+type grouping struct {
+	alone bool // the item gets a batch of its own
+	group reqctx.Group
+	delay time.Duration // how long a new batch waits for more items
+}
+
+// add puts an item into the open batch of its group, or starts a batch, which accepts items until it gets a slot.
+// A batch has the context and the run function of its first item. add reports false if the cache is closed.
+func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, how grouping, run func(context.Context, []T)) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !alone && b.open != nil && len(*b.open) < readthrough.MaxBatch {
-		*b.open = append(*b.open, item)
+	if open := b.open[how.group]; !how.alone && open != nil && len(*open) < readthrough.MaxBatch {
+		*open = append(*open, item)
 		return true
 	}
 	if b.slots == nil {
@@ -34,27 +42,27 @@ func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, alone bool, d
 	}
 	batch := &[]T{item}
 	started := spawn(ctx, func(ctx context.Context) {
-		if delay > 0 && background.Pause(ctx, delay) != nil {
+		if how.delay > 0 && background.Pause(ctx, how.delay) != nil {
 			return
 		}
 		select {
 		case b.slots <- struct{}{}:
 			defer func() { <-b.slots }()
-			run(ctx, b.seal(batch))
+			run(ctx, b.seal(how.group, batch))
 		case <-ctx.Done():
 		}
 	})
-	if started && !alone {
-		b.open = batch
+	if started && !how.alone {
+		lists.Put(&b.open, how.group, batch)
 	}
 	return started
 }
 
-func (b *batcher[T]) seal(batch *[]T) []T {
+func (b *batcher[T]) seal(group reqctx.Group, batch *[]T) []T {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.open == batch {
-		b.open = nil
+	if b.open[group] == batch {
+		delete(b.open, group)
 	}
 	return *batch
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -24,8 +25,9 @@ var hotSampler = ratelimit.NewSampler(1.0 / 64)
 // Set the exported fields before use.
 type Hot[V any] struct {
 	Spawn     Spawn
-	Read      func(ctx context.Context, keys []string)
-	Batches   bool // the cache has LoadMany
+	Read      func(ctx context.Context, keys []string, observed reqctx.Coverage)
+	Observe   func(context.Context) reqctx.Coverage // see reqctx.Keys
+	Batches   bool                                  // the cache has LoadMany
 	PerSecond int
 	Keys      *HotKeys       // its lock also guards breaker
 	Refused   *atomic.Uint64 // counts the reads that PerSecond prevents
@@ -35,9 +37,9 @@ type Hot[V any] struct {
 }
 
 // Sample marks the keys of some hits as hot.
-func (h *Hot[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
+func (h *Hot[V]) Sample(ctx context.Context, hit readthrough.Hit[V]) {
 	if !hit.Found.Absent && hotSampler.Picks(hit.Hash, hit.Began) {
-		h.Keys.mark(hit.Hash, hit.Key)
+		h.Keys.mark(hit.Hash, hit.Key, h.Observe(ctx))
 	}
 }
 
@@ -69,13 +71,15 @@ func (h *Hot[V]) schedule(hash localcache.Key, admit func(*hotKey, localcache.In
 	h.Keys.mu.Lock()
 	defer h.Keys.mu.Unlock()
 	if k := h.Keys.byHash[hash]; k != nil && now < k.until && admit(k, now) && !k.pending {
-		k.pending = h.batcher.add(context.Background(), h.Spawn, k, !h.Batches, rand.N(spread), h.read)
+		k.pending = h.batcher.add(context.Background(), h.Spawn, k, grouping{alone: !h.Batches, delay: rand.N(spread)}, h.read)
 	}
 }
 
 func (h *Hot[V]) read(ctx context.Context, batch []*hotKey) {
 	h.Keys.mu.Lock()
+	observed := batch[0].observed
 	for _, k := range batch {
+		observed = min(observed, k.observed)
 		k.pending = false // an invalidation from now on needs another read
 		k.reading++
 	}
@@ -87,7 +91,7 @@ func (h *Hot[V]) read(ctx context.Context, batch []*hotKey) {
 			k.reading--
 		}
 	}()
-	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }))
+	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), observed)
 }
 
 // A breaker opens when a second brings more events than the budget, and closes after a second that stays within it.

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -26,14 +27,15 @@ type hotKey struct {
 	hash       localcache.Key
 	place      *list.Element
 	until      localcache.Instant
-	pending    bool // a read is about to start
-	repeatable bool // the last invalidation has not been used for Undone yet
-	reading    int  // reads that have started
+	observed   reqctx.Coverage // of its readers' contexts
+	pending    bool            // a read is about to start
+	repeatable bool            // the last invalidation has not been used for Undone yet
+	reading    int             // reads that have started
 }
 
 const (
 	hotShare    = 16  // the fraction of MaxBytes that hot keys may take
-	hotKeyBytes = 160 // a hotKey, its list element and its slot in the map
+	hotKeyBytes = 176 // a hotKey, its list element and its slot in the map
 )
 
 func (k *hotKey) bytes() int64 { return hotKeyBytes + int64(len(k.key)) }
@@ -44,7 +46,7 @@ func NewHotKeys(budget int64, reserve func(bytes int64)) *HotKeys {
 }
 
 // mark makes a key hot for hotFor.
-func (t *HotKeys) mark(hash localcache.Key, key string) {
+func (t *HotKeys) mark(hash localcache.Key, key string, observed reqctx.Coverage) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now, before := localcache.Now(), t.bytes
@@ -55,6 +57,7 @@ func (t *HotKeys) mark(hash localcache.Key, key string) {
 		lists.Put(&t.byHash, hash, k)
 		t.bytes += k.bytes()
 	}
+	k.observed = max(k.observed, observed)
 	k.until = now.Add(hotFor)
 	t.order.MoveToBack(k.place)
 	for t.order.Len() > 0 {

@@ -194,14 +194,17 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	w.Supply.NoteSetAlone()
 	var failures Failures
+	left := ctx.Done()
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.PutMany(lasting, full, settings)
 		for i, err := range failures {
 			failures[i] = w.dropUnwritten(lasting, full[i], err)
 		}
-		if ctx.Err() != nil { // the caller has left, and readers may have fetched the old values since
+		select {
+		case <-left: // readers may have fetched the old values since
 			w.Node.Overwritten(full...)
 			_ = w.Node.Announce(lasting, full) // it is queued after a failure
+		default:
 		}
 		return nil
 	}); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // RunDetached runs do to completion, but returns as soon as ctx ends. deleted lists the keys that do deletes.
@@ -22,11 +23,13 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
+	request := reqctx.Borrow(ctx)
+	defer request.Leave()
 	ended := make(chan error, 1)
 	r.Work.More()
 	background.Go(func() {
 		defer r.Work.End()
-		ended <- do(context.WithoutCancel(ctx))
+		ended <- do(request)
 	})
 	select {
 	case err := <-ended:

@@ -10,10 +10,12 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // A command writes one key, and reports whether its condition held. It must not use memory that the caller may change.
@@ -28,12 +30,14 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 	}
 	s := r.Servers.Of("", key)
 	_, err = s.Send.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
-		ended := make(chan outcome)
+		request := reqctx.Borrow(ctx)
+		defer request.Leave()
+		detached := context.WithValue(request, conn.LimitedKey{}, true)
+		ended, left := make(chan outcome), ctx.Done()
 		r.Work.More()
 		background.Go(func() {
 			defer r.Work.End()
 			var o outcome
-			detached := context.WithoutCancel(ctx)
 			failures, done := r.Pending.awaitDeletesFor(detached, overwrites, key)
 			if o.err = reply.FirstError(failures...); o.err == nil {
 				o.ok, o.err = do(detached, s.Send.Isolating(s.Send.Batched(redis))) // ConnWriteTimeout bounds it
@@ -41,7 +45,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			}
 			select {
 			case ended <- o:
-			case <-ctx.Done():
+			case <-left:
 				late(o.err)
 				if !s.Pushes() {
 					r.Caches.Announced(key) // a bus does not bring a node its own announcement

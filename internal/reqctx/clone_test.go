@@ -1,4 +1,4 @@
-package derived
+package reqctx
 
 import (
 	"net/netip"
@@ -7,7 +7,7 @@ import (
 	"github.com/redis/rueidis"
 )
 
-func TestCloneKeyCopiesEveryString(t *testing.T) {
+func TestCloneCopiesEveryString(t *testing.T) {
 	t.Parallel()
 	type name string
 	type key struct {
@@ -21,7 +21,7 @@ func TestCloneKeyCopiesEveryString(t *testing.T) {
 		return k
 	}
 	buffer := []byte("aa")
-	cloned := cloneKey(keyOf(rueidis.BinaryString(buffer)))
+	cloned := Clone(keyOf(rueidis.BinaryString(buffer)))
 	copy(buffer, "bb")
 	if want := keyOf("aa"); cloned != want {
 		t.Errorf("the key is %+v, want %+v", cloned, want)

@@ -1,0 +1,111 @@
+package readthrough
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+)
+
+// A caller is what the goroutines of a read know of the call that started it. They must not use its context, because
+// a framework may reuse that for another request.
+type caller struct {
+	// borrow sets these before the read's first goroutine starts.
+	request *reqctx.Request
+	done    <-chan struct{} // of the caller's context
+
+	left atomic.Bool // the caller has its answers, which fail-safe may have given early
+
+	mu         sync.Mutex
+	goroutines int                       // of this read, besides the caller's
+	cancels    []context.CancelCauseFunc // of the goroutines that end when the caller leaves
+}
+
+// borrow returns the values of the caller's context. A read that stays on the caller's goroutine never needs them.
+func (r *read[V]) borrow() *reqctx.Request {
+	if r.caller.request == nil {
+		r.caller.request, r.caller.done = r.Contexts.Borrow(r.ctx), r.ctx.Done()
+	}
+	return r.caller.request
+}
+
+// origin returns where the read's loaders get their context values.
+func (r *read[V]) origin() reqctx.Origin {
+	if r.plan.origin != nil {
+		return r.plan.origin
+	}
+	return r.borrow()
+}
+
+// leave is the last step on the caller's goroutine.
+func (r *read[V]) leave() {
+	c := &r.caller
+	if c.request == nil {
+		return
+	}
+	c.left.Store(true)
+	c.mu.Lock()
+	for _, cancel := range c.cancels {
+		cancel(background.Cause(r.ctx))
+	}
+	c.mu.Unlock()
+	c.request.Leave()
+}
+
+// gaveUp reports whether the caller's context has ended.
+func (c *caller) gaveUp() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// untilLeft returns a context that also ends when the caller leaves.
+func (c *caller) untilLeft(ctx context.Context) context.Context {
+	ctx, cancel := background.WithCancelCause(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cancels = append(c.cancels, cancel)
+	if c.left.Load() {
+		cancel(context.Canceled)
+	}
+	return ctx
+}
+
+// spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on
+// one. A load that stores nothing ends with its caller.
+func (r *read[V]) spawn(do func(context.Context)) (started bool) {
+	c, request := &r.caller, r.borrow()
+	run := func(ctx context.Context) {
+		defer func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.goroutines--
+		}()
+		if r.plan.lease == noLease {
+			ctx = c.untilLeft(ctx)
+		}
+		do(ctx)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.goroutines > 0 {
+		r.Scope.GoOn(request, run)
+	} else if !r.Scope.Go(request, run) {
+		return false
+	}
+	c.goroutines++
+	return true
+}
+
+// detach hands flights to a stage on a new goroutine.
+func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
+	if !r.spawn(func(ctx context.Context) { r.guarded(flights, func() { stage(ctx) }) }) {
+		r.fail(flights, errs.ErrClosed)
+	}
+}

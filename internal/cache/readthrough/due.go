@@ -1,0 +1,76 @@
+package readthrough
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A DueItem was read in its refresh window.
+type DueItem struct {
+	Key   string
+	Hash  localcache.Key
+	Since localcache.Instant // when the window opened
+}
+
+// A Refresher schedules refreshes. load is the reader's own loader, or nil.
+type Refresher[V any] interface {
+	// Claim reports whether the item needs a refresh. If so, the caller must pass it to Schedule or Run.
+	Claim(DueItem) bool
+
+	// Schedule refreshes items in the background, unless the loader would need more of the request than its copies.
+	Schedule(request *reqctx.Request, items []DueItem, load LoadFunc[V])
+
+	// Run refreshes items inside the reader's call.
+	Run(ctx context.Context, items []DueItem, load LoadFunc[V])
+}
+
+// refreshes reports whether a reader can start a refresh. A cache that only GetFunc loads needs the reader's loader.
+func (p *Pipeline[V]) refreshes(caller LoadFunc[V]) bool {
+	return caller != nil || p.Loads() || p.Extends
+}
+
+// appendDue adds a hit to a list if it should start a refresh.
+func appendDue[V any](due []DueItem, l Lookup[V], q Query) []DueItem {
+	if l.Found.due(q.Began) && !l.Found.Unstored && q.flags&(storeless|Optional) == 0 {
+		return append(due, DueItem{l.Key, l.Hash, l.Found.at})
+	}
+	return due
+}
+
+// refreshHit is refreshHits for one hit, which need not be due.
+func (p *Pipeline[V]) refreshHit(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) {
+	p.refreshHits(ctx, appendDue(make([]DueItem, 0, 1), l, q), caller)
+}
+
+// refreshHits starts the refresh of a reader's hits. The reader waits only for a load that must end with its call.
+func (p *Pipeline[V]) refreshHits(ctx context.Context, due []DueItem, caller LoadFunc[V]) {
+	if len(due) == 0 || !p.refreshes(caller) {
+		return
+	}
+	claimed := lists.Filter(due, p.Refresher.Claim)
+	if len(claimed) == 0 {
+		return
+	}
+	request := p.Contexts.Borrow(ctx)
+	request.Leave()
+	if request.Scoped() {
+		p.Refresher.Run(ctx, claimed, caller)
+	} else {
+		p.Refresher.Schedule(request, claimed, caller)
+	}
+}
+
+// refreshFetched starts a background refresh if a fetched value is already due.
+func (r *read[V]) refreshFetched(f *flight[V]) {
+	j := &f.Data
+	hasReader := r.plan.foreground && r.plan.origin == nil
+	if !hasReader || !r.due(j.key, &j.reply) || !r.refreshes(r.plan.caller) {
+		return
+	}
+	if item := (DueItem{j.key, f.Key, r.refreshAt(j.key, &j.reply)}); r.Refresher.Claim(item) {
+		r.Refresher.Schedule(r.borrow(), []DueItem{item}, r.plan.caller)
+	}
+}

@@ -1,0 +1,174 @@
+package reqctx
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+)
+
+// An Origin supplies the context values of a load: a *Request, a Batch, or the result of Keys.NoReader.
+type Origin interface {
+	// Spoiled reports whether its values may be wrong.
+	Spoiled() bool
+
+	// peek looks up a value without any effect. take does so for a loader, whose enclosing loads then depend on it too.
+	peek(key any) value
+	take(key any) value
+}
+
+// A Load is one call of a loader. It is the root of the loader's context, and so sees each lookup.
+type Load struct {
+	endless
+	keys   *Keys
+	origin Origin
+	worker context.Context // answers the library's own lookups, before Start
+	cancel context.CancelCauseFunc
+	unlink func() bool
+
+	started   atomic.Bool
+	looked    atomic.Bool // the loader has asked for a value
+	spoiled   atomic.Bool
+	exclusive atomic.Bool // the caller must not go on beside the loader, however long that takes
+
+	holding sync.Once
+	held    bool
+	ended   chan struct{}
+}
+
+type loadKey struct{}
+
+// NewLoad returns the context for a loader, which has the values of origin and ends with worker.
+// Call Start just before the loader, and End in any case.
+func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, *Load) {
+	l := &Load{keys: k, origin: origin, worker: worker, ended: make(chan struct{})}
+	ctx, cancel := background.WithCancelCause(l)
+	l.cancel = cancel
+	l.unlink = context.AfterFunc(worker, func() { cancel(background.Cause(worker)) })
+	return ctx, l
+}
+
+// Start reports false if the loader must not be called, because it needs a caller that has left.
+func (l *Load) Start() bool {
+	l.started.Store(true)
+	if l.keys.scoped.Load() {
+		return l.scopeToCall()
+	}
+	if request, ok := l.origin.(*Request); ok && request.hasLeft() && request.Scoped() {
+		l.abort()
+		return false
+	}
+	return true
+}
+
+// scopeToCall ties the load to its caller, and likewise the loads that enclose it. Their caches remember that.
+func (l *Load) scopeToCall() bool {
+	l.keys.ScopeToCalls()
+	l.exclusive.Store(true)
+	if !l.holdCaller() {
+		return false
+	}
+	outer := l.origin.(*Request).outer
+	if outer != nil && !outer.hasEnded() && !outer.scopeToCall() {
+		l.abort()
+		return false
+	}
+	return true
+}
+
+// holdCaller makes the caller stop this load before it leaves. If no caller waits, it aborts the load instead.
+func (l *Load) holdCaller() bool {
+	request, ok := l.origin.(*Request)
+	l.holding.Do(func() { l.held = ok && request.hold(l) })
+	if !l.held || request.hasLeft() {
+		l.abort()
+		return false
+	}
+	return true
+}
+
+func (l *Load) abort() {
+	l.spoiled.Store(true)
+	l.cancel(context.Canceled)
+}
+
+// Value implements context.Context.
+func (l *Load) Value(key any) any {
+	switch {
+	case key == loadKey{}:
+		return l
+	case !l.started.Load():
+		return l.worker.Value(key)
+	}
+	return l.take(key).data
+}
+
+func (l *Load) take(key any) value {
+	l.keys.read.add(key)
+	l.looked.Store(true)
+	v := l.origin.take(key)
+	if v.kind == transaction {
+		l.exclusive.Store(true)
+	}
+	if v.kind.endsWithRequest() && !l.holdCaller() {
+		v = value{kind: unavailable}
+	}
+	if v.kind == unavailable {
+		l.spoiled.Store(true) // without a cancellation, so that one load teaches all the keys
+	}
+	return v
+}
+
+func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && l.origin.Spoiled() }
+
+// Usable reports whether the loader's result may be used. Call it once the loader has returned.
+func (l *Load) Usable() bool {
+	if l.isSpoiled() {
+		return false
+	}
+	l.keys.loaded.Store(true)
+	return true
+}
+
+// End cancels the loader's context, and lets its caller leave.
+func (l *Load) End() {
+	l.unlink()
+	l.cancel(context.Canceled)
+	close(l.ended)
+}
+
+func (l *Load) hasEnded() bool {
+	select {
+	case <-l.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// pooledGrace is how long a caller waits for a cancelled loader that holds a pooled object. That avoids a data race
+// with a loader that obeys its context. A slower one only reads the object, and its result is discarded.
+const pooledGrace = 100 * time.Millisecond
+
+// stop aborts the loads that still run, and waits for them.
+func stop(loads []*Load) {
+	var running []*Load
+	for _, l := range loads {
+		if !l.hasEnded() {
+			l.abort()
+			running = append(running, l)
+		}
+	}
+	if len(running) == 0 {
+		return
+	}
+	grace, cancel := context.WithTimeout(context.Background(), pooledGrace)
+	defer cancel()
+	for _, l := range running {
+		if background.Wait(grace, l.ended) != nil && l.exclusive.Load() {
+			<-l.ended
+		}
+	}
+}

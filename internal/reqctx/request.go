@@ -1,0 +1,158 @@
+package reqctx
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"go.opentelemetry.io/otel/trace"
+)
+
+// A Request has the context values of one call. As a context it never ends, and is safe to use after that call.
+type Request struct {
+	endless
+	keys  *Keys
+	outer *Load // the loader that makes the call, or nil
+
+	mu      sync.Mutex
+	copies  []entry
+	rest    context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
+	lost    bool            // the caller has taken rest away
+	left    bool
+	holders []*Load // the loads that must end before the caller leaves
+}
+
+type entry struct {
+	key   any
+	value value
+}
+
+// Borrow returns the Request of a call. The caller must Leave before that call returns.
+func (k *Keys) Borrow(ctx context.Context) *Request {
+	r := &Request{keys: k}
+	r.rest = walk(ctx, r.add)
+	if r.rest != nil {
+		r.outer, _ = r.rest.Value(loadKey{}).(*Load)
+	}
+	return r
+}
+
+var noLoader Keys
+
+// Borrow is Keys.Borrow for background work that calls no loader.
+func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
+
+func (r *Request) add(key, data any) { r.copies = append(r.copies, entry{key, copyOf(data)}) }
+
+// Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
+func (r *Request) Leave() { stop(r.release()) }
+
+func (r *Request) release() (holders []*Load) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ours := r.rest.(*Load); r.rest != nil && !ours {
+		for _, key := range r.keys.read.all() {
+			r.add(key, r.rest.Value(key))
+		}
+		walk(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)), r.add)
+		r.rest, r.lost = nil, true
+	}
+	holders, r.holders = r.holders, nil
+	r.left = true
+	return holders
+}
+
+// Value returns nil in place of a value that ends with the request. Only a Load can take such a value.
+func (r *Request) Value(key any) any { return r.peek(key).lasting() }
+
+// find returns a value, or else the enclosing load that has it.
+func (r *Request) find(key any) (value, *Load) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.copies {
+		if e.key == key {
+			return e.value, nil
+		}
+	}
+	if r.lost {
+		return value{kind: unavailable}, nil
+	}
+	switch rest := r.rest.(type) {
+	case nil:
+		return value{}, nil
+	case *Load:
+		return value{}, rest
+	default:
+		return copyOf(rest.Value(key)), nil
+	}
+}
+
+func (r *Request) peek(key any) value {
+	v, outer := r.find(key)
+	if outer != nil {
+		return outer.origin.peek(key)
+	}
+	return v
+}
+
+func (r *Request) take(key any) value {
+	v, outer := r.find(key)
+	if outer != nil {
+		return outer.take(key)
+	}
+	return v
+}
+
+func (r *Request) hold(l *Load) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.left {
+		r.holders = append(slices.DeleteFunc(r.holders, (*Load).hasEnded), l)
+	}
+	return !r.left
+}
+
+func (r *Request) hasLeft() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.left
+}
+
+// Spoiled reports whether the call comes from a loader whose result will be discarded. Its values may then be wrong.
+func (r *Request) Spoiled() bool { return r.outer != nil && r.outer.isSpoiled() }
+
+// Scoped reports whether a load for this request is expected to end with its caller.
+func (r *Request) Scoped() bool {
+	endsWithRequest := func(key any) bool { return r.peek(key).kind.endsWithRequest() }
+	return r.keys.scoped.Load() || slices.ContainsFunc(r.keys.read.all(), endsWithRequest)
+}
+
+// Serial reports whether the request's loads are expected to share a transaction, so that they must not overlap.
+// Until the cache's first load has returned, any transaction in the context counts.
+func (r *Request) Serial() bool {
+	if slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return r.peek(key).kind == transaction }) {
+		return true
+	}
+	return !r.keys.loaded.Load() && r.mayHaveTransaction()
+}
+
+func (r *Request) mayHaveTransaction() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.ContainsFunc(r.copies, func(e entry) bool { return e.value.kind == transaction }) {
+		return true
+	}
+	if outer := r.enclosing(); outer != nil {
+		return outer.mayHaveTransaction()
+	}
+	return r.rest != nil && kindOf(r.rest) == pooled // it cannot list its values
+}
+
+// enclosing returns the request of the loader that makes this call, or nil.
+func (r *Request) enclosing() *Request {
+	if r.outer == nil {
+		return nil
+	}
+	outer, _ := r.outer.origin.(*Request)
+	return outer
+}

@@ -1,0 +1,238 @@
+package requests_test
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+func TestAbandonedLoadSeesOnlyItsRequest(t *testing.T) {
+	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
+		client := Open(t, OptionsFor(server))
+		newCache := func(name string, load func(context.Context, string) (string, error)) *nearcache.Cache[string] {
+			return NewCache(t, client, nearcache.Config[string]{Name: name, Prefix: Prefix + name + ":", Load: load})
+		}
+		through := func(name string, delay time.Duration) func(context.Context, string) (string, error) {
+			inner := newCache(name, db.load)
+			return func(ctx context.Context, key string) (string, error) {
+				time.Sleep(delay)
+				return inner.Get(ctx, key)
+			}
+		}
+		caches := []getter{newCache("direct", db.load)}
+		for _, delay := range []time.Duration{0, 2 * patience} {
+			name := delay.String()
+			pages, err := derived.New(client, derived.Config[string, string]{Name: name, Compute: through("input"+name, delay)})
+			Check(t, err)
+			caches = append(caches, pages, newCache("outer"+name, through("inner"+name, delay)))
+		}
+		for _, cache := range caches {
+			for _, key := range []string{"a", "b"} { // before and after the cache knows what its loader reads
+				var leader sync.WaitGroup
+				leader.Go(func() { f.giveUp(t, cache, key) })
+				time.Sleep(patience / 2)
+				f.want(t, cache, key, key+"0") // joins the load
+				leader.Wait()
+				f.want(t, cache, key, key+"0")
+			}
+		}
+	})
+}
+
+func TestAbandonedLoadStillFillsTheCache(t *testing.T) {
+	for name, firstLoads := range map[string]int64{"immutable": 1, "reused string": 1, "pooled context": 2} {
+		RunVirtual(t, name, func(t *testing.T) {
+			f, db := frameworks[name], new(database)
+			cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: db.load})
+			for i, key := range []string{"a", "b", "c"} {
+				f.giveUp(t, cache, key)
+				time.Sleep(time.Second)
+				f.want(t, cache, key, key+"0")
+				if got, want := db.queries.Load(), firstLoads+int64(i); got != want {
+					t.Errorf("%d queries, want %d", got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestRefreshKeepsTenantsApart(t *testing.T) {
+	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
+		config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany}
+		first, second := newNode(t, server, config), newNode(t, server, config)
+		keys := []string{"a1", "b1", "a2", "b2"}
+		for _, key := range keys {
+			f.want(t, first, key, key[:1]+"0")
+			time.Sleep(time.Millisecond)
+			f.want(t, second, key, key[:1]+"0") // its loader's first call will be a refresh
+		}
+		db.version.Add(1)
+		time.Sleep(40 * time.Second)
+		for range 3 {
+			for _, key := range keys {
+				ctx, end := f(t, key[:1])
+				if got, err := second.Get(ctx, key); err != nil || got[0] != key[0] {
+					t.Errorf("%s is %q, %v", key, got, err)
+				}
+				end()
+			}
+			time.Sleep(time.Second)
+		}
+		for _, key := range keys {
+			f.want(t, first, key, key[:1]+"1")
+		}
+	})
+}
+
+func TestRefreshBatchesFollowWhatTheLoaderReads(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := new(database)
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany})
+		type requestID struct{}
+		f := framework(func(_ *testing.T, tenant string) (context.Context, func()) {
+			ctx := context.WithValue(asTenant(tenant), loggerKey{}, slog.New(slog.DiscardHandler))
+			return context.WithValue(ctx, requestID{}, new(int)), func() {}
+		})
+		readAll := func(version string) {
+			for _, key := range slices.Concat(Numbered("a", 5), Numbered("b", 5)) {
+				f.want(t, cache, key, key[:1]+version)
+			}
+		}
+		readAll("0")
+		readAll("0")
+		time.Sleep(40 * time.Second)
+		db.queries.Store(0)
+		db.version.Add(1)
+		readAll("0")
+		time.Sleep(time.Second)
+		readAll("1")
+		if n := db.queries.Load(); n != 2 {
+			t.Errorf("the refresh of two tenants took %d queries", n)
+		}
+	})
+}
+
+func TestRereadLoadsOnlyWhatNeedsNoReader(t *testing.T) {
+	reread := func(t *testing.T, f framework, server *Memory, db *database, row string) (stored bool) {
+		config := nearcache.Config[string]{RefreshInvalidated: 100, Load: db.load}
+		first, second := newNode(t, server, config), newNode(t, server, config)
+		f.want(t, first, "a", row)
+		for range 2000 {
+			f.want(t, second, "a", row)
+			time.Sleep(time.Microsecond)
+		}
+		server.Do(t, "DEL", Prefix+"a")
+		time.Sleep(time.Second)
+		_, stored = Stored(t, server, Prefix+"a")
+		return stored
+	}
+	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
+		if reread(t, f, server, db, "a0") {
+			t.Error("a load without the tenant was stored")
+		}
+	})
+	RunVirtual(t, "only a logger", func(t *testing.T) {
+		f := func(t *testing.T, _ string) (context.Context, func()) {
+			return context.WithValue(t.Context(), loggerKey{}, slog.Default()), func() {}
+		}
+		if !reread(t, f, StartMemory(t), new(database), "0") {
+			t.Error("the item was not loaded again")
+		}
+	})
+}
+
+func TestShadowSeesOnlyItsRequest(t *testing.T) {
+	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
+		client := Open(t, OptionsFor(server))
+		cache := NewCache(t, client, nearcache.Config[string]{Load: db.load, Shadow: nearcache.Shadow{SampleRate: 1}})
+		for range 4 {
+			f.want(t, cache, "a", "a0")
+			time.Sleep(time.Second)
+		}
+		if n := StatsOf(client).Shadow; n.Different > 0 || n.Same+n.Skipped == 0 {
+			t.Errorf("%+v", n)
+		}
+	})
+}
+
+func TestBatchUsesATransactionForOneQueryAtATime(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: new(database).load})
+		ctx, end := inTransaction(t, "a")
+		defer end()
+		if items, err := cache.GetMany(ctx, Numbered("a", 5)); len(items) != 5 || err != nil {
+			t.Error(items, err)
+		}
+	})
+}
+
+func TestSoftTimeoutDoesNotCancelALoadInATransaction(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, f := new(database), framework(inTransaction)
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{
+			Load: db.load, TTL: time.Second, FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: patience},
+		})
+		f.want(t, cache, "a", "a0")
+		db.version.Add(1)
+		time.Sleep(2 * time.Second)
+		f.want(t, cache, "a", "a1")
+	})
+}
+
+func TestRequestScopedKeepsClosuresInsideTheirCall(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{RequestScoped: true, TTL: time.Minute, RefreshAhead: 0.5})
+		read := func(row string, timeout time.Duration, want string) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			x := &tx{t: t, tenant: row}
+			got, err := cache.GetFunc(ctx, "k", func(ctx context.Context, _ string) (string, error) {
+				time.Sleep(500 * time.Millisecond) // it is slow to notice a cancellation
+				return x.query(ctx)
+			})
+			Check(t, x.Rollback())
+			if got != want {
+				t.Errorf("got %q, %v; want %q", got, err, want)
+			}
+			time.Sleep(time.Second)
+		}
+		read("abandoned", patience, "")
+		read("loaded", time.Second, "loaded")
+		read("unused", time.Second, "loaded")
+		time.Sleep(40 * time.Second)
+		read("refreshed", time.Second, "loaded")
+		read("unused", time.Second, "refreshed")
+	})
+}
+
+func TestSlowCommandsLeaveTheContextAlone(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := newNode(t, server, nearcache.Config[string]{Load: new(database).load, SourceLag: time.Second})
+		for name, call := range map[string]func(context.Context) error{
+			"Get":     func(ctx context.Context) error { _, err := cache.Get(ctx, "g"); return err },
+			"Set":     func(ctx context.Context) error { return cache.Set(ctx, "k", "v") },
+			"SetMany": func(ctx context.Context) error { return cache.SetMany(ctx, map[string]string{"k": "v", "l": "v"}) },
+			"Delete":  func(ctx context.Context) error { return cache.Delete(ctx, "k") },
+		} {
+			Check(t, server.Pause())
+			request, cancel := context.WithTimeout(t.Context(), patience)
+			ctx := &pooledContext{t: t, request: request}
+			if call(ctx) == nil {
+				t.Errorf("%s did not wait for Redis", name)
+			}
+			cancel()
+			ctx.recycled.Store(true)
+			Check(t, server.Resume())
+			time.Sleep(10 * time.Second)
+		}
+	})
+}
