@@ -47,6 +47,7 @@ type Config[V any] struct {
 	//
 	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that wraps KeyErrors,
 	// applies to all other keys without a value. If it joins ErrNotFound with a failure, those keys fail and are not cached as absent.
+	// If LoadMany returns ErrNotFound after one of its own reads has found no item, it is called again for each half of the keys.
 	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
 	// also logged. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)

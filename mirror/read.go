@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
@@ -32,7 +33,7 @@ type Item[V any] struct {
 func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value V, err error) {
 	q := m.switches.Query(ctx, extension.ReadOptions(options))
 	if e, hit := m.hit(q, key); hit && e == nil {
-		return value, errs.ErrNotFound
+		return value, notFound(ctx)
 	} else if hit {
 		return e.value, nil
 	}
@@ -44,11 +45,16 @@ func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.Re
 func (m *Mirror[V]) GetItem(ctx context.Context, key string, options ...nearcache.ReadOption) (Item[V], error) {
 	q := m.switches.Query(ctx, extension.ReadOptions(options))
 	if e, hit := m.hit(q, key); hit && e == nil {
-		return Item[V]{Key: key}, errs.ErrNotFound
+		return Item[V]{Key: key}, notFound(ctx)
 	} else if hit {
 		return Item[V]{Key: key, Value: e.value}, nil
 	}
 	return m.get(ctx, q, key)
+}
+
+func notFound(ctx context.Context) error {
+	inflight.NoteAbsence(ctx)
+	return errs.ErrNotFound
 }
 
 // hit answers a read without the lock if it can, with nil for an absent key. It must not allocate or block: measure changes with
@@ -91,7 +97,7 @@ func (m *Mirror[V]) get(ctx context.Context, from readthrough.Query, key string)
 	q.inputs.ExpireAt(due)
 	item := Item[V]{Key: key, Stale: q.age > 0, Age: q.age}
 	if e == nil || !e.present {
-		return item, errs.ErrNotFound
+		return item, notFound(ctx)
 	}
 	item.Value = e.value
 	return item, e.err

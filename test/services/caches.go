@@ -16,7 +16,7 @@ import (
 type features struct {
 	RefreshAhead, StaleWhileRevalidate, RefreshInvalidated bool
 	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
-	LoadMany, GetFunc, Tags                                bool
+	LoadMany, GetFunc, Tags, RequestScoped                 bool
 }
 
 // choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
@@ -28,7 +28,7 @@ func choose(seed int) (framework, features) {
 	return frameworks[seed%len(frameworks)], features{
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
-		LoadMany: coin(), GetFunc: coin(), Tags: coin(),
+		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4,
 	}
 }
 
@@ -53,6 +53,7 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	config.Prefix = harness.Prefix + config.Name + ":"
 	config.LoadTimeout = harness.Slow
 	config.TTL = time.Second
+	config.RequestScoped = n.RequestScoped
 	if n.RefreshAhead {
 		config.RefreshAhead = 0.75
 	}

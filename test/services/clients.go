@@ -58,9 +58,7 @@ func plan(random *rand.Rand, tenant string, round int) (requests []request) {
 	}
 	for range readsPerRound {
 		read := add(endpointNames(false), orphanID)
-		// A running load would use the pgx transaction while its request rolls it back, which pgx forbids.
-		mayGiveUp := read.endpoint != "customer-in-tx"
-		if mayGiveUp && random.IntN(5) == 0 {
+		if random.IntN(5) == 0 {
 			read.patience = 1 + time.Duration(random.Int64N(int64(maxPatience)))
 		}
 	}

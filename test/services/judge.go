@@ -45,8 +45,9 @@ type truth struct {
 
 // judge returns the faults of a history.
 func (h history) judge(bound time.Duration) (faults []fault) {
-	for _, e := range slices.Concat(h.uncached, h.cached) {
-		if e.failure != "" && !e.gaveUp() && !e.metOrphan() {
+	uncached := slices.DeleteFunc(slices.Clone(h.uncached), exchange.metOrphan)
+	for _, e := range slices.Concat(uncached, h.cached) {
+		if e.failure != "" && !e.gaveUp() {
 			faults = append(faults, fault{failed, e.endpoint, e.path() + ": " + e.failure})
 		}
 	}
@@ -87,8 +88,7 @@ func judgeAnswer(answer string, truths []truth, from, to time.Duration) faultKin
 
 func (e exchange) gaveUp() bool { return e.patience > 0 && e.ended-e.began >= e.patience }
 
-// metOrphan reports the one failure that the service has by design. The error of a LoadMany applies to its whole batch,
-// so it may also reach a reader of other orders who shares that load.
+// metOrphan reports the one failure that the uncached service has by design. The cache returns the other orders.
 func (e exchange) metOrphan() bool { return e.endpoint == "orders" && isOrphanFailure(e.failure) }
 
 // A row is a row of a database, as text.

@@ -79,9 +79,7 @@ func newService(t *testing.T, db *database, n node) *service {
 	}
 	s.customers = newStore(t, n, customers)
 
-	strict := n
-	strict.FailSafe = false // the orphan fails loads, and FailSafe would then answer beyond the bound
-	s.orders = newStore(t, strict, nearcache.Config[string]{Name: "orders", LoadMany: s.loadOrders})
+	s.orders = newStore(t, n, nearcache.Config[string]{Name: "orders", LoadMany: s.loadOrders})
 
 	s.carts = newStore(t, n, nearcache.Config[string]{
 		Name:  "carts",

@@ -24,13 +24,14 @@ type Call struct {
 
 	Depth int // the number of calls that enclose it
 
-	parent *Call    // the call whose read caused this one
-	owner  *Limiter // identifies the cache
-	cache  string
-	keys   []string // as the user knows them
-	ended  atomic.Bool
-	stale  atomic.Pointer[Staleness]
-	waits  []*wait // guarded by waitGraph
+	parent   *Call    // the call whose read caused this one
+	owner    *Limiter // identifies the cache
+	cache    string
+	keys     []string // as the user knows them
+	ended    atomic.Bool
+	stale    atomic.Pointer[Staleness]
+	absences atomic.Int64
+	waits    []*wait // guarded by waitGraph
 }
 
 // Staleness describes a value that was served beyond its bound.
@@ -109,3 +110,13 @@ func (c *Call) Taint(s Staleness) {
 
 // Tainted returns the first stale value that the loader has read, or nil.
 func (c *Call) Tainted() *Staleness { return c.stale.Load() }
+
+// NoteAbsence records that a read with a loader's context has found no item. It does nothing for other contexts.
+func NoteAbsence(ctx context.Context) {
+	if call := CallOf(ctx); call != nil {
+		call.absences.Add(1)
+	}
+}
+
+// Absences returns how many of the loader's reads have found no item.
+func (c *Call) Absences() int64 { return c.absences.Load() }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
@@ -45,7 +46,7 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome[V]
 	if load.Start() {
-		outcomes = r.callWithin(ctx, keys)
+		outcomes = r.callWithin(ctx, call, keys)
 	}
 	if !load.Usable() {
 		span.End(errDeclined)
@@ -76,13 +77,13 @@ const (
 )
 
 // callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
-func (r *read[V]) callWithin(ctx context.Context, keys []string) []outcome[V] {
+func (r *read[V]) callWithin(ctx context.Context, call *inflight.Call, keys []string) []outcome[V] {
 	failAll := func(err error) []outcome[V] { return slices.Repeat([]outcome[V]{{err: err}}, len(keys)) }
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
 		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
 	}
 	done := usercode.Go(
-		func() []outcome[V] { return r.callLoader(ctx, keys) },
+		func() []outcome[V] { return r.callLoader(ctx, call, keys) },
 		func(ending *usercode.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
 	select {
 	case outcomes := <-done:
@@ -103,12 +104,16 @@ func (r *read[V]) callWithin(ctx context.Context, keys []string) []outcome[V] {
 }
 
 // callLoader returns the loader's result for each key.
-func (r *read[V]) callLoader(ctx context.Context, keys []string) []outcome[V] {
+func (r *read[V]) callLoader(ctx context.Context, call *inflight.Call, keys []string) []outcome[V] {
 	if r.plan.load != nil {
 		value, err := r.plan.load(ctx, keys[0])
 		return []outcome[V]{{value: value, err: err}}
 	}
+	absences := call.Absences()
 	values, failures, rest := r.plan.loadMany(ctx, keys)
+	if len(keys) > 1 && errors.Is(rest, errs.ErrNotFound) && call.Absences() > absences {
+		return r.loadHalves(ctx, call, keys)
+	}
 	respelled := keycodec.OtherSpellings(keys, values)
 	unasked := len(values)
 	outcomes := lists.Map(keys, func(key string) outcome[V] {
@@ -123,6 +128,19 @@ func (r *read[V]) callLoader(ctx context.Context, keys []string) []outcome[V] {
 		return outcome[V]{value: value, err: err}
 	})
 	r.Counts.LoadsUnasked.Add(uint64(unasked))
+	return outcomes
+}
+
+// loadHalves follows a LoadMany that may have passed on the ErrNotFound of an item that it has read. That error says
+// nothing about the other keys of the batch, so the batch is split until the error belongs to one key.
+func (r *read[V]) loadHalves(ctx context.Context, call *inflight.Call, keys []string) (outcomes []outcome[V]) {
+	for half := range slices.Chunk(keys, (len(keys)+1)/2) {
+		if err := background.Cause(ctx); err != nil {
+			outcomes = append(outcomes, slices.Repeat([]outcome[V]{{err: err}}, len(half))...)
+		} else {
+			outcomes = append(outcomes, r.callLoader(ctx, call, half)...)
+		}
+	}
 	return outcomes
 }
 

@@ -2,11 +2,13 @@ package readthrough
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -83,6 +85,8 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 	}
 	if s.answer.Err == nil {
 		s.answer.Value = p.CopyForReader(s.answer.Value)
+	} else if q.flags&nested != 0 && errors.Is(s.answer.Err, errs.ErrNotFound) {
+		inflight.NoteAbsence(ctx)
 	}
 	return s.answer
 }
@@ -140,6 +144,8 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 		delete(items, s.Key)
 		if errs.Failure(s.answer.Err) != nil {
 			failures = append(failures, Failure{s.Key, s.answer.Err})
+		} else if q.flags&nested != 0 {
+			inflight.NoteAbsence(ctx)
 		}
 	}
 	return items, failures
