@@ -35,8 +35,14 @@ func (l *lazyTimeout) Deadline() (deadline time.Time, ok bool) { return l.deadli
 
 func (l *lazyTimeout) Done() <-chan struct{} {
 	l.start.Do(func() {
-		ctx, cancel := context.WithDeadline(l.Context, l.deadline)
-		l.timed.Store(&timed{ctx, cancel})
+		t := new(timed)
+		if callers, ok := l.Context.Deadline(); ok && !callers.After(l.deadline) {
+			// A second timer could fire first, and would use the caller's context after the call has returned.
+			t.Context, t.cancel = context.WithCancel(l.Context)
+		} else {
+			t.Context, t.cancel = context.WithDeadline(l.Context, l.deadline)
+		}
+		l.timed.Store(t)
 	})
 	return l.timed.Load().Done()
 }
