@@ -41,7 +41,7 @@ func TestJudge(t *testing.T) {
 		"failed":                   {failure("user", "closed", 0), []faultKind{failed}},
 		"failed before giving up":  {failure("user", "closed", 11), []faultKind{failed}},
 		"gave up":                  {failure("user", "canceled", 10), nil},
-		"orphan among orders":      {failure("orders", orphanText, 0), nil},
+		"orphan among orders":      {failure("orders", orphanText, 0), []faultKind{failed}},
 		"orphan elsewhere":         {failure("customer", orphanText, 0), []faultKind{failed}},
 		"other failure of a batch": {failure("orders", "closed", 0), []faultKind{failed}},
 	} {

@@ -27,7 +27,7 @@ type job[V any] struct {
 	key        string            // a copy, because the caller may reuse its memory before the flight ends
 	span       trace.SpanContext // of the leader
 	loaderless bool              // the leader has no loader
-	stealable  bool              // the leader is a batch, so the load may wait in its queue
+	stealable  bool              // the load may wait in the leader's queue behind other loader calls
 
 	// These belong to the goroutine that currently drives the flight.
 	from     *servers.Server
@@ -38,6 +38,7 @@ type job[V any] struct {
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	previous *V            // the value that a refresh replaces
 
+	waited       bool               // it has waited aside: see await
 	awaited      *claim[V]          // the last load of this process that it waited for
 	leases       [][]byte           // the leases of loads that it has waited for
 	waitingSince localcache.Instant // for the first of them
@@ -134,7 +135,7 @@ func (r *read[V]) coalesce(s *slot[V]) {
 	}
 	prepare := func(j *job[V]) {
 		j.key, j.span, j.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
-		j.loaderless, j.stealable = !r.plan.loads(), r.plan.batch && !apart
+		j.loaderless, j.stealable = !r.plan.loads(), r.queue.long && !apart
 	}
 	name := inflight.Name{Key: s.Hash}
 	var from *servers.Server

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -127,6 +128,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		}
 	}
 	r.takeLeases(ctx, wanted)
+	callsLoader := slices.ContainsFunc(attempts, func(a *attempt[V]) bool { return a.leased() || a.refusal != nil })
 	for _, a := range attempts {
 		switch {
 		case a.leased():
@@ -135,6 +137,9 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 			a.Data.presumed = false
 			r.loads.Release(a.claim)
 			r.resolve(ctx, []*flight[V]{a.flight}, true)
+		case callsLoader && r.ridesAlong(a):
+			a.refusal = errLeased
+			leased = append(leased, a)
 		case a.refusal == nil || ctx.Err() != nil: // the key holds something else by now
 			r.loads.Release(a.claim)
 			r.await(a.flight, nil)

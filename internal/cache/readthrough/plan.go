@@ -245,6 +245,8 @@ func (p *Pipeline[V]) loaders(caller LoadFunc[V], batch bool) (LoadFunc[V], Load
 
 func (pl *plan[V]) loads() bool { return pl.load != nil || pl.loadMany != nil }
 
+func (pl *plan[V]) loadsBatches() bool { return pl.batch && pl.loadMany != nil }
+
 // waits reports whether the read waits for another load or write of its key. A user's read without a loader has no other way.
 func (pl *plan[V]) waits() bool {
 	return pl.lease == toFill || pl.lease == toUpdate || pl.foreground && !pl.loads()

@@ -18,19 +18,18 @@ import (
 // MaxBatch is how many keys one call of LoadMany gets, because databases limit the length of a key list.
 const MaxBatch = 500
 
-// regroupDelay is how long a call of LoadMany waits for the other keys of its batch, which return from their waits one by one.
-const regroupDelay = 5 * time.Millisecond
-
 // A queue holds the flights of one read that wait for a loader call. Only running loaders count as workers: waits for other
 // loads happen aside. Another reader that wants a queued key takes it over, so that it does not wait for the whole batch.
 type queue[V any] struct {
+	long bool // the read has more keys than one loader call takes; it never changes
+
 	mu      sync.Mutex
 	ready   []*flight[V]
 	workers int
 	started bool // a worker has taken flights
 
-	starting atomic.Int32 // workers that have not looked at the queue yet; the others are busy with a call
-	waits    atomic.Int32 // how often a flight has waited aside
+	starting atomic.Int32 // workers that are about to look at the queue; the others are busy with a call
+	aside    aside
 }
 
 // enqueue takes over flights that Redis did not resolve.
@@ -41,8 +40,12 @@ func (r *read[V]) enqueue(flights []*flight[V]) {
 			r.await(f, nil)
 			continue
 		}
+		regroups := f.Data.waited && r.plan.loadsBatches()
+		if regroups {
+			r.queue.aside.returned.Store(true)
+		}
 		f.Data.queued.Store(true)
-		if f.Data.stealable && f.Data.urgent.Load() && !r.serial() {
+		if f.Data.stealable && f.Data.urgent.Load() && !regroups && !r.serial() {
 			r.hurry(f)
 		} else {
 			ready = append(ready, f)
@@ -134,10 +137,6 @@ func (r *read[V]) next() (flights []*flight[V], ok bool) {
 }
 
 func (r *read[V]) work(ctx context.Context) {
-	if r.plan.batch && r.plan.loadMany != nil && r.queue.waits.Load() > 1 {
-		_ = background.Pause(ctx, regroupDelay) // attempt reports the end of ctx
-	}
-	r.queue.starting.Add(-1)
 	retired := false
 	defer func() {
 		if !retired { // the user's code has ended this goroutine, so another one takes its place
@@ -147,8 +146,15 @@ func (r *read[V]) work(ctx context.Context) {
 			r.push(nil)
 		}
 	}()
-	for flights, ok := r.next(); ok; flights, ok = r.next() {
+	for {
+		r.regroup(ctx)
+		r.queue.starting.Add(-1)
+		flights, ok := r.next()
+		if !ok {
+			break
+		}
 		r.guarded(flights, func() { r.attempt(ctx, flights) })
+		r.queue.starting.Add(1)
 		if r.plan.batch && r.plan.load != nil {
 			r.push(nil) // the load may have shown that it uses no transaction
 		}
@@ -164,8 +170,10 @@ func (r *read[V]) await(f *flight[V], running *claim[V]) {
 		r.end(f, outcome[V]{}) // the other load does the work of this refresh
 		return
 	}
-	r.queue.waits.Add(1)
+	f.Data.waited = true
+	r.queue.aside.add()
 	r.detach(one, func(ctx context.Context) {
+		defer r.queue.aside.done()
 		switch {
 		case running != nil:
 			ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, telemetry.ScopeProcess, r.dependOn(f, running))

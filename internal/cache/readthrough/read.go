@@ -169,6 +169,7 @@ func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch [
 // run answers the open slots of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
 	r := &read[V]{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()
 	if pl.softDeadline != 0 && !slices.ContainsFunc(batch, func(s slot[V]) bool { return p.FailSafe.Peek(s.Hash).Value != nil }) {
 		r.plan.softDeadline = 0

@@ -18,7 +18,7 @@ import (
 //     An update needs the lease, so it takes that one over, as any write would end it.
 //
 // A second lease also follows when a busy key is deleted, and a load without a lease is then wasted. So a flight waits for that one too,
-// if it has waited for less than briefWait.
+// if it has waited for less than briefWait. A key of LoadMany does not, because it would hold up its batch.
 const briefWait = 25 * time.Millisecond
 
 // A sharedResult is what a load leaves for the flights that waited for it.
@@ -66,7 +66,7 @@ func (r *read[V]) waitsFor(j *job[V]) bool {
 	if !r.plan.loads() || l2.IsWriteMarker(j.reply.Data) || r.plan.lease == toUpdate && j.reply.TTL <= 0 { // a takeover needs the TTL
 		return true
 	}
-	brief := len(j.leases) == 1 && j.reply.Fetched.Sub(j.waitingSince) < briefWait
+	brief := !r.plan.loadsBatches() && len(j.leases) == 1 && j.reply.Fetched.Sub(j.waitingSince) < briefWait
 	return !j.outwaited && (len(j.leases) == 0 || brief || j.waitedFor(j.reply.Data))
 }
 
