@@ -1,0 +1,120 @@
+package readonly
+
+import (
+	"hash/maphash"
+	"math"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/heapsize"
+)
+
+// A Watch finds out whether readers modify the values of one cache. It is for tests, because it hashes a value on each
+// read and forgets none. K identifies an item. All methods may be called on nil.
+type Watch[K comparable, V any] struct {
+	report func()
+	shared sync.Map // of version[K]
+}
+
+type version[K comparable] struct {
+	key  K
+	hash uint64
+}
+
+// NewWatch returns a Watch that reports its cache at most once, or nil if report is nil.
+func NewWatch[K comparable, V any](cache string, report func(cache string)) *Watch[K, V] {
+	if report == nil {
+		return nil
+	}
+	return &Watch[K, V]{report: sync.OnceFunc(func() { report(cache) })}
+}
+
+// Share records a value before any reader has it.
+func (w *Watch[K, V]) Share(key K, value V) {
+	if w != nil {
+		w.shared.Store(version[K]{key, make(hasher).of(reflect.ValueOf(value))}, true)
+	}
+}
+
+// Check reports a value that the item never had.
+func (w *Watch[K, V]) Check(key K, value V) {
+	if w == nil {
+		return
+	}
+	if _, known := w.shared.Load(version[K]{key, make(hasher).of(reflect.ValueOf(value))}); !known {
+		w.report()
+	}
+}
+
+// A hasher hashes the visible parts of a value. Unexported fields and data behind a lock may change by themselves.
+//
+// A reference counts by its address, and its target once. So neither cycles nor the order of a map change the result.
+type hasher map[reference]uint64
+
+var seed = maphash.MakeSeed()
+
+func combine(a, b uint64) uint64 { return maphash.Comparable(seed, [2]uint64{a, b}) }
+
+func (h hasher) of(v reflect.Value) uint64 {
+	sum := h.part(v)
+	for ref, target := range h {
+		sum += combine(uint64(ref.address), target)
+	}
+	return sum
+}
+
+func (h hasher) part(v reflect.Value) (hash uint64) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map:
+		ref := referenceOf(v)
+		if _, seen := h[ref]; !seen {
+			h[ref] = 0
+			h[ref] = h.content(v)
+		}
+		return maphash.Comparable(seed, ref)
+	case reflect.Interface, reflect.Array:
+		return h.content(v)
+	case reflect.Struct:
+		if heapsize.Guarded(v.Type()) {
+			return 0
+		}
+		for f, field := range v.Fields() {
+			if isVisible(f) || v.Type() == reflect.TypeFor[time.Time]() {
+				hash = combine(hash, h.part(field))
+			}
+		}
+	case reflect.String:
+		return maphash.String(seed, v.String())
+	case reflect.Bool:
+		return maphash.Comparable(seed, v.Bool())
+	default:
+		return bitsOf(v)
+	}
+	return hash
+}
+
+func (h hasher) content(v reflect.Value) (hash uint64) {
+	switch {
+	case v.Kind() == reflect.Pointer, v.Kind() == reflect.Interface:
+		return h.part(v.Elem())
+	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
+		return maphash.Bytes(seed, v.Bytes())
+	}
+	for key, element := range v.Seq2() {
+		hash += combine(h.part(key), h.part(element))
+	}
+	return hash
+}
+
+func bitsOf(number reflect.Value) uint64 {
+	switch {
+	case number.CanInt():
+		return uint64(number.Int())
+	case number.CanUint():
+		return number.Uint()
+	case number.CanFloat():
+		return math.Float64bits(number.Float())
+	}
+	return 0
+}
