@@ -17,7 +17,7 @@ const (
 )
 
 func (w *walk) ofMap(p *plan, v reflect.Value) int64 {
-	if v.CanInterface() {
+	if v.CanInterface() && w.ledger == nil {
 		switch m := v.Interface().(type) { // no reflection for the most common
 		case map[string]any:
 			return ofStringMap(w, m, w.ofAny)

@@ -3,10 +3,17 @@ package heapsize
 import "reflect"
 
 // measure returns the bytes that v references. p is the plan of its type.
-func (w *walk) measure(p *plan, v reflect.Value) (size int64) {
+func (w *walk) measure(p *plan, v reflect.Value) int64 {
 	if p.leaf {
 		return 0
 	}
+	if w.ledger != nil {
+		return w.measureShared(p, v)
+	}
+	return w.measureOwn(p, v)
+}
+
+func (w *walk) measureOwn(p *plan, v reflect.Value) (size int64) {
 	if p.sized {
 		return max(w.ofSized(v), 0)
 	}
@@ -77,6 +84,9 @@ func heapBytes(sized reflect.Value) int64 {
 
 // ofAny needs no reflection for the values that JSON, MessagePack and others decode into an interface.
 func (w *walk) ofAny(value any) int64 {
+	if w.ledger != nil && value != nil {
+		return w.ofDynamic(reflect.ValueOf(value))
+	}
 	switch v := value.(type) {
 	case nil, bool:
 		return 0

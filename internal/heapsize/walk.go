@@ -6,6 +6,9 @@ import "sync"
 type walk struct {
 	table []uintptr // open addressing; 0 is free
 	count int
+
+	ledger  *Ledger // nil unless the value may borrow parts
+	account account
 }
 
 var walks = sync.Pool{New: func() any { return &walk{table: make([]uintptr, leastTable)} }}
@@ -42,6 +45,7 @@ func (w *walk) visits(address uintptr) bool {
 func hash(address uintptr) uint64 { return uint64(address) * 0x9e3779b97f4a7c15 >> 20 }
 
 func (w *walk) done() {
+	w.ledger, w.account = nil, account{}
 	if len(w.table) > mostTable {
 		return
 	}
