@@ -169,7 +169,8 @@ type Options struct {
 	SettleFills bool
 
 	// Logger gets one line for each change of state. Examples are a lost or restored tracking connection, a value that does not decode, or a
-	// finding of Verify. It never gets a value or a secret. Default: nothing is logged.
+	// finding of Verify. It never gets a value or a secret. Default: only warnings about the program, to slog.Default().
+	// Those are mistakes, loader failures that no caller sees, and advice, each once per cache and cause.
 	Logger *slog.Logger
 }
 
@@ -257,7 +258,7 @@ func (o Options) withDefaults() Options {
 	o.MaxStaleness = cmp.Or(o.MaxStaleness, DefaultMaxStaleness)
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	o.RemoteTimeout = cmp.Or(o.RemoteTimeout, DefaultRemoteTimeout)
-	o.Logger = usercode.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	o.Logger = usercode.Logger(cmp.Or(o.Logger, usercode.DefaultLogger()))
 	o.UnorderedPrefixes = lists.Map(o.UnorderedPrefixes, func(prefix string) string { return strings.TrimRight(prefix, "*") })
 	if o.Tracking == Degrade && o.DegradedTTL == 0 {
 		o.DegradedTTL = o.MaxStaleness

@@ -117,7 +117,7 @@ func (h *hook) recognize(pipeline string) {
 
 func (h *hook) warn(remedy string) {
 	h.warned.Do(func() {
-		h.cache.Logger().Warn("nearcache: the go-redis hook does not cache", slog.String("error", remedy))
+		h.cache.Logger().WarnContext(adapter.Advice(), "nearcache: the go-redis hook does not cache", slog.String("error", remedy))
 	})
 }
 

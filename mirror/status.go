@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -117,7 +118,7 @@ func (m *Mirror[V]) evictingPolicy() string {
 func (m *Mirror[V]) warnOfEviction(ctx context.Context) {
 	if policy := m.evictingPolicy(); policy != "" && policy != m.loggedPolicy {
 		m.loggedPolicy = policy
-		m.node.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,
+		m.node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,
 			slog.String("mirror", m.keys.Cache), slog.String("policy", policy))
 	}
 }

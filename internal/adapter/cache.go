@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -43,6 +44,9 @@ func (c Cache) Database() int { return c.client.Database() }
 
 // Logger returns Options.Logger.
 func (c Cache) Logger() *slog.Logger { return c.client.Logger() }
+
+// Advice returns the context for a log line that is shown even without Options.Logger.
+func Advice() context.Context { return usercode.Advice(context.Background()) }
 
 // Closed reports whether the nearcache client is closed.
 func (c Cache) Closed() bool { return c.client.Closed() }

@@ -7,7 +7,11 @@ import (
 
 // Logger returns a logger that gives its records to the same handler, and survives whatever that does. Each record costs a goroutine.
 func Logger(logger *slog.Logger) *slog.Logger {
-	if _, ok := logger.Handler().(handler); ok || logger.Handler() == slog.DiscardHandler {
+	switch logger.Handler().(type) {
+	case handler, *adviser:
+		return logger
+	}
+	if logger.Handler() == slog.DiscardHandler {
 		return logger
 	}
 	return slog.New(handler{logger.Handler()})

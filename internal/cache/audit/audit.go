@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Counts are the results of the comparisons of one cache.
@@ -36,8 +37,9 @@ func (b *budget) report(ctx context.Context, logger *slog.Logger, level slog.Lev
 	if !b.log.Allow(time.Second) {
 		return
 	}
+	attributes = append(attributes, slog.String("hint", "a reader that modifies a shared value causes this too: set Config.Clone"))
 	if b.LogKeys {
 		attributes = append(attributes, slog.String("key", full))
 	}
-	logger.LogAttrs(ctx, level, message, attributes...)
+	logger.LogAttrs(usercode.Advice(ctx), level, message, attributes...)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -69,7 +70,8 @@ func New(config Config) (*Client, error) {
 	}
 	for _, prefix := range config.Servers.Prefixes {
 		if strings.Contains(prefix, "*") {
-			config.Servers.Logger.Warn("nearcache: a prefix is not a pattern, so its * matches only itself: give the literal beginning of the keys", slog.String("prefix", prefix))
+			config.Servers.Logger.WarnContext(usercode.Advice(context.Background()),
+				"nearcache: a prefix is not a pattern, so its * matches only itself: give the literal beginning of the keys", slog.String("prefix", prefix))
 		}
 	}
 	view := localcache.NewView[*entry](config.Servers.Local, config.Name)

@@ -1,6 +1,7 @@
 package dropin
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"log/slog"
@@ -115,7 +116,8 @@ func (a *Invalidations) run() {
 			return
 		}
 		if ending := usercode.Run(func() { a.call(keys) }); ending != nil && a.log.Allow(time.Second) {
-			a.logger.Error("nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
+			a.logger.ErrorContext(usercode.Advice(context.Background()),
+				"nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 		}
 	}
 }

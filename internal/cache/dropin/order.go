@@ -1,10 +1,12 @@
 package dropin
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -85,8 +87,9 @@ func (r *Client) Synchronize() {
 	r.stamping.Unlock()
 	r.fences.afterBarrier(r.config.Servers.All(), barrier)
 	if warns {
-		r.config.Servers.Logger.Warn("nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message go to Redis: " +
-			"if no read depends on such a command, as with a rate limiter, add the prefix of its keys or channel to Options.UnorderedPrefixes")
+		r.config.Servers.Logger.WarnContext(usercode.Advice(context.Background()),
+			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message go to Redis: "+
+				"if no read depends on such a command, as with a rate limiter, add the prefix of its keys or channel to Options.UnorderedPrefixes")
 	}
 }
 

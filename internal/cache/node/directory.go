@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -140,7 +141,7 @@ func (n *Node) Register(c *Cache, build func()) error {
 	inner, outer, err := n.register(c, build)
 	n.Relays.CachesChanged()
 	if outer != nil { // outside the lock: a logger may block
-		n.Logger.LogAttrs(context.Background(), slog.LevelWarn, "nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, "nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
 			"if that is not meant, end each prefix with a separator, and let no prefix begin with another one",
 			slog.String("cache", inner.Name), slog.String("other cache", outer.Name))
 	}

@@ -105,6 +105,7 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 // Survive runs background work that may call the user's code, and logs a panic. The log never gets the panic's value.
 func (n *Node) Survive(do func()) {
 	usercode.Catch(do, func(ending *usercode.Ending) {
-		n.Logger.Error("nearcache: a callback failed in the background", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
+		n.Logger.ErrorContext(usercode.Advice(context.Background()),
+			"nearcache: a callback failed in the background", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 	})
 }

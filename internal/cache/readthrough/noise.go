@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -56,7 +57,7 @@ func (p *Pipeline[V]) countPush(evicted bool) {
 	}
 	if lookups := p.View.Lookups(); p.noise.check(localcache.Now(), unheld, lookups.Hits+lookups.Misses+lookups.Stale) {
 		p.Scope.Go(context.Background(), func(ctx context.Context) { // a logger may block
-			p.Node.Logger.LogAttrs(ctx, slog.LevelWarn,
+			p.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
 				"nearcache: Redis sends many invalidations for keys that this node does not hold, and each costs the server a push: leave the prefix out with Client.SetUntracked, or narrow Options.Prefixes",
 				slog.String("cache", p.Keys.Cache), slog.Uint64("announced", unheld))
 		})

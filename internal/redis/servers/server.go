@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -292,7 +293,7 @@ func (s *Server) TooFar(bound time.Duration) bool {
 		return false
 	}
 	s.warnTooFar.Do(func() {
-		s.pool.Logger.LogAttrs(context.Background(), slog.LevelWarn,
+		s.pool.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
 			slog.String("server", s.Node.Address), slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
 	})
