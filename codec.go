@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 )
 
 // A Codec converts between values and what Redis stores. Redis stores the result of Encode unchanged, so any program can read it.
@@ -48,6 +49,7 @@ func Bytes() Codec[[]byte] {
 }
 
 // VersionOf returns a Config.Version that changes with the name, type or tag of any exported field of V, nested ones included.
+// The fields of an opaque protobuf message count too.
 // So a release that adds or renames a field gets its own version.
 //
 // VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. A type that
@@ -61,8 +63,9 @@ type Sized = heapsize.Sized
 
 func (c Codec[V]) forCache(keys keycodec.Space, config Config[V], options Options, isJSON bool) *valuecodec.Codec[V] {
 	return &valuecodec.Codec[V]{
-		Keys: keys, Marshal: safeConvert("Encode", c.Encode), Unmarshal: safeConvert("Decode", c.Decode),
+		Keys: keys, Marshal: safeConvert("Encode", c.Encode), Unmarshal: safeConvert("Decode", readonly.Decoder(c.Decode)),
 		Version: config.Version, MaxBytes: config.MaxValueBytes, Logger: options.Logger,
+		IsJSON:  isJSON,
 		Borrows: !isJSON && reflect.TypeFor[V]().Kind() != reflect.String, Unused: !options.encodes(), CompareAll: options.Testing.CompareValues,
 	}
 }

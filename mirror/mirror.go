@@ -22,6 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -119,11 +120,12 @@ func (c Config[V]) decoder() func([]byte) (V, error) {
 	if c.Codec.Decode == nil {
 		c.Codec = nearcache.JSON[V]()
 	}
+	decode := readonly.Decoder(c.Codec.Decode)
 	return func(data []byte) (value V, err error) {
 		if l2.IsReserved(data) {
 			return value, errors.New("it is a marker of a later release")
 		}
-		if value, err = c.Codec.Decode(data); err != nil {
+		if value, err = decode(data); err != nil {
 			if err = usercode.Error(err, nil); errors.Is(err, errs.ErrNotFound) {
 				err = errNoItem
 			}

@@ -14,7 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // ErrOversized is the ErrInvalidValue of a value that is longer than Config.MaxValueBytes.
@@ -29,6 +31,7 @@ type Codec[V any] struct {
 	MaxBytes  int // 0 means the limit of Redis
 	Logger    *slog.Logger
 
+	IsJSON     bool // the codec is the default one
 	Borrows    bool // a value may share memory with its encoded bytes
 	Unused     bool // there is no Redis, so values are encoded only to check MaxBytes
 	CompareAll bool // compare every value with its round trip, not a sample
@@ -83,8 +86,8 @@ func (c *Codec[V]) Report(ctx context.Context, key string, data []byte, err erro
 	}
 	c.Undecodable.Add(1)
 	if c.decodeLog.Allow(time.Second) {
-		c.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: a value in Redis does not decode",
-			append(c.logAttributes(err), slog.Int("bytes", len(data)))...)
+		c.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, "nearcache: a value in Redis does not decode",
+			append(c.logAttributes(err, "correct its writer, or set Config.Version"), slog.Int("bytes", len(data)))...)
 	}
 	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, err)
 }
@@ -155,6 +158,7 @@ func (c *Codec[V]) EncodeWritten(key string, value V) ([]byte, error) {
 // The error says why the value cannot be stored. Pass the data to Merge before storing them.
 func (c *Codec[V]) EncodeLoaded(key string, value *V) ([]byte, error) {
 	if c.Unused {
+		*value = readonly.Clip(*value)
 		return nil, c.checkSize(key, *value)
 	}
 	data, err := c.encode(key, *value)
@@ -162,11 +166,13 @@ func (c *Codec[V]) EncodeLoaded(key string, value *V) ([]byte, error) {
 		c.logFailure("nearcache: a loaded value cannot be stored: every read of it loads", err)
 	}
 	if data == nil {
+		*value = readonly.Clip(*value)
 		return nil, err
 	}
 	returned, undecodable := c.Unmarshal(data)
 	if undecodable != nil {
 		c.logFailure("nearcache: the codec cannot read what it wrote: every read of such a value loads", undecodable)
+		*value = readonly.Clip(*value)
 		return data, err
 	}
 	if c.CompareAll || c.fidelity.due() {
@@ -224,12 +230,13 @@ func (c *Codec[V]) Equal(a, b V) bool {
 
 func (c *Codec[V]) logFailure(message string, err error) {
 	if c.failureLog.Allow(time.Second) {
-		c.Logger.LogAttrs(context.Background(), slog.LevelError, message, c.logAttributes(err)...)
+		c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelError, message,
+			c.logAttributes(err, "set a Config.Codec that can carry the type")...)
 	}
 }
 
 // logAttributes returns only those parts of err that cannot contain a value.
-func (c *Codec[V]) logAttributes(err error) []slog.Attr {
+func (c *Codec[V]) logAttributes(err error, remedy string) []slog.Attr {
 	attributes := []slog.Attr{slog.String("cache", c.Keys.Cache)}
 	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
 		attributes = append(attributes, slog.String("type", unsupported.Type.String()))
@@ -237,5 +244,5 @@ func (c *Codec[V]) logAttributes(err error) []slog.Attr {
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		attributes = append(attributes, slog.String("field", mismatch.Field), slog.String("type", fmt.Sprint(mismatch.Type)))
 	}
-	return attributes
+	return append(attributes, slog.String("remedy", remedy))
 }

@@ -5,6 +5,7 @@ import (
 	"encoding"
 	"encoding/json"
 	"reflect"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -13,9 +14,20 @@ import (
 
 // A comparison tells of the parts of a value that did not come back from the codec as they were.
 type comparison struct {
-	lost func(field, why string) // neither is, or has, a key or a value
-	left int                     // how many parts it still compares
+	report func(kind difference, field, why string) // neither is, or has, a key or a value
+	left   int                                      // how many parts it still compares
 }
+
+// A difference says how much a part has changed.
+type difference uint8
+
+const (
+	harmless  difference = iota // it means the same as before, or is left out on purpose
+	converted                   // it has another type
+	lost
+)
+
+func (c *comparison) lost(field, why string) { c.report(lost, field, why) }
 
 func (c *comparison) compare(field string, a, b reflect.Value) {
 	if c.left--; c.left < 0 {
@@ -55,6 +67,12 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 	case reflect.Struct:
 		for i := range a.NumField() {
 			f := a.Type().Field(i)
+			if f.IsExported() && strings.Contains(string(f.Tag), `:"-"`) && b.Field(i).IsZero() {
+				if !a.Field(i).IsZero() {
+					c.report(harmless, field+"."+f.Name, "its tag leaves it out")
+				}
+				continue
+			}
 			if f.IsExported() || f.Anonymous || !heapsize.Guarded(a.Type()) && !a.Field(i).IsZero() {
 				c.compare(field+"."+f.Name, a.Field(i), b.Field(i))
 			}
@@ -85,7 +103,7 @@ func (c *comparison) compareBehind(field string, a, b reflect.Value) {
 			c.lost(field, "it did not come back")
 		}
 	case a.Kind() == reflect.Interface && a.Elem().Type() != b.Elem().Type():
-		c.lost(field, "a "+a.Elem().Type().String()+" came back as a "+b.Elem().Type().String())
+		c.report(converted, field, "a "+a.Elem().Type().String()+" came back as a "+b.Elem().Type().String())
 	case a.Kind() == reflect.Pointer && a.Pointer() == b.Pointer():
 	default:
 		c.compare(field, a.Elem(), b.Elem())
@@ -97,7 +115,7 @@ func (c *comparison) compareList(field string, a, b reflect.Value) {
 	case a.Len() != b.Len():
 		c.lost(field, "it came back with another length")
 	case a.Kind() == reflect.Slice && a.IsNil() != b.IsNil():
-		c.lost(field, "one that is nil and an empty one are not told apart")
+		c.report(harmless, field, "one that is nil and an empty one are not told apart")
 	case a.Kind() == reflect.Slice && a.Type().Elem().Kind() == reflect.Uint8:
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {
 			c.lost(field, "it came back with other bytes")
@@ -118,7 +136,7 @@ func (c *comparison) sameForm(field string, a, b reflect.Value) bool {
 	if given, ok := first.(*time.Time); ok {
 		returned := second.(*time.Time)
 		if given.Equal(*returned) && *given != *returned {
-			c.lost(field, "the same instant came back without its monotonic clock reading or its location: compare with Equal")
+			c.report(harmless, field, "the same instant came back without its monotonic clock reading or its location: compare with Equal")
 		}
 		return given.Equal(*returned)
 	}

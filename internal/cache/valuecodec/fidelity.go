@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 const (
@@ -22,6 +23,7 @@ const (
 type fidelity struct {
 	compared atomic.Int32
 	pace     ratelimit.Limit
+	lost     atomic.Pointer[string] // a field whose data did not come back
 
 	mu       sync.Mutex
 	reported map[string]bool
@@ -44,10 +46,18 @@ func (f *fidelity) isNew(field string) bool {
 // compare logs the fields of a value that differ after a round trip through the codec.
 func (c *Codec[V]) compare(given, returned V) {
 	a, b := reflect.ValueOf(&given).Elem(), reflect.ValueOf(&returned).Elem()
-	forms := comparison{left: maxCompared, lost: func(field, why string) {
+	forms := comparison{left: maxCompared, report: func(kind difference, field, why string) {
+		ctx := context.Background()
+		if kind != harmless {
+			ctx = usercode.Advice(ctx)
+		}
+		if kind == lost {
+			c.fidelity.lost.Store(&field)
+		}
 		if c.fidelity.isNew(field) {
-			c.Logger.LogAttrs(context.Background(), slog.LevelWarn, "nearcache: the codec does not preserve part of a value; all readers get the decoded value",
-				slog.String("cache", c.Keys.Cache), slog.String("field", field), slog.String("why", why))
+			c.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: the codec does not preserve part of a value; all readers get the decoded value",
+				slog.String("cache", c.Keys.Cache), slog.String("field", field), slog.String("why", why),
+				slog.String("remedy", `export the field with a concrete type, tag it json:"-", or set Config.Codec`))
 		}
 	}}
 	forms.compare(a.Type().String(), a, b)

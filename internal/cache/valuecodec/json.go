@@ -2,6 +2,7 @@
 package valuecodec
 
 import (
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -15,15 +16,22 @@ import (
 // JSON returns the functions of the default codec.
 func JSON[V any]() (encode func(V) ([]byte, error), decode func([]byte) (V, error)) {
 	form := sync.OnceValue(func() jsonForm { return jsonFormOf(reflect.TypeFor[V]()) })
+	gaps, empty := coverageOf(reflect.TypeFor[V]()), checkNotEmpty(reflect.TypeFor[V]())
 	decode = jsonDecoder[V]()
 	return func(value V) ([]byte, error) {
 		data, err := json.Marshal(form().addressed(&value))
-		if hidden := form().hidden; hidden != nil && err == nil {
+		if err == nil {
+			err = cmp.Or(empty, gaps.checkNoMessage(reflect.ValueOf(&value), data))
+		}
+		if err != nil {
+			return nil, err
+		}
+		if hidden := form().hidden; hidden != nil {
 			if _, failed := decode(data); failed != nil && !errors.Is(failed, errs.ErrNotFound) {
 				return nil, fmt.Errorf("encoding/json does not call the methods of *%v for a %v in a map or an interface: store a *%v there: %w", hidden, hidden, hidden, failed)
 			}
 		}
-		return data, err
+		return data, nil
 	}, decode
 }
 
@@ -134,6 +142,9 @@ func CheckJSON[V any]() (err error) {
 	t := pointee(reflect.TypeFor[V]())
 	if t.Kind() == reflect.Interface && t.NumMethod() > 0 {
 		return fmt.Errorf("JSON cannot tell which type a %v was: use a concrete type, or a Codec that knows them", t)
+	}
+	if err := checkNotEmpty(t); err != nil {
+		return err
 	}
 	defer func() { _ = recover() }() // a method of the user's may not expect the zero value
 	_, failed := json.Marshal(reflect.New(t).Interface())

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/readonly"
 )
 
 // VersionOf derives a version from the exported fields of V. It is the hash of a description of the type.
@@ -66,7 +68,7 @@ func (known typeForms) of(t reflect.Type) *typeForm {
 	case kind == reflect.Struct:
 		f.text[0] = "{"
 		for field := range t.Fields() {
-			if field.IsExported() || field.Anonymous {
+			if field.IsExported() || field.Anonymous || readonly.IsHiddenField(field) {
 				add(fmt.Sprintf("%s %q ", field.Name, field.Tag), field.Type, ";")
 			}
 		}
