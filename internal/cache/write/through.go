@@ -10,7 +10,7 @@ import (
 )
 
 // setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
-func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s l2.Setting) error {
+func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s Encoded) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	w.Storing(key, s.TTL) // the marker causes a push of its own
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
@@ -19,18 +19,21 @@ func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s l2.Se
 		}
 		marker = "" // a full Redis must not keep anybody from writing the source
 	}
-	return w.storeUnder(ctx, marker, key, value, s)
+	return w.storeUnder(ctx, marker, key, value, &s)
 }
 
 // storeUnder calls Store, and replaces the marker with the value if it still stands.
 //
 // Otherwise it deletes the key. Two writers may have reached the source in one order and Redis in the other, and only the
 // source knows which was last.
-func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V, s l2.Setting) error {
+func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V, s *Encoded) error {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
 	err := w.Store(ctx, key, value)
+	if err == nil {
+		err = w.encodeSaved(key, value, s)
+	}
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
 		if redisErr == nil {
@@ -44,6 +47,21 @@ func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V,
 		}
 	}
 	return errs.Join(err, w.delete(lasting, full))
+}
+
+// encodeSaved encodes a value again after Store, because an ORM writes generated columns into the model that it saves.
+func (w *Writer[V]) encodeSaved(key string, value V, s *Encoded) error {
+	entry, err := w.Expiry.Of(key, value)
+	if err == nil {
+		s.Data, err = w.Codec.EncodeWritten(key, value)
+	}
+	if err != nil {
+		return fmt.Errorf("the source was written, and Redis cannot hold what Config.Store made of the value: %w", err)
+	}
+	if entry != s.entry {
+		s.TTL = w.Expiry.Remote(entry, s.override)
+	}
+	return nil
 }
 
 // untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After that, l2 finishes in the background.

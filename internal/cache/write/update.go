@@ -90,7 +90,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 	conflict := false
 	failures, err = w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		var err error
-		swapped, err = w.swap(ctx, key, lock, old, value, s)
+		swapped, err = w.swap(ctx, key, lock, old, value, &s)
 		conflict = !swapped && err == nil
 		leased = leased && reply.IsError(err)                 // otherwise the lease is gone, or l2 removes it
 		if reply.IsNetworkError(err) && w.Supply.Configured { // the next update could not load the item with GetFunc
@@ -108,10 +108,10 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 }
 
 // swap replaces old with the value, if the key still holds old. lock is nil without Store.
-func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value V, s l2.Setting) (bool, error) {
+func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value V, s *Encoded) (bool, error) {
 	if w.Store == nil {
 		w.Supply.NoteSetAlone()
-		return w.replace(ctx, key, old, s)
+		return w.replace(ctx, key, old, s.Setting)
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	w.Storing(key, s.TTL) // the marker causes a push of its own
@@ -127,6 +127,9 @@ func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.
 
 func (w *Writer[V]) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
 	switch {
+	case w.Store != nil && old.State == l2.Held && old.TTL > 0:
+		// A write of a field that the codec leaves out keeps the bytes, but restarts the TTL.
+		return w.Leases.ReplaceDue(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL, old.TTL)
 	case old.State != l2.Missing:
 		return w.Leases.Replace(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL)
 	case s.TTL == 0:

@@ -39,6 +39,7 @@ type Leases interface {
 	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
 	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
 	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
+	ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (bool, error)
 	Release(ctx context.Context, key, lease string, over *l2.Reply)
 	NewLock(key string, hold time.Duration) *l2.Lock
 }
@@ -118,8 +119,15 @@ func (w *Writer[V]) change(ctx context.Context, keys []string, do func(full []st
 	return errs.AddPending(failures, len(full), announce(ctx, full)), nil // a failed write may have been executed too
 }
 
+// Encoded is a value as Redis is to hold it, with what has decided its TTL.
+type Encoded struct {
+	l2.Setting
+	entry    expiry.Entry
+	override time.Duration
+}
+
 // Encode returns what Redis is to hold for a value. A TTL of 0 deletes the key. A nonzero override replaces the item's TTL.
-func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting l2.Setting, err error) {
+func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting Encoded, err error) {
 	if err := w.Check(key); err != nil {
 		return setting, err
 	}
@@ -127,6 +135,7 @@ func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting
 	if err != nil {
 		return setting, err
 	}
+	setting.entry, setting.override = entry, override
 	setting.Data, err = w.Codec.EncodeWritten(key, value)
 	setting.TTL = w.ttl(key, entry, override)
 	return setting, err
@@ -153,17 +162,19 @@ func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.
 		case w.NoRedis || s.TTL == 0:
 			return one(w.delete(ctx, full[0]))
 		}
-		return one(w.put(ctx, full[0], s))
+		return one(w.put(ctx, full[0], s.Setting))
 	})
 }
 
 // SetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
-func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, override time.Duration) (_ Failures, err error) {
+func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, override time.Duration) (Failures, error) {
 	settings := make([]l2.Setting, len(keys))
 	for i, key := range keys {
-		if settings[i], err = w.Encode(key, values[i], override); err != nil {
+		s, err := w.Encode(key, values[i], override)
+		if err != nil {
 			return nil, err
 		}
+		settings[i] = s.Setting
 	}
 	return w.withLocalEviction(ctx, keys, func(full []string) Failures {
 		if w.NoRedis {
