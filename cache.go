@@ -101,23 +101,31 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	m := &member[V]{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.entry.Supply.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
-	return n.Register(&m.entry, func() {
+	err := n.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = readthrough.New(readthrough.Config[V]{
-			Node: n, Scope: n.NewScope(config.Name), Keys: keys,
+			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure,
 			Codec: config.Codec.forCache(keys, config, client.options, isJSON), Expiry: config.expiry(keys),
 			Load: safeLoad(config.Load), LoadMany: safeLoadMany(config.Name, config.LoadMany), Clone: config.Clone,
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
 			MaxConcurrentLoads: config.MaxConcurrentLoads, TraceKeys: client.options.TraceKeys,
 		})
 		m.attach(client, config, role)
+		read := m.ForUpdate
+		if config.Store != nil {
+			read = m.ForStore
+		}
 		*c = Cache[V]{reads: m.Pipeline, member: m, writes: &write.Writer[V]{
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
-			Check: m.Check, Read: m.ForUpdate, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
+			Check: m.Check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(),
 			NoRedis: n.NoRedis, Supply: &m.entry.Supply, LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
 		}}
 	})
+	if err == nil {
+		m.Codec.WarnOfType()
+	}
+	return err
 }
 
 // A member connects a cache's optional features to its pipeline, and passes the node's invalidations to them.
@@ -178,7 +186,7 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		}
 		m.Samplers = append(m.Samplers, m.hot)
 	}
-	m.Set(readthrough.Sampled, len(m.Samplers) > 0)
+	m.Set(readthrough.Sampled, len(m.Samplers) > 0 || m.Node.OnModified != nil)
 }
 
 // reread reads hot keys for nobody. The next reader gets any error again.

@@ -2,7 +2,9 @@ package nearcache
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -18,6 +20,19 @@ import (
 
 func panicked(function string, ending *usercode.Ending) error {
 	return &PanicError{Value: ending.Value, Stack: slices.Concat(ending.Stack, []byte(functionLine+function+"\n"))}
+}
+
+// describeFailure returns the log attributes of a loader's failure. The value of a panic may hold cached data.
+func describeFailure(err error) []slog.Attr {
+	if p, ok := errors.AsType[*PanicError](err); ok {
+		summary := (&usercode.Ending{Value: p.Value}).Summary()
+		return []slog.Attr{slog.String("cause", "panic"), slog.String("error", summary), slog.String("stack", string(p.Stack))}
+	}
+	cause := "error"
+	if errors.Is(err, context.DeadlineExceeded) {
+		cause = "timeout"
+	}
+	return []slog.Attr{slog.String("cause", cause), slog.String("error", err.Error())}
 }
 
 // safeError replaces an error whose methods panic: see usercode.Error. A KeyError keeps its key.

@@ -80,6 +80,8 @@ type Config[V any] struct {
 	// Store writes one item to the source. Set, SetMany and Update call it and then write the value to Redis, so a writer cannot forget
 	// either step. Default nil: the writer changes the source and then calls Delete.
 	//
+	// If V is a pointer, readers also get what Store writes into the value, such as an ID or UpdatedAt.
+	//
 	// While Store runs, the key holds a lease. Readers on all nodes that miss L1 wait for it, and no load of the old item is stored.
 	// If Store fails, the key is deleted, because the state of the source is unknown. If Redis does not answer, Store is not called.
 	// Store must not read the same key through the cache. Its context is the caller's, limited by LoadTimeout. A panic is returned as a PanicError.

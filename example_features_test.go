@@ -656,6 +656,7 @@ func Example_oneView() {
 }
 
 // Each tenant has a database of its own, which only the request knows.
+// Set Config.RequestScoped if the loader captures something that ends with the request, such as a transaction.
 func ExampleCache_GetFunc() {
 	server := startRedis()
 	defer server.Close()

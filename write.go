@@ -83,9 +83,14 @@ func split[V any](items map[string]V) (keys []string, values []V) {
 //
 // Updates of one key in this process wait for each other, so change must not update the key itself.
 //
-// If Redis does not hold the item, Update calls the loader first, while other readers wait. With Config.SourceLag the loader may
-// miss the latest change. Without a loader, Update fails on a value that does not decode or is of another Config.Version, and leaves
+// If Redis does not hold the item, Update calls the loader first, while other readers wait.
+// Without a loader, Update fails on a value that does not decode or is of another Config.Version, and leaves
 // it in Redis. The TTL is as for Set.
+//
+// With Config.Store, change gets the loader's own value, so the source keeps the fields that the codec leaves out. Within
+// Config.SourceLag of a write, it gets the value in Redis if that is complete. Otherwise Update waits for the source, or
+// fails at once if ctx would end first. Without a loader, Update refuses a value that the codec is known to damage.
+// See docs/values.md.
 //
 // With Config.Store, a lock in Redis makes the updates of one key run one at a time in the fleet. Update waits for it until ctx ends.
 // Invalidations, other writes and failures do not end the lock, but a Store that outlasts Config.LoadTimeout does. Set and Delete do

@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -91,6 +92,7 @@ type Cache[K comparable, V any] struct {
 	contexts   reqctx.Keys
 	keySizes   heapsize.Sizer[K]
 	valueSizes heapsize.Sizer[V]
+	watch      *readonly.Watch[K, V] // nil outside nearcachetest
 	counts     counts
 
 	mu     sync.Mutex
@@ -117,6 +119,8 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	c.scope, c.view = n.NewScope(config.Name), localcache.NewView[result[K, V]](n.Local, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
+	c.watch = readonly.NewWatch[K, V](config.Name, n.OnModified)
+	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error
 	if c.shard, err = n.RegisterDerived(config.Name, node.Derived{SetBypass: c.setBypass, Snapshot: c.snapshot}); err != nil {
 		c.view.Close()

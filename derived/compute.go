@@ -12,6 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -28,6 +30,7 @@ type result[K comparable, V any] struct {
 	kept          bool
 	invalidatedBy string // the input that invalidated an earlier value of the key
 	pin           *pin
+	valuePin      *pin // only the copies with the value have it
 }
 
 // A pin is shared by the copies of a result. L1 does not report evictions, so the inputs are dropped when the pin is garbage.
@@ -118,6 +121,8 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	if r.err != nil {
 		r.value = *new(V)
 	}
+	r.value = readonly.Clip(r.value)
+	c.watch.Share(r.key, r.value)
 	r.ended = localcache.Now()
 	failure := errs.Failure(r.err)
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
@@ -209,7 +214,8 @@ func (c *Cache[K, V]) store(r, previous *result[K, V]) {
 		return c.view.Fill(hash, c.view.Token(hash, c.shard), r, deadline, bytes) == localcache.Filled
 	}
 	if r.inputs.End() == nil && r.ended < deadline {
-		if r.kept = true; fill(*r, deadline, bytes+c.valueSizes.Of(&r.value)) {
+		r.kept, r.valuePin = true, new(pin)
+		if fill(*r, deadline, bytes+heapsize.OfShared(c.valueSizes, r.value, c.node.SharedParts, r.valuePin)) {
 			return
 		}
 		r.kept = false

@@ -70,7 +70,9 @@ func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, opti
 		outer.Include(a.inputs)
 		item.Value, err = a.value, a.err
 	}
-	if errors.Is(err, errs.ErrNotFound) {
+	if err == nil {
+		c.watch.Check(key, item.Value)
+	} else if errors.Is(err, errs.ErrNotFound) {
 		inflight.NoteAbsence(ctx)
 	}
 	if outer != nil && errs.Failure(err) != nil {

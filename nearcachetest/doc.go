@@ -12,6 +12,8 @@
 // Neither leaves the process. So both also run inside a testing/synctest bubble, where time to live passes at once and synctest.Wait
 // returns when every announcement has been applied.
 //
+// Both fail the test if a reader modifies a shared value and a later read gets it: see nearcache.Config.Clone.
+//
 // # With faults
 //
 // [Faults] stands between a client and a real Redis or a [Redis]: its [Faults.Dial] goes into nearcache.Options.Redis.DialCtxFn. It knows enough of

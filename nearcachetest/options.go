@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/extension"
 )
 
 // open opens a client that is closed with the test. options are the program's, with the test's own Redis or Bus.
@@ -25,6 +26,10 @@ func open(t testing.TB, program, options nearcache.Options) *nearcache.Client {
 	for {
 		client, err := nearcache.Open(t.Context(), options)
 		if err == nil {
+			extension.NodeOf(client).OnModified = func(cache string) {
+				t.Errorf("nearcachetest: a reader has modified a value of the cache %q, and a later read got it: "+
+					"all readers share a value, so copy it first, or set Config.Clone", cache)
+			}
 			cleanUp(t, "client", client.Close)
 			return client
 		}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -27,7 +26,6 @@ type Store[V any] struct {
 	view    *localcache.View[entry[V]] // keyed by the twins of the cache's hashes
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
-	sizes   heapsize.Sizer[V]
 
 	mu    sync.Mutex // makes the check of a token and the fill one step
 	drops dropLog
@@ -52,7 +50,7 @@ const failureBytes = 16
 func New[V any](local *localcache.Cache, config Config) *Store[V] {
 	s := &Store[V]{
 		config: config, view: localcache.NewTwinView[entry[V]](local, config.Cache+" last good"), shard: local.NewShard(),
-		deleted: readthrough.NewLagMarks(local, config.SourceLag), sizes: heapsize.New[V](),
+		deleted: readthrough.NewLagMarks(local, config.SourceLag),
 	}
 	s.shard.Renew(localcache.Now())
 	return s
@@ -89,7 +87,7 @@ func (s *Store[V]) Observe(o readthrough.Observation[V]) {
 
 func (s *Store[V]) remember(o readthrough.Observation[V]) {
 	e := entry[V]{key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched, failure: new(atomic.Pointer[failure])}
-	twin, cost := o.Hash.Twin(), s.sizes.Of(&e.value)+int64(len(o.Key))+failureBytes
+	twin, cost := o.Hash.Twin(), o.Bytes+int64(len(o.Key))+failureBytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.

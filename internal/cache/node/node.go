@@ -22,6 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -71,6 +72,8 @@ type Node struct {
 	MissPredictor inflight.MissPredictor
 	Refiller      refill.Refiller
 	Relays        relay.Set
+	SharedParts   *heapsize.Ledger      // of derived values
+	OnModified    func(cache string)    // nearcachetest sets it before the first cache: see readonly.Watch
 	Inputs        deps.Index            // of derived values
 	Names         *names.Budget         // nil if L1 is not refilled after a reconnect
 	Invalidations *dropin.Invalidations // nil without Options.Redis.OnInvalidations
@@ -123,6 +126,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		NoRedis: config.NoRedis, Unbounded: config.NoRedis && !config.RequireBus, StartWithoutRedis: config.StartWithoutRedis,
 	}
 	n.Origins = expiry.NewOrigins(config.MaxBytes/sideShare, local.Reserve)
+	n.SharedParts = heapsize.NewLedger(config.MaxBytes/2, local.ReserveLazily)
 	n.Unstored.RenewUnconfirmed()
 	n.directory.Store(new(directory))
 	n.Work.Init(nil, errs.ErrClosed)

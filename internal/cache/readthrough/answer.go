@@ -47,6 +47,7 @@ type Observation[V any] struct {
 	Hash             localcache.Key
 	Token            uint64
 	Value            V
+	Bytes            int64 // that Value references
 	Absent           bool
 	Err              error
 	Loaded           bool // it comes from the source, not from Redis
@@ -287,6 +288,7 @@ func (w *waiter[V]) fallBack() {
 		// A read that must not ask Redis gets no value that needs the check.
 		last := w.FailSafe.Peek(s.Hash)
 		if last.Value != nil && (w.plan.asksRedis || !w.Node.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+			w.watch.Check(s.Hash, *last.Value)
 			w.Counts.FailSafe.Add(1)
 			w.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
 			s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})

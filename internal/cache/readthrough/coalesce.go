@@ -10,6 +10,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -36,6 +37,8 @@ type job[V any] struct {
 	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
 	reply    l2.Reply      // what Redis held at the last fetch
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
+	entry    expiry.Entry  // of the fetched value: see examineFetched
+	bytes    int64         // that the value references: see examine
 	previous *V            // the value that a refresh replaces
 
 	waited       bool               // it has waited aside: see await

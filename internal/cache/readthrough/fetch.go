@@ -143,10 +143,12 @@ func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bo
 	for _, f := range flights {
 		switch o, final := r.interpret(ctx, &f.Data); {
 		case final && (withTTLs || !r.plan.fillsL1 || !holdsResult(f)):
+			r.examineFetched(f, &o)
 			r.keepFetched(f, o)
 			r.dropReplaced(f)
 			r.end(f, o)
 		case final:
+			r.examineFetched(f, &o)
 			o.withoutTTL = true
 			r.publish(f, o)
 			published = append(slices.Grow(published, len(flights)-len(published)), f)
@@ -191,9 +193,6 @@ func (r *read[V]) keepLater(flights []*flight[V]) {
 func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final bool) {
 	loads := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
 	o.reply = &j.reply
-	if r.plan.reloads && (j.reply.State == l2.Held || j.reply.State == l2.Negative) {
-		return o, false
-	}
 	switch j.reply.State {
 	case l2.Held:
 		value, err := r.Codec.Decode(j.reply.Data)

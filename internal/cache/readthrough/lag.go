@@ -10,7 +10,7 @@ import (
 
 // LagMarks record when keys last changed. A load that begins within Config.SourceLag of a change may still see the old state.
 // The marks take a share of L1's budget. Beyond it the older half is forgotten, and every key counts as changed with those.
-// All methods may be called on nil.
+// The exported methods may be called on nil.
 type LagMarks struct {
 	lag  time.Duration
 	half int // how many keys each map holds
@@ -84,13 +84,13 @@ func (l *LagMarks) Within(k localcache.Key, began localcache.Instant) bool {
 	return began < max(l.recent.byKey[k], l.older.byKey[k], l.forgotten, l.all).Add(l.lag)
 }
 
-func (l *LagMarks) allWithin(began localcache.Instant) bool {
-	if l == nil {
-		return false
-	}
+func (l *LagMarks) allWithin(began localcache.Instant) bool { return l != nil && began < l.endOfAll() }
+
+// endOfAll returns when the source has caught up with the last change of all keys.
+func (l *LagMarks) endOfAll() localcache.Instant {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return began < l.all.Add(l.lag)
+	return l.all.Add(l.lag)
 }
 
 // Close gives the memory back to L1.

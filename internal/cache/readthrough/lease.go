@@ -64,6 +64,7 @@ func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
 			r.fail(flightsOf(leased), errDeclined)
 			return
 		}
+		r.logIfHidden(ctx, leased)
 		r.store(ctx, leased, began, validAt)
 	}
 }
@@ -171,7 +172,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 			l.Marker = l2.NewWriteMarker(traceParent)
 		}
 		r.Node.MissPredictor.Leasing(a.Key)
-		if state := a.Data.reply.State; state == l2.Held || state == l2.Negative || state == l2.Leased {
+		if state := a.Data.reply.State; state == l2.Held || state == l2.Leased {
 			l.Over = &a.Data.reply
 		} else if a.Data.presumed {
 			l.Found = &a.Data.reply

@@ -97,7 +97,7 @@ func (r *read[V]) callWithin(ctx context.Context, call *inflight.Call, keys []st
 		r.Counts.Stuck.Add(-1)
 	}()
 	if r.stuckLog.Allow(time.Second) {
-		r.Node.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",
+		r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",
 			slog.String("cache", r.Keys.Cache), slog.Int64("stuck", stuck))
 	}
 	return failAll(fmt.Errorf("nearcache: cache %q: the loader did not return after Config.LoadTimeout (%v) and was abandoned: %w", r.Keys.Cache, r.LoadTimeout, context.DeadlineExceeded))
@@ -160,7 +160,7 @@ func (p *Pipeline[V]) judge(key string, o outcome[V]) outcome[V] {
 		p.Counts.LoadNegatives.Add(1)
 		o = outcome[V]{err: o.err, absent: !errors.Is(o.err, keycodec.ErrSpelling)}
 		if !o.absent && p.spellingLog.Allow(time.Second) {
-			p.Node.Logger.LogAttrs(context.Background(), slog.LevelWarn,
+			p.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 				"nearcache: LoadMany returns items under another spelling of their keys, so they are not found: return each under the key that was asked for",
 				slog.String("cache", p.Keys.Cache))
 		}

@@ -56,6 +56,9 @@ func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller L
 	if q.flags&Recorded != 0 {
 		p.recordHit(ctx, l, q)
 	}
+	if p.watch != nil && !l.Found.Absent {
+		p.watch.Check(l.Hash, l.Found.Value)
+	}
 	if l.Found.Unstored {
 		return
 	}

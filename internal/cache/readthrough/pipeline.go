@@ -18,6 +18,7 @@ package readthrough
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +31,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
@@ -53,6 +55,9 @@ type Config[V any] struct {
 
 	// Origins has the original TTLs, which place the refresh point. If it is nil, every value is taken to have had Expiry.TTL.
 	Origins *expiry.Origins
+
+	// Describe returns what the log may show of a loader's failure.
+	Describe func(error) []slog.Attr
 
 	// Extends means that a refresh restarts the TTL instead of loading.
 	Extends bool
@@ -115,11 +120,12 @@ type Pipeline[V any] struct {
 	waiters  inflight.Waiters
 	itemSize send.ItemSize // of the values in Redis
 	sizes    heapsize.Sizer[V]
-	names    *names.List // of the keys in L1, for refills; may be nil
-	lag      *LagMarks   // may be nil
+	watch    *readonly.Watch[localcache.Key, V] // nil outside nearcachetest
+	names    *names.List                        // of the keys in L1, for refills; may be nil
+	lag      *LagMarks                          // may be nil
 	noise    noise
 
-	spellingLog, stuckLog ratelimit.Limit
+	spellingLog, stuckLog, failureLog ratelimit.Limit
 }
 
 // New returns an empty pipeline. The caller must Close it or the node.
@@ -129,6 +135,7 @@ func New[V any](config Config[V]) *Pipeline[V] {
 	p := &Pipeline[V]{View: view, touch: n.Touch, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(n.Local, config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.NoRedis
+	p.watch = readonly.NewWatch[localcache.Key, V](config.Keys.Cache, n.OnModified)
 	p.Init(n)
 	if n.Names != nil {
 		p.reader.Refilled, p.names = true, names.NewList(n.Names, p.needsName)

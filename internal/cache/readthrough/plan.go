@@ -140,7 +140,7 @@ type plan[V any] struct {
 	loadMany     LoadManyFunc[V]
 	seesPrevious bool // the loader gets the item's previous value
 	fallsBack    bool // fail-safe may answer
-	reloads      bool // only the loader answers, and its value does not pass through the codec
+	raw          bool // a loaded value does not pass through the codec
 
 	priority inflight.Priority // of its loads
 	call     *inflight.Call    // the loader that makes this read, or nil

@@ -28,6 +28,10 @@ type storable struct {
 func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began localcache.Instant, validAt uint64) {
 	for _, a := range attempts {
 		a.result = r.encode(a)
+		mayKeep := r.plan.remembers || r.plan.fillsL1 && !a.leased()
+		if mayKeep && a.err == nil {
+			r.examine(a.flight, &a.value)
+		}
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
@@ -85,14 +89,14 @@ func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began local
 func (r *read[V]) encode(a *attempt[V]) (result storable) {
 	if a.stale != nil {
 		r.Rejections.note(a.Key, "its loader read a stale value: "+a.stale.Reason.Error())
-		if r.plan.lease == toRefresh || r.plan.lease == toUpdate {
+		if r.plan.lease == toRefresh || r.plan.lease == toUpdate || r.plan.raw {
 			a.outcome = outcome[V]{err: r.staleInput(a.stale), stale: a.stale} // the loader has not failed, so RetryAfter does not apply
 		}
 	}
 	if a.err != nil {
 		return storable{ok: a.absent && a.stale == nil}
 	}
-	if r.plan.reloads {
+	if r.plan.raw {
 		return result
 	}
 	var err error
@@ -232,6 +236,20 @@ func (r *read[V]) handOver(a *attempt[V]) {
 	}
 }
 
+// examine reads all of a value that L1 and fail-safe need. It comes before any reader has the value, because a reader's
+// write to a map during a later walk would end the process.
+func (r *read[V]) examine(f *flight[V], value *V) {
+	f.Data.bytes = r.sizes.Of(value)
+	r.watch.Share(f.Key, *value)
+}
+
+func (r *read[V]) examineFetched(f *flight[V], o *outcome[V]) {
+	if o.err == nil && r.plan.fillsL1 {
+		f.Data.entry, _ = r.Expiry.Of(f.Data.key, o.value) // a failure means NoStore
+		r.examine(f, &o.value)
+	}
+}
+
 // keepFetched stores what Redis returned in L1 and fail-safe, and starts a refresh if the value is already due.
 func (r *read[V]) keepFetched(f *flight[V], o outcome[V]) {
 	if r.plan.refill != nil && f.Data.reply.State != l2.Unavailable {
@@ -244,11 +262,7 @@ func (r *read[V]) keepFetched(f *flight[V], o outcome[V]) {
 	if o.err != nil && !o.absent || !r.plan.fillsL1 {
 		return
 	}
-	var entry expiry.Entry
-	if !o.absent {
-		entry, _ = r.Expiry.Of(f.Data.key, o.value) // a failure means NoStore
-	}
-	reply := &f.Data.reply
+	entry, reply := f.Data.entry, &f.Data.reply
 	r.fill(f, o, entry, reply)
 	r.remember(f, o, entry, reply, false)
 	r.refreshFetched(f)
@@ -304,7 +318,7 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 			reason = "it is longer than Config.MaxValueBytes"
 			break
 		}
-		switch result := r.View.Fill(f.Key, f.Token, record, deadline, r.sizes.Of(&record.Value)); result {
+		switch result := r.View.Fill(f.Key, f.Token, record, deadline, f.Data.bytes); result {
 		case localcache.Filled:
 			f.Data.replaces = false
 			r.names.Add(f.Data.key, names.At(int64(localcache.Now())))
@@ -334,7 +348,7 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 		asOf = min(asOf, r.plan.NotBefore) // a replica may lack the deletions since then
 	}
 	r.FailSafe.Observe(Observation[V]{
-		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Absent: o.absent, Err: o.err,
+		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,
 		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
 	})
 }

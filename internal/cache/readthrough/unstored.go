@@ -39,7 +39,7 @@ func (r *read[V]) keepUnstored(a *attempt[V], entry expiry.Entry, began localcac
 	r.noteUnstored(a.Key, a.refusal)
 	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
 	if ttl > 0 && !r.lag.Within(a.Key, began) {
-		r.View.Fill(a.Key, a.unstored, Record[V]{Value: a.value, Absent: a.absent, Unstored: true, at: began}, began.Add(ttl), r.sizes.Of(&a.value))
+		r.View.Fill(a.Key, a.unstored, Record[V]{Value: a.value, Absent: a.absent, Unstored: true, at: began}, began.Add(ttl), a.Data.bytes)
 	}
 }
 

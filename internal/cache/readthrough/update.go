@@ -1,25 +1,38 @@
 package readthrough
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // ForUpdate returns an item's current value and what its key holds, once no load or write of the key is running.
 // If the value had to be loaded, the key holds a lease from before that load. The caller must replace it or give it back.
 // A value that this cache cannot read is an error, unless the loader supplies the current one.
 func (p *Pipeline[V]) ForUpdate(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
-	pl := plan[V]{asksRedis: true, lease: toUpdate, seesPrevious: true}
+	return p.current(ctx, plan[V]{asksRedis: true, lease: toUpdate, seesPrevious: true}, key)
+}
+
+// runForWriter is runOne with the cache's loader, on behalf of the caller.
+func (p *Pipeline[V]) runForWriter(ctx context.Context, pl plan[V], key string) outcome[V] {
 	pl.load, pl.loadMany = p.loaders(nil, false)
 	pl.call, pl.priority = callerOf(ctx)
 	inflight.InputsOf(ctx).Refuse("", "Compute has called Update")
-	o := p.runOne(ctx, pl, key)
+	return p.runOne(ctx, pl, key)
+}
+
+func (p *Pipeline[V]) current(ctx context.Context, pl plan[V], key string) (value V, exists bool, held l2.Reply, err error) {
+	o := p.runForWriter(ctx, pl, key)
 	switch {
 	case o.reply == nil || o.reply.State == l2.Unavailable || errs.Failure(o.err) != nil:
 		return value, false, held, o.err
@@ -28,4 +41,81 @@ func (p *Pipeline[V]) ForUpdate(ctx context.Context, key string) (value V, exist
 			p.Keys.Cache, p.Keys.User(key))
 	}
 	return o.value, o.err == nil, *o.reply, nil
+}
+
+// maxLagWaits is how often an update waits for a lagging source while other writers go on changing the item.
+const maxLagWaits = 8
+
+// ForStore is ForUpdate for a value that goes to the source, and so must be neither damaged by the codec nor outdated.
+// It returns the loader's own value. While the source lags, it returns a complete value from Redis, or else waits.
+func (p *Pipeline[V]) ForStore(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
+	if !p.Loads() {
+		return p.undamaged(ctx, key)
+	}
+	for range maxLagWaits {
+		began := localcache.Now()
+		value, exists, held, err = p.current(ctx, plan[V]{asksRedis: true, lease: toUpdate, raw: true}, key)
+		if err != nil {
+			return value, false, held, err
+		}
+		loaded, caughtUp := held.State == l2.Leased, p.caughtUpAt(ctx, key)
+		switch {
+		case began >= caughtUp:
+			if !loaded { // readers keep the old value meanwhile
+				o := p.runForWriter(ctx, plan[V]{raw: true}, key)
+				value, exists, err = o.value, o.err == nil, errs.Failure(o.err)
+			}
+			return value, exists, held, err
+		case loaded:
+			p.Node.Remote.Leases.Release(ctx, p.Keys.Full(key), string(held.Data), held.Over)
+		case p.Codec.KeepsAll():
+			return value, exists, held, nil
+		}
+		if err := p.awaitSource(ctx, caughtUp); err != nil {
+			return value, false, held, err
+		}
+	}
+	return value, false, held, fmt.Errorf("cache %q: update: the item is written more often than Config.SourceLag allows: %w",
+		p.Keys.Cache, errs.ErrConflict)
+}
+
+// undamaged is ForStore without a loader. Only Redis has the value, so a known loss is an error.
+func (p *Pipeline[V]) undamaged(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
+	value, exists, held, err = p.ForUpdate(ctx, key)
+	if !exists {
+		return value, false, held, err
+	}
+	if part := p.Codec.Damage(value); part != "" {
+		err = fmt.Errorf("%w: cache %q: update: the codec loses %s, so Config.Store could erase it: "+
+			"set Config.Load, or a Config.Codec that keeps it", errs.ErrInvalidValue, p.Keys.Cache, part)
+	}
+	return value, true, held, err
+}
+
+// caughtUpAt returns from when on a load sees the item's last write.
+func (p *Pipeline[V]) caughtUpAt(ctx context.Context, key string) localcache.Instant {
+	if p.SourceLag == 0 {
+		return math.MinInt64
+	}
+	end, err := p.Node.Remote.Tombstones.LagEnd(ctx, p.Keys.Full(key), p.LeaseTTL())
+	if err != nil {
+		return localcache.Now().Add(p.SourceLag)
+	}
+	return max(end, p.lag.endOfAll())
+}
+
+// awaitSource waits until the source has caught up. It fails at once if the caller's deadline comes first.
+func (p *Pipeline[V]) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
+	caughtUp = caughtUp.Add(2 * time.Millisecond) // Redis rounds the TTL of the next check
+	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
+		return fmt.Errorf("nearcache: cache %q: update: the item was written within Config.SourceLag, so try again in %v: %w",
+			p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
+	}
+	for now := localcache.Now(); now < caughtUp; now = localcache.Now() {
+		step := min(caughtUp.Sub(now), p.Node.Servers.RemoteTimeout/4) // Close waits for updates
+		if err := cmp.Or(background.Pause(ctx, step), p.Scope.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -152,6 +152,15 @@ func (t *Tombstones) WithinLag(ctx context.Context, keys []string, leaseTTL time
 	return lists.Map(replies, func(tombstone Reply) bool { return tombstone.TTLErr != nil || tombstone.TTL > leaseTTL })
 }
 
+// LagEnd returns the instant before which a load may miss a key's last change.
+func (t *Tombstones) LagEnd(ctx context.Context, key string, leaseTTL time.Duration) (localcache.Instant, error) {
+	tombstone := t.store.Fetch(ctx, tombstoneKey(key, lagSuffix))
+	if tombstone.State != Held {
+		return math.MinInt64, tombstone.Err
+	}
+	return localcache.Now().Add(tombstone.TTL - leaseTTL), tombstone.TTLErr
+}
+
 // writeOrWarn is write for tombstones whose refusal must not prevent the change. It returns the first network error.
 func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	for _, err := range t.write(ctx, m) {

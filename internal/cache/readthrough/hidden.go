@@ -1,0 +1,31 @@
+package readthrough
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// logIfHidden logs the failure of a load unless its readers get it. They do not if the load ran in the background, if
+// they have left, or if fail-safe answers them.
+func (r *read[V]) logIfHidden(ctx context.Context, attempts []*attempt[V]) {
+	if ctx.Err() != nil || r.Scope.Err() != nil { // the library has cancelled the load
+		return
+	}
+	for _, a := range attempts {
+		if errs.Failure(a.err) == nil {
+			continue
+		}
+		unawaited := (r.plan.priority == inflight.Background || r.caller.left.Load()) && !followed(a.flight)
+		covered := r.plan.fallsBack && r.FailSafe.Peek(a.Key).Value != nil
+		if (unawaited || covered) && r.failureLog.Allow(time.Second) {
+			r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError,
+				"nearcache: a loader failed, and no caller got the error: check the loader and its source",
+				append([]slog.Attr{slog.String("cache", r.Keys.Cache)}, r.Describe(a.err)...)...)
+		}
+	}
+}
