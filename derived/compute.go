@@ -47,7 +47,7 @@ type computation[K comparable, V any] struct {
 	flight inflight.Flight[struct{}] // with claim, its place in the search for cycles
 	claim  inflight.Claim
 
-	discarded atomic.Bool // it has ended with errDiscarded
+	discarded atomic.Bool // it has ended with an error that is not for other readers
 
 	done   chan struct{}
 	answer answer[K, V] // set before done is closed
@@ -125,6 +125,10 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	c.watch.Share(r.key, r.value)
 	r.ended = localcache.Now()
 	failure := errs.Failure(r.err)
+	if owner := load.Owner(); failure != nil && owner != nil {
+		run.answer.owner = owner
+		run.discarded.Store(true)
+	}
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
 		if run.own == 0 {
 			c.store(r, previous)

@@ -52,6 +52,7 @@ func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.R
 type answer[K comparable, V any] struct {
 	*result[K, V]
 	stale *inflight.Staleness
+	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
 }
 
 // boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
@@ -144,7 +145,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 	rules, now := c.node.Rules, localcache.Now()
 	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !r.inputs.Mirrored() // a mirror has a StaleLimit of its own
 	if servesStale && len(behind) > 0 && disconnected && now < r.inputs.Deadline() && r.inputs.Covers(now.Add(-rules.StaleLimit)) {
-		return answer[K, V]{r, &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
+		return answer[K, V]{result: r, stale: &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
 	}
 	return none
 }
@@ -177,10 +178,11 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 	}()
 	r.request = c.contexts.Borrow(ctx)
 	defer r.request.Leave()
-	for {
+	for retries := 0; ; retries++ {
 		a, err = c.await(ctx, key, text, r, refused)
 		discarded := err == nil && a.err == errDiscarded //nolint:errorlint // Compute may wrap it
-		if !discarded || r.request.Spoiled() {
+		othersFailure := a.owner != nil && a.owner != r.request && retries < reqctx.MaxRetries
+		if !discarded && !othersFailure || r.request.Spoiled() {
 			return a, err
 		}
 	}

@@ -132,6 +132,19 @@ func (l *Load) Usable() bool {
 	return true
 }
 
+// Owner returns the request whose transaction the loader may have used, or nil. A failure may then be that request's
+// alone: its transaction may be aborted or rolled back.
+func (l *Load) Owner() *Request {
+	if request, ok := l.origin.(*Request); ok && l.exclusive.Load() {
+		return request
+	}
+	return nil
+}
+
+// MaxRetries is how often a read starts over after a failure with another Owner. If the source is down, the readers of
+// a key must not all try in turn.
+const MaxRetries = 2
+
 // End cancels the loader's context, and lets its caller leave.
 func (l *Load) End() {
 	l.unlink()

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -85,6 +86,9 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		if s := &batch[i]; !s.answered {
 			if r.retries(s) {
 				again = true
+				if s.flight.Data.outcome.owner != nil {
+					s.retried++
+				}
 			} else {
 				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
@@ -112,7 +116,8 @@ func (r *read[V]) maySteal(f *flight[V]) bool {
 	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless
 }
 
-// retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, or it left the queue.
+// retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
+// or loaded in its own transaction.
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
 func (r *read[V]) retries(s *slot[V]) bool {
 	j := &s.flight.Data
@@ -123,6 +128,9 @@ func (r *read[V]) retries(s *slot[V]) bool {
 		// A leader that still waits has lost its flight to another batch, which then gave up.
 		wanted := r.ctx.Err() == nil && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
+	}
+	if owner := j.outcome.owner; owner != nil && owner != r.caller.request {
+		return s.retried < reqctx.MaxRetries && r.ctx.Err() == nil
 	}
 	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
 		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent

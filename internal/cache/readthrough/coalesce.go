@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -64,6 +65,7 @@ type outcome[V any] struct {
 	err    error
 	reply  *l2.Reply           // what the key holds, if that is what ended the flight
 	stale  *inflight.Staleness // the loader has read a stale value
+	owner  *reqctx.Request     // to which a failure may be limited: see reqctx.Load.Owner
 	stored bool                // Redis accepted the loaded value
 
 	withoutTTL bool // a batch reads the TTL after it has published the outcome

@@ -59,6 +59,8 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 		failure = cmp.Or(failure, errs.Failure(a.err))
 		if errs.Failure(a.err) == nil {
 			a.stale = call.Tainted()
+		} else {
+			a.owner = load.Owner()
 		}
 	}
 	for _, a := range attempts {

@@ -2,6 +2,7 @@ package requests_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -234,5 +235,29 @@ func TestSlowCommandsLeaveTheContextAlone(t *testing.T) {
 			Check(t, server.Resume())
 			time.Sleep(10 * time.Second)
 		}
+	})
+}
+
+func TestAbortedTransactionFailsOnlyItsOwnRequest(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		errAborted := errors.New("the transaction is aborted")
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: func(ctx context.Context, key string) (string, error) {
+			row, err := new(database).load(ctx, key)
+			if row == "aborted0" {
+				return "", errAborted
+			}
+			return row, err
+		}})
+		var other sync.WaitGroup
+		other.Go(func() {
+			time.Sleep(patience)
+			framework(inTransaction).want(t, cache, "a", "a0")
+		})
+		ctx, end := inTransaction(t, "aborted")
+		defer end()
+		if _, err := cache.Get(ctx, "a"); !errors.Is(err, errAborted) {
+			t.Error(err)
+		}
+		other.Wait()
 	})
 }
