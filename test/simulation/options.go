@@ -3,6 +3,7 @@ package simulation
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -226,6 +227,7 @@ func (d dimension) chosen(names []string) option {
 
 func settingsOf(names []string) *settings {
 	s := &settings{redis: true, options: nearcache.Options{Prefixes: []string{"a:", "b:"}, MaxBytes: 16 << 20}}
+	s.options.Logger = slog.New(slog.DiscardHandler) // the scenarios make loaders fail on purpose
 	unknown := slices.Clone(names)
 	for _, d := range dimensions {
 		o := d.chosen(names)
