@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -15,11 +16,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
 // A command writes one key, and reports whether its condition held. It must not use memory that the caller may change.
 type command func(context.Context, rueidis.Client) (ok bool, err error)
+
+// ownCommand is the context of a command that may outlive its caller, and so must not refer to the caller's context.
+var ownCommand = context.WithValue(context.Background(), conn.LimitedKey{}, true)
 
 // write sends a command after the key's pending deletions; for overwrites see awaitDeletesFor. When ctx or RemoteTimeout ends, write returns
 // an error and the command goes on. Its outcome is then passed to late. A nil reply is not an error.
@@ -30,9 +33,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 	}
 	s := r.Servers.Of("", key)
 	_, err = s.Send.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
-		request := reqctx.Borrow(ctx)
-		defer request.Leave()
-		detached := context.WithValue(request, conn.LimitedKey{}, true)
+		detached := trace.ContextWithSpan(ownCommand, trace.SpanFromContext(ctx))
 		ended, left := make(chan outcome), ctx.Done()
 		r.Work.More()
 		background.Go(func() {
