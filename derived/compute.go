@@ -173,7 +173,7 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 	}
 	call.NotBefore, call.Inputs, call.Flags = run.notBefore, run.answer.inputs, uint32(run.own)
 	call.Bounded = run.own&readthrough.Bounded != 0
-	ctx, cancel := context.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
+	ctx, cancel := load.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if !load.Start() {
 		return value, nil, errDiscarded

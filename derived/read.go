@@ -1,6 +1,7 @@
 package derived
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -184,6 +186,9 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 		othersFailure := a.owner != nil && a.owner != r.request && retries < reqctx.MaxRetries
 		if !discarded && !othersFailure || r.request.Spoiled() {
 			return a, err
+		}
+		if send.Expired(ctx) {
+			return answer[K, V]{}, cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
 		}
 	}
 }

@@ -22,11 +22,12 @@ type Origin interface {
 // A Load is one call of a loader. It is the root of the loader's context, and so sees each lookup.
 type Load struct {
 	endless
-	keys   *Keys
-	origin Origin
-	worker context.Context // answers the library's own lookups, before Start
-	cancel context.CancelCauseFunc
-	unlink func() bool
+	keys     *Keys
+	origin   Origin
+	worker   context.Context // answers the library's own lookups, before Start
+	cancel   context.CancelCauseFunc
+	unlink   func() bool
+	deadline time.Time // of the caller, if the load is expected to end with it
 
 	started   atomic.Bool
 	looked    atomic.Bool // the loader has asked for a value
@@ -44,20 +45,35 @@ type loadKey struct{}
 // Call Start just before the loader, and End in any case.
 func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, *Load) {
 	l := &Load{keys: k, origin: origin, worker: worker, ended: make(chan struct{})}
+	if request, ok := origin.(*Request); ok && !request.deadline.IsZero() && request.Scoped() {
+		l.deadline = request.deadline
+	}
 	ctx, cancel := background.WithCancelCause(l)
 	l.cancel = cancel
 	l.unlink = context.AfterFunc(worker, func() { cancel(background.Cause(worker)) })
 	return ctx, l
 }
 
+// WithTimeout limits the loader's context. A load that ends with its caller also gets the caller's deadline, because
+// some network calls obey only a deadline.
+func (l *Load) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if !l.deadline.IsZero() && time.Until(l.deadline) < timeout {
+		return context.WithDeadline(ctx, l.deadline)
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
 // Start reports false if the loader must not be called, because it needs a caller that has left.
 func (l *Load) Start() bool {
 	l.started.Store(true)
+	if l.spoiled.Load() {
+		return false
+	}
 	if l.keys.scoped.Load() {
 		return l.scopeToCall()
 	}
 	if request, ok := l.origin.(*Request); ok && request.hasLeft() && request.Scoped() {
-		l.abort()
+		l.Abort()
 		return false
 	}
 	return true
@@ -72,7 +88,7 @@ func (l *Load) scopeToCall() bool {
 	}
 	outer := l.origin.(*Request).outer
 	if outer != nil && !outer.hasEnded() && !outer.scopeToCall() {
-		l.abort()
+		l.Abort()
 		return false
 	}
 	return true
@@ -83,13 +99,14 @@ func (l *Load) holdCaller() bool {
 	request, ok := l.origin.(*Request)
 	l.holding.Do(func() { l.held = ok && request.hold(l) })
 	if !l.held || request.hasLeft() {
-		l.abort()
+		l.Abort()
 		return false
 	}
 	return true
 }
 
-func (l *Load) abort() {
+// Abort cancels the loader, and makes its result unusable.
+func (l *Load) Abort() {
 	l.spoiled.Store(true)
 	l.cancel(context.Canceled)
 }
@@ -125,7 +142,8 @@ func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && 
 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {
-	if l.isSpoiled() {
+	overdue := !l.deadline.IsZero() && !time.Now().Before(l.deadline)
+	if overdue || l.isSpoiled() {
 		return false
 	}
 	l.keys.loaded.Store(true)
@@ -170,7 +188,7 @@ func stop(loads []*Load) {
 	var running []*Load
 	for _, l := range loads {
 		if !l.hasEnded() {
-			l.abort()
+			l.Abort()
 			running = append(running, l)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"go.opentelemetry.io/otel/trace"
 )
@@ -11,8 +12,9 @@ import (
 // A Request has the context values of one call. As a context it never ends, and is safe to use after that call.
 type Request struct {
 	endless
-	keys  *Keys
-	outer *Load // the loader that makes the call, or nil
+	keys     *Keys
+	deadline time.Time // of the caller, or zero
+	outer    *Load     // the loader that makes the call, or nil
 
 	mu      sync.Mutex
 	copies  []entry
@@ -30,6 +32,7 @@ type entry struct {
 // Borrow returns the Request of a call. The caller must Leave before that call returns.
 func (k *Keys) Borrow(ctx context.Context) *Request {
 	r := &Request{keys: k}
+	r.deadline, _ = ctx.Deadline()
 	r.rest = walk(ctx, r.add)
 	if r.rest != nil {
 		r.outer, _ = r.rest.Value(loadKey{}).(*Load)

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -100,8 +101,8 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 // resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
 func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
 	switch {
-	case o.err == errDeclined && r.ctx.Err() != nil: //nolint:errorlint // a loader may wrap it
-		return Result[V]{Err: background.Cause(r.ctx)}
+	case o.err == errDeclined && send.Expired(r.ctx): //nolint:errorlint // a loader may wrap it
+		return Result[V]{Err: expired(r.ctx)}
 	case o.stale == nil:
 		return Result[V]{Value: o.value, Err: o.err}
 	case r.plan.Bounded:
@@ -126,7 +127,7 @@ func (r *read[V]) retries(s *slot[V]) bool {
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
-		wanted := r.ctx.Err() == nil && !r.origin().Spoiled()
+		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
 	if owner := j.outcome.owner; owner != nil && owner != r.caller.request {

@@ -41,7 +41,7 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 		return true
 	}
 	defer call.End()
-	ctx, cancel := context.WithTimeout(r.withPrevious(ctx, attempts[0]), r.LoadTimeout)
+	ctx, cancel := load.WithTimeout(r.withPrevious(ctx, attempts[0]), r.LoadTimeout)
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome[V]
