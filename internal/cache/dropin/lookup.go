@@ -113,7 +113,7 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 			}
 			if q.unfenced == nil {
 				q.Witness.prepare(q)
-				q.unfenced = s.FenceForRead(ctx)
+				q.unfenced = s.FenceBriefly(ctx)
 			}
 			return q.unfenced
 		})

@@ -55,7 +55,7 @@ func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 	if q.Nested {
 		bound = Fresh // one fence serves all reads of the call
 	}
-	return !s.TooFar(bound)
+	return s.FenceIsPrompt(bound)
 }
 
 // A Reader repeats lookups in one view.

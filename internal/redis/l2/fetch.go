@@ -143,7 +143,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	if s.Send.Redis == nil {
 		return Reply{State: NoRedis}
 	}
-	if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil {
+	if err := cmp.Or(s.Send.Circuit.Allow(key), s.Send.Refusals.Allow(send.Reads)); err != nil {
 		return Reply{State: Unavailable, Err: err}
 	}
 	if err := reply.FirstError(r.Pending.sendPending(ctx, s.Primary != nil, key)...); err != nil {
@@ -231,5 +231,5 @@ func (r *Store) Healthy(s *servers.Server) bool {
 
 // CircuitOpen reports whether the circuit breaker of a key's server is open.
 func (r *Store) CircuitOpen(key string) bool {
-	return r.Servers.Of("", key).Send.Circuit.Allow() != nil
+	return r.Servers.Of("", key).Send.Circuit.Allow(key) != nil
 }

@@ -65,7 +65,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 		return replies
 	}
 	s.Send.Batches.Run(ctx, len(keys), size, true, func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
-		if err := cmp.Or(s.Send.Circuit.Allow(), s.Send.Refusals.Allow(send.Reads)); err != nil && !inAttempt(ctx) {
+		if err := cmp.Or(s.Send.Circuit.Allow(keys[0]), s.Send.Refusals.Allow(send.Reads)); err != nil && !inAttempt(ctx) {
 			return last - first, 0, err
 		}
 		part := keys[first:last]

@@ -41,6 +41,7 @@ type Config struct {
 	Timeout      time.Duration  // of one round trip
 	LongestWrite time.Duration  // bounds a large write that goes on without its caller
 	Unreachable  func() bool    // reports whether the tracking connection is down too
+	Silent       func() bool    // reports whether its heartbeats are unanswered too; may be nil
 	CacheOf      func(key string) (prefix string)
 	AbsentKey    func(key string) string // returns a key that does not exist, with the same slot and prefix
 	Router       Router
@@ -61,6 +62,7 @@ type Client struct {
 	fetches    fetchQueue
 	inFlight   atomic.Int32  // round trips
 	exclusive  atomic.Int32  // see AcquireExclusive
+	usual      atomic.Int64  // see UsualRoundTrip
 	slowUntil  atomic.Int64  // a write has timed out less than one Timeout ago
 	largeUntil atomic.Int64  // see expectsLarge
 	retries    chan struct{} // a semaphore: see retryExclusive
@@ -70,7 +72,7 @@ type Client struct {
 func New(config Config) *Client {
 	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address), retries: make(chan struct{}, maxRetries)}
 	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.Timeout, c.Timeout, &c.Config
-	c.fetches.send = c.fetchQueued
+	c.fetches.send, c.Circuit.probe = c.fetchQueued, c.probeCircuit
 	if c.Pinned != nil {
 		c.batcher.Client = c.Redis
 	}
@@ -86,7 +88,7 @@ func (c *Client) Close() {
 }
 
 // Healthy reports whether the server has lately answered, refused nothing and had no large value.
-// Unlike Circuit.Allow and Refusals.Allow, it uses up no attempt.
+// Unlike Refusals.Allow, it uses up no attempt.
 func (c *Client) Healthy() bool {
 	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.active.Load() && !c.isSlow() && !c.expectsLarge()
 }
@@ -101,15 +103,17 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 	if ctx.Done() != nil {
 		ctx = conn.WithPromptCancel(ctx)
 	}
-	timeout := withLazyTimeout(ctx, c.Timeout)
+	timeout := withLazyTimeout(ctx, c.timeoutFor(ctx))
 	defer timeout.cancel()
 	traced, span := c.Telemetry.StartRedis(timeout, operation, c.Name, commands)
+	began := localcache.Now()
 	err := c.Secrets.Redact(do(traced))
 	span.End(err)
 	switch {
 	case !reply.IsNetworkError(err):
 		c.Circuit.Close()
-	case !Expired(ctx) && (c.Unreachable() || c.Pinned.DialFailure() != nil):
+		c.noteRoundTrip(localcache.Now().Sub(began))
+	case !Expired(ctx) && (c.Unreachable() || c.Pinned.DialFailure() != nil || c.Silent != nil && c.Silent()):
 		if !connectionBroke(err) {
 			c.Circuit.open()
 		}
@@ -122,6 +126,23 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 		return errs.ErrClosed
 	}
 	return err
+}
+
+// UsualRoundTrip estimates how long the server takes to answer. It is 0 before the first reply.
+func (c *Client) UsualRoundTrip() time.Duration { return time.Duration(c.usual.Load()) }
+
+// noteRoundTrip lets the estimate fall at once and at most double, so that a slow command does not become usual.
+func (c *Client) noteRoundTrip(took time.Duration) {
+	if usual := c.UsualRoundTrip(); usual > 0 {
+		took = min(took, 2*usual)
+	}
+	c.usual.Store(int64(max(took, time.Microsecond)))
+}
+
+// probeCircuit makes a read whose reply closes the circuit.
+func (c *Client) probeCircuit(key string) {
+	absent := c.AbsentKey(key)
+	c.fetches.spawn(func() { c.fetchOne(context.Background(), fetch{key: absent, exclusive: c.hasExclusive()}) })
 }
 
 // connectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.

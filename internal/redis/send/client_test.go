@@ -64,14 +64,16 @@ func TestTimeoutOpensTheCircuitUntilAReply(t *testing.T) {
 		_, err := c.Set(t.Context(), "k", []byte("v"), time.Hour)
 		check(t, err)
 		route.SetLatency(2 * timeout)
-		if c.Fetch(t.Context(), "k").Err == nil || !errors.Is(c.Circuit.Allow(), send.ErrCircuitOpen) || routes.refreshes != 1 {
-			t.Fatalf("after a timeout the circuit says %v, with %d refreshes", c.Circuit.Allow(), routes.refreshes)
+		if c.Fetch(t.Context(), "k").Err == nil || !errors.Is(c.Circuit.Allow("k"), send.ErrCircuitOpen) || routes.refreshes != 1 {
+			t.Fatalf("after a timeout the circuit says %v, with %d refreshes", c.Circuit.Allow("k"), routes.refreshes)
 		}
+		time.Sleep(10 * timeout) // the first probe times out too
 		route.SetLatency(0)
-		time.Sleep(10 * timeout)
-		if first, second := c.Circuit.Allow(), c.Circuit.Allow(); first != nil || second == nil {
-			t.Fatalf("exactly one read may try the server: %v, %v", first, second)
+		if c.Circuit.Allow("k") == nil {
+			t.Fatal("a reader has to try the server")
 		}
+		time.Sleep(timeout)
+		check(t, c.Circuit.Allow("k"))
 		fetched := c.Fetch(t.Context(), "k")
 		if value, _ := fetched.Value.ToString(); value != "v" || !c.Healthy() {
 			t.Errorf("Fetch = %q, %v; healthy: %t", value, fetched.Err, c.Healthy())

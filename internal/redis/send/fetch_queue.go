@@ -98,6 +98,15 @@ func (q *fetchQueue) flushOverdue() {
 	}
 }
 
+// spawn runs a fetch that no reader waits for, unless the queue is closed.
+func (q *fetchQueue) spawn(fetch func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.closed {
+		q.loops.Go(fetch)
+	}
+}
+
 // deliver wakes the readers of a batch. err is the failure of the round trip, or nil.
 func deliver(batch []*fetch, err error) {
 	for _, f := range batch {

@@ -80,3 +80,15 @@ func (l *lazyTimeout) cancel() {
 		t.cancel()
 	}
 }
+
+type timeSpentKey struct{}
+
+// WithTimeSpent shortens the timeout of a read that has already waited for the same server, by at most half.
+func WithTimeSpent(ctx context.Context, spent time.Duration) context.Context {
+	return context.WithValue(ctx, timeSpentKey{}, spent)
+}
+
+func (c *Client) timeoutFor(ctx context.Context) time.Duration {
+	spent, _ := ctx.Value(timeSpentKey{}).(time.Duration)
+	return c.Timeout - min(spent, c.Timeout/2)
+}

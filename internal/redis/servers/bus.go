@@ -75,6 +75,7 @@ func (onBus) unreachable(s *Server) bool {
 func (onBus) check(ctx context.Context, s *Server) {
 	ctx, cancel := context.WithTimeout(conn.FromPrimary(ctx), s.pool.trackingTimeout())
 	defer cancel()
+	sent := time.Now()
 	err := s.pool.Secrets.Redact(s.pinned.Check(ctx))
 	since, before := unanswered(s)
 	if before == nil {
@@ -82,6 +83,8 @@ func (onBus) check(ctx context.Context, s *Server) {
 	}
 	if err != nil {
 		s.pool.Refresh()
+	} else {
+		s.checked.Store(&sent)
 	}
 	s.Tracking.mu.Lock()
 	defer s.Tracking.mu.Unlock()

@@ -82,6 +82,11 @@ func (c *Config) trackingTimeout() time.Duration {
 	return max(tracking.DefaultDeadline, c.RemoteTimeout)
 }
 
+// maxBackoff limits the delay before a reconnect, so that a node recovers within five times RemoteTimeout.
+func (c *Config) maxBackoff() time.Duration {
+	return min(tracking.DefaultMaxBackoff, max(2*c.RemoteTimeout, tracking.DefaultMinBackoff))
+}
+
 func (c *Config) dialTimeout() time.Duration {
 	return cmp.Or(c.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout)
 }

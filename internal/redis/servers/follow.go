@@ -96,7 +96,7 @@ const (
 // fallbackLoop opens a tracking connection to the primary while no replica is followed, and closes it when one is.
 func (rs *replicaSelector) fallbackLoop(ctx context.Context) {
 	s, t := rs.primary, &rs.primary.Tracking
-	backoff := background.Backoff{Min: fallbackRetry, Max: tracking.DefaultMaxBackoff}
+	backoff := background.Backoff{Min: fallbackRetry, Max: s.pool.maxBackoff()}
 	var nextAttempt time.Time
 	var noSourceSince time.Time
 	var ignoredSince time.Time // the own connection went live or down during a switch, so L1 has not heard of it

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -14,7 +14,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
-	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -35,6 +34,8 @@ type Server struct {
 	canary     canary
 	placement  placementCheck
 	loops      background.Group
+	checked    atomic.Pointer[time.Time] // on a bus: when the last answered check was sent
+	lateFence  atomic.Int64              // when the last fence began that a read gave up on: see FenceBriefly
 	warnTooFar sync.Once
 }
 
@@ -47,7 +48,8 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 	s.canary.server, s.canary.restarted = s, background.NewSignal()
 	s.placement.running = make(chan struct{}, 1)
 	config := send.Config{
-		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
+		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, Silent: s.silent,
+		CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,
 		LongestWrite: 2 * p.Redis.ConnWriteTimeout,  // about as long as rueidis takes to give up a shared connection
 		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
@@ -162,6 +164,16 @@ func (s *Server) Pushes() bool { return s.pool.Protocol.Tracks() && !s.Degraded(
 // Unreachable reports whether the server is known not to answer.
 func (s *Server) Unreachable() bool { return s.pool.Protocol.unreachable(s) }
 
+// silent reports whether the server has answered no heartbeat or check that was sent within RemoteTimeout.
+// A command that has timed out has then not merely been slow.
+func (s *Server) silent() bool {
+	answered, interval := s.Tracking.Status().Answered, s.pool.Heartbeat
+	if checked := s.checked.Load(); checked != nil {
+		answered, interval = *checked, retryInterval
+	}
+	return !answered.IsZero() && interval < s.pool.RemoteTimeout && time.Since(answered) >= s.pool.RemoteTimeout
+}
+
 // Healthy reports whether the server is a tracked primary that has lately answered and refused nothing.
 func (s *Server) Healthy() bool {
 	return s.Primary == nil && !s.Degraded() && !s.Unreachable() && s.Send.Healthy()
@@ -250,8 +262,12 @@ func (s *Server) CanaryLag() time.Duration { return time.Duration(s.canary.lag.L
 
 // FenceForRead fences this server within RemoteTimeout. After a failure the read can ask Redis: see Fenced.
 func (s *Server) FenceForRead(ctx context.Context) error {
+	return s.fenceWithin(ctx, s.pool.RemoteTimeout)
+}
+
+func (s *Server) fenceWithin(ctx context.Context, timeout time.Duration) error {
 	since := replica.NextTick()
-	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return s.pool.timeFence(ctx, func() error {
 		_, err := s.fence(ctx, since)
@@ -277,27 +293,6 @@ func (s *Server) LastFence() localcache.Instant { return s.replicas.floor.Load()
 // A tracking connection that is down because its replica was behind has covered nothing.
 func Fenced(err error) bool {
 	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
-}
-
-// TooFar reports whether a fence cannot help a read, because its two round trips take longer than the read's bound. Redis answers in one.
-// A read with the bound 0 is still fenced.
-func (s *Server) TooFar(bound time.Duration) bool {
-	if s.replicas.followed.Load() != nil {
-		return true // the fence would wait for a replication heartbeat
-	}
-	if bound <= 0 {
-		return false
-	}
-	roundTrip := s.Tracking.Status().RoundTrip
-	if 2*roundTrip <= bound {
-		return false
-	}
-	s.warnTooFar.Do(func() {
-		s.pool.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
-			slog.String("server", s.Node.Address), slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
-	})
-	return true
 }
 
 // TrackedSince reports whether every write since an instant has been pushed, except those within the bound.

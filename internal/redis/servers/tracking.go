@@ -90,7 +90,7 @@ func (t *Tracking) options(redis rueidis.ClientOption, handler tracking.Handler)
 	p := t.server.pool
 	options := tracking.Options{
 		Redis: redis, Prefixes: t.prefixes(), Handler: handler, Replica: t.server.Primary != nil,
-		Heartbeat: p.Heartbeat, Deadline: p.trackingTimeout(), Logger: p.Logger,
+		Heartbeat: p.Heartbeat, Deadline: p.trackingTimeout(), MaxBackoff: p.maxBackoff(), Logger: p.Logger,
 	}
 	if slices.Contains(options.Prefixes, "") { // nearcache.AllKeys
 		options.Prefixes, options.All = nil, true

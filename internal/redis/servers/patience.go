@@ -1,0 +1,77 @@
+package servers
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A read of an item in L1 waits for a fence only to save a fetch. So it waits about as long as a few fetches take.
+// Pushes can be late while Redis answers reads at once.
+
+const (
+	fenceRoundTrips = 4  // a fence takes two, after the one in progress
+	minFenceShare   = 20 // of RemoteTimeout, which allows for a busy scheduler
+	loadFenceShare  = 2  // of RemoteTimeout, if the read would otherwise go to the loader
+)
+
+// fencePatience returns how long a read waits for a fence.
+func (s *Server) fencePatience() time.Duration {
+	limit := s.pool.RemoteTimeout
+	if s.Send.Redis == nil || s.Unreachable() {
+		return limit / loadFenceShare
+	}
+	return min(max(fenceRoundTrips*s.Send.UsualRoundTrip(), limit/minFenceShare), limit)
+}
+
+// FenceIsPrompt reports whether a fence is expected to end within a read's patience, and within its bound if that is
+// positive.
+func (s *Server) FenceIsPrompt(bound time.Duration) bool {
+	overdue := s.Shard.Live() && int64(s.Shard.AsOf()) < s.lateFence.Load()
+	if overdue || s.replicas.followed.Load() != nil { // that fence would wait for a replication heartbeat
+		return false
+	}
+	roundTrip := s.Tracking.Status().RoundTrip
+	if bound > 0 && 2*roundTrip > bound {
+		s.adviseLongerBound(roundTrip, bound)
+		return false
+	}
+	return 2*roundTrip <= s.fencePatience()
+}
+
+// FenceBriefly is FenceForRead for a read that can ask Redis instead. It leaves the caller three quarters of its time.
+func (s *Server) FenceBriefly(ctx context.Context) error { return s.fenceBriefly(ctx, 0) }
+
+// FenceUnlessLate is FenceBriefly for a derived value. Its computation is slower than a fence that takes the usual
+// time, so a short deadline does not cut that fence off.
+func (s *Server) FenceUnlessLate(ctx context.Context) error {
+	return s.fenceBriefly(ctx, fenceRoundTrips*s.Send.UsualRoundTrip())
+}
+
+func (s *Server) fenceBriefly(ctx context.Context, atLeast time.Duration) error {
+	began, patience := localcache.Now(), s.fencePatience()
+	wait := patience
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, max(time.Until(deadline)/4, atLeast))
+	}
+	err := s.fenceWithin(ctx, wait)
+	if !Fenced(err) && localcache.Now().Sub(began) >= patience {
+		s.lateFence.Store(int64(began))
+	}
+	return err
+}
+
+func (s *Server) adviseLongerBound(roundTrip, bound time.Duration) {
+	s.warnTooFar.Do(func() {
+		ctx := context.Background()
+		if 2*s.Send.UsualRoundTrip() > bound { // otherwise only the pushes are late, which passes
+			ctx = usercode.Advice(ctx)
+		}
+		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn,
+			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
+			slog.String("server", s.Node.Address), slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
+	})
+}
