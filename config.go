@@ -27,9 +27,10 @@ type Config[V any] struct {
 	// that wraps it. Default nil: Redis is the source, and a missing key is ErrNotFound.
 	//
 	// Load runs on its own goroutine. One load of a key runs at a time in a process and, while Redis is available, in the fleet.
-	// The exception is a node that has waited for another node's load which stored nothing: it then loads once for itself.
+	// A node also loads for itself if another node's load has stored nothing, or outlasts half of a reader's deadline.
 	//
-	// Load must obey its context, which ends after LoadTimeout and with the client. The context carries the values of the caller
+	// Load must obey its context, which ends after LoadTimeout and with the client. It also ends when all readers
+	// have left, except for four loads of a cache, which go on for later readers. The context carries the values of the caller
 	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
 	// readers of the key get a PanicError.
 	//
@@ -153,7 +154,7 @@ type Config[V any] struct {
 	// Redis holds nothing. A write of the key ends either. Default 0: not at all.
 	NegativeTTL time.Duration
 
-	// LoadTimeout ends the context of a load. It is also how long the fleet waits for a node that died during a load. Default 5 s.
+	// LoadTimeout ends the context of a load. It is also how long readers without a deadline wait for a node that died during a load. Default 5 s.
 	//
 	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its readers get an error that
 	// wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded again. While 1000 abandoned calls of a cache are

@@ -89,8 +89,8 @@ func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOptio
 // and loads the rest, several keys at a time. A key without an item is not in the map.
 //
 // If some keys fail, the map holds the others. The error joins a KeyError for each failed key, and its text names ten.
-// Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, running loads finish
-// for later readers, and queued loads that no other reader waits for are dropped.
+// Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, a few running loads
+// finish for later readers. Other loads that no reader waits for are cancelled or dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
 	items, failures := c.reads.GetMany(ctx, keys, readOptions(options))
 	var failed keyErrors

@@ -90,6 +90,7 @@ type Cache[K comparable, V any] struct {
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
 	contexts   reqctx.Keys
+	demand     inflight.Demand[K]
 	keySizes   heapsize.Sizer[K]
 	valueSizes heapsize.Sizer[V]
 	watch      *readonly.Watch[K, V] // nil outside nearcachetest

@@ -2,6 +2,7 @@ package derived
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/readonly"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -87,7 +89,7 @@ func (c *Cache[K, V]) start(request *reqctx.Request, run *computation[K, V], end
 	}
 }
 
-// errDiscarded ends a computation that needed more of its request than it could get. Other readers start over.
+// errDiscarded ends a computation that was cancelled, or that missed a value of its request. Other readers start over.
 var errDiscarded = fmt.Errorf("nearcache: the computation was dropped, because its reader has left: %w", context.Canceled)
 
 // compute fills in the answer of a computation, and stores it.
@@ -175,29 +177,34 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 	call.Bounded = run.own&readthrough.Bounded != 0
 	ctx, cancel := load.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
 	defer cancel()
+	if run.own == 0 {
+		defer c.demand.Begin([]K{run.key}, localcache.Never, load.Cancel)()
+	}
 	if !load.Start() {
 		return value, nil, errDiscarded
 	}
 
+	limit, stop := context.WithTimeout(load.Worker(), c.config.Timeout) // ctx also ends when the readers leave
+	defer stop()
 	type returned struct {
 		value V
 		err   error
 	}
 	done := usercode.Go(func() returned {
-		value, err := c.config.Compute(ctx, run.key)
+		value, err := c.config.Compute(load.Watch(ctx), run.key)
 		return returned{value, usercode.Error(err, nil)}
 	}, func(ending *usercode.Ending) returned { return returned{err: c.node.Panicked("Compute", ending)} })
 	var r returned
 	select {
 	case r = <-done:
-	case <-ctx.Done():
+	case <-limit.Done():
 		select {
 		case r = <-done:
 		case <-time.After(grace):
-			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, background.Cause(ctx))
+			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, background.Cause(limit))
 		}
 	}
-	if ctx.Err() != nil {
+	if send.Expired(limit) || errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		call.Inputs.Refuse("", "Compute returned after its context had ended, so the value may be incomplete: see Config.Timeout")
 	}
 	return r.value, call.Tainted(), r.err

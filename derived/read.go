@@ -29,7 +29,7 @@ import (
 //
 // One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
 //
-// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on.
+// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and up to four computations of a cache go on without a reader.
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
@@ -153,7 +153,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 }
 
 func fence(ctx context.Context, primaries []*servers.Server) error {
-	return servers.InParallel(primaries, func(s *servers.Server) error { return s.FenceForRead(ctx) })
+	return servers.InParallel(primaries, func(s *servers.Server) error { return s.FenceUnlessLate(ctx) })
 }
 
 // miss answers a read with a computation. refused is the result in L1 that has not satisfied it, or nil.
@@ -180,6 +180,8 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 	}()
 	r.request = c.contexts.Borrow(ctx)
 	defer r.request.Leave()
+	c.demand.Join(key)
+	defer c.demand.Leave(key)
 	for retries := 0; ; retries++ {
 		a, err = c.await(ctx, key, text, r, refused)
 		discarded := err == nil && a.err == errDiscarded //nolint:errorlint // Compute may wrap it

@@ -32,6 +32,8 @@ type Load struct {
 	started   atomic.Bool
 	looked    atomic.Bool // the loader has asked for a value
 	spoiled   atomic.Bool
+	cancelled atomic.Bool
+	obeys     atomic.Bool // the loader has asked whether its context has ended
 	exclusive atomic.Bool // the caller must not go on beside the loader, however long that takes
 
 	holding sync.Once
@@ -63,17 +65,39 @@ func (l *Load) WithTimeout(ctx context.Context, timeout time.Duration) (context.
 	return context.WithTimeout(ctx, timeout)
 }
 
-// Start reports false if the loader must not be called, because it needs a caller that has left.
+// Worker returns the context that NewLoad got. Neither Cancel nor the caller ends it.
+func (l *Load) Worker() context.Context { return l.worker }
+
+// Watch returns the context that the loader gets in place of ctx: see Cancel.
+func (l *Load) Watch(ctx context.Context) context.Context { return &watched{ctx, l} }
+
+type watched struct {
+	context.Context
+	load *Load
+}
+
+func (w *watched) Done() <-chan struct{} {
+	w.load.obeys.Store(true)
+	return w.Context.Done()
+}
+
+func (w *watched) Err() error {
+	w.load.obeys.Store(true)
+	return w.Context.Err()
+}
+
+// Start reports false if the loader must not be called, because it is cancelled or needs a caller that has left.
 func (l *Load) Start() bool {
 	l.started.Store(true)
-	if l.spoiled.Load() {
+	if l.cancelled.Load() {
+		l.abort()
 		return false
 	}
 	if l.keys.scoped.Load() {
 		return l.scopeToCall()
 	}
 	if request, ok := l.origin.(*Request); ok && request.hasLeft() && request.Scoped() {
-		l.Abort()
+		l.abort()
 		return false
 	}
 	return true
@@ -88,7 +112,7 @@ func (l *Load) scopeToCall() bool {
 	}
 	outer := l.origin.(*Request).outer
 	if outer != nil && !outer.hasEnded() && !outer.scopeToCall() {
-		l.Abort()
+		l.abort()
 		return false
 	}
 	return true
@@ -99,14 +123,20 @@ func (l *Load) holdCaller() bool {
 	request, ok := l.origin.(*Request)
 	l.holding.Do(func() { l.held = ok && request.hold(l) })
 	if !l.held || request.hasLeft() {
-		l.Abort()
+		l.abort()
 		return false
 	}
 	return true
 }
 
-// Abort cancels the loader, and makes its result unusable.
-func (l *Load) Abort() {
+// Cancel ends the loader's context. The result stays usable only if the loader has ignored that context, because it
+// may otherwise be incomplete.
+func (l *Load) Cancel() {
+	l.cancelled.Store(true)
+	l.cancel(context.Canceled)
+}
+
+func (l *Load) abort() {
 	l.spoiled.Store(true)
 	l.cancel(context.Canceled)
 }
@@ -143,7 +173,7 @@ func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {
 	overdue := !l.deadline.IsZero() && !time.Now().Before(l.deadline)
-	if overdue || l.isSpoiled() {
+	if overdue || l.isSpoiled() || l.cancelled.Load() && l.obeys.Load() {
 		return false
 	}
 	l.keys.loaded.Store(true)
@@ -188,7 +218,7 @@ func stop(loads []*Load) {
 	var running []*Load
 	for _, l := range loads {
 		if !l.hasEnded() {
-			l.Abort()
+			l.abort()
 			running = append(running, l)
 		}
 	}

@@ -37,6 +37,9 @@ type Flight[T any] struct {
 	exclusive bool               // it asks a primary, and its token followed an invalidation: while that is current, L1 has no entry and no other token
 	fetching  bool               // it is exclusive and inside Fetch
 	ended     bool
+
+	loadToken localcache.Token   // see ShareLoad
+	loadBegan localcache.Instant // 0 unless loadToken is set
 }
 
 // View is the part of a localcache.View that a Table uses.
@@ -92,7 +95,9 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	}
 	old := s.flights[name]
 	if old != nil {
-		if old.Token.Current() && !old.ended && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard) {
+		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
+		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
+		if !old.ended && (byFetch || byLoad) {
 			old.wanted = max(old.wanted, wanted)
 			return old, false
 		}
@@ -112,6 +117,15 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 		t.crowded[name.Key.Part(stripes)] = true
 	}
 	return f, true
+}
+
+// ShareLoad lets readers join a flight whose result will come from a load without a lease, although the flight's own
+// token has ended. They are the readers that L1 would serve with that result: their bound reaches back to the start of
+// the load, and the load's token is still current.
+func (t *Table[T]) ShareLoad(f *Flight[T], token localcache.Token, began localcache.Instant) {
+	s := t.lock(f.Key)
+	defer s.Unlock()
+	f.loadToken, f.loadBegan = token, began
 }
 
 // Renew gives a flight a new token before it asks the same primary again. Readers can then join it again, and its result can fill L1.

@@ -153,9 +153,10 @@ func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
 // A waiter is the answer stage of one batch.
 type waiter[V any] struct {
 	*read[V]
-	batch   []slot[V]
-	checked chan struct{} // closed when DropDeleted has returned; nil until it is started
-	overdue bool          // the soft deadline has passed
+	batch     []slot[V]
+	checked   chan struct{} // closed when DropDeleted has returned; nil until it is started
+	impatient bool          // half of the caller's time has passed
+	overdue   bool          // the soft deadline has passed
 }
 
 // waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.
@@ -172,6 +173,7 @@ func (w *waiter[V]) waitAll(ctx context.Context, led bool) {
 }
 
 func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
+	w.demandAll()
 	f := s.flight
 	if !s.leads && ctx.Err() == nil {
 		if f.Data.urgent.Store(true); w.maySteal(f) && !w.serial() {
@@ -192,6 +194,8 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 		select {
 		case <-done:
 			return
+		case <-w.hedgeTimer():
+			w.losePatience()
 		case <-timer:
 			if w.checked == nil {
 				w.check()
@@ -297,6 +301,7 @@ func (w *waiter[V]) fallBack() {
 		// A read that must not ask Redis gets no value that needs the check.
 		last := w.FailSafe.Peek(s.Hash)
 		if last.Value != nil && (w.plan.asksRedis || !w.Node.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+			w.caller.answeredEarly = w.caller.answeredEarly || w.flights.Done(s.flight) != nil
 			w.watch.Check(s.Hash, *last.Value)
 			w.Counts.FailSafe.Add(1)
 			w.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})

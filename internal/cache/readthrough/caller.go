@@ -8,11 +8,17 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A caller is what the goroutines of a read know of the call that started it. They must not use its context, because
 // a framework may reuse that for another request.
-type caller struct {
+type caller[V any] struct {
+	// Only the caller's goroutine writes these: see demand.go.
+	batch         []slot[V] // nil once its keys are demanded
+	demanded      []localcache.Key
+	answeredEarly bool // by fail-safe, while a flight still runs
+
 	// borrow sets these before the read's first goroutine starts.
 	request *reqctx.Request
 	done    <-chan struct{} // of the caller's context
@@ -43,6 +49,7 @@ func (r *read[V]) origin() reqctx.Origin {
 // leave is the last step on the caller's goroutine.
 func (r *read[V]) leave() {
 	c := &r.caller
+	r.endDemand()
 	if c.request == nil {
 		return
 	}
@@ -56,7 +63,7 @@ func (r *read[V]) leave() {
 }
 
 // gaveUp reports whether the caller's context has ended.
-func (c *caller) gaveUp() bool {
+func (c *caller[V]) gaveUp() bool {
 	select {
 	case <-c.done:
 		return true
@@ -66,7 +73,7 @@ func (c *caller) gaveUp() bool {
 }
 
 // untilLeft returns a context that also ends when the caller leaves.
-func (c *caller) untilLeft(ctx context.Context) context.Context {
+func (c *caller[V]) untilLeft(ctx context.Context) context.Context {
 	ctx, cancel := background.WithCancelCause(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -48,6 +48,11 @@ type job[V any] struct {
 	waitingSince localcache.Instant // for the first of them
 	outwaited    bool               // it has waited for a load without a lease, which did not answer it
 
+	hedge     *job[V]         // nil until the flight has started one: see hedge.go
+	hedgeDone <-chan struct{} // nil unless its result is still to be taken
+	isHedge   bool
+
+	impatient atomic.Bool  // a reader has used half its time
 	queued    atomic.Bool  // the flight waits in a queue; whoever clears this drives it
 	urgent    atomic.Bool  // a reader other than the leader has blocked on it
 	followers atomic.Int32 // readers other than the leader that still want it
@@ -112,6 +117,7 @@ func (r *read[V]) send(flights []*flight[V], more bool) {
 		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
 		return
 	}
+	r.demandAll()
 	done := make(chan struct{})
 	r.detach(flights, func(ctx context.Context) {
 		defer close(done)

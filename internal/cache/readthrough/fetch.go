@@ -22,7 +22,11 @@ func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
 		r.leaseWithoutFetch(flights[0])
 		return
 	}
-	r.resolve(ctx, flights, r.ask(ctx, flights, !r.plan.batch))
+	asking := ctx
+	if r.plan.unfenced > 0 {
+		asking = send.WithTimeSpent(ctx, r.plan.unfenced)
+	}
+	r.resolve(ctx, flights, r.ask(asking, flights, !r.plan.batch))
 }
 
 // leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
@@ -171,6 +175,7 @@ func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bo
 
 // fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
 func (r *read[V]) fetchLater(flights []*flight[V]) {
+	r.demandAll()
 	r.detach(flights, func(ctx context.Context) { r.resolve(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
 }
 

@@ -56,7 +56,7 @@ func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
 	defer r.release(ctx, attempts) // in case the user's code ends this goroutine
 	if leased := r.lease(ctx, attempts); len(leased) > 0 {
 		began, validAt := localcache.Now(), r.clock.Add(1)
-		r.beginUnstored(leased)
+		r.beginUnstored(leased, began)
 		usable := r.load(ctx, leased)
 		slot.Release()
 		if !usable {
@@ -83,6 +83,9 @@ func (r *read[V]) claim(ctx context.Context, flights []*flight[V]) (attempts []*
 				continue
 			}
 			a.claim = load
+			if f.Data.isHedge {
+				f.Data.awaited = load
+			}
 			f.BlockOn(&load.Claim)
 		}
 		attempts = append(attempts, a)
@@ -104,7 +107,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
 		return true
 	}
-	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))
+	return r.plan.shared && !f.Data.isHedge && (r.takeShared(f) || r.endWithUnstored(f))
 }
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
@@ -119,6 +122,8 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		switch state := a.Data.reply.State; {
 		case state == l2.Unavailable:
 			a.refusal = a.Data.reply.Err
+		case a.Data.isHedge:
+			a.refusal = errHedged
 		case state == l2.Leased && r.plan.lease != toUpdate:
 			a.refusal = errLeased
 		case r.plan.lease != toUpdate && !a.Data.presumed:

@@ -19,7 +19,7 @@ import (
 )
 
 // load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
-// It reports false if the result must be discarded, because the loader needed more of its request than it could get.
+// It reports false if the result must be discarded, because the load was cancelled or missed a value of its request.
 func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool) {
 	keys, claims := make([]string, 0, len(attempts)), make([]*inflight.Claim, 0, len(attempts))
 	first := make(map[string]*attempt[V], len(attempts)) // a tagged key can be in a batch under two generations
@@ -45,8 +45,9 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome[V]
+	defer r.cancelIfUnwanted(attempts, load.Cancel)()
 	if load.Start() {
-		outcomes = r.callWithin(ctx, call, keys)
+		outcomes = r.callWithin(load.Watch(ctx), call, keys)
 	}
 	if !load.Usable() {
 		span.End(errDeclined)

@@ -2,6 +2,7 @@ package readthrough
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -111,7 +112,25 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 	return missing
 }
 
-// fenceAll fences the servers of a batch in parallel and once each, so a hung connection costs the read one RemoteTimeout.
+// serveStale answers failed slots from L1 if the tracking connection was lost during their fetch.
+func (p *Pipeline[V]) serveStale(ctx context.Context, pl *plan[V], q Query, batch []slot[V]) {
+	if p.Node.Rules.OnDisconnect != readpolicy.ServeStale {
+		return
+	}
+	for i := range batch {
+		s := &batch[i]
+		if s.Result != localcache.Stale || errs.Failure(s.answer.Err) == nil || p.owner(s.Key).Shard.Live() {
+			continue
+		}
+		again := slot[V]{Lookup: s.Lookup}
+		if p.lookAgain(ctx, pl, &again, nil) == nil && again.Result == localcache.Hit {
+			p.serve(ctx, &again, q, pl.caller)
+			s.answer = again.answer
+		}
+	}
+}
+
+// fenceAll fences the servers of a batch in parallel and once each, so late pushes cost the read one wait.
 func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]) (fences map[*servers.Server]error) {
 	if len(batch) == 1 {
 		return nil // lookAgain fences without the allocations
@@ -127,11 +146,15 @@ func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]
 	if len(stale) == 0 {
 		return nil
 	}
+	waits := make([]time.Duration, len(stale))
 	results, shared := make([]error, len(stale)), *pl // a copy, or every plan would move to the heap
 	_ = servers.InParallel(stale, func(s *servers.Server) error {
-		results[slices.Index(stale, s)] = shared.fence(ctx, s)
+		i, own := slices.Index(stale, s), shared
+		results[i] = own.fence(ctx, s)
+		waits[i] = own.unfenced
 		return nil
 	})
+	pl.unfenced = slices.Max(waits)
 	for i, s := range stale {
 		lists.Put(&fences, s, results[i])
 	}
@@ -145,7 +168,12 @@ func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
 		ctx, cancel = context.WithDeadline(ctx, pl.halfway().Time())
 		defer cancel()
 	}
-	return s.FenceForRead(ctx)
+	began := localcache.Now()
+	err := s.FenceBriefly(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		pl.unfenced = localcache.Now().Sub(began)
+	}
+	return err
 }
 
 // lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.

@@ -117,6 +117,7 @@ type Pipeline[V any] struct {
 	flights  inflight.Table[job[V]]
 	loads    inflight.Loads[sharedResult[V]]
 	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
+	demand   inflight.Demand[localcache.Key]
 	waiters  inflight.Waiters
 	itemSize send.ItemSize // of the values in Redis
 	sizes    heapsize.Sizer[V]

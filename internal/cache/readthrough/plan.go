@@ -150,6 +150,9 @@ type plan[V any] struct {
 	// softDeadline is when fail-safe answers although the flights still run, or 0. The hard deadline is that of the caller's context.
 	softDeadline localcache.Instant
 
+	// unfenced is how long the read has waited for a fence in vain. That counts towards the timeout of its fetch.
+	unfenced time.Duration
+
 	// What the read may store.
 	lease     leaseKind
 	fillsL1   bool

@@ -36,6 +36,7 @@ type queue[V any] struct {
 func (r *read[V]) enqueue(flights []*flight[V]) {
 	var ready []*flight[V]
 	for _, f := range flights {
+		r.demandAll()
 		if r.waitsFor(&f.Data) {
 			r.await(f, nil)
 			continue
@@ -67,6 +68,7 @@ func (r *read[V]) hurry(f *flight[V]) {
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
 func (r *read[V]) push(flights []*flight[V]) {
 	r.borrow()
+	r.demandAll()
 	q := &r.queue
 	q.mu.Lock()
 	q.ready = append(q.ready, flights...)
@@ -166,8 +168,9 @@ func (r *read[V]) work(ctx context.Context) {
 // the flight with that load's result, or settles it with what Redis holds.
 func (r *read[V]) await(f *flight[V], running *claim[V]) {
 	one := []*flight[V]{f}
-	if !r.plan.waits() {
-		r.end(f, outcome[V]{}) // the other load does the work of this refresh
+	if !r.plan.waits() || f.Data.isHedge {
+		f.Data.awaited = running
+		r.end(f, outcome[V]{}) // the other load does the work of this refresh or hedge
 		return
 	}
 	f.Data.waited = true
@@ -184,7 +187,7 @@ func (r *read[V]) await(f *flight[V], running *claim[V]) {
 			r.resolve(ctx, one, true)
 			return
 		}
-		if !r.takeShared(f) {
+		if !r.takeHedge(f) && !r.takeShared(f) {
 			r.refetch(ctx, f)
 			r.resolve(ctx, one, true)
 		}
@@ -219,6 +222,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	scope, leader, done := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data)), (<-chan struct{})(nil)
 	if running == nil {
 		r.count(&r.Counts.LeaseWaits)
+		done = r.hedge(f)
 	} else {
 		scope, leader, done = telemetry.ScopeProcess, r.dependOn(f, running), running.Done
 	}

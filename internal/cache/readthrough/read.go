@@ -57,7 +57,7 @@ type read[V any] struct {
 	span     trace.SpanContext // the caller's
 	timeouts send.Timeouts
 	queue    queue[V]
-	caller   caller
+	caller   caller[V]
 }
 
 // Look is the first look at L1.
@@ -81,6 +81,7 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 		}
 		missed := batch // run moves its batch to the heap, which an answer from L1 must not pay for
 		p.run(ctx, pl, span.SpanContext(), missed[:])
+		p.serveStale(ctx, &pl, q, missed[:])
 		s = &missed[0]
 		span.End(errs.Failure(s.answer.Err))
 	}
@@ -161,6 +162,7 @@ func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch [
 	ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
 	span.SetKeyCount(missing)
 	p.run(ctx, pl, span.SpanContext(), batch)
+	p.serveStale(ctx, &pl, q, batch)
 	if pl.warms {
 		p.warm(ctx, pl, span.SpanContext(), batch)
 	}
@@ -170,6 +172,7 @@ func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch [
 // run answers the open slots of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
 	r := &read[V]{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	r.caller.batch = batch
 	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()
 	if pl.softDeadline != 0 && !slices.ContainsFunc(batch, func(s slot[V]) bool { return p.FailSafe.Peek(s.Hash).Value != nil }) {

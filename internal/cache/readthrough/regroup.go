@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -17,6 +18,7 @@ const minRegroup = 25 * time.Millisecond
 
 // aside counts the flights of a read that wait for other loads.
 type aside struct {
+	hedges   atomic.Bool // they are adding hedges to the queue, and do not come back
 	returned atomic.Bool // one of them has come back to the queue
 
 	mu      sync.Mutex
@@ -52,6 +54,10 @@ func (a *aside) emptied() <-chan struct{} {
 // so far, because one of those keys may wait for a loader that needs a queued key.
 func (r *read[V]) regroup(ctx context.Context) {
 	q := &r.queue
+	if q.aside.hedges.Load() && r.plan.loadsBatches() {
+		_ = background.Pause(ctx, minRegroup/5) // attempt reports the end of ctx
+		return
+	}
 	if !q.aside.returned.Load() {
 		return
 	}

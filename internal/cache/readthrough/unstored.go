@@ -2,6 +2,7 @@ package readthrough
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -17,12 +18,19 @@ import (
 // flushes the shard.
 
 // beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
-// So the tokens of all flights that may share the result end here, and later readers start a flight of their own.
-func (r *read[V]) beginUnstored(attempts []*attempt[V]) {
+// So the tokens of all flights that may share the result end here. A hedge is the exception while its key holds the lease.
+func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant) {
 	for _, a := range attempts {
-		if a.refusal != nil {
+		if a.refusal == nil {
+			continue
+		}
+		if !a.Data.isHedge || !a.Token.Current() {
 			r.View.Invalidate(a.Key, localcache.Local)
-			a.unstored = r.View.Token(a.Key, r.Node.Unstored)
+		}
+		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
+		keptForBound := !errors.Is(a.refusal, errLeased) && r.Node.DegradedTTL == 0 && !r.lag.Within(a.Key, began)
+		if keptForBound {
+			r.flights.ShareLoad(a.flight, a.unstored, began)
 		}
 	}
 }

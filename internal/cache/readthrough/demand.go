@@ -1,0 +1,68 @@
+package readthrough
+
+import (
+	"errors"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// demandAll makes the caller a reader of the keys that it is about to wait for, or whose load it is about to start.
+// The first call is on the caller's goroutine, and later ones do nothing.
+func (r *read[V]) demandAll() {
+	c := &r.caller
+	if c.batch == nil || !r.plan.waits() {
+		return
+	}
+	for i := range c.batch {
+		if s := &c.batch[i]; !s.answered {
+			c.demanded = append(c.demanded, s.Hash)
+		}
+	}
+	c.batch = nil
+	r.demand.Join(c.demanded...)
+}
+
+// endDemand follows the caller's answers. A caller that fail-safe has answered counts as a reader until its deadline,
+// because its loads are meant to go on.
+func (r *read[V]) endDemand() {
+	keys, demand := r.caller.demanded, &r.demand
+	if len(keys) == 0 {
+		return
+	}
+	if !r.caller.answeredEarly {
+		demand.Leave(keys...)
+		return
+	}
+	rest := r.LeaseTTL()
+	if deadline, ok := r.ctx.Deadline(); ok {
+		rest = min(rest, time.Until(deadline))
+	}
+	time.AfterFunc(rest, func() { demand.Leave(keys...) })
+}
+
+// cancelIfUnwanted lets a loader call be cancelled once it has no reader, until end is called.
+func (r *read[V]) cancelIfUnwanted(attempts []*attempt[V], cancel func()) (end func()) {
+	if r.plan.lease != toFill && r.plan.lease != toUpdate { // the others end with their caller, or are limited in number
+		return func() {}
+	}
+	var keptUntil localcache.Instant
+	for _, a := range attempts {
+		keptUntil = max(keptUntil, r.keptUntil(a))
+	}
+	return r.demand.Begin(lists.Map(attempts, func(a *attempt[V]) localcache.Key { return a.Key }), keptUntil, cancel)
+}
+
+// keptUntil returns until when the result of a load that begins now would serve later readers, or 0.
+func (r *read[V]) keptUntil(a *attempt[V]) localcache.Instant {
+	switch {
+	case r.plan.lease == toUpdate:
+		return 0
+	case a.refusal == nil, r.plan.remembers:
+		return localcache.Never
+	case errors.Is(a.refusal, errLeased):
+		return 0
+	}
+	return localcache.Now().Add(r.staleness) // see keepUnstored
+}

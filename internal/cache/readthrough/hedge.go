@@ -1,0 +1,75 @@
+package readthrough
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// The node that holds a lease may have died. So a flight whose reader has used half its time starts a hedge: a load of
+// the same key without a lease. The flight goes on waiting for the lease too, and the first result answers it.
+
+// errHedged is the refusal of a hedge. L1 keeps its result as during an outage, so later readers need not wait.
+var errHedged = errors.New("another node has held the lease for half of a reader's time")
+
+// hedgeTimer fires when the reader has used half its time. It is nil for a reader that waits as long as it takes.
+func (w *waiter[V]) hedgeTimer() <-chan time.Time {
+	deadline, limited := w.ctx.Deadline()
+	if !limited || w.impatient || w.plan.lease != toFill || !w.plan.loads() {
+		return nil
+	}
+	return at(w.plan.Began.Add(localcache.At(deadline).Sub(w.plan.Began) / 2))
+}
+
+// losePatience asks the flights of all open slots for a hedge.
+func (w *waiter[V]) losePatience() {
+	w.impatient = true
+	for i := range w.batch {
+		if s := &w.batch[i]; !s.answered && !s.flight.Data.impatient.Swap(true) {
+			w.waiters.Wake(s.Hash)
+		}
+	}
+}
+
+// hedge starts the hedge of a flight that waits for another node's lease, if one is due. It returns a channel that is
+// closed when the hedge has ended, or nil if there is none to wait for.
+func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
+	j := &f.Data
+	if j.hedge != nil || !j.impatient.Load() || l2.IsWriteMarker(j.reply.Data) {
+		return j.hedgeDone
+	}
+	hedge := &flight[V]{
+		Name: f.Name, Token: f.Token,
+		Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply, isHedge: true},
+	}
+	j.hedge, j.hedgeDone = &hedge.Data, r.flights.Done(hedge)
+	if !r.plan.loads() { // the impatient reader has a loader, and starts over
+		r.end(hedge, outcome[V]{err: errDeclined})
+		return j.hedgeDone
+	}
+	j.hedge.followers.Store(1)
+	j.hedge.queued.Store(true)
+	r.queue.aside.hedges.Store(true)
+	r.push([]*flight[V]{hedge})
+	return j.hedgeDone
+}
+
+// takeHedge makes the load of an ended hedge the one that a flight has waited for. If the hedge was dropped, it ends
+// the flight and reports true.
+func (r *read[V]) takeHedge(f *flight[V]) (ended bool) {
+	j := &f.Data
+	select {
+	case <-j.hedgeDone:
+	default:
+		return false
+	}
+	j.hedgeDone, j.awaited = nil, cmp.Or(j.hedge.awaited, j.awaited)
+	if j.hedge.outcome.err != errDeclined { //nolint:errorlint // a loader may wrap it
+		return false
+	}
+	r.end(f, j.hedge.outcome)
+	return true
+}
