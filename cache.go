@@ -113,14 +113,19 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 		m.attach(client, config, role)
 		read := m.ForUpdate
 		if config.Store != nil {
-			read = m.ForStore
+			read = func(ctx context.Context, key string) (V, bool, l2.Reply, error) {
+				return m.ForStore(ctx, key, &c.writes.Contexts)
+			}
 		}
 		*c = Cache[V]{reads: m.Pipeline, member: m, writes: &write.Writer[V]{
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
 			Check: m.Check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
-			Store: config.safeStore(), Remove: config.safeRemove(),
+			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
 			NoRedis: n.NoRedis, Supply: &m.entry.Supply, LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
 		}}
+		if config.RequestScoped {
+			c.writes.Contexts.ScopeToCalls()
+		}
 	})
 	if err == nil {
 		m.Codec.WarnOfType()

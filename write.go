@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
@@ -58,7 +57,7 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 	keys, values := split(items)
 	if c.writes.Store != nil {
 		failures := make([]error, len(keys))
-		background.ForEach(len(keys), func(i int) {
+		c.writes.Contexts.ForEach(ctx, len(keys), func(i int) {
 			failures[i] = new(PanicError) // in case the codec exits this goroutine
 			failures[i] = c.Set(ctx, keys[i], values[i], options...)
 		})

@@ -156,7 +156,7 @@ func (l *Load) take(key any) value {
 	l.keys.read.add(key)
 	l.looked.Store(true)
 	v := l.origin.take(key)
-	if v.kind == transaction {
+	if v.kind.isConnection() {
 		l.exclusive.Store(true)
 	}
 	if v.kind.endsWithRequest() && !l.holdCaller() {

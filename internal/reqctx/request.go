@@ -130,32 +130,39 @@ func (r *Request) Scoped() bool {
 	return r.keys.scoped.Load() || slices.ContainsFunc(r.keys.read.all(), endsWithRequest)
 }
 
-// Serial reports whether the request's loads are expected to share a transaction, so that they must not overlap.
-// Until the cache's first load has returned, any transaction in the context counts.
-func (r *Request) Serial() bool {
-	if slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return r.peek(key).kind == transaction }) {
+// HoldsConnection reports whether the request's loads are expected to use its own transaction or connection.
+// Until the cache's first load has returned, any such value in the context counts.
+func (r *Request) HoldsConnection() bool {
+	if slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return r.peek(key).kind.isConnection() }) {
 		return true
 	}
-	return !r.keys.loaded.Load() && r.mayHaveTransaction()
+	return !r.keys.loaded.Load() && r.anyOutward(func(r *Request) bool {
+		return slices.ContainsFunc(r.copies, func(e entry) bool { return e.value.kind.isConnection() })
+	})
 }
 
-func (r *Request) mayHaveTransaction() bool {
+// Serial reports whether the request's loads must not overlap, because they may share a connection.
+func (r *Request) Serial() bool {
+	hidesValues := func(r *Request) bool { return r.rest != nil && kindOf(r.rest) == pooled }
+	return r.keys.scoped.Load() || r.HoldsConnection() || !r.keys.loaded.Load() && r.anyOutward(hidesValues)
+}
+
+// anyOutward tests the request and those of the enclosing loads, each under its lock.
+func (r *Request) anyOutward(match func(*Request) bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if slices.ContainsFunc(r.copies, func(e entry) bool { return e.value.kind == transaction }) {
-		return true
+	if matches := match(r); matches || r.outer == nil {
+		return matches
 	}
-	if outer := r.enclosing(); outer != nil {
-		return outer.mayHaveTransaction()
-	}
-	return r.rest != nil && kindOf(r.rest) == pooled // it cannot list its values
+	outer, ok := r.outer.origin.(*Request)
+	return ok && outer.anyOutward(match)
 }
 
-// enclosing returns the request of the loader that makes this call, or nil.
-func (r *Request) enclosing() *Request {
-	if r.outer == nil {
-		return nil
-	}
-	outer, _ := r.outer.origin.(*Request)
-	return outer
+// Reclaim takes the request's connection back from its loads, unless one is using it. Later loads are discarded.
+func (r *Request) Reclaim() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.holders = slices.DeleteFunc(r.holders, (*Load).hasEnded)
+	r.left = r.left || len(r.holders) == 0
+	return r.left
 }

@@ -20,12 +20,15 @@ const (
 	incidental  kind = iota // nil, a span, baggage or a logger: it does not decide what a loader returns
 	plain                   // it stays valid after its request
 	pooled                  // a framework reuses it for another request
-	transaction             // it ends with its request, and runs one query at a time
+	connection              // it ends with its request, and runs one query at a time
+	transaction             // a connection whose writes may be rolled back
 	unavailable             // the request has ended without a copy of it, or the readers of a batch disagree
 )
 
 // endsWithRequest reports whether a load may use such a value only while its caller waits.
-func (k kind) endsWithRequest() bool { return k == pooled || k == transaction }
+func (k kind) endsWithRequest() bool { return k == pooled || k.isConnection() }
+
+func (k kind) isConnection() bool { return k == connection || k == transaction }
 
 // A value is the result of a lookup.
 type value struct {
@@ -115,6 +118,8 @@ func kindOfValue(v reflect.Value) kind {
 	switch {
 	case class.name == gormDB:
 		return max(plain, kindOfValue(fieldOf(fieldOf(v, "Statement"), "ConnPool")))
+	case strings.HasSuffix(class.name, ".Queries"): // sqlc generates it
+		return max(plain, kindOfValue(fieldOf(v, "db")))
 	case class.kind == plain && v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			class.kind = max(class.kind, kindOfValue(v.Field(i)))
@@ -144,9 +149,9 @@ var kindsByName = map[string]kind{
 	"github.com/labstack/echo.Context":       pooled,
 	"github.com/labstack/echo.context":       pooled,
 	"github.com/valyala/fasthttp.RequestCtx": pooled,
-	"database/sql.Conn":                      transaction,
-	"github.com/jackc/pgx.Conn":              transaction,
-	"github.com/jackc/pgx/pgxpool.Conn":      transaction,
+	"database/sql.Conn":                      connection,
+	"github.com/jackc/pgx.Conn":              connection,
+	"github.com/jackc/pgx/pgxpool.Conn":      connection,
 	"github.com/sirupsen/logrus.Entry":       incidental,
 }
 

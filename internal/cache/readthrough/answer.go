@@ -194,6 +194,8 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 		select {
 		case <-done:
 			return
+		case <-w.connectionTimer():
+			w.goAlone()
 		case <-w.hedgeTimer():
 			w.losePatience()
 		case <-timer:

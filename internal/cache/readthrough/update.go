@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -44,14 +45,16 @@ func (p *Pipeline[V]) current(ctx context.Context, pl plan[V], key string) (valu
 }
 
 // maxLagWaits is how often an update waits for a lagging source while other writers go on changing the item.
-const maxLagWaits = 8
+const maxLagWaits = 16
 
 // ForStore is ForUpdate for a value that goes to the source, and so must be neither damaged by the codec nor outdated.
 // It returns the loader's own value. While the source lags, it returns a complete value from Redis, or else waits.
-func (p *Pipeline[V]) ForStore(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
+// stores has the context keys that Config.Store reads.
+func (p *Pipeline[V]) ForStore(ctx context.Context, key string, stores *reqctx.Keys) (value V, exists bool, held l2.Reply, err error) {
 	if !p.Loads() {
 		return p.undamaged(ctx, key)
 	}
+	commits := background.Backoff{Min: 5 * time.Millisecond, Max: p.LeaseTTL() / 4}
 	for range maxLagWaits {
 		began := localcache.Now()
 		value, exists, held, err = p.current(ctx, plan[V]{asksRedis: true, lease: toUpdate, raw: true}, key)
@@ -59,24 +62,36 @@ func (p *Pipeline[V]) ForStore(ctx context.Context, key string) (value V, exists
 			return value, false, held, err
 		}
 		loaded, caughtUp := held.State == l2.Leased, p.caughtUpAt(ctx, key)
-		switch {
-		case began >= caughtUp:
-			if !loaded { // readers keep the old value meanwhile
-				o := p.runForWriter(ctx, plan[V]{raw: true}, key)
-				value, exists, err = o.value, o.err == nil, errs.Failure(o.err)
-			}
-			return value, exists, held, err
+		switch lags := began < caughtUp; {
+		case loaded && !lags:
+			return value, exists, held, nil
 		case loaded:
 			p.Node.Remote.Leases.Release(ctx, p.Keys.Full(key), string(held.Data), held.Over)
-		case p.Codec.KeepsAll():
+		case !lags:
+			o := p.runForWriter(ctx, plan[V]{raw: true}, key) // readers keep the old value meanwhile
+			awaitsCommit := errs.Failure(o.err) == nil && p.mayBeUncommitted(ctx, held, stores) &&
+				(o.absent || !p.Codec.Equal(value, o.value))
+			if !awaitsCommit {
+				return o.value, o.err == nil, held, errs.Failure(o.err)
+			}
+			caughtUp = localcache.Now().Add(commits.Next())
+		}
+		if !loaded && p.Codec.KeepsAll(held.Data) {
 			return value, exists, held, nil
 		}
 		if err := p.awaitSource(ctx, caughtUp); err != nil {
 			return value, false, held, err
 		}
 	}
-	return value, false, held, fmt.Errorf("cache %q: update: the item is written more often than Config.SourceLag allows: %w",
+	return value, false, held, fmt.Errorf("cache %q: update: the loader does not catch up with the item's writes: %w",
 		p.Keys.Cache, errs.ErrConflict)
+}
+
+// mayBeUncommitted reports whether Redis's value may come from a transaction that the loader cannot see yet.
+// Such a value has at most the TTL of a lease, and this caller shows that the program writes in transactions.
+func (p *Pipeline[V]) mayBeUncommitted(ctx context.Context, held l2.Reply, stores *reqctx.Keys) bool {
+	brief := held.State == l2.Held && held.TTL > 0 && held.TTL <= p.LeaseTTL()
+	return brief && (stores.HoldsConnection(ctx) || p.Contexts.HoldsConnection(ctx))
 }
 
 // undamaged is ForStore without a loader. Only Redis has the value, so a known loss is an error.
@@ -108,7 +123,7 @@ func (p *Pipeline[V]) caughtUpAt(ctx context.Context, key string) localcache.Ins
 func (p *Pipeline[V]) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
 	caughtUp = caughtUp.Add(2 * time.Millisecond) // Redis rounds the TTL of the next check
 	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
-		return fmt.Errorf("nearcache: cache %q: update: the item was written within Config.SourceLag, so try again in %v: %w",
+		return fmt.Errorf("nearcache: cache %q: update: the last write is uncommitted or within Config.SourceLag, so try again in %v: %w",
 			p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
 	}
 	for now := localcache.Now(); now < caughtUp; now = localcache.Now() {

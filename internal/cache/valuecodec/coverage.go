@@ -10,6 +10,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/readonly"
@@ -23,6 +24,7 @@ type coverage struct {
 	dynamic    string // an interface, whose content comes back with other types
 	undecoded  string // an interface with methods, such as a protobuf oneof
 	opaque     string // a protobuf message with hidden fields
+	inexact    string // a part that may come back slightly changed, such as an empty slice as nil
 	ownMethods string // a struct whose JSON methods may leave out some of its exported fields
 }
 
@@ -70,6 +72,9 @@ func (c *coverage) visit(path string, t reflect.Type, seen map[reflect.Type]bool
 func (c *coverage) visitFields(path string, t reflect.Type, seen map[reflect.Type]bool) {
 	for f := range t.Fields() {
 		name := path + "." + f.Name
+		if isMessage(t) || isContainer(f.Type) && strings.Contains(f.Tag.Get("json"), ",omitempty") {
+			c.inexact = cmp.Or(c.inexact, name) // a message loses its unknown fields
+		}
 		switch {
 		case isWritten(f):
 			c.visit(name, f.Type, seen)
@@ -105,7 +110,7 @@ func writesJSON(t reflect.Type) bool {
 // isScalar reports whether a type with JSON methods is one value that it reads back, such as a time, a decimal, or a
 // nullable column.
 func isScalar(t reflect.Type) bool {
-	if !decodesItself(t) || t.Kind() == reflect.Map {
+	if !decodesItself(t) || t.Kind() == reflect.Map || t.Kind() == reflect.Slice {
 		return false
 	}
 	if t.Kind() != reflect.Struct {
@@ -187,15 +192,15 @@ func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
 	return false
 }
 
-// KeepsAll reports whether the codec is known to carry all of V. Another codec than JSON is trusted only with a
+// KeepsAll reports whether the codec is known to have carried all of a value. Another codec than JSON is trusted only with a
 // string, a number or bytes.
-func (c *Codec[V]) KeepsAll() bool {
+func (c *Codec[V]) KeepsAll(data []byte) bool {
 	t := reflect.TypeFor[V]()
 	if c.fidelity.lost.Load() != nil {
 		return false
 	}
 	if c.IsJSON {
-		return coverageOf(t) == coverage{}
+		return coverageOf(t) == coverage{} && !bytes.Contains(data, []byte(`\ufffd`)) // that replaces invalid UTF-8
 	}
 	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
 }

@@ -47,9 +47,9 @@ func (f *fidelity) isNew(field string) bool {
 func (c *Codec[V]) compare(given, returned V) {
 	a, b := reflect.ValueOf(&given).Elem(), reflect.ValueOf(&returned).Elem()
 	forms := comparison{left: maxCompared, report: func(kind difference, field, why string) {
-		ctx := context.Background()
+		ctx, remedy := context.Background(), "none is needed"
 		if kind != harmless {
-			ctx = usercode.Advice(ctx)
+			ctx, remedy = usercode.Advice(ctx), `export the field with a concrete type, tag it json:"-", or set Config.Codec`
 		}
 		if kind == lost {
 			c.fidelity.lost.Store(&field)
@@ -57,7 +57,7 @@ func (c *Codec[V]) compare(given, returned V) {
 		if c.fidelity.isNew(field) {
 			c.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: the codec does not preserve part of a value; all readers get the decoded value",
 				slog.String("cache", c.Keys.Cache), slog.String("field", field), slog.String("why", why),
-				slog.String("remedy", `export the field with a concrete type, tag it json:"-", or set Config.Codec`))
+				slog.String("remedy", remedy))
 		}
 	}}
 	forms.compare(a.Type().String(), a, b)

@@ -3,10 +3,12 @@ package write
 import (
 	"context"
 	"fmt"
+	"log/slog"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
@@ -30,9 +32,12 @@ func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V,
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
-	err := w.Store(ctx, key, value)
+	uncommitted, err := w.callSource(ctx, func(ctx context.Context) error { return w.Store(ctx, key, value) })
 	if err == nil {
 		err = w.encodeSaved(key, value, s)
+	}
+	if uncommitted && w.Supply.HasLoader() {
+		s.TTL = min(s.TTL, w.LeaseTTL) // a load then shows whether the transaction was committed
 	}
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
@@ -47,6 +52,22 @@ func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V,
 		}
 	}
 	return errs.Join(err, w.delete(lasting, full))
+}
+
+// callSource calls Store or Remove, and reports whether that wrote in the caller's transaction.
+func (w *Writer[V]) callSource(ctx context.Context, do func(context.Context) error) (uncommitted bool, err error) {
+	write := w.Contexts.NewWrite(ctx)
+	err = do(write)
+	if !write.End() {
+		return false, err
+	}
+	w.warnUncommitted.Do(func() {
+		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
+			"nearcache: Store or Remove writes in its caller's transaction, so the cache changes before the commit: "+
+				"call Invalidate after the commit or rollback",
+			slog.String("cache", w.Keys.Cache))
+	})
+	return true, err
 }
 
 // encodeSaved encodes a value again after Store, because an ORM writes generated columns into the model that it saves.

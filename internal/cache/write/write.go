@@ -9,7 +9,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -21,6 +23,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -84,11 +87,15 @@ type Writer[V any] struct {
 	Store  func(ctx context.Context, key string, value V) error
 	Remove func(ctx context.Context, key string) error
 
+	Contexts reqctx.Keys // of Store and Remove
+	Logger   *slog.Logger
+
 	NoRedis bool // a write is only its announcement
 
 	LeaseTTL, RemoteTimeout time.Duration
 
-	updates keyedMutex
+	updates         keyedMutex
+	warnUncommitted sync.Once
 }
 
 // Failures has an error or nil for each key of a write. It may be nil if no key failed.
@@ -156,7 +163,8 @@ func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.
 	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		switch {
 		case w.Store != nil && w.NoRedis:
-			return one(w.Store(ctx, key, value))
+			_, err := w.callSource(ctx, func(ctx context.Context) error { return w.Store(ctx, key, value) })
+			return one(err)
 		case w.Store != nil:
 			return one(w.setThrough(ctx, key, value, s))
 		case w.NoRedis || s.TTL == 0:
@@ -257,7 +265,9 @@ func (w *Writer[V]) Delete(ctx context.Context, keys []string, fromSource bool) 
 			return w.Redis.DeleteWithTombstones(ctx, full, 0)
 		}
 		failures := make(Failures, len(keys))
-		background.ForEach(len(keys), func(i int) { failures[i] = w.Remove(ctx, keys[i]) })
+		w.Contexts.ForEach(ctx, len(keys), func(i int) {
+			_, failures[i] = w.callSource(ctx, func(ctx context.Context) error { return w.Remove(ctx, keys[i]) })
+		})
 		for i, err := range w.Redis.DeleteWithTombstones(ctx, full, 0) {
 			failures[i] = errs.Join(failures[i], err)
 		}

@@ -2,6 +2,7 @@ package models_test
 
 import (
 	"context"
+	"encoding/json"
 	"reflect"
 	"sync"
 	"testing"
@@ -150,4 +151,25 @@ func TestReadersSeeWhatStoreHasSaved(t *testing.T) {
 			t.Errorf("revisions %v", got)
 		}
 	})
+}
+
+func TestUpdateWithinSourceLagChangesNoOtherColumn(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		wantUnchanged(t, struct {
+			Tags []string `json:",omitempty"`
+		}{[]string{}})
+		wantUnchanged(t, struct{ Document json.RawMessage }{})
+		wantUnchanged(t, "caf\xe9")
+	})
+}
+
+func wantUnchanged[V any](t *testing.T, row V) {
+	source, server := &table[V]{row: row, lag: time.Second}, StartMemory(t)
+	for range 2 {
+		cache := NewCache(t, Open(t, OptionsFor(server)), source.config())
+		Check(t, errorOf(cache.Update(t.Context(), "1", func(v V, _ bool) (V, error) { return v, nil })))
+	}
+	if !reflect.DeepEqual(source.row, row) {
+		t.Errorf("%#v became %#v", row, source.row)
+	}
 }

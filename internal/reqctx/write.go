@@ -1,0 +1,58 @@
+package reqctx
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+)
+
+// A Write is the context of a callback that changes the source. It runs inside its call, so it needs no copies.
+type Write struct {
+	context.Context
+	keys        *Keys
+	uncommitted atomic.Bool
+}
+
+// NewWrite returns a context that learns what the callback looks up. Call End when the callback has returned.
+func (k *Keys) NewWrite(ctx context.Context) *Write { return &Write{Context: ctx, keys: k} }
+
+// Value implements context.Context.
+func (w *Write) Value(key any) any {
+	data := w.Context.Value(key)
+	of := kindOf(data)
+	if of.isConnection() {
+		w.keys.read.add(key)
+	}
+	if of == transaction {
+		w.uncommitted.Store(true)
+	}
+	return data
+}
+
+// End reports whether the callback has taken its caller's transaction, which may still be rolled back.
+func (w *Write) End() (uncommitted bool) {
+	w.keys.loaded.Store(true)
+	return w.uncommitted.Load()
+}
+
+// ForEach is background.ForEach, except that calls which may share the caller's connection run one at a time.
+func (k *Keys) ForEach(ctx context.Context, n int, do func(i int)) {
+	request := k.Borrow(ctx)
+	defer request.Leave()
+	next := 0
+	for ; next < n && request.Serial(); next++ {
+		background.ForEach(1, func(int) { do(next) }) // do may exit its goroutine
+	}
+	background.ForEach(n-next, func(i int) { do(next + i) })
+}
+
+// HoldsConnection is Request.HoldsConnection for a context.
+func (k *Keys) HoldsConnection(ctx context.Context) bool {
+	request := k.Borrow(ctx)
+	defer request.Leave()
+	return request.HoldsConnection()
+}
+
+// Any reports whether a loader may read its context at all.
+func (k *Keys) Any() bool { return !k.loaded.Load() || len(k.read.all()) > 0 }
