@@ -106,6 +106,8 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
+	case first.node != second.node && h.mayHedge(second, i), h.mayHedge(first, i):
+		return false
 	case h.writesWithin(i, first.began.at-h.leaseTTL(), second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
 		return false
 	}
@@ -114,6 +116,19 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	missedFill := second.began.at == first.ended.at || second.caller != nil && second.caller.began.at == first.ended.at
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
+	})
+}
+
+// mayHedge reports whether a reader on a load's node had used half its time while another node was loading the item.
+func (h *history) mayHedge(l *load, i item) bool {
+	return h.redis && slices.ContainsFunc(h.items[i].reads, func(r *read) bool {
+		if r.node != l.node || r.limit == 0 {
+			return false
+		}
+		half := r.began.at + r.limit/2
+		return half <= min(l.began.at, r.ended.at) && slices.ContainsFunc(h.items[i].loads, func(other *load) bool {
+			return other.node != l.node && other.overlaps(half-h.margin(), r.ended.at+h.margin())
+		})
 	})
 }
 

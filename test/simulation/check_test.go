@@ -194,6 +194,14 @@ var nearMisses = []struct {
 	by              reader
 	mutant
 }{
+	{"a reader with more than half its time left", "one load per key", cacheReader, mutant{
+		scenario{steps: []step{{do: getItem, node: everyNode, deadline: 200 * ms}}},
+		func(h *history, _ []*read) {
+			second := *h.loads[0]
+			second.node = 1 - second.node
+			h.items[item{}].loads = append(h.items[item{}].loads, &second)
+		},
+	}},
 	{"RequireBus", "bounded staleness", cacheReader, losingMessages("RequireBus", step{after: 1100 * ms, do: get})},
 	{"RequireBus", "Fresh", cacheReader, losingMessages("RequireBus", step{after: 5 * ms, do: get, bound: fresh})},
 	{"RequireBus without Redis", "Fence", cacheReader, losingMessages("RequireBus without Redis", step{after: 5 * ms, do: get, bound: afterFence})},

@@ -71,6 +71,7 @@ type call struct {
 	skips    nearcache.Bypass // what they have certainly skipped
 	inner    bool             // a loader or a computation made the call
 	within   *computation     // the computation that made the call, or nil
+	limit    time.Duration    // the time that the context of a read had left at its start, or 0
 	count    int              // the result of Mirror.Len
 	left     bool             // the context of the read had ended when it returned
 	audit    bool             // the call was made after all faults had ended

@@ -65,6 +65,9 @@ func (w *world) fence(n *node, s step) {
 func (w *world) read(ctx context.Context, c *call) []*read {
 	ctx, cancel := contextFor(ctx, c)
 	defer cancel()
+	if deadline, ok := ctx.Deadline(); ok {
+		c.limit = time.Until(deadline)
+	}
 	cache := w.fleet[c.node].caches[c.cache].Load()
 	setting := cache.Bypass()
 	if c.bypassed = c.bypass | setting; c.within != nil {

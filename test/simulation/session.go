@@ -56,7 +56,7 @@ func (w *world) readInSession(c *call) {
 			token = w.user.token
 		}
 	})
-	w.fleet[c.node].serve(context.WithValue(w.ctx, callerKey{}, begin), token, func(ctx context.Context) {
+	w.fleet[c.node].serve(context.WithValue(w.ctx, callerKey{}, callSpan{call: begin}), token, func(ctx context.Context) {
 		w.record(func(now moment) { begin.ended = now })
 		if begin.err == nil {
 			c.requested = begin.began

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -245,7 +247,7 @@ func (w *world) close() {
 
 // contextFor returns the context of a call. It carries the call, so that a loader knows its caller.
 func contextFor(parent context.Context, c *call) (context.Context, context.CancelFunc) {
-	ctx := context.WithValue(parent, callerKey{}, c)
+	ctx := context.WithValue(parent, callerKey{}, callSpan{call: c})
 	switch {
 	case c.deadline == 0:
 		return ctx, func() {}
@@ -259,7 +261,13 @@ func contextFor(parent context.Context, c *call) (context.Context, context.Cance
 
 type callerKey struct{}
 
+// A callSpan tells a loader which call has caused it. As a span, it neither splits batches nor prevents rereads.
+type callSpan struct {
+	trace.Span
+	call *call
+}
+
 func callerOf(ctx context.Context) *call {
-	c, _ := ctx.Value(callerKey{}).(*call)
-	return c
+	span, _ := ctx.Value(callerKey{}).(callSpan)
+	return span.call
 }
