@@ -59,7 +59,8 @@ type Config[V any] struct {
 	//
 	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the key
 	// then load for themselves. A reader that finds an item due waits for the refresh. RefreshInvalidated only rereads
-	// Redis, and Shadow skips every sample.
+	// Redis, Shadow skips every sample, and FailSafe.SoftTimeout does not apply to the reader that loads.
+	// A batch calls Load, Store or Remove for one key at a time.
 	RequestScoped bool
 
 	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node, over all callers. Further calls wait,

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -14,8 +13,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -48,8 +49,6 @@ type computation[K comparable, V any] struct {
 
 	flight inflight.Flight[struct{}] // with claim, its place in the search for cycles
 	claim  inflight.Claim
-
-	discarded atomic.Bool // it has ended with an error that is not for other readers
 
 	done   chan struct{}
 	answer answer[K, V] // set before done is closed
@@ -110,7 +109,6 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	if !load.Usable() {
 		r.value, run.answer.stale, r.err = *new(V), nil, errDiscarded
 		r.inputs.Refuse("", errDiscarded.Error())
-		run.discarded.Store(true)
 		span.End(0, false, r.err)
 		return
 	}
@@ -127,9 +125,8 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	c.watch.Share(r.key, r.value)
 	r.ended = localcache.Now()
 	failure := errs.Failure(r.err)
-	if owner := load.Owner(); failure != nil && owner != nil {
-		run.answer.owner = owner
-		run.discarded.Store(true)
+	if failure != nil {
+		run.answer.owner = load.Owner()
 	}
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
 		if run.own == 0 {
@@ -151,6 +148,7 @@ func (c *Cache[K, V]) settle(ctx context.Context, previous *result[K, V]) {
 		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.Servers.MaxStaleness).Time())
 		defer cancel()
 		behind, _ := previous.inputs.Behind(previous.ended + 1)
+		behind = lists.Filter(behind, func(s *servers.Server) bool { return !s.FenceIsOverdue() })
 		_ = fence(ctx, behind) // a failure costs at most another computation
 	}
 }

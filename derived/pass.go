@@ -85,7 +85,15 @@ func (r reader) firstFlags() readthrough.Flags {
 
 // serves reports whether the result of a computation answers a reader, whatever happens to its inputs. run may be nil.
 func (run *computation[K, V]) serves(r reader) bool {
-	return run != nil && !run.discarded.Load() && run.pass.serial >= r.pass.serial && run.notBefore >= r.notBefore
+	if run == nil || run.pass.serial < r.pass.serial || run.notBefore < r.notBefore {
+		return false
+	}
+	select {
+	case <-run.done:
+		return !run.answer.discarded() && !run.answer.failedForAnother(r)
+	default:
+		return true
+	}
 }
 
 // remembered returns the computation of a key that the reader's pass has used, or nil. It may still run.

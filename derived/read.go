@@ -57,6 +57,13 @@ type answer[K comparable, V any] struct {
 	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
 }
 
+func (a answer[K, V]) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
+
+// failedForAnother reports whether the computation has failed in another request's transaction.
+func (a answer[K, V]) failedForAnother(r reader) bool {
+	return a.owner != nil && r.request != nil && a.owner != r.request.Outermost()
+}
+
 // boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
 func (r *result[K, V]) boundBy(ctx context.Context) bool {
 	return r.inputs.DropIn() && extension.OptionsIn(ctx).Flags != 0
@@ -184,9 +191,8 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 	defer c.demand.Leave(key)
 	for retries := 0; ; retries++ {
 		a, err = c.await(ctx, key, text, r, refused)
-		discarded := err == nil && a.err == errDiscarded //nolint:errorlint // Compute may wrap it
-		othersFailure := a.owner != nil && a.owner != r.request && retries < reqctx.MaxRetries
-		if !discarded && !othersFailure || r.request.Spoiled() {
+		again := err == nil && (a.discarded() || a.failedForAnother(r) && retries == 0)
+		if !again || r.request.Spoiled() {
 			return a, err
 		}
 		if send.Expired(ctx) {

@@ -34,6 +34,7 @@ type Load struct {
 	spoiled   atomic.Bool
 	cancelled atomic.Bool
 	obeys     atomic.Bool // the loader has asked whether its context has ended
+	connected atomic.Bool // it has taken the caller's transaction or connection
 	exclusive atomic.Bool // the caller must not go on beside the loader, however long that takes
 
 	holding sync.Once
@@ -157,6 +158,7 @@ func (l *Load) take(key any) value {
 	l.looked.Store(true)
 	v := l.origin.take(key)
 	if v.kind.isConnection() {
+		l.connected.Store(true)
 		l.exclusive.Store(true)
 	}
 	if v.kind.endsWithRequest() && !l.holdCaller() {
@@ -173,6 +175,9 @@ func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {
 	overdue := !l.deadline.IsZero() && !time.Now().Before(l.deadline)
+	if request, ok := l.origin.(*Request); ok && l.exclusive.Load() && request.GaveUp() {
+		return false // a driver may have rolled the transaction back already
+	}
 	if overdue || l.isSpoiled() || l.cancelled.Load() && l.obeys.Load() {
 		return false
 	}
@@ -180,18 +185,14 @@ func (l *Load) Usable() bool {
 	return true
 }
 
-// Owner returns the request whose transaction the loader may have used, or nil. A failure may then be that request's
+// Owner returns the outermost request whose transaction the loader has taken, or nil. A failure may then be that request's
 // alone: its transaction may be aborted or rolled back.
 func (l *Load) Owner() *Request {
-	if request, ok := l.origin.(*Request); ok && l.exclusive.Load() {
-		return request
+	if request, ok := l.origin.(*Request); ok && l.connected.Load() {
+		return request.Outermost()
 	}
 	return nil
 }
-
-// MaxRetries is how often a read starts over after a failure with another Owner. If the source is down, the readers of
-// a key must not all try in turn.
-const MaxRetries = 2
 
 // End cancels the loader's context, and lets its caller leave.
 func (l *Load) End() {

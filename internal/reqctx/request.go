@@ -13,8 +13,9 @@ import (
 type Request struct {
 	endless
 	keys     *Keys
-	deadline time.Time // of the caller, or zero
-	outer    *Load     // the loader that makes the call, or nil
+	deadline time.Time       // of the caller, or zero
+	done     <-chan struct{} // of the caller
+	outer    *Load           // the loader that makes the call, or nil
 
 	mu      sync.Mutex
 	copies  []entry
@@ -31,7 +32,7 @@ type entry struct {
 
 // Borrow returns the Request of a call. The caller must Leave before that call returns.
 func (k *Keys) Borrow(ctx context.Context) *Request {
-	r := &Request{keys: k}
+	r := &Request{keys: k, done: ctx.Done()}
 	r.deadline, _ = ctx.Deadline()
 	r.rest = walk(ctx, r.add)
 	if r.rest != nil {
@@ -115,6 +116,19 @@ func (r *Request) hold(l *Load) bool {
 	return !r.left
 }
 
+// CallerDone returns the Done channel of the caller's context.
+func (r *Request) CallerDone() <-chan struct{} { return r.done }
+
+// GaveUp reports whether the caller's context has ended.
+func (r *Request) GaveUp() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
 func (r *Request) hasLeft() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,4 +179,14 @@ func (r *Request) Reclaim() bool {
 	r.holders = slices.DeleteFunc(r.holders, (*Load).hasEnded)
 	r.left = r.left || len(r.holders) == 0
 	return r.left
+}
+
+// Outermost returns the request of the user's own call, of which nested reads are a part.
+func (r *Request) Outermost() *Request {
+	if r.outer != nil {
+		if outer, ok := r.outer.origin.(*Request); ok {
+			return outer.Outermost()
+		}
+	}
+	return r
 }

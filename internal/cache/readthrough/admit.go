@@ -61,7 +61,7 @@ func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flight
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
 		return errDeclined // a reader that already has its value would wait
 	}
-	for leader, granted := r.caller.done, false; !granted; {
+	for leader, granted := r.borrow().CallerDone(), false; !granted; {
 		select {
 		case <-ticket.Granted:
 			granted = true

@@ -1,6 +1,10 @@
 package readthrough
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+)
 
 // A reader in a transaction holds a connection and perhaps row locks. The load or write that it waits for may need
 // those, and neither the database nor the cache sees that deadlock. So such a reader soon loads for itself.
@@ -16,13 +20,29 @@ func (w *waiter[V]) connectionTimer() <-chan time.Time {
 	return time.After(connectionPatience)
 }
 
-// goAlone answers the open slots with loads that store nothing, if the reader's own connection is idle.
+// goAlone stops waiting for others if the reader's own connection is idle.
 func (w *waiter[V]) goAlone() {
-	if request := w.borrow(); !request.HoldsConnection() || !request.Reclaim() {
-		return
+	if request := w.borrow(); request.HoldsConnection() && request.Reclaim() {
+		w.loadAlone(w.batch)
 	}
-	pl := w.plan
+}
+
+// failedForAnother reports whether the ended flight of an open slot has failed in another request's transaction.
+// Its other readers then load alone, because in an outage they would fail one after another.
+func (r *read[V]) failedForAnother(s *slot[V]) bool {
+	if s.answered || !r.plan.loads() || r.plan.origin != nil {
+		return false
+	}
+	owner := s.flight.Data.outcome.owner
+	return owner != nil && owner != r.borrow().Outermost() && !send.Expired(r.ctx)
+}
+
+// loadAlone answers the open slots as a read with NoStore does.
+func (r *read[V]) loadAlone(batch []slot[V]) {
+	pl := r.plan
 	pl.shared, pl.lease, pl.fillsL1, pl.remembers = false, noLease, false, false
-	pl.softDeadline = 0
-	w.run(w.ctx, pl, w.span, w.batch)
+	if pl.fallsBack {
+		pl.softDeadline = lastMoment(r.ctx, pl.Began)
+	}
+	r.run(r.ctx, pl, r.span, batch)
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -87,13 +86,14 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		if s := &batch[i]; !s.answered {
 			if r.retries(s) {
 				again = true
-				if s.flight.Data.outcome.owner != nil {
-					s.retried++
-				}
 			} else {
 				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
 		}
+	}
+	if again && slices.ContainsFunc(batch, func(s slot[V]) bool { return r.failedForAnother(&s) }) {
+		r.loadAlone(batch)
+		return false
 	}
 	return again
 }
@@ -130,8 +130,8 @@ func (r *read[V]) retries(s *slot[V]) bool {
 		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
-	if owner := j.outcome.owner; owner != nil && owner != r.caller.request {
-		return s.retried < reqctx.MaxRetries && r.ctx.Err() == nil
+	if r.failedForAnother(s) {
+		return true
 	}
 	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
 		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent

@@ -19,11 +19,8 @@ type caller[V any] struct {
 	demanded      []localcache.Key
 	answeredEarly bool // by fail-safe, while a flight still runs
 
-	// borrow sets these before the read's first goroutine starts.
-	request *reqctx.Request
-	done    <-chan struct{} // of the caller's context
-
-	left atomic.Bool // the caller has its answers, which fail-safe may have given early
+	request *reqctx.Request // borrow sets it before the read's first goroutine starts
+	left    atomic.Bool     // the caller has its answers, which fail-safe may have given early
 
 	mu         sync.Mutex
 	goroutines int                       // of this read, besides the caller's
@@ -33,7 +30,7 @@ type caller[V any] struct {
 // borrow returns the values of the caller's context. A read that stays on the caller's goroutine never needs them.
 func (r *read[V]) borrow() *reqctx.Request {
 	if r.caller.request == nil {
-		r.caller.request, r.caller.done = r.Contexts.Borrow(r.ctx), r.ctx.Done()
+		r.caller.request = r.Contexts.Borrow(r.ctx)
 	}
 	return r.caller.request
 }
@@ -60,16 +57,6 @@ func (r *read[V]) leave() {
 	}
 	c.mu.Unlock()
 	c.request.Leave()
-}
-
-// gaveUp reports whether the caller's context has ended.
-func (c *caller[V]) gaveUp() bool {
-	select {
-	case <-c.done:
-		return true
-	default:
-		return false
-	}
 }
 
 // untilLeft returns a context that also ends when the caller leaves.

@@ -67,7 +67,6 @@ func (r *read[V]) hurry(f *flight[V]) {
 
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
 func (r *read[V]) push(flights []*flight[V]) {
-	r.borrow()
 	r.demandAll()
 	q := &r.queue
 	q.mu.Lock()
@@ -91,7 +90,7 @@ func (r *read[V]) push(flights []*flight[V]) {
 // serve later readers until the context ends or the cache closes.
 func (r *read[V]) deserted() bool {
 	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
-	return r.caller.gaveUp() || unawaited && r.Scope.Err() != nil
+	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
 
 func followed[V any](f *flight[V]) bool { return f.Data.followers.Load() > 0 }

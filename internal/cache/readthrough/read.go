@@ -44,7 +44,6 @@ type slot[V any] struct {
 	answered bool
 	flight   *flight[V]
 	leads    bool
-	retried  uint8 // after failures of other requests
 }
 
 func (s *slot[V]) setAnswer(answer Result[V]) { s.answer, s.answered = answer, true }

@@ -27,11 +27,15 @@ func (s *Server) fencePatience() time.Duration {
 	return min(max(fenceRoundTrips*s.Send.UsualRoundTrip(), limit/minFenceShare), limit)
 }
 
+// FenceIsOverdue reports whether a fence that a read has given up on is still unanswered.
+func (s *Server) FenceIsOverdue() bool {
+	return s.Shard.Live() && int64(s.Shard.AsOf()) < s.lateFence.Load()
+}
+
 // FenceIsPrompt reports whether a fence is expected to end within a read's patience, and within its bound if that is
 // positive.
 func (s *Server) FenceIsPrompt(bound time.Duration) bool {
-	overdue := s.Shard.Live() && int64(s.Shard.AsOf()) < s.lateFence.Load()
-	if overdue || s.replicas.followed.Load() != nil { // that fence would wait for a replication heartbeat
+	if s.FenceIsOverdue() || s.replicas.followed.Load() != nil { // that fence would wait for a replication heartbeat
 		return false
 	}
 	roundTrip := s.Tracking.Status().RoundTrip
