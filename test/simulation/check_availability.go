@@ -34,10 +34,20 @@ func checkDeadline(h *history, c *call) string {
 	if c.cancel {
 		limit += h.options.RemoteTimeout // a cancelled read may finish its round trip
 	}
-	if c.deadline != 0 && c.took() > limit {
+	if c.deadline != 0 && c.took() > limit && !h.waitedForOwnLoad(c) {
 		return fmt.Sprintf("it took %v", c.took())
 	}
 	return ""
+}
+
+// waitedForOwnLoad reports whether a call under RequestScoped returned as soon as a loader or a computation of its own
+// had ended or was abandoned.
+func (h *history) waitedForOwnLoad(c *call) bool {
+	held := func(caller *call, s span) bool {
+		return caller == c && s.began.at <= c.began.at+c.deadline && c.ended.at <= s.ended.at+deadlineSlack
+	}
+	return h.config.RequestScoped && (slices.ContainsFunc(h.loads, func(l *load) bool { return held(l.caller, l.span) }) ||
+		slices.ContainsFunc(h.computations, func(m *computation) bool { return held(m.caller, m.span) }))
 }
 
 // checkAbandoned expects that nobody gets the result of a stuck load, and that its caller stops waiting for it.
@@ -155,7 +165,7 @@ func checkFailSafe(h *history, r *read) string {
 		return ""
 	}
 	soft := h.config.FailSafe.SoftTimeout
-	if !r.stores() || !h.sourced() { // a load for one reader cannot go on without that reader
+	if !r.stores() || !h.sourced() || h.config.RequestScoped { // a load for one reader cannot go on without that reader
 		soft = 0
 	}
 	switch {

@@ -99,10 +99,7 @@ func (h *history) undisturbed(series []*computation) bool {
 		return c.node == first.node && c.overlaps(from-h.leaseTTL(), to) && slices.ContainsFunc(c.writes, func(w *write) bool { return w.acked == never }) ||
 			h.requiresBus() && c.overlaps(from-h.margin()-pushDelay, to) && slices.Contains(writeActions, c.do)
 	})
-	// Late pushes must not cost a computation, as long as a fence has the time for its two round trips. A read with a tight bound does not wait for it.
-	fenceInTime := min(h.options.RemoteTimeout, h.options.MaxStaleness) > 4*pushDelay &&
-		!slices.ContainsFunc(h.calls, func(c *call) bool { return c.node == first.node && c.strict() && c.overlaps(from, to) })
-	harmful := lists.Filter(disturbances, func(do action) bool { return do != delayPushes || !fenceInTime })
+	harmful := slices.Clone(disturbances) // with late pushes, for which no read waits
 	if first.key.Cache == mirrored {
 		harmful = append(harmful, overfillMirror)
 	}

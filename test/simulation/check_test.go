@@ -271,6 +271,17 @@ var nearMisses = []struct {
 		scenario{options: []string{"Tagged"}, steps: []step{{do: getItem, repeat: 3, every: 100 * ms}, {after: 150 * ms, do: invalidate, key: 2}}},
 		computeAgain,
 	}},
+	{"RequestScoped, after the loader has returned", "calls keep their deadline", cacheReader, mutant{
+		scenario{options: []string{"RequestScoped"}, steps: []step{{do: get, deadline: 20 * ms}}}, slowRead(0),
+	}},
+	{"RequestScoped, with a failed load", "FailSafe answers", cacheReader, mutant{
+		repeated(60*ms, "SoftTimeout", "RequestScoped"),
+		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource },
+	}},
+	{"well after late pushes", "derived values settle", derivedReader, mutant{
+		scenario{steps: []step{{do: delayPushes, lasts: 300 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
+		computeAgain,
+	}},
 	{"well after an outage", "derived values settle", derivedReader, mutant{
 		scenario{steps: []step{{do: cut, lasts: 50 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
 		computeAgain,
