@@ -274,6 +274,10 @@ func checkRefresh(h *history, r *read) string {
 		h.config.MaxConcurrentLoads > 0 || r.inner {
 		return ""
 	}
+	fetches := r.took() > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller == r.call })
+	if h.config.RequestScoped && (r.keys > 0 || fetches) { // only a hit refreshes inside its call, and only once
+		return ""
+	}
 	var life lifetime
 	l := h.loadOf(r)
 	if l != nil {

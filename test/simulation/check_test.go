@@ -278,6 +278,10 @@ var nearMisses = []struct {
 		repeated(60*ms, "SoftTimeout", "RequestScoped"),
 		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource },
 	}},
+	{"RequestScoped, with a single hit", "due items are refreshed", cacheReader, mutant{
+		scenario{steps: []step{{do: getItem, repeat: 1, every: 100 * ms}, {after: 1600 * ms, do: getItem}}},
+		func(h *history, _ []*read) { h.config.RequestScoped, h.config.RefreshAhead = true, 0.5 },
+	}},
 	{"well after late pushes", "derived values settle", derivedReader, mutant{
 		scenario{steps: []step{{do: delayPushes, lasts: 300 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
 		computeAgain,

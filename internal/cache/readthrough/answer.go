@@ -71,6 +71,9 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		for _, f := range joined {
 			f.Data.followers.Add(-1)
 		}
+		for _, f := range w.impatientFor {
+			f.Data.impatient.Add(-1)
+		}
 	}()
 	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
 		r.push(queued)
@@ -153,10 +156,10 @@ func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
 // A waiter is the answer stage of one batch.
 type waiter[V any] struct {
 	*read[V]
-	batch     []slot[V]
-	checked   chan struct{} // closed when DropDeleted has returned; nil until it is started
-	impatient bool          // half of the caller's time has passed
-	overdue   bool          // the soft deadline has passed
+	batch        []slot[V]
+	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
+	impatientFor []*flight[V]  // nil until half of the caller's time has passed
+	overdue      bool          // the soft deadline has passed
 }
 
 // waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.

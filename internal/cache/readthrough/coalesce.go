@@ -50,9 +50,9 @@ type job[V any] struct {
 
 	hedge     *job[V]         // nil until the flight has started one: see hedge.go
 	hedgeDone <-chan struct{} // nil unless its result is still to be taken
-	isHedge   bool
+	needed    func() bool     // only for a hedge: whether an impatient reader still waits
 
-	impatient atomic.Bool  // a reader has used half its time
+	impatient atomic.Int32 // readers that have used half their time, and still wait
 	queued    atomic.Bool  // the flight waits in a queue; whoever clears this drives it
 	urgent    atomic.Bool  // a reader other than the leader has blocked on it
 	followers atomic.Int32 // readers other than the leader that still want it

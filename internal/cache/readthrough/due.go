@@ -20,7 +20,8 @@ type Refresher[V any] interface {
 	// Claim reports whether the item needs a refresh. If so, the caller must pass it to Schedule or Run.
 	Claim(DueItem) bool
 
-	// Schedule refreshes items in the background, unless the loader would need more of the request than its copies.
+	// Schedule refreshes items in the background. It only gives up their claims if the loader would need more of the
+	// request than its copies.
 	Schedule(request *reqctx.Request, items []DueItem, load LoadFunc[V])
 
 	// Run refreshes items inside the reader's call.
@@ -40,26 +41,45 @@ func appendDue[V any](due []DueItem, l Lookup[V], q Query) []DueItem {
 	return due
 }
 
-// refreshHit is refreshHits for one hit, which need not be due.
+// refreshHit starts the refresh of a hit if it is due.
 func (p *Pipeline[V]) refreshHit(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) {
-	p.refreshHits(ctx, appendDue(make([]DueItem, 0, 1), l, q), caller)
+	due := appendDue(make([]DueItem, 0, 1), l, q)
+	p.refreshInCall(ctx, p.refreshHits(ctx, due, caller), caller)
 }
 
-// refreshHits starts the refresh of a reader's hits. The reader waits only for a load that must end with its call.
-func (p *Pipeline[V]) refreshHits(ctx context.Context, due []DueItem, caller LoadFunc[V]) {
+// refreshHits starts the background refresh of a reader's hits. It returns them instead if their load must end with
+// the reader's call.
+func (p *Pipeline[V]) refreshHits(ctx context.Context, due []DueItem, caller LoadFunc[V]) (inCall []DueItem) {
 	if len(due) == 0 || !p.refreshes(caller) {
-		return
+		return nil
 	}
 	claimed := lists.Filter(due, p.Refresher.Claim)
 	if len(claimed) == 0 {
-		return
+		return nil
 	}
 	request := p.Contexts.Borrow(ctx)
 	request.Leave()
+	p.Refresher.Schedule(request, claimed, caller)
 	if request.Scoped() {
+		return claimed
+	}
+	return nil
+}
+
+// refreshInCall makes a reader that has all its answers wait for one loader call. Later readers refresh the rest.
+func (p *Pipeline[V]) refreshInCall(ctx context.Context, due []DueItem, caller LoadFunc[V]) {
+	limit := 1
+	if p.LoadMany != nil {
+		limit = MaxBatch
+	}
+	var claimed []DueItem
+	for _, item := range due {
+		if len(claimed) < limit && p.Refresher.Claim(item) {
+			claimed = append(claimed, item)
+		}
+	}
+	if len(claimed) > 0 {
 		p.Refresher.Run(ctx, claimed, caller)
-	} else {
-		p.Refresher.Schedule(request, claimed, caller)
 	}
 }
 

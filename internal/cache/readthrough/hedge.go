@@ -18,7 +18,7 @@ var errHedged = errors.New("another node has held the lease for half of a reader
 // hedgeTimer fires when the reader has used half its time. It is nil for a reader that waits as long as it takes.
 func (w *waiter[V]) hedgeTimer() <-chan time.Time {
 	deadline, limited := w.ctx.Deadline()
-	if !limited || w.impatient || w.plan.lease != toFill || !w.plan.loads() {
+	if !limited || w.impatientFor != nil || w.plan.lease != toFill || !w.plan.loads() {
 		return nil
 	}
 	return at(w.plan.Began.Add(localcache.At(deadline).Sub(w.plan.Began) / 2))
@@ -26,24 +26,29 @@ func (w *waiter[V]) hedgeTimer() <-chan time.Time {
 
 // losePatience asks the flights of all open slots for a hedge.
 func (w *waiter[V]) losePatience() {
-	w.impatient = true
 	for i := range w.batch {
-		if s := &w.batch[i]; !s.answered && !s.flight.Data.impatient.Swap(true) {
-			w.waiters.Wake(s.Hash)
+		if s := &w.batch[i]; !s.answered {
+			w.impatientFor = append(w.impatientFor, s.flight)
+			if s.flight.Data.impatient.Add(1) == 1 {
+				w.waiters.Wake(s.Hash)
+			}
 		}
 	}
 }
+
+func (j *job[V]) isHedge() bool { return j.needed != nil }
 
 // hedge starts the hedge of a flight that waits for another node's lease, if one is due. It returns a channel that is
 // closed when the hedge has ended, or nil if there is none to wait for.
 func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 	j := &f.Data
-	if j.hedge != nil || !j.impatient.Load() || l2.IsWriteMarker(j.reply.Data) {
+	if j.hedge != nil || j.impatient.Load() == 0 || l2.IsWriteMarker(j.reply.Data) {
 		return j.hedgeDone
 	}
+	needed := func() bool { return j.impatient.Load() > 0 && r.flights.Done(f) != nil }
 	hedge := &flight[V]{
 		Name: f.Name, Token: f.Token,
-		Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply, isHedge: true},
+		Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply, needed: needed},
 	}
 	j.hedge, j.hedgeDone = &hedge.Data, r.flights.Done(hedge)
 	if !r.plan.loads() { // the impatient reader has a loader, and starts over

@@ -83,7 +83,7 @@ func (r *read[V]) claim(ctx context.Context, flights []*flight[V]) (attempts []*
 				continue
 			}
 			a.claim = load
-			if f.Data.isHedge {
+			if f.Data.isHedge() {
 				f.Data.awaited = load
 			}
 			f.BlockOn(&load.Claim)
@@ -99,6 +99,10 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
+	if f.Data.isHedge() && !f.Data.needed() {
+		r.end(f, outcome[V]{err: errDeclined})
+		return true
+	}
 	var backoff error
 	if r.plan.foreground && r.FailSafe != nil {
 		backoff = r.FailSafe.Peek(f.Key).Backoff
@@ -107,7 +111,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
 		return true
 	}
-	return r.plan.shared && !f.Data.isHedge && (r.takeShared(f) || r.endWithUnstored(f))
+	return r.plan.shared && !f.Data.isHedge() && (r.takeShared(f) || r.endWithUnstored(f))
 }
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
@@ -122,7 +126,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		switch state := a.Data.reply.State; {
 		case state == l2.Unavailable:
 			a.refusal = a.Data.reply.Err
-		case a.Data.isHedge:
+		case a.Data.isHedge():
 			a.refusal = errHedged
 		case state == l2.Leased && r.plan.lease != toUpdate:
 			a.refusal = errLeased

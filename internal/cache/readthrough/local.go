@@ -108,7 +108,10 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 			pl.inputs.Refuse(p.Keys.Full(s.Key), deps.Failed)
 		}
 	}
-	p.refreshHits(ctx, due, pl.caller)
+	due = p.refreshHits(ctx, due, pl.caller)
+	if missing == 0 {
+		p.refreshInCall(ctx, due, pl.caller)
+	}
 	return missing
 }
 

@@ -167,7 +167,7 @@ func (r *read[V]) work(ctx context.Context) {
 // the flight with that load's result, or settles it with what Redis holds.
 func (r *read[V]) await(f *flight[V], running *claim[V]) {
 	one := []*flight[V]{f}
-	if !r.plan.waits() || f.Data.isHedge {
+	if !r.plan.waits() || f.Data.isHedge() {
 		f.Data.awaited = running
 		r.end(f, outcome[V]{}) // the other load does the work of this refresh or hedge
 		return

@@ -131,11 +131,11 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 			batch = append(batch, slot[V]{Lookup: Lookup[V]{key, hash, found, result}})
 		}
 	}
-	p.refreshHits(ctx, due, nil)
-	if len(batch) == 0 {
-		return items, nil
+	due = p.refreshHits(ctx, due, nil)
+	if len(batch) > 0 {
+		p.readMany(ctx, p.planRead(ctx, q, nil, true), q, batch)
 	}
-	p.readMany(ctx, p.planRead(ctx, q, nil, true), q, batch)
+	p.refreshInCall(ctx, due, nil)
 	for i := range batch {
 		s := &batch[i]
 		if s.answer.Err == nil {

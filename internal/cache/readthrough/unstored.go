@@ -24,7 +24,7 @@ func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant
 		if a.refusal == nil {
 			continue
 		}
-		if !a.Data.isHedge || !a.Token.Current() {
+		if !a.Data.isHedge() || !a.Token.Current() {
 			r.View.Invalidate(a.Key, localcache.Local)
 		}
 		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
