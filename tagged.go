@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
 // A Tagged is a cache whose items have tags, such as their tenant. InvalidateTag invalidates all items of a tag on every node
@@ -126,7 +127,7 @@ func openGenerations(client *Client, index *tags.Index) (*Cache[tags.Generation]
 			generations[name] = tags.NewGeneration()
 		}
 		err := c.SetMany(ctx, generations)
-		if err == nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrPending) && ctx.Err() == nil {
+		if err == nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
 			return err // after ctx has ended, ErrPending may cover only the announcement on a bus
 		}
 		return c.DeleteMany(ctx, tagNames) // a deletion also works in a full Redis, and is pending after ctx has ended

@@ -23,6 +23,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -33,6 +34,7 @@ type Redis interface {
 	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
+	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
 	RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error
 }
@@ -207,7 +209,9 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
 		return err // the write goes on without its caller
 	}
-	return w.dropUnwritten(ctx, full, err)
+	err = w.dropUnwritten(ctx, full, err)
+	w.deleteAfterBreak(ctx, []string{full}, one(err))
+	return err
 }
 
 func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
@@ -219,6 +223,7 @@ func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Se
 		for i, err := range failures {
 			failures[i] = w.dropUnwritten(lasting, full[i], err)
 		}
+		w.deleteAfterBreak(lasting, full, failures)
 		select {
 		case <-left: // readers may have fetched the old values since
 			w.Node.Overwritten(full...)
@@ -244,6 +249,14 @@ func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error)
 	}
 	queued := w.Redis.QueueDelete(full)
 	return errs.Unaccepted(cause, queued)
+}
+
+// deleteAfterBreak delivers the pending deletions of writes that have only met a broken connection. Redis is probably
+// healthy, and a platform may freeze the process as soon as the call returns.
+func (w *Writer[V]) deleteAfterBreak(ctx context.Context, full []string, failures Failures) {
+	if slices.ContainsFunc(failures, send.ConnectionBroke) {
+		w.Redis.TryPending(ctx, full)
+	}
 }
 
 func (w *Writer[V]) delete(ctx context.Context, full string) error {

@@ -67,6 +67,9 @@ func (f *fake) Release(context.Context, string, string, *l2.Reply) { _ = f.step(
 
 func (f *fake) Mark(context.Context, string, string, time.Duration) error { return f.step("mark") }
 
+// TryPending is no step, because it only hastens "delete-later".
+func (f *fake) TryPending(context.Context, []string) {}
+
 // WriteLag is no step, because most caches have no SourceLag.
 func (f *fake) WriteLag(context.Context, ...string) error { return f.fails["lag"] }
 

@@ -131,14 +131,14 @@ func (u *Undelivered) retryLater(cause error, keys ...string) error {
 	return errs.Unaccepted(cause, queued)
 }
 
-// delete deletes keys and returns the first error. Like every write, it is not retried.
+// delete deletes keys and returns the first error.
 func (r *Store) delete(ctx context.Context, keys []string) error {
 	if r.Servers.Slotted() {
 		return reply.FirstError(r.DeleteEach(ctx, keys)...)
 	}
 	s := r.Servers.Of("", keys[0])
 	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL blocks the server
-		err := s.Send.Delete(ctx, batch)
+		err := send.RepeatIfBroken(ctx, r.Servers.RemoteTimeout, func() error { return s.Send.Delete(ctx, batch) })
 		if s.Send.Refusals.Record(ctx, send.Deletions, batch[0], err); err != nil {
 			return err
 		}
@@ -148,7 +148,28 @@ func (r *Store) delete(ctx context.Context, keys []string) error {
 
 // DeleteEach deletes keys in pipelined batches, and returns one result per key.
 func (r *Store) DeleteEach(ctx context.Context, keys []string) []error {
-	return lists.Map(r.each(ctx, true, "PIPELINE DEL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	return lists.Map(r.eachRepeated(ctx, "PIPELINE DEL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Del().Key(keys[i]).Build()
 	}), rueidis.RedisResult.Error)
+}
+
+// eachRepeated is each for deletions and tombstones, which may be executed twice: see send.RepeatIfBroken.
+func (r *Store) eachRepeated(ctx context.Context, operation string, keys []string, command send.Builder) []rueidis.RedisResult {
+	results, open := make([]rueidis.RedisResult, len(keys)), make([]int, len(keys))
+	for i := range open {
+		open[i] = i
+	}
+	_ = send.RepeatIfBroken(ctx, r.Servers.RemoteTimeout, func() (broken error) {
+		sent := open
+		open = nil
+		build := func(redis rueidis.Client, n int) rueidis.Completed { return command(redis, sent[n]) }
+		for n, result := range r.each(ctx, true, operation, lists.Pick(keys, sent), build) {
+			results[sent[n]] = result
+			if err := result.Error(); err != nil && send.ConnectionBroke(err) {
+				open, broken = append(open, sent[n]), err
+			}
+		}
+		return broken
+	})
+	return results
 }

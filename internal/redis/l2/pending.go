@@ -23,6 +23,11 @@ func (p *Pending) SendPending(ctx context.Context, keys ...string) error {
 	return reply.FirstError(p.sendPending(ctx, false, keys...)...)
 }
 
+// TryPending makes one attempt to deliver the pending deletions of keys. Those that fail stay pending.
+func (r *Store) TryPending(ctx context.Context, keys []string) {
+	r.Pending.sendPending(ctx, false, keys...)
+}
+
 // SendPendingNamed delivers the deletions that QueueLookup has queued under the names of keys. It returns nil, or one result per key.
 // Without deliver, it fails for each key that has one. While nothing is pending, it does not call name.
 func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error {

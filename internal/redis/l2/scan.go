@@ -22,7 +22,7 @@ type Scanner struct{ store *Store }
 
 // unlink deletes keys and evicts them from this node. It returns how many existed, and the first error.
 func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, err error) {
-	for i, result := range sc.store.each(ctx, true, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	for i, result := range sc.store.eachRepeated(ctx, "PIPELINE UNLINK", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Unlink().Key(keys[i]).Build()
 	}) {
 		n, failure := result.AsInt64()
@@ -154,7 +154,7 @@ func listSlots(ctx context.Context, s *servers.Server, prefix string, slots *top
 
 func scanBatch(ctx context.Context, s *servers.Server, prefix string, cursor uint64, count int64) (scan rueidis.ScanEntry, err error) {
 	pattern := globEscapes.Replace(prefix) + "*"
-	err = s.Send.RoundTrip(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
+	err = s.Send.Read(ctx, "SCAN", 1, func(ctx context.Context) (err error) {
 		scan, err = s.Send.Redis.Do(ctx, s.Send.Redis.B().Scan().Cursor(cursor).Match(pattern).Count(count).Build()).AsScanEntry()
 		return err
 	})

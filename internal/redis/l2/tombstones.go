@@ -101,7 +101,11 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []error) {
 	var again []string
 	var ttls map[string]time.Duration
-	for i, err := range t.store.setMany(ctx, m.names, m.values) {
+	set := func(redis rueidis.Client, i int) rueidis.Completed {
+		return redis.B().Set().Key(m.names[i]).Value(rueidis.BinaryString(m.values[i].Data)).Px(m.values[i].TTL).Build()
+	}
+	for i, result := range t.store.eachRepeated(ctx, "PIPELINE SET", m.names, set) {
+		err := result.Error()
 		if !reply.Is(err, reply.OutOfMemory) {
 			failures = append(failures, err)
 			continue

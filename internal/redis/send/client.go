@@ -1,6 +1,7 @@
 // Package send sends commands to one Redis server. It applies the timeout, follows redirections, batches commands, and records which requests the server refuses.
 //
-// A read is retried after a network error. A write is sent again only if no server has executed it: a second attempt might undo another node's later write.
+// A read is retried after a network error. A deletion is repeated on a broken connection.
+// Any other write is sent again only if no server has executed it: a second attempt might undo another node's later write.
 package send
 
 import (
@@ -114,7 +115,7 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 		c.Circuit.Close()
 		c.noteRoundTrip(localcache.Now().Sub(began))
 	case !Expired(ctx) && (c.Unreachable() || c.Pinned.DialFailure() != nil || c.Silent != nil && c.Silent()):
-		if !connectionBroke(err) {
+		if !ConnectionBroke(err) {
 			c.Circuit.open()
 		}
 		c.Router.Refresh()
@@ -145,8 +146,8 @@ func (c *Client) probeCircuit(key string) {
 	c.fetches.spawn(func() { c.fetchOne(context.Background(), fetch{key: absent, exclusive: c.hasExclusive()}) })
 }
 
-// connectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
-func connectionBroke(err error) bool {
+// ConnectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
+func ConnectionBroke(err error) bool {
 	op, ok := secret.AsType[*net.OpError](err)
 	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
 }

@@ -70,7 +70,7 @@ func (c *Client) fetchQueued(batch []*fetch) {
 		ctx = conn.FromPrimary(ctx)
 	}
 	err := c.fetchAll(ctx, batch)
-	if len(batch) == 1 || !connectionBroke(err) || !c.expectsLarge() {
+	if len(batch) == 1 || !ConnectionBroke(err) || !c.expectsLarge() {
 		deliver(batch, err)
 		return
 	}

@@ -82,7 +82,7 @@ func (c *Client) readValues(ctx context.Context, operation string, commands int,
 			return c.retryExclusive(ctx, do)
 		}
 		err = do(ctx, exclusive && !c.SharedOnly || c.expectsLarge() && c.hasExclusive())
-		broke, exclusive = broke || connectionBroke(err), false
+		broke, exclusive = broke || ConnectionBroke(err), false
 		return err
 	})
 }
@@ -97,14 +97,14 @@ func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context
 	// A restart breaks all idle connections. The pool drops each when it fails, and hands out the one that answers next.
 	var err error
 	for range maxBroken {
-		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !connectionBroke(err) {
+		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !ConnectionBroke(err) {
 			break
 		}
 	}
 	if reply.IsNetworkError(err) {
 		return err
 	}
-	if err = do(ctx, true); connectionBroke(err) {
+	if err = do(ctx, true); ConnectionBroke(err) {
 		c.markLarge()
 		return fmt.Errorf("a working connection was closed during the read: the reply may exceed client-output-buffer-limit of the server: %w", err)
 	}
