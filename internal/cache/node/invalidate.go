@@ -158,7 +158,7 @@ func (n *Node) DeletePrefix(ctx context.Context, prefix string) error {
 	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
 	n.flushUnder(prefix, servers.FlushManual)
 	err := n.Remote.RunDetached(ctx, func(ctx context.Context) error {
-		if err := n.Remote.Scanner.EmptyPrefix(ctx, prefix, nil); err != nil {
+		if err := n.Remote.Scanner.EmptyPrefix(ctx, prefix, times, nil); err != nil {
 			queue.DeliverLater()
 			return err
 		}

@@ -134,7 +134,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		return progress, nil, failure
 	}
 	for prefix, p := range prefixes {
-		switch err := r.Scanner.EmptyPrefix(ctx, prefix, p.spared); {
+		switch err := r.Scanner.EmptyPrefix(ctx, prefix, p.version, p.spared); {
 		case err == nil:
 			_ = r.Swept(ctx) // it is queued after a failure
 			u.CompletePrefix(prefix, p.version)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -33,17 +34,27 @@ func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, er
 }
 
 // EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. The caller then calls Swept.
-func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, spared []string) error {
+// It resumes the earlier attempts for that version of the pending prefix.
+func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int, spared []string) error {
 	if sc.store.Servers.Client == nil {
 		return nil
 	}
 	emptied := func(p string) bool {
 		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
 	}
-	if err := sc.store.Tombstones.WriteForPrefixes(ctx, emptied); err != nil {
-		return err
+	// Tombstones drop the last good values of all nodes, so a resumed attempt writes them only if it reaches new slots.
+	markBefore := sync.OnceValue(func() error { return sc.store.Tombstones.WriteForPrefixes(ctx, emptied) })
+	sweep := Sweep{Prefix: prefix, Covered: sc.store.Undelivered.sweptSlots(prefix), Delete: func(batch Batch) error {
+		if err := markBefore(); err != nil {
+			return err
+		}
+		return sc.unlinkChosen(ctx, batch, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) })
+	}}
+	if sweep.Covered.Empty() && markBefore() != nil {
+		return markBefore()
 	}
-	if err := sc.UnlinkUnder(ctx, prefix, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) }); err != nil {
+	if _, err := sc.Sweep(ctx, &sweep); err != nil {
+		sc.store.Undelivered.noteSwept(prefix, version, &sweep.Covered)
 		return err
 	}
 	return sc.store.Tombstones.WriteForPrefixes(ctx, emptied)
@@ -51,13 +62,15 @@ func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, spared []stri
 
 // UnlinkUnder deletes the chosen keys under a prefix, on all servers.
 func (sc *Scanner) UnlinkUnder(ctx context.Context, prefix string, chosen func(key string) bool) error {
-	_, err := sc.Sweep(ctx, &Sweep{Prefix: prefix, Delete: func(batch Batch) error {
-		keys := lists.Filter(batch.Keys, chosen)
-		defer sc.store.Undelivered.BeginDelete(keys)()
-		_, err := batch.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), sc.store.Undelivered.isDone))
-		_ = sc.store.Announce(ctx, keys) // it is queued after a failure
-		return err
-	}})
+	_, err := sc.Sweep(ctx, &Sweep{Prefix: prefix, Delete: func(batch Batch) error { return sc.unlinkChosen(ctx, batch, chosen) }})
+	return err
+}
+
+func (sc *Scanner) unlinkChosen(ctx context.Context, batch Batch, chosen func(key string) bool) error {
+	keys := lists.Filter(batch.Keys, chosen)
+	defer sc.store.Undelivered.BeginDelete(keys)()
+	_, err := batch.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), sc.store.Undelivered.isDone))
+	_ = sc.store.Announce(ctx, keys) // it is queued after a failure
 	return err
 }
 

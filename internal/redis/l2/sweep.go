@@ -29,6 +29,7 @@ type Sweep struct {
 	Delete   func(Batch) error // an error ends the scan of the batch's server
 	Serial   bool              // Delete runs on the caller's goroutine; otherwise all servers are scanned at once
 	Deadline time.Time         // unless zero, the sweep stops then, after at least one batch of each unfinished server
+	Covered  topology.SlotSet  // the slots that need no scan; the sweep adds to them, also before an error
 	Cursors  Cursors           // where the sweep has stopped, also after an error; nil at the start
 }
 
@@ -80,7 +81,7 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 		if w.Cursors == nil || sc.store.Servers.Slotted() { // slots may have moved behind the cursors of an older release
 			w.Cursors = Cursors{}
 		}
-		p = &pass{Layout: survey.Layout}
+		p = &pass{Layout: survey.Layout, Covered: w.Covered}
 		w.Cursors[passName] = Cursor{Pass: p}
 	}
 	p.Moved.Merge(p.Layout.Moved(&survey.Layout))
@@ -96,7 +97,9 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 			return false, survey.Err
 		}
 		p.Moved.Merge(p.Layout.Moved(&survey.Layout))
-		if p.Covered.Merge(topology.AllSlots().Without(&p.Moved)); p.Covered.Full() {
+		p.Covered.Merge(topology.AllSlots().Without(&p.Moved))
+		w.Covered = p.Covered
+		if p.Covered.Full() {
 			return true, nil
 		}
 		p = &pass{Layout: survey.Layout, Covered: p.Covered}

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // Waiting describes the invalidations that Redis did not accept at once.
@@ -35,19 +36,20 @@ type Undelivered struct {
 	log, lostLog    ratelimit.Limit
 	warned          bool // the outage has been logged; only the redelivery loop uses it
 
-	mu         sync.Mutex
-	keys       map[string]*pendingKey
-	prefixes   map[string]*pendingPrefix
-	markers    map[string]*pendingMarker
-	inFlight   map[string]*inFlightKey
-	bytes      int // of the keys
-	since      time.Time
-	lostPrefix *string           // of a lost key, until it is logged
-	blocked    error             // set if only an ACL error or a closed bus made the last pass fail
-	wake       background.Signal // ends the loop's pause
-	ended      chan struct{}     // closed when the loop has ended; nil if there is no loop
-	attempts   []chan struct{}   // that wait for the next pass: see Attempt
-	stop       context.CancelFunc
+	mu          sync.Mutex
+	keys        map[string]*pendingKey
+	prefixes    map[string]*pendingPrefix
+	markers     map[string]*pendingMarker
+	inFlight    map[string]*inFlightKey
+	lastVersion int // of any prefix
+	bytes       int // of the keys
+	since       time.Time
+	lostPrefix  *string           // of a lost key, until it is logged
+	blocked     error             // set if only an ACL error or a closed bus made the last pass fail
+	wake        background.Signal // ends the loop's pause
+	ended       chan struct{}     // closed when the loop has ended; nil if there is no loop
+	attempts    []chan struct{}   // that wait for the next pass: see Attempt
+	stop        context.CancelFunc
 }
 
 // A pendingKey is a key to delete.
@@ -65,7 +67,8 @@ type pendingKey struct {
 
 // A pendingPrefix is a prefix whose keys are all to be deleted.
 type pendingPrefix struct {
-	version int             // see pendingKey
+	progress
+	version int             // see pendingKey and nextVersion
 	denied  time.Time       // see pendingKey
 	spared  []string        // nested prefixes that stay
 	done    map[string]bool // keys that reads and writes have already deleted
@@ -163,11 +166,13 @@ func (u *Undelivered) DeliverLater() { u.enqueue(pendingKey{}) }
 
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
+	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // the name is not the Redis key
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.remaining = max(p.remaining, pending.remaining)
-	} else if p := u.covering(key); p != nil {
-		p.version++
+	} else if p := u.covering(key); p != nil && !hidesSlot {
+		p.version = u.nextVersion()
+		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
 	} else if len(u.keys) < maxPending && u.bytes+len(key) <= maxPendingBytes {
 		u.keys[key] = &pending
@@ -196,15 +201,22 @@ func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
 	return queued
 }
 
+// nextVersion never repeats, so a slow sweep cannot complete a prefix that was queued anew. The caller holds the lock.
+func (u *Undelivered) nextVersion() int {
+	u.lastVersion++
+	return u.lastVersion
+}
+
 // addPrefix queues a prefix in place of the keys under it. The caller holds the lock.
 func (u *Undelivered) addPrefix(prefix string, spared []string) {
+	version := u.nextVersion()
 	if p := u.prefixes[prefix]; p != nil {
-		p.version++
+		p.version, p.progress = version, progress{restarted: version}
 		p.spared = lists.Filter(p.spared, func(s string) bool { return slices.Contains(spared, s) }) // a copy: a pass may be reading it
 		clear(p.done)
 		return
 	}
-	u.prefixes[prefix] = &pendingPrefix{version: 1, spared: spared, done: make(map[string]bool)}
+	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, spared: spared, done: make(map[string]bool)}
 	u.Waiting.Add(1)
 	for key := range u.keys {
 		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, spared) {
@@ -216,7 +228,7 @@ func (u *Undelivered) addPrefix(prefix string, spared []string) {
 // covering returns the pending prefix that includes a key, or nil. No prefix includes tombstones and locks. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
-		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, p.spared) && !IsTombstone(key) {
+		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, p.spared) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
 			return p
 		}
 	}
