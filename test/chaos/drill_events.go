@@ -31,13 +31,15 @@ type drillEvent struct {
 
 	prepare func(context.Context, *drill) error // runs before any client starts
 	do      func(context.Context, *drill) error // calls strike or hold, and returns when a client can work again
+
+	overload *overloadEvent // takes the place of do
 }
 
 // outage is how long most events last. It exceeds RemoteTimeout and the library's default Dialer.Timeout, but no timeout of a plain client.
 const outage = 2500 * time.Millisecond
 
 // drillEvents begins with the slow ones, so that a run does not end with one of them alone.
-var drillEvents = []*drillEvent{
+var drillEvents = append([]*drillEvent{
 	{name: "burst", topology: single, prepare: prepareBurst, do: burst},
 	{name: "ring-changes", topology: ringed, goRedis: true, do: changeRing},
 	{name: "cluster-node-removed", topology: clustered, replicas: true, do: removeNode},
@@ -73,7 +75,7 @@ var drillEvents = []*drillEvent{
 	{name: "large-value", topology: single, harmless: true, do: writeLargeValue},
 	{name: "prefix-invalidated", topology: single, harmless: true, prepare: shareRedis, do: invalidatePrefix},
 	{name: "other-database", topology: single, harmless: true, mirrorBytes: smallMirror, prepare: shareRedis, do: useOtherDatabase},
-}
+}, overloadEvents...)
 
 // eventNamed returns nil if there is no such event.
 func eventNamed(name string) *drillEvent {
@@ -86,6 +88,9 @@ func eventNamed(name string) *drillEvent {
 // clientsOf returns the named clients that take part, and their plain clients. No names stand for all.
 func (e *drillEvent) clientsOf(names []string) []*drillClient {
 	chosen := lists.Filter(drillClients, func(c *drillClient) bool {
+		if e.overload != nil && c.name != typedSide {
+			return false
+		}
 		return (len(names) == 0 || slices.Contains(names, c.name)) && (!e.goRedis || c.name == plainGoRedis || c.plain == plainGoRedis)
 	})
 	return lists.Filter(drillClients, func(c *drillClient) bool {

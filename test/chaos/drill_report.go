@@ -67,7 +67,8 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 			absent = append(absent, e.name)
 		}
 	}
-	text = drillTable(reports, expected)
+	text = drillTable(lists.Filter(reports, func(r drillReport) bool { return !r.isOverload() }), expected)
+	text += overloadTable(lists.Filter(reports, drillReport.isOverload), expected)
 	section := func(title string, lines []string) {
 		if len(lines) > 0 {
 			text += "\n" + title + "\n  " + strings.Join(lines, "\n  ") + "\n"
@@ -81,6 +82,9 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 }
 
 func drillTable(reports []drillReport, expected expectations) string {
+	if len(reports) == 0 {
+		return ""
+	}
 	var b strings.Builder
 	b.WriteString("failed calls / seconds to recover, or to close; * an expected failure, ! an unexpected one\n\n")
 	columns := lists.Filter(drillClients, func(c *drillClient) bool {
@@ -108,11 +112,15 @@ func (o *outcome) cell(event string, expected expectations) string {
 	if o.Never {
 		text = fmt.Sprintf("%d/never", o.Failed)
 	}
+	return text + o.mark(event, expected)
+}
+
+func (o *outcome) mark(event string, expected expectations) string {
 	switch {
 	case slices.ContainsFunc(o.Findings, func(f finding) bool { return expected.find(event, o.Client, f.Check) == nil }):
-		return text + "!"
+		return "!"
 	case len(o.Findings) > 0:
-		return text + "*"
+		return "*"
 	}
-	return text
+	return ""
 }

@@ -41,6 +41,10 @@ const (
 	moreCommands    check = "5 commands"
 	moreTokens      check = "5 token requests"
 	leftBehind      check = "5 left after Close"
+
+	// Rule 6: through an overload and after it, a typed cache fails no more reads than plain cache-aside.
+	worseThanControl check = "6 failed reads"
+	missedFigure     check = "6 figure"
 )
 
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
@@ -50,7 +54,8 @@ func (c check) inexcusable() bool { return c == staleRead || c == panicked }
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
-	return c.isRate() || c == failedStart || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
+	overload := c == worseThanControl || c == missedFigure
+	return overload || c.isRate() || c == failedStart || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
 }
 
 const (
@@ -83,6 +88,8 @@ type outcome struct {
 	Took     time.Duration // to recover, or to close
 	Never    bool          // it did not recover
 	Findings []finding
+
+	Comparison *comparison // only in an overload drill
 
 	client              *drillClient
 	unfit               string // why it did not work before the event

@@ -45,7 +45,11 @@ func beDrill(text string) error {
 	logging.Disable()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	results, err := runDrill(ctx, request)
+	run := runDrill
+	if request.isOverload() {
+		run = runOverload
+	}
+	results, err := run(ctx, request)
 	if err != nil {
 		return err
 	}
@@ -146,7 +150,7 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		}
 	}
 	if len(requests) == 0 {
-		return nil, errors.New("chaos: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis")
+		return nil, errors.New("chaos: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, and overload events only loader")
 	}
 	return requests, nil
 }

@@ -44,6 +44,9 @@ func settingsOf(seed uint64, e *drillEvent) settings {
 	if e.tokens || e.rights != "" {
 		s.User = nodeUser
 	}
+	if e.overload != nil {
+		s.TLS = false // instances are other processes, which lack the authority
+	}
 	if e.rights != "" {
 		s.Rights = e.rights
 	}

@@ -57,6 +57,7 @@
 //
 // does each ordinary event of operations once, to every kind of client beside plain rueidis and go-redis, and judges their availability.
 // drill_events.go lists the events, drill_rules.go the rules, and drill_expected.go the failures that are known.
+// The events of overload_events.go compare a typed cache with plain cache-aside.
 //
 // # The oracle's own test
 //
@@ -107,6 +108,10 @@ func main() {
 	}
 	if os.Getenv(childVariable) != "" {
 		exitOn(beChild())
+		return
+	}
+	if os.Getenv(instanceVariable) != "" {
+		exitOn(beInstance())
 		return
 	}
 	if request := os.Getenv(drillVariable); request != "" {
