@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -59,9 +60,9 @@ var drillEvents = append([]*drillEvent{
 	{name: "ring-server-down", topology: ringed, goRedis: true, persistent: true, do: restart(2 * outage)},
 	{name: "restart", persistent: true, do: restart(time.Second)},
 	{name: "loading", do: loadSlowly},
-	{name: "busy", do: serverFault("busy script")},
-	{name: "write-pause", do: serverFault("writes paused")},
-	{name: "frozen", do: serverFault("server stopped")},
+	{name: "busy", do: serverFault("busy script", reply.Busy)},
+	{name: "write-pause", do: serverFault("writes paused", reply.None)},
+	{name: "frozen", do: serverFault("server stopped", reply.None)},
 	{name: "maxclients", do: exhaustClients},
 	{name: "full", do: fillMemory},
 	{name: "connections-killed", do: killRepeatedly("")},
@@ -98,8 +99,9 @@ func (e *drillEvent) clientsOf(names []string) []*drillClient {
 	})
 }
 
-// serverFault does one of onServer to the primary.
-func serverFault(kind string) func(context.Context, *drill) error {
+// serverFault does one of onServer to the primary. A fault with a refusal is in force only once PING gets that reply.
+// A plain client that started earlier could finish before the fault, while its drop-in, with more round trips, meets it.
+func serverFault(kind string, refusal reply.Class) func(context.Context, *drill) error {
 	return func(ctx context.Context, d *drill) error {
 		primary, err := d.primary(ctx)
 		if err != nil {
@@ -109,9 +111,21 @@ func serverFault(kind string) func(context.Context, *drill) error {
 		if err != nil {
 			return err
 		}
+		if refusal != reply.None {
+			err = awaitRefusal(ctx, primary, refusal)
+		}
 		d.hold(ctx, outage)
-		return heal(ctx)
+		return errors.Join(err, heal(ctx))
 	}
+}
+
+func awaitRefusal(ctx context.Context, server *redistest.Server, refusal reply.Class) error {
+	return retry(ctx, func() error {
+		if err := doAt(ctx, server, "PING"); !reply.Is(err, refusal) {
+			return errors.Join(errors.New("chaos: Redis does not refuse PING as the event requires"), err)
+		}
+		return nil
+	})
 }
 
 func restart(down time.Duration) func(context.Context, *drill) error {
@@ -143,12 +157,7 @@ func loadSlowly(ctx context.Context, d *drill) error {
 	}
 	reloaded := make(chan error, 1)
 	go func() { reloaded <- doAt(ctx, primary, "DEBUG", "RELOAD") }()
-	err = retry(ctx, func() error {
-		if err := doAt(ctx, primary, "PING"); err == nil || !strings.Contains(err.Error(), "LOADING") {
-			return errors.Join(errors.New("chaos: Redis does not answer LOADING"), err)
-		}
-		return nil
-	})
+	err = awaitRefusal(ctx, primary, reply.Loading)
 	d.strike()
 	return errors.Join(err, <-reloaded)
 }

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"context"
+	"testing"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// A write pause holds the script back, as a slow machine does, and lets PING through.
+func TestClientsStartOnlyWhenRedisIsBusy(t *testing.T) {
+	server := redistest.Start(t, redistest.Config{Settings: []string{"lua-time-limit 100"}})
+	server.Do(t, "CLIENT", "PAUSE", "500", "WRITE")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var answer error
+	d := &drill{site: &site{name: &name{primary: server}}}
+	d.strike = func() {
+		answer = doAt(ctx, server, "PING")
+		cancel()
+		server.Kill()
+	}
+	err := eventNamed("busy").do(ctx, d)
+	if !reply.Is(answer, reply.Busy) {
+		t.Errorf("clients start while PING gives %v; the event ends with %v", answer, err)
+	}
+}
