@@ -57,6 +57,7 @@ const (
 // A callTally sums up the calls of one kind.
 type callTally struct {
 	calls, failed int
+	firstReads    int           // the failures that are errFirstRead
 	failure       string        // the first
 	slowest       time.Duration // less the stalls of the process
 	longest       time.Duration // with them
@@ -129,6 +130,9 @@ func (a *actor) call(ctx context.Context, kind callKind, deadline time.Duration,
 	switch {
 	case kind == unusualCall || kind == closeCall || a.closed.Load():
 	case err != nil:
+		if errors.Is(err, errFirstRead) {
+			t.firstReads++
+		}
 		if t.failed++; t.failed == 1 {
 			t.failure = err.Error()
 		}

@@ -258,8 +258,14 @@ func openGoRedis(ctx context.Context, a *actor) (_ *subject, err error) {
 			break
 		}
 	}
-	return s, err
+	if err != nil {
+		return s, fmt.Errorf("%w: %w", errFirstRead, err)
+	}
+	return s, nil
 }
+
+// errFirstRead marks a start in which the client was opened, and only the program's check of Redis failed.
+var errFirstRead = errors.New("the first read fails")
 
 func itemOfReply(reply *redis.StringCmd) (*item, error) {
 	data, err := reply.Bytes()

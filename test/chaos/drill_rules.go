@@ -170,10 +170,14 @@ func (o *outcome) judgeCalls(harmless bool) {
 }
 
 func (o *outcome) compareCalls(plains []*outcome) {
+	plainReadsFail := slices.ContainsFunc(plains, func(p *outcome) bool { return p.tallies[readCall].failed > 0 })
 	for kind := range unusualCall {
 		t, failed, slowest := o.tallies[kind], 0, time.Duration(0)
 		for _, p := range plains {
 			failed, slowest = failed+p.tallies[kind].failed, max(slowest, p.tallies[kind].longest)
+		}
+		if plainReadsFail { // a drop-in client reads later, so it can meet an outage that began after the plain start
+			t.failed -= t.firstReads
 		}
 		if t.failed > 0 && failed == 0 {
 			c := failedCall

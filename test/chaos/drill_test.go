@@ -34,6 +34,18 @@ func TestDrillRules(t *testing.T) {
 		{"stale drop-in", "Attach", func(o, _ *outcome) { o.stale = "old" }, staleRead, false},
 		{"stale like its plain client", "Attach", func(o, plain *outcome) { o.stale, plain.stale = "old", "old" }, "", false},
 		{"failed start", "Attach", func(o, _ *outcome) { o.tallies[startCall].failed = 1 }, failedStart, true},
+		{"first read fails like plain reads", "Attach", func(o, plain *outcome) {
+			o.tallies[startCall] = callTally{failed: 1, firstReads: 1}
+			plain.tallies[readCall].failed = 1
+		}, "", false},
+		{"first read fails alone", "Attach", func(o, plain *outcome) {
+			o.tallies[startCall] = callTally{failed: 1, firstReads: 1}
+			plain.tallies[writeCall].failed = 1
+		}, failedStart, true},
+		{"plain reads excuse no failed Attach", "Attach", func(o, plain *outcome) {
+			o.tallies[startCall] = callTally{failed: 2, firstReads: 1}
+			plain.tallies[readCall].failed = 1
+		}, failedStart, true},
 		{"failed read", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[writeCall].failed = 1, 1 }, failedCall, false},
 		{"fails like its plain client", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[readCall].failed = 9, 1 }, "", false},
 		{"late start", "cache", func(o, _ *outcome) { o.tallies[startCall].overrun = time.Second }, lateStart, true},
