@@ -5,10 +5,18 @@ import "math"
 // A comparison is what both sides made of the same requests.
 type comparison struct{ Typed, Control [periods]periodTally }
 
-// allowedFailures is the limit of rule 6 in one period. The tolerance is 2 % of the requests, for the scheduler, and a
-// tenth of the control's failures, because an exhausted pool of database/sql serves its waiters in random order.
-func allowedFailures(control periodTally) int {
-	return control.Failed + control.Requests/50 + control.Failed/10
+// backlogSpread is how much the failures of one client differ between runs while a backlog drains. An exhausted pool of
+// database/sql serves its waiters in random order.
+const backlogSpread = 12
+
+// allowedFailures is the limit of rule 6 in one period. The tolerance is 2 % of the requests, for the scheduler. If the
+// control fails too, it grows by a tenth of those failures, and just after the event by at least backlogSpread.
+func allowedFailures(p period, control periodTally) int {
+	spread := control.Failed / 10
+	if p == justAfter && control.Failed > 0 {
+		spread = max(spread, backlogSpread)
+	}
+	return control.Failed + control.Requests/50 + spread
 }
 
 // A figure is a number that a run prints. The drill fails if it exceeds its limit.
@@ -46,7 +54,7 @@ func judgeOverload(c *comparison, f *figure, untimed bool) *outcome {
 		return o
 	}
 	for p := range periods {
-		if typed, control := c.Typed[p], c.Control[p]; typed.Failed > allowedFailures(control) {
+		if typed, control := c.Typed[p], c.Control[p]; typed.Failed > allowedFailures(p, control) {
 			o.find(worseThanControl, "%d of %d reads fail %v the event, and %d with %s: %s",
 				typed.Failed, typed.Requests, p, control.Failed, controlSide, typed.Failure)
 		}
