@@ -303,6 +303,19 @@ func TestDoctorOfSettings(t *testing.T) {
 	says(t, out, "CONFIG SET maxmemory-policy allkeys-lru")
 }
 
+func TestDoctorAdvisesALimitForFrozenNodes(t *testing.T) {
+	s, _ := start(t, redistest.Config{Settings: []string{"maxmemory 100mb", "maxmemory-policy allkeys-lru"}})
+	code, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	advice := regexp.MustCompile(`CONFIG SET (maxmemory-clients 10%|client-output-buffer-limit "normal 1048576 0 0")`).FindString(out)
+	if code != exitFine || advice == "" {
+		t.Fatalf("exit code %d:\n%s", code, out)
+	}
+	s.Do(t, words(advice)...)
+	if code, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); code != exitFine || strings.Contains(out, "frozen") {
+		t.Errorf("after the advice was taken: exit code %d:\n%s", code, out)
+	}
+}
+
 func TestNameAloneBeforeTheHost(t *testing.T) {
 	open, _ := start(t, redistest.Config{Users: []string{"ada on nopass ~* +@all"}})
 	locked, _ := start(t, redistest.Config{Password: "hunter2", Users: []string{"ada on nopass ~* +@all", "bea on >other ~* +@all"}})

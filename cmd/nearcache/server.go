@@ -126,21 +126,11 @@ const roomForPushes = 64 << 20
 func (s *server) settings() {
 	buffers, err := s.setting("client-output-buffer-limit")
 	if err != nil {
-		s.say("settings", note, "not checked: the user lacks CONFIG GET, which nodes do not need. As an administrator, expect normal 0 0 0 and 0 from:",
-			"CONFIG GET client-output-buffer-limit", "CONFIG GET timeout")
+		s.say("settings", note, "not checked: the user lacks CONFIG GET, which nodes do not need. As an administrator, expect timeout 0, and maxmemory-clients 10% or, before Redis 7.0, a limit for normal clients:",
+			"CONFIG GET timeout", "CONFIG GET maxmemory-clients", "CONFIG GET client-output-buffer-limit")
 		return
 	}
-	hard, soft := limitsOf(buffers, "normal")
-	least := hard
-	if soft > 0 && (least == 0 || soft < least) {
-		least = soft
-	}
-	if least > 0 && least < roomForPushes {
-		s.say("buffers", note, fmt.Sprintf("the server disconnects a client whose output buffer reaches %s. One script over many keys can then empty L1 on every node:", size(least)),
-			`CONFIG SET client-output-buffer-limit "normal 0 0 0"`)
-	} else {
-		s.say("buffers", fine, "client output buffers can hold the invalidations of a million keys")
-	}
+	s.buffers(limitsOf(buffers, "normal"))
 	timeout, err := s.setting("timeout")
 	seconds, _ := strconv.Atoi(timeout)
 	switch {
@@ -149,6 +139,33 @@ func (s *server) settings() {
 		s.say("timeout", problem, fmt.Sprintf("idle connections are closed after %d s, so tracking connections keep dropping:", seconds), "CONFIG SET timeout 0")
 	default:
 		s.say("timeout", fine, "idle tracking connections stay open")
+	}
+}
+
+// buffers checks that the output buffers have room for a burst of pushes, and that frozen nodes cannot fill the server.
+func (s *server) buffers(hard, soft uint64) {
+	const frozen = "the pushes for frozen or slow nodes can fill the server, which then evicts its data. "
+	total, err := s.setting("maxmemory-clients")
+	hasTotal, memory := err == nil, s.number("maxmemory")
+	least := min(cmp.Or(hard, soft), cmp.Or(soft, hard))
+	needsOwnLimit := memory > 0 && !hasTotal
+	switch {
+	case needsOwnLimit && least == 0:
+		share := max(memory/10/max(s.number("tracking_clients"), 10), 1<<20)
+		s.say("buffers", note, frozen+"Give each node its share of a tenth of maxmemory, but more than your largest reply:",
+			fmt.Sprintf(`CONFIG SET client-output-buffer-limit "normal %d 0 0"`, share))
+	case needsOwnLimit:
+		s.say("buffers", fine, "the server disconnects a slow node when its output buffer reaches "+size(least))
+	case least > 0 && least < roomForPushes:
+		s.say("buffers", note, fmt.Sprintf("the server disconnects a client whose output buffer reaches %s. One script over many keys can then empty L1 on every node:", size(least)),
+			`CONFIG SET client-output-buffer-limit "normal 64mb 0 0"`)
+	case memory == 0:
+		s.say("buffers", fine, "client output buffers can hold the invalidations of a million keys")
+	case total != "0":
+		s.say("buffers", fine, "all client buffers together are limited: maxmemory-clients "+total)
+	}
+	if memory > 0 && total == "0" {
+		s.say("buffers", note, frozen+"Limit all client buffers together:", "CONFIG SET maxmemory-clients 10%")
 	}
 }
 

@@ -23,6 +23,7 @@ type Policy struct {
 	ByUse   bool   // LRU or LFU
 	name    string // maxmemory-policy; empty if it is unknown, or there is no maxmemory
 	expires time.Time
+	crowded bool // client buffers displace data: see buffersDisplaceData
 }
 
 // AskPolicy reads a server's policy from INFO. ok is false if the server does not answer.
@@ -48,7 +49,7 @@ func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) 
 		name = ""
 	}
 	byUse := strings.HasSuffix(name, "-lru") || strings.HasSuffix(name, "-lfu")
-	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), name: name, expires: now.Add(ttl)}, true
+	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), name: name, expires: now.Add(ttl), crowded: buffersDisplaceData(info)}, true
 }
 
 // refreshPolicies replaces expired policies. It returns the most nodes of any server that evicts by use, and when to call it again.
@@ -58,6 +59,9 @@ func refreshPolicies(ctx context.Context, all []*servers.Server, old map[*server
 		policy := old[s]
 		if (policy == nil || time.Now().After(policy.expires)) && s.Send.Redis != nil && !s.Unreachable() {
 			if answer, ok := AskPolicy(ctx, s); ok {
+				if answer.crowded && (policy == nil || !policy.crowded) {
+					warnOfBuffers(ctx, s)
+				}
 				policy = &answer
 			}
 		}

@@ -3,14 +3,19 @@ package overload_test
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
+	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // A thawedConn has been closed by its peer, but a process that was frozen notices that only when it writes.
@@ -61,4 +66,34 @@ func TestDeletionSurvivesConnectionsThatWereClosedWhileIdle(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 	})
+}
+
+func TestNodeWarnsWhenPushesForFrozenNodesDisplaceData(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{Settings: []string{"maxmemory 16mb", "maxmemory-policy allkeys-lru"}})
+	frozen, err := net.Dial("tcp", server.Addr())
+	Check(t, err)
+	defer frozen.Close()
+	Check(t, errorOf(io.WriteString(frozen, "CLIENT ID\r\nHELLO 3\r\nCLIENT TRACKING ON BCAST\r\n")))
+	var id string
+	Check(t, errorOf(fmt.Fscanf(frozen, ":%s", &id)))
+	written := 0
+	Eventually(t, "the buffer takes a third of the memory", func() bool {
+		for range 20 {
+			written++
+			server.Do(t, "SET", fmt.Sprint(written, strings.Repeat("k", 10_000)), strings.Repeat("v", 30_000))
+		}
+		_, buffer, _ := strings.Cut(Text(t, server, "CLIENT", "LIST", "ID", id), " omem=")
+		var bytes int
+		Check(t, errorOf(fmt.Sscan(buffer, &bytes)))
+		return bytes > 6<<20
+	})
+	Eventually(t, "INFO shows it", func() bool {
+		return reply.Info(Text(t, server, "INFO", "memory")).Int("mem_clients_normal") > 5<<20
+	})
+	var logs Logs
+	options := OptionsFor(server)
+	options.Logger = logs.Logger()
+	Open(t, options)
+	Eventually(t, "the node warns", func() bool { return strings.Contains(logs.String(), "maxmemory-clients") })
 }

@@ -1,0 +1,24 @@
+package touch
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// buffersDisplaceData reports whether client buffers take a fifth of a nearly full server, which is twice the
+// recommended limit. Pushes for frozen nodes pile up there, and each eviction that they cause adds another push.
+func buffersDisplaceData(memory reply.Info) bool {
+	limit := memory.Int("maxmemory")
+	return limit > 0 && memory.Int("mem_clients_normal") >= limit/5 && memory.Int("used_memory") >= limit/10*9
+}
+
+func warnOfBuffers(ctx context.Context, s *servers.Server) {
+	s.Send.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
+		"nearcache: client buffers displace data in Redis, as the pushes for frozen nodes do: "+
+			"set maxmemory-clients to 10%, or on Redis 6.2 a client-output-buffer-limit for normal clients",
+		slog.String("server", s.Node.Address))
+}
