@@ -120,6 +120,10 @@ const (
 	maxAnswer     = 200
 )
 
+// clusterRetry spaces out the reads of a cluster that is down. A refused read is cheap, whereas each read that skips a
+// recovered server burdens the source.
+const clusterRetry = 25 * time.Millisecond
+
 // Refusals records what one server refuses, and spaces out further attempts. A refusal ends with the first success of the refused operation.
 // Client.RecheckRefusals brings that about on a node without traffic.
 type Refusals struct {
@@ -177,6 +181,9 @@ func (r *Refusals) add(kind refusalKind, operation Operation, key, answer string
 	found := r.byKind[kind]
 	if found == nil {
 		found = &refusal{since: now}
+		if kind.group == Reads && kind.reason == reasonCluster {
+			found.backoff = background.Backoff{Min: clusterRetry, Max: clusterRetry}
+		}
 		found.nextAttempt = now.Add(found.backoff.Next())
 		lists.Put(&r.byKind, kind, found)
 		r.active.Store(true)

@@ -67,3 +67,17 @@ func TestDeniedDeletionsDoNotStopLoads(t *testing.T) {
 		check(t, c.Refusals.Allow(send.Writes))
 	})
 }
+
+func TestReadsReturnSoonToAClusterThatWasDown(t *testing.T) {
+	const down = reply.HandshakeError("CLUSTERDOWN The cluster is down")
+	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+		for range 20 {
+			c.Refusals.Record(t.Context(), send.Reads, "a", down)
+			if c.Refusals.Allow(send.Reads) == nil {
+				t.Fatal("a read was allowed without a delay")
+			}
+			time.Sleep(50 * time.Millisecond)
+			check(t, c.Refusals.Allow(send.Reads))
+		}
+	})
+}
