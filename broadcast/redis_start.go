@@ -174,8 +174,15 @@ func (t *absentRedis) Listen(ctx context.Context, topic string, receiver Receive
 func (t *absentRedis) Close(ctx context.Context) error {
 	t.stop()
 	if err := plumbing.Within(ctx, "broadcast: still connecting to Redis", t.running.Wait); err != nil {
+		go func() { _ = t.closeTransport(ctx) }() // the caller already has an error
 		return err
 	}
+	return t.closeTransport(ctx)
+}
+
+// closeTransport waits for the last attempt to connect, and closes its transport if it has made one.
+func (t *absentRedis) closeTransport(ctx context.Context) error {
+	t.running.Wait()
 	select {
 	case <-t.connected:
 		return t.transport.Close(ctx)
