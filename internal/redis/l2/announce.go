@@ -125,13 +125,16 @@ func (b onBus) announceLater(keys ...string) {
 	b.store.Unannounced.enqueue(pendingKey{remaining: 1}, keys...)
 }
 
-// publish calls send, and queue if that fails. With Redis it waits at most RemoteTimeout, and not at all for a broker that is away.
+// publish calls send, and queue if that fails. With Redis it waits at most RemoteTimeout. It does not wait for a broker
+// that is away once an announcement has failed. Until then the outage may be a short reconnect.
 func (b onBus) publish(ctx context.Context, send func(context.Context) error, queue func()) (err error) {
 	if b.store.Servers.Client != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, b.store.Servers.RemoteTimeout)
 		defer cancel()
-		err = b.nodes.Away()
+		if b.store.Unannounced.Waiting.Load() > 0 {
+			err = b.nodes.Away()
+		}
 	}
 	if err == nil {
 		err = send(ctx)

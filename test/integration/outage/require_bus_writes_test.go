@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -96,6 +97,18 @@ func TestRequireBusHearsANodeWithDegrade(t *testing.T) {
 		Warm(t, reads, "k", "old")
 		proxy.Release(DataRequests)
 		time.Sleep(Bound)
+		Want(t, reads, "k", "new", nearcache.Fresh())
+	})
+}
+
+// A subscription reconnects when its slot moves, while the broker accepts messages all the time.
+func TestRequireBusWriteSucceedsDuringAShortReconnect(t *testing.T) {
+	withAndWithoutRedis(t, func(t *testing.T, f *boundedFleet) {
+		writer, _, writes, reads := f.pair(t)
+		writer.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Reconnect, Open: true})
+		AwaitDown(t, writer.Client)
+		f.source.Set("k", "new")
+		Check(t, writes.Delete(t.Context(), "k"))
 		Want(t, reads, "k", "new", nearcache.Fresh())
 	})
 }
