@@ -39,6 +39,7 @@ var features = map[string]feature{
 		c.FailSafe = nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: time.Second, RetryAfter: time.Second}
 		c.SourceLag, c.RefreshAhead, o.Verify.SampleRate = 10*time.Millisecond, 0.1, 0.01
 	}},
+	"RequestScoped": {change: func(_ *nearcache.Options, c *config) { c.RequestScoped = true }},
 	"Tagged, StaleWhileRevalidate, no NegativeTTL": {tagged: true, change: func(_ *nearcache.Options, c *config) {
 		c.StaleWhileRevalidate, c.NegativeTTL = time.Minute, 0
 	}},
