@@ -82,9 +82,8 @@ func split[V any](items map[string]V) (keys []string, values []V) {
 //
 // Updates of one key in this process wait for each other, so change must not update the key itself.
 //
-// If Redis does not hold the item, Update calls the loader first, while other readers wait.
-// Without a loader, Update fails on a value that does not decode or is of another Config.Version, and leaves
-// it in Redis. The TTL is as for Set.
+// If Redis does not hold the item, Update calls the loader first, while other readers wait. Without a loader, Update
+// fails on a value that does not decode or is of another Config.Version, and leaves it in Redis. The TTL is as for Set.
 //
 // With Config.Store, change gets the loader's own value, so the source keeps the fields that the codec leaves out. Within
 // Config.SourceLag of a write, it gets the value in Redis if that is complete. Otherwise Update waits for the source, or

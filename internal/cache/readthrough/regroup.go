@@ -16,6 +16,9 @@ import (
 // minRegroup is the least time for which returned keys wait for the others.
 const minRegroup = 25 * time.Millisecond
 
+// hedgeRegroup is how long the first hedge of a batch waits for the others, which are due at the same moment.
+const hedgeRegroup = 5 * time.Millisecond
+
 // aside counts the flights of a read that wait for other loads.
 type aside struct {
 	hedges   atomic.Bool // they are adding hedges to the queue, and do not come back
@@ -55,7 +58,7 @@ func (a *aside) emptied() <-chan struct{} {
 func (r *read[V]) regroup(ctx context.Context) {
 	q := &r.queue
 	if q.aside.hedges.Load() && r.plan.loadsBatches() {
-		_ = background.Pause(ctx, minRegroup/5) // attempt reports the end of ctx
+		_ = background.Pause(ctx, hedgeRegroup) // attempt reports the end of ctx
 		return
 	}
 	if !q.aside.returned.Load() {
