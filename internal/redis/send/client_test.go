@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,13 +23,13 @@ const timeout = time.Second
 
 type router struct {
 	redirector rueidis.Client
-	refreshes  int
+	refreshes  atomic.Int32
 }
 
 func (*router) Slotted() bool                { return false }
 func (*router) IsClosed() bool               { return false }
 func (r *router) Redirector() rueidis.Client { return r.redirector }
-func (r *router) Refresh()                   { r.refreshes++ }
+func (r *router) Refresh()                   { r.refreshes.Add(1) }
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -64,8 +65,8 @@ func TestTimeoutOpensTheCircuitUntilAReply(t *testing.T) {
 		_, err := c.Set(t.Context(), "k", []byte("v"), time.Hour)
 		check(t, err)
 		route.SetLatency(2 * timeout)
-		if c.Fetch(t.Context(), "k").Err == nil || !errors.Is(c.Circuit.Allow("k"), send.ErrCircuitOpen) || routes.refreshes != 1 {
-			t.Fatalf("after a timeout the circuit says %v, with %d refreshes", c.Circuit.Allow("k"), routes.refreshes)
+		if c.Fetch(t.Context(), "k").Err == nil || !errors.Is(c.Circuit.Allow("k"), send.ErrCircuitOpen) || routes.refreshes.Load() != 1 {
+			t.Fatalf("after a timeout the circuit says %v, with %d refreshes", c.Circuit.Allow("k"), routes.refreshes.Load())
 		}
 		time.Sleep(10 * timeout) // the first probe times out too
 		route.SetLatency(0)
@@ -90,8 +91,8 @@ func TestOnceFollowsARedirection(t *testing.T) {
 			}
 			return reply.HandshakeError("MOVED 1 other:6379")
 		})
-		if direct || err != nil || routes.refreshes != 1 {
-			t.Errorf("Once = %t, %v, with %d refreshes", direct, err, routes.refreshes)
+		if direct || err != nil || routes.refreshes.Load() != 1 {
+			t.Errorf("Once = %t, %v, with %d refreshes", direct, err, routes.refreshes.Load())
 		}
 	})
 }
