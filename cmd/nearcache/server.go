@@ -159,6 +159,8 @@ func (s *server) buffers(hard, soft uint64) {
 	case least > 0 && least < roomForPushes:
 		s.say("buffers", note, fmt.Sprintf("the server disconnects a client whose output buffer reaches %s. One script over many keys can then empty L1 on every node:", size(least)),
 			`CONFIG SET client-output-buffer-limit "normal 64mb 0 0"`)
+	case memory == 0 && least == 0 && cmp.Or(total, "0") == "0":
+		s.say("buffers", fine, "client output buffers are unlimited. If instances can freeze, limit them with maxmemory-clients")
 	case memory == 0:
 		s.say("buffers", fine, "client output buffers can hold the invalidations of a million keys")
 	case total != "0":
