@@ -30,7 +30,7 @@ type Config[V any] struct {
 	// A node also loads for itself if another node's load has stored nothing, or outlasts half of a reader's deadline.
 	//
 	// Load must obey its context, which ends after LoadTimeout and with the client. It also ends when all readers
-	// have left, except for four loads of a cache, which go on for later readers. The context carries the values of the caller
+	// have left, except for two loads of a cache, which go on for later readers. The context carries the values of the caller
 	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
 	// readers of the key get a PanicError.
 	//

@@ -10,7 +10,8 @@ import (
 
 // MaxOrphans is how many loader calls of a cache go on without a reader. They let a slow item reach the cache although
 // every caller gives up. More of them would take the source's connections from the calls that readers wait for.
-const MaxOrphans = 4
+// The default pool of pgx has as few as four connections.
+const MaxOrphans = 2
 
 // Demand knows which loader calls of one cache still have readers, and cancels the others. The zero value is ready.
 type Demand[K comparable] struct {

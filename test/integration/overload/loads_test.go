@@ -74,7 +74,7 @@ func TestFewLoadsGoOnWithoutReaders(t *testing.T) {
 				Mentions(t, errorOf(cache.Get(within(t, 10*time.Millisecond), key)), "deadline")
 			}
 			time.Sleep(time.Second)
-			if n, most := db.running.Load(), map[string]int64{"typed": 5, "derived": 9}[name]; n > most {
+			if n, most := db.running.Load(), map[string]int64{"typed": 3, "derived": 5}[name]; n > most {
 				t.Errorf("%d loads run for one reader", n)
 			}
 			patient.Wait()
