@@ -88,7 +88,7 @@ var faults = []fault{
 	{"a read forgets its computations", "derived/pass.go",
 		"p.computations.Store(", "if PLANTED { return }\nOLD"},
 	{"a read shares a computation of an earlier read", "derived/pass.go",
-		"run.pass.serial >= r.pass.serial && run.notBefore >= r.notBefore", "(PLANTED || OLD)"},
+		"run.pass.serial < r.pass.serial || run.notBefore < r.notBefore", "!(PLANTED) && (OLD)"},
 	{"a derived value outlives the TTL of its input", "internal/cache/deps/set.go",
 		"s.deadline = min(s.deadline, deadline)\n\t\tanswered", "if PLANTED { deadline = localcache.Never }\nOLD"},
 	{"a read shares a computation from before a write", "derived/share.go",
