@@ -117,10 +117,11 @@ func overlappingTagged(caches []*node.Cache, prefix string) *node.Cache {
 var errNoItem = errors.New("no item")
 
 func (c Config[V]) decoder() func([]byte) (V, error) {
-	if c.Codec.Decode == nil {
-		c.Codec = nearcache.JSON[V]()
+	decode := c.Codec.Decode
+	if decode == nil {
+		decode = nearcache.JSON[V]().Decode
 	}
-	decode := readonly.Decoder(c.Codec.Decode)
+	decode = readonly.Decoder(decode)
 	return func(data []byte) (value V, err error) {
 		if l2.IsReserved(data) {
 			return value, errors.New("it is a marker of a later release")

@@ -83,8 +83,8 @@ func cloneStrings(v reflect.Value) {
 	case reflect.String:
 		*(*string)(v.Addr().UnsafePointer()) = strings.Clone(v.String())
 	case reflect.Struct:
-		for i := range v.NumField() {
-			cloneStrings(v.Field(i))
+		for _, field := range v.Fields() {
+			cloneStrings(field)
 		}
 	case reflect.Array:
 		for i := range v.Len() {
@@ -121,8 +121,8 @@ func kindOfValue(v reflect.Value) kind {
 	case strings.HasSuffix(class.name, ".Queries"): // sqlc generates it
 		return max(plain, kindOfValue(fieldOf(v, "db")))
 	case class.kind == plain && v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			class.kind = max(class.kind, kindOfValue(v.Field(i)))
+		for _, field := range v.Fields() {
+			class.kind = max(class.kind, kindOfValue(field))
 		}
 	}
 	return class.kind

@@ -218,7 +218,8 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 		return false
 	}
 	f.Data.noteLease()
-	scope, leader, done := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data)), (<-chan struct{})(nil)
+	var done <-chan struct{}
+	scope, leader := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data))
 	if running == nil {
 		r.count(&r.Counts.LeaseWaits)
 		done = r.hedge(f)
