@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -55,8 +56,9 @@ func NewRueidisWithOptions(options Options) (_ rueidis.Client, err error) {
 func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	timeout := options.Redis.Dialer.Timeout
 	until := time.Now().Add(timeout)
+	slowCredentials := watchCredentials(&options.Redis)
 	client, err := openUnlessBusy(ctx, options)
-	if errors.Is(err, conn.ErrSlowCredentials) { // rueidis does not count the time of AuthCredentialsFn
+	if slowCredentials.Load() || errors.Is(err, conn.ErrSlowCredentials) { // rueidis does not count the time of AuthCredentialsFn
 		until = until.Add(timeout)
 	}
 	mayRetry := func() bool { return errors.Is(err, ErrUnavailable) && time.Now().Before(until) }
@@ -66,6 +68,18 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 		}
 	}
 	return client, err
+}
+
+// watchCredentials returns a flag that is set once a call of AuthCredentialsFn has used half of the dial timeout.
+func watchCredentials(option *rueidis.ClientOption) *atomic.Bool {
+	slow, ask, limit := new(atomic.Bool), option.AuthCredentialsFn, option.Dialer.Timeout/2
+	if ask != nil {
+		option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+			defer time.AfterFunc(limit, func() { slow.Store(true) }).Stop()
+			return ask(about)
+		}
+	}
+	return slow
 }
 
 // openUnlessBusy shortens the wait of Open for a server that runs a script, if that fails the start of rueidis.

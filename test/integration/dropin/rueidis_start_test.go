@@ -61,6 +61,14 @@ func TestNewRueidisStartsWhereRueidisDoes(t *testing.T) {
 			server.Freeze(memoryredis.All)
 			time.AfterFunc(3*time.Second, func() { server.Freeze(memoryredis.None) })
 		},
+		"a token arrives just before the timeout": func(server *Memory, option *rueidis.ClientOption) {
+			server.SetLatency(10 * time.Millisecond)
+			until := time.Now().Add(rueidis.DefaultDialTimeout - time.Millisecond)
+			option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+				time.Sleep(time.Until(until))
+				return rueidis.AuthCredentials{Password: "token"}, nil
+			}
+		},
 		"the token service hangs": func(_ *Memory, option *rueidis.ClientOption) {
 			until := time.Now().Add(7 * time.Second)
 			option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
