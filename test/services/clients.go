@@ -18,6 +18,7 @@ import (
 const (
 	rounds        = 100 // of each tenant
 	readsPerRound = 3
+	rereads       = 5
 	minRound      = 20 * time.Millisecond // so that items expire on a fast machine too
 	maxPatience   = 8 * time.Millisecond
 )
@@ -106,7 +107,19 @@ func (c clients) runTenant(random *rand.Rand, tenant string) (h history) {
 		}
 		<-pace.C
 	}
+	h.cached = append(h.cached, c.reread(tenant)...)
 	return h
+}
+
+// reread sends each kind of read to one node several times in a row. So each cache has hits on a slow machine too,
+// where items expire between the random reads.
+func (c clients) reread(tenant string) (exchanges []exchange) {
+	for _, name := range endpointNames(false) {
+		for range rereads {
+			exchanges = append(exchanges, c.send(c.cached[0], request{tenant: tenant, endpoint: name, id: 1, round: rounds}))
+		}
+	}
+	return exchanges
 }
 
 // askUncached sends the requests one by one. It reads what a write has changed, so that the history has every state.
