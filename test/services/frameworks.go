@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 
@@ -84,6 +85,7 @@ func serveFiber(contextOf func(*fiber.Ctx) context.Context) func(*testing.T, *se
 			if patience, _ := time.ParseDuration(c.Get(patienceHeader)); patience > 0 {
 				// It is no deadline, because FailSafe may answer beyond the bound shortly before one.
 				impatient, cancel := context.WithCancel(ctx)
+				cancel = sync.OnceFunc(cancel) // cancel reads the request, so the handler must wait for the timer's call
 				defer cancel()
 				defer time.AfterFunc(patience, cancel).Stop()
 				ctx = impatient
