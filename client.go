@@ -12,10 +12,10 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/refresh"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -33,7 +33,7 @@ type Client struct {
 	disableRetry bool // as the user has set it in Options.Redis
 
 	wrapping sync.Mutex
-	wrapped  *dropin.Client // see Rueidis
+	wrapped  *rueidisclient.Client // see Rueidis
 }
 
 // Open connects to Redis, verifies that the server sends invalidations, and returns once the tracking connection is live.
@@ -111,7 +111,7 @@ func (c *Client) Fence(ctx context.Context) error {
 	wrapped := c.wrapped
 	c.wrapping.Unlock()
 	if wrapped != nil {
-		return wrapped.Fence(ctx, c.node.Fence)
+		return wrapped.Replies().Fence(ctx, c.node.Fence)
 	}
 	return c.node.Fence(ctx)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -139,7 +140,7 @@ func TestRueidisComesAfterKeptDeletions(t *testing.T) {
 			"Before": func(key string) error { // as package goredis writes
 				var effects dropin.Effects
 				effects.Add([]string{"SET", key, "new"}, []string{Prefix})
-				redis.(*dropin.Client).Before(ctx, &effects)
+				redis.(*rueidisclient.Client).Replies().BeforeBriefly(ctx, &effects)
 				server.Do(t, "SET", key, "new")
 				return nil
 			},

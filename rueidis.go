@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -169,10 +170,12 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 	c.wrapping.Lock()
 	defer c.wrapping.Unlock()
 	if c.wrapped == nil {
-		wrapped, err := dropin.New(dropin.Config{
-			Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: n.Touch, Invalidations: n.Invalidations,
-			Name: rueidisName, MaxBytes: c.options.MaxBytes, Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
-			DisableRetry: c.disableRetry, FlushLocal: n.FlushLocal, Owner: c,
+		wrapped, err := rueidisclient.New(rueidisclient.Config{
+			Config: dropin.Config{
+				Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: n.Touch, FlushLocal: n.FlushLocal,
+				Name: rueidisName, MaxBytes: c.options.MaxBytes, Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
+			},
+			Invalidations: n.Invalidations, DisableRetry: c.disableRetry, Owner: c,
 		})
 		if err != nil {
 			return nil, err
@@ -188,7 +191,7 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 // FromRueidis returns the Client behind a rueidis.Client from [NewRueidis] or [Client.Rueidis], for its health, its statistics and typed
 // caches. ok is false for any other rueidis.Client, including one that wraps ours. Closing either client closes both.
 func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
-	wrapped, ok := client.(*dropin.Client)
+	wrapped, ok := client.(*rueidisclient.Client)
 	if !ok {
 		return nil, false
 	}
@@ -197,7 +200,7 @@ func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
 
 // dropInMember implements node.Member.
 type dropInMember struct {
-	*dropin.Client
+	*rueidisclient.Client
 	node *node.Node
 }
 
@@ -208,14 +211,14 @@ func (d dropInMember) Invalidate(key string, cause localcache.Cause) {
 }
 
 func (d dropInMember) SetBypass(flags uint8) {
-	d.Client.SetBypass(Bypass(flags)&BypassL1 != 0, Bypass(flags)&NoStore != 0)
+	d.Replies().SetBypass(Bypass(flags)&BypassL1 != 0, Bypass(flags)&NoStore != 0)
 	if Bypass(flags)&BypassL1 != 0 {
 		d.node.Inputs.Bypass("")
 	}
 }
 
 func (d dropInMember) stats() (_ CacheStats, shadows bool) {
-	n := d.Counts()
+	n := d.Replies().Counts()
 	return CacheStats{
 		LocalHits: n.Hits, LocalStale: n.Stale, LocalMisses: n.Misses, LocalBypasses: n.Bypassed, LocalUncached: n.Uncached,
 		Coalesced: n.Coalesced, RemoteHits: n.Fetched, RemoteMisses: n.Absent, Announced: n.Announced, Unheld: n.Unheld,
@@ -231,12 +234,12 @@ func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 // When a connection breaks, its entries stop being served at once. [Client.Rueidis] adds what is missing here: a staleness bound while a
 // connection is half open, read-your-writes, and reads that survive their first caller. Clients of different servers may share the stores.
 // All methods may be called from any goroutine.
-type CacheStores struct{ stores *dropin.Stores }
+type CacheStores struct{ stores *rueidisclient.Stores }
 
 // NewCacheStores makes the L1 of the stores. maxBytes is their common budget, like Options.MaxBytes, and 0 means its default.
 // It fails if maxBytes is invalid.
 func NewCacheStores(maxBytes int64) (*CacheStores, error) {
-	stores, err := dropin.NewStores(rueidisName, cmp.Or(maxBytes, DefaultMaxBytes))
+	stores, err := rueidisclient.NewStores(rueidisName, cmp.Or(maxBytes, DefaultMaxBytes))
 	if err != nil {
 		return nil, err
 	}

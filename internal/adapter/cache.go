@@ -16,13 +16,17 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A Cache is the cache of replies of one nearcache client. The caches of the same client are equal.
-type Cache struct{ client *dropin.Client }
+type Cache struct {
+	client *dropin.Cache
+	redis  *rueidisclient.Client
+}
 
 // CacheOf returns the cache of a client. Its errors are those of [nearcache.Client.Rueidis].
 func CacheOf(client *nearcache.Client) (Cache, error) {
@@ -30,7 +34,8 @@ func CacheOf(client *nearcache.Client) (Cache, error) {
 	if err != nil {
 		return Cache{}, err
 	}
-	return Cache{wrapped.(*dropin.Client)}, nil
+	redis := wrapped.(*rueidisclient.Client)
+	return Cache{redis.Replies(), redis}, nil
 }
 
 // Prefixes returns Options.Prefixes. The slice is shared.
@@ -52,7 +57,7 @@ func Advice() context.Context { return usercode.Advice(context.Background()) }
 func (c Cache) Closed() bool { return c.client.Closed() }
 
 // IsCluster reports whether the client is connected to a Redis Cluster.
-func (c Cache) IsCluster() bool { return c.client.Mode() == rueidis.ClientModeCluster }
+func (c Cache) IsCluster() bool { return c.redis.Mode() == rueidis.ClientModeCluster }
 
 // LiteralPrefixes turns patterns such as "user:*" into prefixes. It fails for other patterns.
 func LiteralPrefixes(given []string) ([]string, error) { return dropin.LiteralPrefixes(given) }
@@ -96,14 +101,14 @@ func IsAbsent(value any) bool {
 }
 
 // Hit is a shortcut of Lookup for GET with the default bound. If it returns nil, Lookup decides.
-func (c Cache) Hit(ctx context.Context, key string) any { return c.client.Hit(ctx, key) }
+func (c Cache) Hit(ctx context.Context, key string) any { return c.client.HitValue(ctx, key) }
 
 // Lookup returns the value that L1 may give to a command with one key, or nil. The value is shared. An error fails the read.
 func (c Cache) Lookup(ctx context.Context, parts []string, q *Query) (any, error) {
-	return c.client.Lookup(ctx, parts, &q.query)
+	return c.client.LookupValue(ctx, parts, &q.query)
 }
 
 // LookupMany is Lookup for MGET. Each value is a string or nil.
 func (c Cache) LookupMany(ctx context.Context, keys []string, q *Query) ([]any, error) {
-	return c.client.LookupMany(ctx, keys, &q.query)
+	return c.client.LookupValues(ctx, keys, &q.query)
 }

@@ -44,7 +44,7 @@ func (e *Effects) NoteWrites(ctx context.Context) {
 }
 
 // Before must be called before commands are sent. It may wait for pending deletions, for at most Options.RemoteTimeout.
-func (c Cache) Before(ctx context.Context, e *Effects) { c.client.Before(ctx, &e.effects) }
+func (c Cache) Before(ctx context.Context, e *Effects) { c.client.BeforeBriefly(ctx, &e.effects) }
 
 // After must be called when commands have returned, with or without an error, and before their caller sees the replies.
 func (c Cache) After(e *Effects) { c.client.After(&e.effects) }

@@ -11,13 +11,13 @@ import (
 // Misses are the misses of one command, one for each key. The caller sends their questions and then the command in one round trip.
 // It then sets the answers, and calls Deliver if Redis has replied. It always calls End.
 type Misses struct {
-	client *dropin.Client
+	client *dropin.Cache
 	misses []*dropin.Miss
 }
 
 // Begin starts the misses of a command that Caches accepts. L1 keeps the replies for at most ttl.
 func (c Cache) Begin(ctx context.Context, parts []string, ttl time.Duration) Misses {
-	return Misses{c.client, c.client.Begin(ctx, parts, ttl)}
+	return Misses{c.client, c.client.BeginCommand(ctx, parts, ttl)}
 }
 
 // Declines reports whether L1 neither holds a key nor wants the reply to its GET. It has then counted the miss, which needs no Begin.
@@ -53,7 +53,7 @@ const (
 // If the miss fills L1, the value must share no memory with the caller's.
 func (s Misses) Deliver(origin Origin, reply func(i int) (value any, size int64)) {
 	var received dropin.Reply
-	s.client.Land(s.misses, func(i int) *dropin.Reply {
+	s.client.DeliverAll(s.misses, func(i int) *dropin.Reply {
 		value, size := reply(i)
 		if value == nil {
 			return nil

@@ -38,12 +38,12 @@ func (c Cache) IsProcess(process any) bool { return process == c.client.Server()
 
 // SendRole sends ROLE on the nearcache client's own connections, and returns its error.
 func (c Cache) SendRole(ctx context.Context) error {
-	return c.client.Do(ctx, c.client.B().Role().Build()).Error()
+	return c.redis.Do(ctx, c.redis.B().Role().Build()).Error()
 }
 
 // SendClientInfo sends CLIENT INFO on the nearcache client's own connections.
 func (c Cache) SendClientInfo(ctx context.Context) (string, error) {
-	return c.client.Do(ctx, c.client.B().ClientInfo().Build()).ToString()
+	return c.redis.Do(ctx, c.redis.B().ClientInfo().Build()).ToString()
 }
 
 // IsClusterNode reports whether nearcache.Open has failed because ForceSingleClient is set and the server is a node of a cluster.

@@ -22,14 +22,14 @@ func TestOnlyMonotonicTime(t *testing.T) {
 	allowedMethods := map[string]bool{"Sub": true, "Add": true, "Before": true, "After": true, "Compare": true, "IsZero": true}
 	// No guarantee rests on these uses of the wall clock, by package and file.
 	inWallTime := map[string]string{
-		"dropin/miss.go":        "UnixMilli", // rueidis's interfaces report expiry in wall time
-		"dropin/store.go":       "UnixMilli",
-		"node/switches.go":      "UnixNano", // of two bypass settings from two nodes, the later one holds
-		"valuecodec/compare.go": "Equal",    // times in users' values
-		"valuecodec/foreign.go": "UnmarshalJSON Parse Format",
-		"l2/tombstones.go":      "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
-		"conn/ask.go":           "Unix",     // a constant in the past
-		"localcache/instant.go": "UnixNano", // picks the base of Instants once
+		"rueidisclient/message.go": "UnixMilli", // rueidis's interfaces report expiry in wall time
+		"rueidisclient/store.go":   "UnixMilli",
+		"node/switches.go":         "UnixNano", // of two bypass settings from two nodes, the later one holds
+		"valuecodec/compare.go":    "Equal",    // times in users' values
+		"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
+		"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
+		"conn/ask.go":              "Unix",     // a constant in the past
+		"localcache/instant.go":    "UnixNano", // picks the base of Instants once
 	}
 
 	loaded, err := packages.Load(&packages.Config{Mode: packages.LoadSyntax}, libraryPackages(t)...)

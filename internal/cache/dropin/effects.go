@@ -121,18 +121,18 @@ func (e *Effects) Plain() bool {
 	return e.traits&(cmdinfo.Synchronizes|cmdinfo.Stateful|cmdinfo.Flushes) == 0
 }
 
-// before is called before commands are sent. It first delivers the pending deletions of their keys. Otherwise a read would return a deleted value, and a late deletion
+// Before is called before commands are sent. It first delivers the pending deletions of their keys. Otherwise a read would return a deleted value, and a late deletion
 // would remove a written one. After an error, the commands should not be sent.
-func (r *Client) before(ctx context.Context, e *Effects) error {
+func (r *Cache) Before(ctx context.Context, e *Effects) error {
 	inflight.InputsOf(ctx).Refuse("", Uncached)
 	return r.makeWay(ctx, e)
 }
 
 // makeWay is before for commands that may also be cached reads.
-func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
+func (r *Cache) makeWay(ctx context.Context, e *Effects) (err error) {
 	if r.config.Remote.Undelivered.Waiting.Load() > 0 {
 		if err = reply.FirstError(r.config.Remote.Pending.AwaitDeletes(ctx, e.written...)...); err == nil {
-			err = r.sendPending(ctx, e.read)
+			err = r.SendPending(ctx, e.read)
 		}
 	}
 	if e.Writes() {
@@ -142,8 +142,8 @@ func (r *Client) makeWay(ctx context.Context, e *Effects) (err error) {
 	return err
 }
 
-// sendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
-func (r *Client) sendPending(ctx context.Context, keys []string) error {
+// SendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
+func (r *Cache) SendPending(ctx context.Context, keys []string) error {
 	if err := r.config.Remote.Pending.SendPending(ctx, keys...); reply.IsNetworkError(err) {
 		return err
 	}
@@ -151,7 +151,7 @@ func (r *Client) sendPending(ctx context.Context, keys []string) error {
 }
 
 // After is called when commands have returned, with or without an error, and before their caller sees the replies.
-func (r *Client) After(e *Effects) {
+func (r *Cache) After(e *Effects) {
 	r.evict(e)
 	for _, key := range e.read {
 		r.observe(key)
@@ -161,7 +161,7 @@ func (r *Client) After(e *Effects) {
 	}
 }
 
-func (r *Client) evict(e *Effects) {
+func (r *Cache) evict(e *Effects) {
 	if e.traits&cmdinfo.Flushes != 0 {
 		r.config.FlushLocal(servers.FlushManual)
 	}
@@ -195,4 +195,12 @@ func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 			t.queued.merge(e)
 		}
 	}
+}
+
+// ReadOf returns the effects of a command that only reads these keys, which are under the prefixes.
+func ReadOf(keys []string) *Effects { return &Effects{read: keys} }
+
+// AddEffects adds a command to e. readOnly means that the caller has marked the command as a read.
+func (r *Cache) AddEffects(e *Effects, parts []string, readOnly bool) {
+	e.add(parts, r.Prefixes(), r.config.Exempt, readOnly)
 }

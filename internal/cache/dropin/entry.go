@@ -13,7 +13,7 @@ import (
 type entry struct {
 	floor     atomic.Int64 // see order.go
 	lastTouch uint32       // see touch.Reporter
-	first     cachedReply  // most keys are read by one command
+	first     CachedReply  // most keys are read by one command
 	more      atomic.Pointer[replyTable]
 
 	// The expiry of the key, for TTL and PTTL. It has its own cover, because an unchanged reply does not prove an unchanged TTL.
@@ -30,7 +30,7 @@ const (
 
 // A replyTable is a hash table with linear probing, at most half full. It holds the replies that were added after the first.
 type replyTable struct {
-	slots []atomic.Pointer[cachedReply]
+	slots []atomic.Pointer[CachedReply]
 
 	// Only writers use these.
 	count            int
@@ -41,7 +41,7 @@ type replyTable struct {
 var tableSeed = maphash.MakeSeed()
 
 // slot returns the slot that has the reply to a command, or else the empty slot for it. The reply is what the slot held.
-func (t *replyTable) slot(command string) (*atomic.Pointer[cachedReply], *cachedReply) {
+func (t *replyTable) slot(command string) (*atomic.Pointer[CachedReply], *CachedReply) {
 	for i := maphash.String(tableSeed, command); ; i++ {
 		slot := &t.slots[i&uint64(len(t.slots)-1)]
 		if reply := slot.Load(); reply == nil || reply.command == command {
@@ -51,11 +51,11 @@ func (t *replyTable) slot(command string) (*atomic.Pointer[cachedReply], *cached
 }
 
 // tableCost is what a reply takes in a table: itself, and up to four slots.
-func tableCost(reply *cachedReply) int64 {
-	return reply.cost() + int64(unsafe.Sizeof(*reply)) + 4*int64(wordBytes)
+func tableCost(reply *CachedReply) int64 {
+	return reply.cost() + int64(unsafe.Sizeof(*reply)) + 4*int64(unsafe.Sizeof(reply))
 }
 
-func (t *replyTable) put(reply *cachedReply) {
+func (t *replyTable) put(reply *CachedReply) {
 	slot, replaced := t.slot(reply.command)
 	if replaced != nil {
 		t.count--
@@ -76,7 +76,7 @@ func (t *replyTable) grown() *replyTable {
 	for size < 2*t.count+2 {
 		size *= 2
 	}
-	next, now := &replyTable{slots: make([]atomic.Pointer[cachedReply], size), earliest: localcache.Never}, localcache.Now()
+	next, now := &replyTable{slots: make([]atomic.Pointer[CachedReply], size), earliest: localcache.Never}, localcache.Now()
 	for i := range t.slots {
 		if reply := t.slots[i].Load(); reply != nil && now < reply.deadline {
 			next.put(reply)
@@ -86,7 +86,7 @@ func (t *replyTable) grown() *replyTable {
 }
 
 // find returns the unexpired reply to a command that reads the key parts[at], or nil.
-func (e *entry) find(parts []string, at int, now localcache.Instant) *cachedReply {
+func (e *entry) find(parts []string, at int, now localcache.Instant) *CachedReply {
 	command := parts[0]
 	if len(parts) != 2 {
 		form := appendCommand(make([]byte, 0, 256), parts, at) // as commandOf, but on the stack
@@ -102,7 +102,7 @@ func (e *entry) find(parts []string, at int, now localcache.Instant) *cachedRepl
 }
 
 // to returns the latest reply to a command in the form of commandOf, or nil. It may have expired.
-func (e *entry) to(command string) *cachedReply {
+func (e *entry) to(command string) *CachedReply {
 	if table := e.more.Load(); table != nil {
 		if _, reply := table.slot(command); reply != nil {
 			return reply
@@ -115,7 +115,7 @@ func (e *entry) to(command string) *cachedReply {
 }
 
 // suspendAllBut suspends the covers of the expiry and of all replies but one, which may be nil.
-func (e *entry) suspendAllBut(kept *cachedReply, until stamp) {
+func (e *entry) suspendAllBut(kept *CachedReply, until stamp) {
 	if suspend(&e.expiresCover, until); kept != &e.first {
 		suspend(&e.first.cover, until)
 	}
@@ -141,7 +141,7 @@ func (e *entry) extent() (bytes int64, earliest, latest localcache.Instant) {
 func bytesPerKey(maxBytes int64) int64 { return min(maxBytes/4, math.MaxInt32) }
 
 // reserve returns a new reply and the entry for it, or nil if the replies of the key would exceed limit. The caller completes the reply and calls publish.
-func reserve(view *localcache.View[*entry], k localcache.Key, token localcache.Token, command string, size int64, deadline localcache.Instant, limit int64) (e *entry, reply *cachedReply) {
+func reserve(view *localcache.View[*entry], k localcache.Key, token localcache.Token, command string, size int64, deadline localcache.Instant, limit int64) (e *entry, reply *CachedReply) {
 	if size >= limit {
 		return nil, nil
 	}
@@ -149,7 +149,7 @@ func reserve(view *localcache.View[*entry], k localcache.Key, token localcache.T
 		bytes, earliest, latest := (*old).extent()
 		switch now, fits := localcache.Now(), bytes+size < limit; {
 		case fits && now < latest:
-			e, reply = *old, new(cachedReply)
+			e, reply = *old, new(CachedReply)
 		case now < earliest: // otherwise a new entry drops the expired replies
 			return nil, nil
 		}
@@ -163,7 +163,7 @@ func reserve(view *localcache.View[*entry], k localcache.Key, token localcache.T
 }
 
 // publish makes a reply of reserve visible, and reports whether L1 has accepted the entry.
-func publish(view *localcache.View[*entry], k localcache.Key, token localcache.Token, e *entry, reply *cachedReply) bool {
+func publish(view *localcache.View[*entry], k localcache.Key, token localcache.Token, e *entry, reply *CachedReply) bool {
 	if reply != &e.first {
 		table := e.more.Load()
 		if table == nil || 2*table.count >= len(table.slots) {

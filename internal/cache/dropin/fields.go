@@ -74,7 +74,7 @@ func (f *fieldSupport) of(c container, s *servers.Server) (_ supportAnswer, know
 }
 
 // askAboutFields gives a miss the questions that fieldTTL needs.
-func (r *Client) askAboutFields(m *Miss, parts []string) {
+func (r *Cache) askAboutFields(m *Miss, parts []string) {
 	containers, names := fieldsOf(parts)
 	all, mayExpire := len(names) == 0, false
 	if m.fields = containers; all {
@@ -94,7 +94,7 @@ func (r *Client) askAboutFields(m *Miss, parts []string) {
 
 // fieldTTL returns how long the fields of a reply live, at most m.ttl. The reply is brief if that is unknown.
 // Only a reply that L1 may store shows what the tracked server supports. During an upgrade, others can come from an older version.
-func (r *Client) fieldTTL(m *Miss, from *Reply) (left time.Duration, brief bool) {
+func (r *Cache) fieldTTL(m *Miss, from *Reply) (left time.Duration, brief bool) {
 	left = m.ttl
 	for _, q := range m.Questions {
 		if q.Parts[0] == "OBJECT" {

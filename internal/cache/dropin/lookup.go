@@ -31,7 +31,7 @@ type Query struct {
 
 // Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds whatever Options.OnDisconnect says.
 // A loader's reads are fresh, so that its result is safe to store.
-func (r *Client) Query(ctx context.Context, bound time.Duration) Query {
+func (r *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	now := localcache.Now()
 	call := inflight.CallOf(ctx)
 	if call != nil && call.Inputs != nil {
@@ -45,8 +45,8 @@ func (r *Client) Query(ctx context.Context, bound time.Duration) Query {
 	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
 }
 
-// lookup returns the reply that L1 may give to a command with the key parts[at], or nil. An error fails the read.
-func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (*cachedReply, error) {
+// Lookup returns the reply that L1 may give to a command with the key parts[at], or nil. An error fails the read.
+func (r *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*CachedReply, error) {
 	key := parts[at]
 	k := r.view.Key(key)
 	found, result := r.view.Get(k, q.Began, q.NotBefore)
@@ -61,10 +61,10 @@ func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (
 	if c.entry == nil {
 		return nil, err
 	}
-	var reply *cachedReply
+	var reply *CachedReply
 	if unit := cmdinfo.TTLUnit(parts); unit != 0 {
 		if r.covered(c, &c.expiresCover) {
-			reply = c.ttlReply(unit)
+			reply = c.ttlReply(unit, r.config.Messages)
 		}
 	} else if reply = c.find(parts, at, q.Began); reply != nil && !r.covered(c, &reply.cover) {
 		reply = nil
@@ -78,7 +78,7 @@ func (r *Client) lookup(ctx context.Context, parts []string, at int, q *Query) (
 }
 
 // allows applies the rules that do not depend on order.
-func (r *Client) allows(ctx context.Context, reply *cachedReply, q *Query) bool {
+func (r *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
 	return !r.bypassesL1.Load() && (!q.Bounded || !reply.is(isBrief)) && q.Witness.vouches(ctx, q)
 }
 
@@ -93,14 +93,14 @@ type candidate struct {
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
 // lookAgain continues after the first lookup of a key, as readpolicy.Reader says. The candidate has no entry if Redis must answer.
-func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q *Query, found **entry, result localcache.Result) (c candidate, err error) {
+func (r *Cache) lookAgain(ctx context.Context, key string, k localcache.Key, q *Query, found **entry, result localcache.Result) (c candidate, err error) {
 	c.key, c.hash = key, k
 	if result != localcache.Hit {
 		if r.config.Servers.IsClosed() {
 			return c, rueidis.ErrClosing
 		}
 		s := r.config.Servers.Of("", key)
-		if s.Degraded() || !r.tracks(key) {
+		if s.Degraded() || !r.Tracks(key) {
 			return c, nil
 		}
 		var asOf localcache.Instant
@@ -128,7 +128,7 @@ func (r *Client) lookAgain(ctx context.Context, key string, k localcache.Key, q 
 }
 
 // covered reports whether a cover of a candidate satisfies order.go. ServeStale gives up the order while the tracking connection is down.
-func (r *Client) covered(c candidate, cover *atomic.Int64) bool {
+func (r *Cache) covered(c candidate, cover *atomic.Int64) bool {
 	if cover.Load() >= r.required(c.entry) {
 		return true
 	}
@@ -144,7 +144,7 @@ func (r *Client) covered(c candidate, cover *atomic.Int64) bool {
 	return false
 }
 
-func (r *Client) serve(c candidate, reply *cachedReply) {
+func (r *Cache) serve(c candidate, reply *CachedReply) {
 	if c.stale {
 		r.counts.stale.Add(1)
 	}
@@ -152,7 +152,7 @@ func (r *Client) serve(c candidate, reply *cachedReply) {
 }
 
 // served records a hit for admission, and for Redis's eviction policy.
-func (r *Client) served(key string, k localcache.Key, e *entry, reply *cachedReply) {
+func (r *Cache) served(key string, k localcache.Key, e *entry, reply *CachedReply) {
 	if !reply.is(wasHit) && reply.flags.Or(wasHit)&wasHit == 0 {
 		r.admission.wanted(k, reply.command)
 	}
@@ -174,22 +174,21 @@ func (e *entry) remaining(unit time.Duration) time.Duration {
 }
 
 // ttlReply returns the reply to TTL or PTTL, for both client libraries.
-func (e *entry) ttlReply(unit time.Duration) *cachedReply {
+func (e *entry) ttlReply(unit time.Duration, messages Messages) *CachedReply {
 	left := e.remaining(unit)
 	n := int64(left)
 	if left > 0 {
 		n = int64(left / unit)
 	}
-	reply := &cachedReply{message: integerOf(n), value: left}
+	reply := &CachedReply{message: messages.Integer(n, e.first.deadline), value: left}
 	reply.flags.Store(e.first.flags.Load() | wasHit) // no fill was made for it
-	setExpiry(&reply.message, unixMilli(e.first.deadline))
 	return reply
 }
 
-// lookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one moment. The key is at parts[1], which is ignored.
-func (r *Client) lookupMany(ctx context.Context, parts, keys []string, q *Query) (replies []*cachedReply, err error) {
+// LookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one moment. The key is at parts[1], which is ignored.
+func (r *Cache) LookupMany(ctx context.Context, parts, keys []string, q *Query) (replies []*CachedReply, err error) {
 	s := r.config.Servers.Of("", keys[0])
-	candidates, replies := make([]candidate, 0, len(keys)), make([]*cachedReply, 0, len(keys))
+	candidates, replies := make([]candidate, 0, len(keys)), make([]*CachedReply, 0, len(keys))
 	together, moment := true, stamp(0)
 	for i, key := range keys {
 		k := r.view.Key(key)
@@ -235,5 +234,5 @@ func (r *Client) lookupMany(ctx context.Context, parts, keys []string, q *Query)
 	return replies, nil
 }
 
-// tracks reports whether Redis sends invalidations for a key.
-func (r *Client) tracks(key string) bool { return l2.UnderOneOf(key, r.config.Servers.Tracked()) }
+// Tracks reports whether Redis sends invalidations for a key.
+func (r *Cache) Tracks(key string) bool { return l2.UnderOneOf(key, r.config.Servers.Tracked()) }

@@ -59,19 +59,19 @@ type Reply struct {
 	// Unidentified means that another node of the cluster may have replied.
 	Unidentified bool
 
-	message *rueidis.RedisMessage // instead of Value
+	Message *rueidis.RedisMessage // instead of Value
 }
 
 func (r *Reply) absent() bool {
 	_, absent := r.Value.(Absent)
-	return absent || r.message != nil && r.message.IsNil()
+	return absent || r.Message != nil && r.Message.IsNil()
 }
 
 // briefTTL limits how long L1 keeps a reply that may change without an invalidation, if MaxStaleness is longer.
 const briefTTL = time.Second
 
-// begin starts a miss of the key at parts[at], and decides whether it fills.
-func (r *Client) begin(parts []string, at int, key string, ttl time.Duration) *Miss {
+// Begin starts a miss of the key at parts[at], and decides whether it fills.
+func (r *Cache) Begin(parts []string, at int, key string, ttl time.Duration) *Miss {
 	m := &Miss{Key: key, Server: r.config.Servers.Of("", key), hash: r.view.Key(key), command: commandOf(parts, at), ttlUnit: cmdinfo.TTLUnit(parts), ttl: ttl}
 	m.token, m.began = r.view.Token(m.hash, m.Server.Shard), localcache.Now()
 	s := r.lock(m.hash)
@@ -89,7 +89,7 @@ func (r *Client) begin(parts []string, at int, key string, ttl time.Duration) *M
 	return m
 }
 
-func (r *Client) shouldFill(m *Miss) bool {
+func (r *Cache) shouldFill(m *Miss) bool {
 	if m.ttlUnit != 0 || !m.token.Live() || m.Server.Degraded() || r.storesNothing.Load() {
 		return false
 	}
@@ -105,7 +105,7 @@ func (r *Client) shouldFill(m *Miss) bool {
 }
 
 // End ends a miss, with or without a reply.
-func (r *Client) End(m *Miss) {
+func (r *Cache) End(m *Miss) {
 	s := r.lock(m.hash)
 	defer s.Unlock()
 	if m.ended {
@@ -117,14 +117,14 @@ func (r *Client) End(m *Miss) {
 	}
 }
 
-// overtaken reports whether the program may have seen something newer than the reply to a miss.
-func (r *Client) overtaken(m *Miss) bool {
+// Overtaken reports whether the program may have seen something newer than the reply to a miss.
+func (r *Cache) Overtaken(m *Miss) bool {
 	return max(r.barrier.Load(), m.watch.floor.Load()) > m.started
 }
 
-// land takes in the reply to a miss, before the caller sees it. reply is nil for an error that L1 does not store. The keys of one command have the same moment, which is a stamp.
-// land returns when the reply expires, or 0 if that is unknown, and the reply that L1 now holds, if any.
-func (r *Client) land(m *Miss, reply *Reply, moment stamp) (deadline localcache.Instant, held *cachedReply) {
+// Deliver takes in the reply to a miss, before the caller sees it. reply is nil for an error that L1 does not store. The keys of one command have the same moment, which is a stamp.
+// Deliver returns when the reply expires, or 0 if that is unknown, and the reply that L1 now holds, if any.
+func (r *Cache) Deliver(m *Miss, reply *Reply, moment stamp) (deadline localcache.Instant, held *CachedReply) {
 	if reply != nil && m.ttlUnit == 0 {
 		r.CountReply(reply.absent())
 	}
@@ -133,7 +133,7 @@ func (r *Client) land(m *Miss, reply *Reply, moment stamp) (deadline localcache.
 	e, live := r.peek(m.hash)
 	now := r.stamp() // before overtaken, so that a barrier in between is later
 	cover := now
-	if r.overtaken(m) {
+	if r.Overtaken(m) {
 		cover = 0
 	}
 	if live && reply != nil {
@@ -142,8 +142,8 @@ func (r *Client) land(m *Miss, reply *Reply, moment stamp) (deadline localcache.
 			e.confirm(m, &e.expiresCover, cover, now)
 			return 0, nil
 		case m.ttlUnit == 0 && (old == nil || localcache.Now() >= old.deadline):
-		case m.ttlUnit == 0 && old.equal(reply):
-			var proven *cachedReply
+		case m.ttlUnit == 0 && old.equal(reply, r.config.Messages):
+			var proven *CachedReply
 			if !m.element || !reply.absent() { // the nil of MGET does not prove that the key is absent
 				proven = old
 				old.moment.Store(moment)
@@ -184,8 +184,8 @@ func (e *entry) confirm(m *Miss, cover *atomic.Int64, to, now stamp) {
 // agreesWithTTL reports whether the reply to TTL or PTTL is what the entry predicts, apart from rounding and network delay.
 func (e *entry) agreesWithTTL(m *Miss, reply *Reply) bool {
 	got, ok := reply.Value.(time.Duration)
-	if reply.message != nil {
-		n, err := reply.message.AsInt64()
+	if reply.Message != nil {
+		n, err := reply.Message.AsInt64()
 		if got, ok = time.Duration(n), err == nil; n > 0 {
 			got *= m.ttlUnit
 		}
@@ -199,7 +199,7 @@ func (e *entry) agreesWithTTL(m *Miss, reply *Reply) bool {
 }
 
 // fill stores a reply if it may. The caller holds the lock of the key.
-func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadline localcache.Instant, held *cachedReply) {
+func (r *Cache) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadline localcache.Instant, held *CachedReply) {
 	pttl := m.PTTL
 	if reply == nil || m.PTTLErr != nil || m.element && reply.absent() && pttl != l2.AbsentKey {
 		return 0, nil
@@ -216,12 +216,12 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 		expires = keyAbsent
 	}
 	deadline = m.began.Add(left)
-	if left <= 0 || !m.token.Of(reply.Shard) || m.Server.Degraded() || !r.tracks(m.Key) { // these may have changed since the token was taken
+	if left <= 0 || !m.token.Of(reply.Shard) || m.Server.Degraded() || !r.Tracks(m.Key) { // these may have changed since the token was taken
 		return deadline, nil
 	}
 	size := reply.Size
-	if reply.message != nil {
-		size = sizeOf(reply.message)
+	if reply.Message != nil {
+		size = r.config.Messages.Size(*reply.Message)
 	}
 	e, held := reserve(r.view, m.hash, m.token, m.command, size, deadline, bytesPerKey(r.config.MaxBytes))
 	if e == nil {
@@ -230,8 +230,8 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 	if brief {
 		held.flags.Store(isBrief)
 	}
-	if held.value = reply.Value; reply.message != nil {
-		held.message = cached(reply.message, unixMilli(deadline))
+	if held.value = reply.Value; reply.Message != nil {
+		held.message = r.config.Messages.Copy(*reply.Message, deadline)
 	}
 	e.floor.Store(floor)
 	e.expires.Store(expires)
@@ -245,8 +245,4 @@ func (r *Client) fill(m *Miss, reply *Reply, cover, floor, moment stamp) (deadli
 		return deadline, nil
 	}
 	return deadline, held
-}
-
-func unixMilli(i localcache.Instant) int64 {
-	return time.Now().Add(i.Sub(localcache.Now())).UnixMilli()
 }

@@ -76,7 +76,7 @@ func raise(cover *atomic.Int64, to stamp) {
 func suspend(cover *atomic.Int64, until stamp) { cover.Store(min(cover.Load(), -until)) }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Config.Unordered is set.
-func (r *Client) Synchronize() {
+func (r *Cache) Synchronize() {
 	if r.config.Unordered {
 		return
 	}
@@ -101,7 +101,7 @@ type toll struct {
 }
 
 // takesMostHits counts a barrier, and reports true at most once. A comparison spans many barriers, so that one burst of reads does not decide it.
-func (t *toll) takesMostHits(r *Client) bool {
+func (t *toll) takesMostHits(r *Cache) bool {
 	const span = 128
 	if t.barriers++; t.reported || t.barriers%span != 0 {
 		return false
@@ -113,7 +113,7 @@ func (t *toll) takesMostHits(r *Client) bool {
 }
 
 // outOfOrder records that a reply with this cover did not answer a read, because the watermark of s is older than needed.
-func (r *Client) outOfOrder(s *servers.Server, cover, needed stamp) {
+func (r *Cache) outOfOrder(s *servers.Server, cover, needed stamp) {
 	if cover < r.barrier.Load() && stamp(s.Shard.AsOf()) < r.barrier.Load() {
 		r.counts.ordered.Add(1)
 	}
@@ -121,7 +121,7 @@ func (r *Client) outOfOrder(s *servers.Server, cover, needed stamp) {
 }
 
 // observe records that Redis has returned something about a key, which L1 does not store.
-func (r *Client) observe(key string) {
+func (r *Cache) observe(key string) {
 	k := r.view.Key(key)
 	s := r.lock(k)
 	defer s.Unlock()
@@ -134,7 +134,7 @@ func (r *Client) observe(key string) {
 }
 
 // peek returns the entry of a key without counting a lookup. An entry that is not live has expired, or belongs to an earlier epoch.
-func (r *Client) peek(k localcache.Key) (e *entry, live bool) {
+func (r *Cache) peek(k localcache.Key) (e *entry, live bool) {
 	if found, info, ok := r.view.PeekValue(k); ok {
 		return *found, info.State == localcache.Servable
 	}
@@ -142,10 +142,10 @@ func (r *Client) peek(k localcache.Key) (e *entry, live bool) {
 }
 
 // required returns the cover that the replies of an entry need.
-func (r *Client) required(e *entry) stamp { return max(r.barrier.Load(), e.floor.Load()) }
+func (r *Cache) required(e *entry) stamp { return max(r.barrier.Load(), e.floor.Load()) }
 
 // catchUp raises a cover of an entry to the watermark of its server, and reports whether the entry was true at that time. The caller has read the watermark just before.
-func (r *Client) catchUp(k localcache.Key, e *entry, cover *atomic.Int64, watermark localcache.Instant) bool {
+func (r *Cache) catchUp(k localcache.Key, e *entry, cover *atomic.Int64, watermark localcache.Instant) bool {
 	if stamp(watermark) < r.required(e) {
 		return false
 	}

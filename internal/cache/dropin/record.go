@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
@@ -19,7 +17,7 @@ const Uncached = "Compute sent a command that L1 does not cache through a drop-i
 
 // recordedQuery is Query inside a Compute. It is always bounded, because the Compute may have readers with a tighter bound.
 // ServeStale still applies where it would for a direct read. A reply cannot say that it is stale, so the lookup tells the Compute.
-func (r *Client) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
+func (r *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
 	q := Query{Inputs: call.Inputs}
 	if bound < 0 {
 		if bound = r.staleness; !call.Bounded {
@@ -32,7 +30,7 @@ func (r *Client) recordedQuery(now localcache.Instant, bound time.Duration, call
 
 // A Recording holds the commands of one call that a Compute makes.
 type Recording struct {
-	client *Client
+	client *Cache
 	set    *deps.Set
 	reads  []recordedRead
 }
@@ -44,12 +42,12 @@ type recordedRead struct {
 }
 
 // Record starts a recording for a query with Inputs.
-func (r *Client) Record(q *Query) *Recording { return &Recording{client: r, set: q.Inputs} }
+func (r *Cache) Record(q *Query) *Recording { return &Recording{client: r, set: q.Inputs} }
 
 // Add makes the keys of a command inputs. Call it before the command is looked up or sent. parts may be nil.
 func (c *Recording) Add(parts []string) {
 	c.set.NoteDropIn()
-	each, keys := splitMany(parts)
+	each, keys := SplitMany(parts)
 	if len(parts) > 1 && parts[0] == "mget" {
 		each, keys = getOfAnyKey, parts[1:]
 	}
@@ -73,7 +71,7 @@ func (c *Recording) Add(parts []string) {
 func (c *Recording) End(failed bool) {
 	r := c.client
 	for _, read := range c.reads {
-		var reply *cachedReply
+		var reply *CachedReply
 		found, info, ok := r.view.PeekValue(r.view.Key(read.key))
 		if ok {
 			reply = (*found).find(read.parts, read.at, localcache.Now())
@@ -81,7 +79,7 @@ func (c *Recording) End(failed bool) {
 		switch {
 		case failed:
 			c.set.Refuse(read.key, deps.Failed)
-		case r.bypassesL1.Load() || !r.tracks(read.key):
+		case r.bypassesL1.Load() || !r.Tracks(read.key):
 			c.set.Refuse(read.key, deps.Bypassed)
 		case reply == nil || reply.is(isBrief):
 			c.set.Refuse(read.key, "has a reply that L1 does not keep")
@@ -89,20 +87,4 @@ func (c *Recording) End(failed bool) {
 			c.set.Confirm(read.key, info.Epoch, reply.deadline)
 		}
 	}
-}
-
-// record is the start of a recording for rueidis.
-func (r *Client) record(q *Query, commands ...rueidis.CacheableTTL) *Recording {
-	recording := r.Record(q)
-	for _, command := range commands {
-		recording.Add(command.Cmd.Commands())
-	}
-	return recording
-}
-
-// endWith is End for the results of rueidis.
-func (c *Recording) endWith(results ...rueidis.RedisResult) {
-	c.End(slices.ContainsFunc(results, func(result rueidis.RedisResult) bool {
-		return result.NonRedisError() != nil || !keepable(result.Error())
-	}))
 }

@@ -1,7 +1,6 @@
 package dropin
 
 import (
-	"bytes"
 	"encoding/binary"
 	"maps"
 	"reflect"
@@ -13,10 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A cachedReply is the reply to one command. Only its stamps and wasHit change once it is in an entry.
+// A CachedReply is the reply to one command. Only its stamps and wasHit change once it is in an entry.
 //
 // Each client library has its own replies, because they may speak different protocols. Command names are in upper case for rueidis, and in lower case for go-redis.
-type cachedReply struct {
+type CachedReply struct {
 	command  string // see commandOf
 	deadline localcache.Instant
 	cover    atomic.Int64 // see order.go
@@ -33,24 +32,38 @@ const (
 	isBrief // it may change without an invalidation, so only its age bounds its staleness
 )
 
-func (r *cachedReply) is(flag uint32) bool { return r.flags.Load()&flag != 0 }
+func (r *CachedReply) is(flag uint32) bool { return r.flags.Load()&flag != 0 }
 
 // Absent is the value of a nil reply.
 type Absent struct{}
 
-func (r *cachedReply) cost() int64 { return int64(r.size) + int64(len(r.command)) }
+func (r *CachedReply) cost() int64 { return int64(r.size) + int64(len(r.command)) }
 
-// equal reports whether a reply to the same command says the same.
-func (r *cachedReply) equal(other *Reply) bool {
+// Value returns the reply for go-redis. It is shared.
+func (r *CachedReply) Value() any { return r.value }
+
+// Message returns the reply for rueidis. Its bytes are shared.
+func (r *CachedReply) Message() rueidis.RedisMessage { return r.message }
+
+// Messages are the operations that depend on how rueidis represents a reply. The cache holds a message inline, because
+// an interface value would add an allocation to each fill.
+type Messages interface {
+	// Size returns the bytes that a message refers to.
+	Size(rueidis.RedisMessage) int64
+	// Equal reports whether two messages have the same content.
+	Equal(a, b rueidis.RedisMessage) bool
+	// Copy returns a deep copy that is marked as a hit.
+	Copy(message rueidis.RedisMessage, deadline localcache.Instant) rueidis.RedisMessage
+	// Integer returns an integer reply that is marked as a hit.
+	Integer(n int64, deadline localcache.Instant) rueidis.RedisMessage
+}
+
+// equal reports whether a reply to the same command has the same content.
+func (r *CachedReply) equal(other *Reply, messages Messages) bool {
 	if r.value != nil {
 		return equalValues(r.value, other.Value)
 	}
-	if r.message.IsString() && other.message.IsString() { // MGET compares many, so without allocating
-		mine, _ := r.message.ToString()
-		theirs, _ := other.message.ToString()
-		return mine == theirs
-	}
-	return bytes.Equal(r.message.CacheMarshal(nil)[expiryBytes:], other.message.CacheMarshal(nil)[expiryBytes:])
+	return messages.Equal(r.message, *other.Message)
 }
 
 // equalValues is reflect.DeepEqual without its cost for the large values, where it allocates twice for each key of a map.
@@ -67,23 +80,6 @@ func equalValues(a, b any) bool {
 		return ok && slices.Equal(a, b)
 	}
 	return reflect.DeepEqual(a, b)
-}
-
-// sizeOf is what a message occupies besides itself. Elements are counted from above: nothing tells how many there are in a map without
-// making one, and each takes nine bytes of the serialized form.
-func sizeOf(message *rueidis.RedisMessage) int64 {
-	size := int64(message.CacheSize())
-	if message.IsArray() { // else ToArray takes the time to make an error
-		elements, _ := message.ToArray()
-		for i := range elements {
-			size += sizeOf(&elements[i]) - int64(elements[i].CacheSize())
-		}
-		return size + int64(len(elements))*messageBytes
-	}
-	if message.IsMap() {
-		size += size / 9 * messageBytes
-	}
-	return size
 }
 
 // commandOf returns a command without its key: its name, and each other argument with its length. So no two commands have the same form. The form of a command without other
@@ -105,14 +101,4 @@ func appendCommand(form []byte, parts []string, at int) []byte {
 		}
 	}
 	return form
-}
-
-// cached returns a copy of a message as rueidis's cache would: marked as a hit, and expiring at pxat, in Unix milliseconds.
-// The copy shares no memory with the message, which may be part of a much larger reply.
-func cached(message *rueidis.RedisMessage, pxat int64) (copied rueidis.RedisMessage) {
-	if copied.CacheUnmarshalView(message.CacheMarshal(nil)) != nil { // rueidis does not understand its own form
-		copied = *message
-	}
-	setExpiry(&copied, pxat)
-	return copied
 }

@@ -6,14 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 func entryOf(parts []string, at int) *entry {
-	return &entry{first: cachedReply{command: commandOf(parts, at), deadline: localcache.Never}}
+	return &entry{first: CachedReply{command: commandOf(parts, at), deadline: localcache.Never}}
 }
 
 func answers(e *entry, parts []string, at int) bool { return e.find(parts, at, 0) != nil }
@@ -108,29 +106,8 @@ func TestEqualValues(t *testing.T) {
 			}
 		}
 	}
-	held, hash := &cachedReply{value: values()[2]}, &Reply{Value: values()[2]}
-	if n := testing.AllocsPerRun(10, func() { held.equal(hash) }); n > 0 {
+	held, hash := &CachedReply{value: values()[2]}, &Reply{Value: values()[2]}
+	if n := testing.AllocsPerRun(10, func() { held.equal(hash, nil) }); n > 0 {
 		t.Errorf("comparing a hash makes %v allocations", n)
-	}
-}
-
-func TestMessageLives(t *testing.T) {
-	var message, copied rueidis.RedisMessage
-	if message.CacheUnmarshalView([]byte{0, 0, 0, 0, 0, 0, 0, '+', 0, 0, 0, 0, 0, 0, 0, 2, 'O', 'K'}) != nil {
-		t.Fatal("the serialized form of rueidis has changed")
-	}
-	const end = 1<<55 - 3
-	copied = cached(&message, end)
-	if value, err := copied.ToString(); err != nil || value != "OK" || !copied.IsCacheHit() || copied.CachePXAT() != end {
-		t.Errorf("%v, %v, ends at %d", &copied, err, copied.CachePXAT())
-	}
-	var raw rueidis.RedisMessage
-	setExpiry(&raw, end)
-	if raw.IsCacheHit() || raw.CachePXAT() != end {
-		t.Errorf("a message that is not from a cache: hit %v, ends at %d", raw.IsCacheHit(), raw.CachePXAT())
-	}
-	setExpiry(&raw, 0)
-	if raw != (rueidis.RedisMessage{}) {
-		t.Error("more than the end was changed")
 	}
 }

@@ -19,7 +19,7 @@ import (
 type Witness struct {
 	confirmed atomic.Int64 // a localcache.Instant; every hit reads it
 
-	client *Client
+	client *Cache
 	check  Check
 	wake   background.Signal
 
@@ -49,7 +49,7 @@ const (
 )
 
 // NewWitness returns a witness that has confirmed nothing yet.
-func (r *Client) NewWitness(check Check) *Witness {
+func (r *Cache) NewWitness(check Check) *Witness {
 	w := &Witness{client: r, check: check, wake: background.NewSignal(), until: math.MinInt64, since: math.MinInt64}
 	w.confirmed.Store(unconfirmed)
 	return w

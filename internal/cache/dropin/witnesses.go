@@ -56,17 +56,17 @@ func (ws *witnesses) close() {
 type Fence = func(context.Context) error
 
 // WrapFence makes Client.Fence call wrap, which may call the client's own fence.
-func (r *Client) WrapFence(wrap func(ctx context.Context, own Fence) error) { r.wrapFence.Store(&wrap) }
+func (r *Cache) WrapFence(wrap func(ctx context.Context, own Fence) error) { r.wrapFence.Store(&wrap) }
 
 // Fence extends the node's fence to the clients with a Witness: L1 answers them afterwards only if they have reached the tracked server since.
-func (r *Client) Fence(ctx context.Context, node Fence) error {
+func (r *Cache) Fence(ctx context.Context, node Fence) error {
 	if wrap := r.wrapFence.Load(); wrap != nil {
 		return (*wrap)(ctx, func(ctx context.Context) error { return r.fence(ctx, node) })
 	}
 	return r.fence(ctx, node)
 }
 
-func (r *Client) fence(ctx context.Context, node Fence) error {
+func (r *Cache) fence(ctx context.Context, node Fence) error {
 	began, all := localcache.Now(), r.witnesses.all()
 	rounds := lists.Map(all, (*Witness).ask)
 	if err := node(ctx); err != nil || len(all) == 0 {

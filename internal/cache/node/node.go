@@ -14,13 +14,13 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/peers"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -72,11 +72,11 @@ type Node struct {
 	MissPredictor inflight.MissPredictor
 	Refiller      refill.Refiller
 	Relays        relay.Set
-	SharedParts   *heapsize.Ledger      // of derived values
-	OnModified    func(cache string)    // nearcachetest sets it before the first cache: see readonly.Watch
-	Inputs        deps.Index            // of derived values
-	Names         *names.Budget         // nil if L1 is not refilled after a reconnect
-	Invalidations *dropin.Invalidations // nil without Options.Redis.OnInvalidations
+	SharedParts   *heapsize.Ledger             // of derived values
+	OnModified    func(cache string)           // nearcachetest sets it before the first cache: see readonly.Watch
+	Inputs        deps.Index                   // of derived values
+	Names         *names.Budget                // nil if L1 is not refilled after a reconnect
+	Invalidations *rueidisclient.Invalidations // nil without Options.Redis.OnInvalidations
 	DegradedTTL   time.Duration
 	Panicked      func(function string, ending *usercode.Ending) error
 
@@ -155,7 +155,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 
 func (n *Node) newPool(c servers.Config) *servers.Pool {
 	n.Secrets.Watch(&c.Redis)
-	n.Invalidations = dropin.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
+	n.Invalidations = rueidisclient.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
 	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands too.
 	c.Redis.AlwaysPipelining = true
 	c.Local, c.Secrets, c.Telemetry, c.Background = n.Local, &n.Secrets, n.Telemetry, &n.Background

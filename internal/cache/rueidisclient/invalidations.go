@@ -1,4 +1,4 @@
-package dropin
+package rueidisclient
 
 import (
 	"context"

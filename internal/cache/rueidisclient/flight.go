@@ -1,9 +1,11 @@
-package dropin
+package rueidisclient
 
 import (
 	"context"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
@@ -15,18 +17,18 @@ type replyFlight = inflight.Flight[flightResult]
 
 // flightResult is written by the flight's leader. The others read miss at once, and the rest after the flight has ended.
 type flightResult struct {
-	miss     *Miss
+	miss     *dropin.Miss
 	message  rueidis.RedisMessage
 	err      error
 	answered bool // the message or the error also holds for the other readers
 }
 
 // join gives a cacheable read its miss, and the flight that it leads. Or it returns the flight to wait for.
-func (r *Client) join(w *wanted, q *Query) (running *replyFlight) {
+func (r *Client) join(w *wanted, q *dropin.Query) (running *replyFlight) {
 	key := w.parts[w.at]
-	r.countMiss(w.parts)
-	name := inflight.Name{Key: r.view.Key(key), Command: commandOf(w.parts, w.at)}
-	begin := func(result *flightResult) { result.miss = r.begin(w.parts, w.at, key, w.ttl) }
+	r.replies.CountMiss(w.parts)
+	name := r.replies.FlightName(w.parts, w.at)
+	begin := func(result *flightResult) { result.miss = r.replies.Begin(w.parts, w.at, key, w.ttl) }
 	s := r.config.Servers.Of("", key)
 	if cmdinfo.TTLUnit(w.parts) == 0 {
 		f, leads := r.flights.Join(name, s, q.NotBefore, begin)
@@ -34,12 +36,12 @@ func (r *Client) join(w *wanted, q *Query) (running *replyFlight) {
 			w.flight, w.miss, w.unsure = f, f.Data.miss, !f.Confirmed
 			return nil
 		}
-		if !r.overtaken(f.Data.miss) {
-			r.counts.coalesced.Add(1)
+		if !r.replies.Overtaken(f.Data.miss) {
+			r.replies.CountCoalesced()
 			return f
 		}
 	}
-	w.miss, w.unsure = r.begin(w.parts, w.at, key, w.ttl), s.Shard.AsOf() < q.NotBefore
+	w.miss, w.unsure = r.replies.Begin(w.parts, w.at, key, w.ttl), s.Shard.AsOf() < q.NotBefore
 	return nil
 }
 
@@ -50,12 +52,12 @@ func (r *Client) finish(w *wanted) {
 		r.flights.Remove(w.flight)
 	}
 	if w.miss != nil {
-		r.End(w.miss) // last, so that overtaken is right for every reader who can join
+		r.replies.End(w.miss) // last, so that overtaken is right for every reader who can join
 	}
 }
 
 // follow waits for another read's flight.
-func (r *Client) follow(ctx context.Context, w wanted, q *Query) rueidis.RedisResult {
+func (r *Client) follow(ctx context.Context, w wanted, q *dropin.Query) rueidis.RedisResult {
 	f := w.flight
 	if done := r.flights.Done(f); done != nil && background.Wait(ctx, done) != nil {
 		return rueidis.NewErrorResult(ctx.Err())

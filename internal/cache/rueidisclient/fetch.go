@@ -1,4 +1,4 @@
-package dropin
+package rueidisclient
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -23,10 +25,10 @@ type wanted struct {
 	ttl   time.Duration
 	index int // among the results
 
-	miss     *Miss        // nil if L1 does not cache the command
-	flight   *replyFlight // nil if nobody can join
-	elements []*Miss      // of MGET, instead of miss
-	unsure   bool         // the watermark is too old for the reader, so the server must confirm that it is a primary
+	miss     *dropin.Miss   // nil if L1 does not cache the command
+	flight   *replyFlight   // nil if nobody can join
+	elements []*dropin.Miss // of MGET, instead of miss
+	unsure   bool           // the watermark is too old for the reader, so the server must confirm that it is a primary
 
 	result rueidis.RedisResult
 	shard  *localcache.Shard // of the server that replied: see servers.Server.ShardFor
@@ -39,7 +41,7 @@ func (r *Client) build(parts []string, at int) rueidis.Completed {
 }
 
 // appendQuestions appends the commands that precede misses. A miss may be nil.
-func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*Miss) rueidis.Commands {
+func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*dropin.Miss) rueidis.Commands {
 	for _, m := range misses {
 		if m != nil && m.Fills {
 			commands = append(commands, r.B().Pttl().Key(m.Key).Build())
@@ -52,7 +54,7 @@ func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*Miss) rue
 }
 
 // takeAnswers gives misses the results of appendQuestions, and returns the remaining results.
-func takeAnswers(results []rueidis.RedisResult, misses ...*Miss) []rueidis.RedisResult {
+func takeAnswers(results []rueidis.RedisResult, misses ...*dropin.Miss) []rueidis.RedisResult {
 	for _, m := range misses {
 		if m != nil && m.Fills {
 			m.PTTL, m.PTTLErr = results[0].ToInt64()
@@ -95,7 +97,7 @@ func (r *Client) ask(ctx context.Context, all []wanted) {
 		ctx = conn.FromPrimary(ctx)
 	}
 	keys := lists.Map(all, func(w wanted) string { return w.parts[w.at] })
-	pendingErrs := r.sendPending(ctx, keys)
+	pendingErrs := r.replies.SendPending(ctx, keys)
 	_ = servers.Split(keys, r.config.Servers.Owners(keys), func(s *servers.Server, some []int, _ []string) error {
 		failure := pendingErrs
 		for len(some) > 0 && failure == nil {
@@ -137,9 +139,9 @@ func (r *Client) fetch(ctx context.Context, all []wanted) {
 		w := &all[i]
 		failure = cmp.Or(failure, w.result.NonRedisError())
 		if w.miss == nil {
-			var effects Effects
-			effects.add(w.parts, r.Prefixes(), r.config.Exempt, true)
-			r.After(&effects)
+			var effects dropin.Effects
+			r.replies.AddEffects(&effects, w.parts, true)
+			r.replies.After(&effects)
 		} else {
 			r.deliver(ctx, w)
 		}
@@ -157,10 +159,10 @@ func (r *Client) deliver(ctx context.Context, w *wanted) {
 	case reply.IsBusy(err) || reply.Is(err, reply.TryAgain, reply.ClusterDown, reply.MasterDown):
 		shared.message = message // no wasted fill: otherwise each retry would keep the key out of L1 for longer
 	default:
-		held := r.landMessage(w.miss, &message, err, w.shard, r.stamp())
+		held := r.deliverMessage(w.miss, &message, err, w.shard, r.replies.Stamp())
 		w.result, shared.message = rueidis.NewResult(message, nil), message
 		if held != nil {
-			shared.message = held.message
+			shared.message = held.Message()
 		}
 	}
 	if f := w.flight; f != nil {
@@ -168,13 +170,13 @@ func (r *Client) deliver(ctx context.Context, w *wanted) {
 	}
 }
 
-// landMessage is land for a message and its error. It writes the expiry into the message, for CacheTTL.
-func (r *Client) landMessage(m *Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment stamp) *cachedReply {
-	var received *Reply
+// deliverMessage is Cache.Deliver for a message and its error. It writes the expiry into the message, for CacheTTL.
+func (r *Client) deliverMessage(m *dropin.Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment int64) *dropin.CachedReply {
+	var received *dropin.Reply
 	if keepable(err) {
-		received = &Reply{message: message, Shard: shard}
+		received = &dropin.Reply{Message: message, Shard: shard}
 	}
-	deadline, held := r.land(m, received, moment)
+	deadline, held := r.replies.Deliver(m, received, moment)
 	if deadline != 0 {
 		setExpiry(message, unixMilli(deadline))
 	}

@@ -1,4 +1,4 @@
-package dropin
+package rueidisclient
 
 import (
 	"context"
@@ -9,8 +9,11 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // breaking is a rueidis.Client whose connection breaks after the first reply, once.
@@ -38,7 +41,15 @@ func (b *breaking) DoMulti(_ context.Context, commands ...rueidis.Completed) []r
 func TestRueidisSendsAgainWhatWasNotAnswered(t *testing.T) {
 	var builder rueidis.Builder
 	redis := &breaking{}
-	results := writeThrough{Client: redis, cache: &Client{config: Config{Remote: l2.New(l2.Config{}), Servers: new(servers.Pool)}}}.DoMulti(t.Context(),
+	local, err := localcache.New(localcache.Options{MaxBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer local.Close()
+	config := dropin.Config{Remote: l2.New(l2.Config{}), Servers: new(servers.Pool)}
+	config.Servers.Local = local
+	client := &Client{config: Config{Config: config}, replies: dropin.New(config)}
+	results := writeThrough{Client: redis, cache: client}.DoMulti(t.Context(),
 		builder.Arbitrary("GET", "a").ReadOnly(), builder.Arbitrary("GET", "b").ReadOnly(), builder.Arbitrary("GET", "c").ReadOnly())
 	for i, result := range results {
 		if !rueidis.IsRedisNil(result.Error()) {

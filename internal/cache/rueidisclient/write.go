@@ -1,4 +1,4 @@
-package dropin
+package rueidisclient
 
 import (
 	"context"
@@ -6,21 +6,23 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/retry"
 )
 
-// writeThrough is a rueidis.Client that reports the Effects of its commands to L1.
+// writeThrough is a rueidis.Client that reports the dropin.Effects of its commands to L1.
 type writeThrough struct {
 	rueidis.Client
 	cache *Client
 }
 
-func (w writeThrough) effectsOf(commands ...rueidis.Completed) (e Effects) {
+func (w writeThrough) effectsOf(commands ...rueidis.Completed) (e dropin.Effects) {
 	for _, command := range commands {
-		e.add(command.Commands(), w.cache.Prefixes(), w.cache.config.Exempt, command.IsReadOnly())
+		w.cache.replies.AddEffects(&e, command.Commands(), command.IsReadOnly())
 	}
 	return e
 }
@@ -36,10 +38,10 @@ func (w writeThrough) Do(ctx context.Context, command rueidis.Completed) rueidis
 
 func (w writeThrough) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	e := w.effectsOf(command)
-	if err := w.cache.before(ctx, &e); err != nil {
+	if err := w.cache.replies.Before(ctx, &e); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
-	defer w.cache.After(&e)
+	defer w.cache.replies.After(&e)
 	return w.Client.Do(ctx, command)
 }
 
@@ -50,10 +52,10 @@ func (w writeThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed
 
 func (w writeThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := w.effectsOf(commands...)
-	if err := w.cache.before(ctx, &e); err != nil {
+	if err := w.cache.replies.Before(ctx, &e); err != nil {
 		return conn.FailAll(err, len(commands))
 	}
-	defer w.cache.After(&e)
+	defer w.cache.replies.After(&e)
 	return w.Client.DoMulti(ctx, commands...)
 }
 
@@ -68,7 +70,7 @@ func (w writeThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.
 	}
 	return func(message rueidis.PubSubMessage) {
 		if !l2.UnderOneOf(message.Channel, w.cache.config.Exempt) {
-			w.cache.Synchronize()
+			w.cache.replies.Synchronize()
 		}
 		fn(message)
 	}
@@ -77,20 +79,20 @@ func (w writeThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.
 // DoStream sends a command whose reply goes to a writer.
 func (w writeThrough) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
 	e := w.effectsOf(command)
-	if err := w.cache.before(ctx, &e); err != nil {
+	if err := w.cache.replies.Before(ctx, &e); err != nil {
 		return w.retries().FailedStream(err)
 	}
-	defer w.cache.After(&e)
+	defer w.cache.replies.After(&e)
 	return w.Client.DoStream(ctx, command)
 }
 
 // DoMultiStream sends several commands whose replies go to writers.
 func (w writeThrough) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
 	e := w.effectsOf(commands...)
-	if err := w.cache.before(ctx, &e); err != nil {
+	if err := w.cache.replies.Before(ctx, &e); err != nil {
 		return w.retries().FailedStream(err)
 	}
-	defer w.cache.After(&e)
+	defer w.cache.replies.After(&e)
 	return w.Client.DoMultiStream(ctx, commands...)
 }
 
@@ -141,7 +143,7 @@ type dedicatedWriteThrough struct {
 	rueidis.DedicatedClient
 	through writeThrough
 
-	transaction Transaction
+	transaction dropin.Transaction
 }
 
 func (d *dedicatedWriteThrough) retries() retry.Policy {
@@ -156,10 +158,10 @@ func (d *dedicatedWriteThrough) Do(ctx context.Context, command rueidis.Complete
 
 func (d *dedicatedWriteThrough) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	e := d.effectsOf(command)
-	if err := d.through.cache.before(ctx, &e); err != nil {
+	if err := d.through.cache.replies.Before(ctx, &e); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
-	defer d.through.cache.After(&e)
+	defer d.through.cache.replies.After(&e)
 	return d.DedicatedClient.Do(ctx, command)
 }
 
@@ -169,10 +171,10 @@ func (d *dedicatedWriteThrough) DoMulti(ctx context.Context, commands ...rueidis
 
 func (d *dedicatedWriteThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	e := d.effectsOf(commands...)
-	if err := d.through.cache.before(ctx, &e); err != nil {
+	if err := d.through.cache.replies.Before(ctx, &e); err != nil {
 		return conn.FailAll(err, len(commands))
 	}
-	defer d.through.cache.After(&e)
+	defer d.through.cache.replies.After(&e)
 	return d.DedicatedClient.DoMulti(ctx, commands...)
 }
 
@@ -185,7 +187,7 @@ func (d *dedicatedWriteThrough) SetPubSubHooks(hooks rueidis.PubSubHooks) <-chan
 	return d.DedicatedClient.SetPubSubHooks(hooks)
 }
 
-func (d *dedicatedWriteThrough) effectsOf(commands ...rueidis.Completed) (all Effects) {
+func (d *dedicatedWriteThrough) effectsOf(commands ...rueidis.Completed) (all dropin.Effects) {
 	for _, command := range commands {
 		if parts := command.Commands(); len(parts) > 0 {
 			d.transaction.Pass(parts[0], d.through.effectsOf(command), &all)

@@ -1,13 +1,14 @@
-package dropin
+package rueidisclient
 
 import (
 	"context"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -15,10 +16,8 @@ import (
 // Stores are the stores of all connections, in one L1.
 type Stores struct {
 	Local *localcache.Cache
-	view  *localcache.View[*entry]
+	table *dropin.Table
 	last  atomic.Uint64
-
-	keyBytes int64 // see bytesPerKey
 }
 
 // NewStores makes the L1 of the stores, with a name in its statistics.
@@ -30,7 +29,7 @@ func NewStores(name string, maxBytes int64) (*Stores, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Stores{Local: local, view: localcache.NewView[*entry](local, name), keyBytes: bytesPerKey(maxBytes)}, nil
+	return &Stores{Local: local, table: dropin.NewTable(local, name, maxBytes)}, nil
 }
 
 // New makes the store of a connection.
@@ -71,14 +70,12 @@ func (f *storeFlight) Wait(ctx context.Context) (rueidis.RedisMessage, error) {
 	}
 }
 
-func (s *cacheStore) hash(key string) localcache.Key { return s.stores.view.Key(key).Derive(s.id) }
+func (s *cacheStore) hash(key string) localcache.Key { return s.stores.table.Key(key).Derive(s.id) }
 
 // held returns the reply that L1 holds, if it has not ended.
 func (s *cacheStore) held(name storeName, now time.Time) (message rueidis.RedisMessage, ok bool) {
-	if found, result := s.stores.view.Get(s.hash(name.key), localcache.Now(), math.MinInt64); result == localcache.Hit {
-		if reply := (*found).to(name.command); reply != nil && reply.message.CachePXAT() > now.UnixMilli() {
-			return reply.message, true
-		}
+	if held := s.stores.table.Get(s.hash(name.key), name.command); held != nil && held.CachePXAT() > now.UnixMilli() {
+		return *held, true
 	}
 	return message, false
 }
@@ -115,13 +112,9 @@ func (s *cacheStore) Update(key, command string, message rueidis.RedisMessage) (
 		pxat = f.most
 	}
 	kept := cached(&message, pxat)
-	view, k := s.stores.view, s.hash(key)
-	token, deadline := view.Token(k, s.shard), localcache.Now().Add(time.Until(time.UnixMilli(pxat)))
-	if e, reply := reserve(view, k, token, command, sizeOf(&kept), deadline, s.stores.keyBytes); e != nil {
-		reply.message = kept
-		publish(view, k, token, e, reply)
-	}
 	f.message = kept
+	deadline := localcache.Now().Add(time.Until(time.UnixMilli(pxat)))
+	s.stores.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: sizeOf(&kept), Shard: s.shard}, deadline)
 	s.end(storeName{key, command}, nil)
 	return pxat
 }
@@ -147,7 +140,7 @@ func (s *cacheStore) Delete(keys []rueidis.RedisMessage) {
 	}
 	for _, message := range keys {
 		if key, err := message.ToString(); err == nil {
-			s.stores.view.Invalidate(s.hash(key), localcache.Tracking)
+			s.stores.table.Invalidate(s.hash(key))
 		}
 	}
 }

@@ -1,0 +1,133 @@
+// Package rueidisclient is the drop-in rueidis.Client. It sends commands and shares flights, and package dropin decides
+// which reads L1 answers. The package also has the stores for rueidis clients that do their own tracking.
+//
+// A caller's command is never pinned or changed, since it may be in use elsewhere.
+package rueidisclient
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Config connects the client to its node. Every field is required, unless it says otherwise.
+type Config struct {
+	dropin.Config // New sets its Messages
+
+	Invalidations *Invalidations                            // nil without ClientOption.OnInvalidations
+	DisableRetry  bool                                      // as the user has set it in rueidis.ClientOption
+	Owner         interface{ Close(context.Context) error } // the nearcache client
+}
+
+// Client is a rueidis.Client on the servers of a node, which answers DoCache and DoMultiCache from L1.
+type Client struct {
+	writeThrough // the commands that L1 does not answer
+
+	config   Config
+	replies  *dropin.Cache
+	flights  inflight.Table[flightResult]
+	itemSize send.ItemSize // of the replies
+}
+
+// New fails if this version of rueidis is not known, or if the options ask for invalidations that cannot be had.
+func New(config Config) (*Client, error) {
+	if !layoutKnown() {
+		return nil, errLayout
+	}
+	if i := config.Invalidations; i != nil && i.refused != nil {
+		return nil, i.refused
+	}
+	config.Messages = messages{}
+	replies := dropin.New(config.Config)
+	r := &Client{config: config, replies: replies, flights: inflight.Table[flightResult]{View: replies.View()}}
+	r.writeThrough = writeThrough{Client: config.Servers.Client, cache: r}
+	return r, nil
+}
+
+// Replies returns the reply cache, which the node's go-redis clients share.
+func (r *Client) Replies() *dropin.Cache { return r.replies }
+
+// Owner returns Config.Owner.
+func (r *Client) Owner() any { return r.config.Owner }
+
+// DoCache answers from L1, or else from Redis.
+func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
+	parts := command.Commands()
+	at := cmdinfo.KeyAt(parts)
+	nested := inflight.AnyCall() && inflight.CallOf(ctx) != nil
+	if nested && inflight.InputsOf(ctx) != nil {
+		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // which records it
+	}
+	if at != 0 && !nested {
+		if reply := r.replies.Hit(parts, at); reply != nil {
+			return rueidis.NewResult(reply.Message(), nil)
+		}
+	}
+	return r.doCacheWithRetries(ctx, command, at, ttl)
+}
+
+// doCacheWithRetries is DoCache without the shortcut of hit. at is the index of the only key, or 0.
+// Each attempt starts over: it looks at L1 again, finds the key's current server, and takes a new token.
+func (r *Client) doCacheWithRetries(ctx context.Context, command rueidis.Cacheable, at int, ttl time.Duration) rueidis.RedisResult {
+	return r.retries().DoCache(ctx, command, func() rueidis.RedisResult {
+		if at == 0 {
+			return r.doCacheSpecial(ctx, command, ttl)
+		}
+		q := r.replies.Query(ctx, -1)
+		return r.read(ctx, command.Commands(), at, ttl, &q)
+	})
+}
+
+// read answers a command with the key parts[at].
+func (r *Client) read(ctx context.Context, parts []string, at int, ttl time.Duration, q *dropin.Query) rueidis.RedisResult {
+	reply, err := r.replies.Lookup(ctx, parts, at, q)
+	switch {
+	case reply != nil:
+		return rueidis.NewResult(reply.Message(), nil)
+	case err != nil:
+		return rueidis.NewErrorResult(err)
+	}
+	var b batch
+	defer r.abandon(&b)
+	if err := r.add(ctx, &b, wanted{parts: parts, at: at, ttl: ttl}, q); err != nil {
+		return rueidis.NewErrorResult(err)
+	}
+	var result [1]rueidis.RedisResult
+	r.flush(ctx, &b, q, result[:])
+	return result[0]
+}
+
+// Close closes the owner.
+func (r *Client) Close() { _ = r.config.Owner.Close(context.Background()) }
+
+// Flushed is called after L1 has been emptied.
+func (r *Client) Flushed(servers.FlushReason) {
+	if i := r.config.Invalidations; i != nil {
+		i.tell()
+	}
+}
+
+// Invalidate makes L1 forget the replies about a key, and reports whether it held any.
+func (r *Client) Invalidate(key string, cause localcache.Cause) (evicted bool) {
+	evicted = r.replies.Invalidate(key, cause)
+	if i := r.config.Invalidations; i != nil && !i.ownTracking && cause == localcache.Tracking {
+		i.tell(keyMessage(key)) // after L1 has forgotten it
+	}
+	return evicted
+}
+
+// Shutdown ends the background work when the node closes.
+func (r *Client) Shutdown() {
+	r.replies.Shutdown()
+	if i := r.config.Invalidations; i != nil {
+		i.close()
+	}
+}

@@ -1,0 +1,100 @@
+package rueidisclient
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+)
+
+// doCacheSpecial is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
+func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
+	parts := command.Commands()
+	each, keys := dropin.SplitMany(parts)
+	q := r.replies.Query(ctx, -1)
+	switch {
+	case len(keys) == 0:
+		r.replies.CountUncached(1)
+		return r.doOnce(ctx, retry.Copy(r.B(), command))
+	case !r.replies.OneSlot(keys):
+		return r.mgetAcrossSlots(ctx, each, keys, ttl)
+	}
+	var misses []*dropin.Miss
+	if ttl > 0 && r.replies.TracksAll(keys) {
+		replies, err := r.replies.LookupMany(ctx, each, keys, &q)
+		if err != nil {
+			return rueidis.NewErrorResult(err)
+		}
+		if replies != nil {
+			return rueidis.NewResult(arrayOf(lists.Map(replies, func(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }), true), nil)
+		}
+		misses = r.replies.BeginMany(each, keys, ttl)
+	} else {
+		r.replies.CountUncached(len(keys))
+		defer r.replies.After(dropin.ReadOf(lists.Filter(keys, r.replies.Tracks)))
+	}
+	return r.mget(ctx, parts, keys, misses, &q)
+}
+
+// element returns what MGET says where GET says message: nil for a key of another type.
+func element(message rueidis.RedisMessage) rueidis.RedisMessage {
+	if err := message.Error(); err != nil && !rueidis.IsRedisNil(err) {
+		return nothing
+	}
+	return message
+}
+
+// mget sends one command for all keys, because values from L1 or from another round trip would be from another moment. It has one miss for each key, or none.
+func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*dropin.Miss, q *dropin.Query) rueidis.RedisResult {
+	defer func() {
+		for _, m := range misses {
+			r.replies.End(m)
+		}
+	}()
+	if err := r.replies.SendPending(ctx, keys); err != nil {
+		return rueidis.NewErrorResult(err)
+	}
+	s := r.config.Servers.Of("", keys[0])
+	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, parts[0], s.Send.Name, 1)
+	if s.Shard.AsOf() < q.NotBefore {
+		ctx = conn.FromPrimary(ctx)
+	}
+	whole := []wanted{{parts: parts, at: 1, elements: misses}}
+	direct := r.send(ctx, s, whole, []int{0})
+	result := whole[0].result
+	span.End(result.Error())
+	elements, err := result.ToArray()
+	if err != nil {
+		return result
+	}
+	if len(elements) != len(keys) {
+		return rueidis.NewErrorResult(fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", retry.ErrFinal))
+	}
+	moment := r.replies.Stamp()
+	for i, m := range misses {
+		r.deliverMessage(m, &elements[i], nil, s.ShardFor(m.Key, direct), moment)
+	}
+	return result
+}
+
+// mgetAcrossSlots answers an MGET that a cluster would refuse, with one command for each key.
+func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl time.Duration) rueidis.RedisResult {
+	results, _ := r.readAll(ctx, lists.Map(keys, func(key string) rueidis.CacheableTTL {
+		return rueidis.CT(rueidis.Cacheable(r.B().Arbitrary(each[0]).Keys(key).Args(each[2:]...).ReadOnly()), ttl)
+	}))
+	values, hit := make([]rueidis.RedisMessage, len(keys)), true
+	for i, result := range results {
+		message, err := result.ToMessage()
+		if result.NonRedisError() != nil || !keepable(err) {
+			return result
+		}
+		values[i], hit = element(message), hit && result.IsCacheHit()
+	}
+	return rueidis.NewResult(arrayOf(values, hit), nil)
+}

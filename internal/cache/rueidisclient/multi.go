@@ -1,0 +1,112 @@
+package rueidisclient
+
+import (
+	"context"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+
+	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// A batch collects the reads of one call that L1 did not answer.
+type batch struct {
+	mine, others []wanted        // sent by this call, or by a running flight
+	keys         map[string]bool // of both: a later hit on one of them could be older
+}
+
+// add adds a read. It returns an error instead if the context has ended.
+func (r *Client) add(ctx context.Context, b *batch, w wanted, q *dropin.Query) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	key := w.parts[w.at]
+	if w.ttl <= 0 || !r.replies.Tracks(key) || !cmdinfo.Describe(w.parts).Is(cmdinfo.Cacheable) {
+		r.replies.CountUncached(1)
+		w.unsure = q.Bounded && r.config.Servers.Of("", key).Shard.AsOf() < q.NotBefore
+	} else if running := r.join(&w, q); running != nil {
+		w.flight = running
+		b.others = append(b.others, w)
+		return nil
+	}
+	b.mine = append(b.mine, w)
+	return nil
+}
+
+// flush answers the reads of a batch and empties it. The call's own flights end before it waits for others, so two calls never wait for each other.
+func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results []rueidis.RedisResult) {
+	if len(b.mine) > 0 {
+		r.fetch(ctx, b.mine)
+	}
+	for _, w := range b.mine {
+		results[w.index] = w.result
+	}
+	for _, w := range b.others {
+		results[w.index] = r.follow(ctx, w, q)
+	}
+	*b = batch{}
+}
+
+// abandon finishes the reads of a batch after a panic.
+func (r *Client) abandon(b *batch) {
+	for i := range b.mine {
+		r.finish(&b.mine[i])
+	}
+}
+
+// DoMultiCache answers commands from L1, and sends the others together, in as few round trips as their size allows. A command with several keys takes its own round trip.
+func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
+	if len(multi) == 0 {
+		return nil
+	}
+	results, hits := r.readAll(ctx, multi)
+	if hits == len(multi) {
+		return results
+	}
+	return r.retries().ContinueMultiCache(ctx, multi, results, func(some []rueidis.CacheableTTL) []rueidis.RedisResult {
+		again, _ := r.readAll(ctx, some)
+		return again
+	})
+}
+
+// readAll is one attempt of DoMultiCache. hits counts the commands with one key that L1 has answered.
+func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (results []rueidis.RedisResult, hits int) {
+	q := r.replies.Query(ctx, -1)
+	results = make([]rueidis.RedisResult, len(multi))
+	if q.Inputs != nil {
+		defer endRecording(r.record(&q, multi...), results...)
+	}
+	var b batch
+	defer r.abandon(&b)
+	for i := range multi {
+		parts := multi[i].Cmd.Commands()
+		at := cmdinfo.KeyAt(parts)
+		if at == 0 {
+			r.flush(ctx, &b, &q, results)
+			results[i] = r.doCacheSpecial(ctx, multi[i].Cmd, multi[i].TTL)
+			continue
+		}
+		var reply *dropin.CachedReply
+		var err error
+		if !b.keys[parts[at]] {
+			reply, err = r.replies.Lookup(ctx, parts, at, &q)
+		}
+		if reply != nil {
+			results[i] = rueidis.NewResult(reply.Message(), nil)
+			hits++
+			continue
+		}
+		if err == nil {
+			err = r.add(ctx, &b, wanted{parts: parts, at: at, ttl: multi[i].TTL, index: i}, &q)
+		}
+		if err != nil {
+			results[i] = rueidis.NewErrorResult(err)
+		} else if i+1 < len(multi) {
+			lists.Put(&b.keys, parts[at], true)
+		}
+	}
+	r.flush(ctx, &b, &q, results)
+	return results, hits
+}
