@@ -15,44 +15,54 @@ import (
 
 // A Near is the cache of one go-redis client.
 type Near struct {
-	client *nearcache.Client // nil for a ring
-	ring   *ring
-	hook   *hook // nil for a ring
-	closed atomic.Bool
-	own    bool // the client is closed with it
+	client     *nearcache.Client // nil for a ring
+	ring       *ring
+	hook       *hook // nil for a ring
+	closed     atomic.Bool
+	ownsClient bool // Close closes the nearcache client
 }
 
-// Attach makes a go-redis client answer reads from L1 if their keys begin with one of the prefixes. "user:*" means "user:". It takes a *redis.Client, also of NewFailoverClient,
-// a *redis.ClusterClient or a *redis.Ring, and connects as that client does. The options are nearcache's defaults: for others, see [AttachWithOptions].
+// Attach makes a go-redis client answer reads from L1 if their keys begin with one of the prefixes. "user:*" means
+// "user:". It takes a *redis.Client, also of NewFailoverClient, a *redis.ClusterClient or a *redis.Ring, and connects
+// as that client does. The options are nearcache's defaults: for others, see [AttachWithOptions].
 //
-// Attach adds a hook that stays below all other hooks, including those that are added later. So they see every command, as they do without it. go-redis cannot remove
-// a hook: after Close, it passes everything on.
+// Attach adds a hook that stays below all other hooks, including those that are added later. So they see every command,
+// as they do without it. go-redis cannot remove a hook: after Close, it passes everything on.
 //
-// Attach refuses a client that reads from replicas, has a cache of its own, or selects another database in OnConnect. Other errors are those of [nearcache.Open].
-// If Redis is unavailable, Attach sends PING through the client, and tries again if that succeeds within the client's retries. A ring needs one server that answers.
+// Attach refuses a client that reads from replicas, has a cache of its own, or selects another database in OnConnect.
+// Other errors are those of [nearcache.Open]. If Redis is unavailable, Attach sends PING through the client, and tries
+// again if that succeeds within the client's retries. A ring needs one server that answers.
 //
-// Call Attach before WithTimeout, Conn or any other use of the client. A client that was derived earlier lacks the hook, and so does any client from WithTimeout before
-// go-redis 9.24. The cache does not see its writes and locks in time, unless it is attached with [AttachTo] and [Near.Client].
+// Call Attach before WithTimeout, Conn or any other use of the client. A client that was derived earlier lacks the
+// hook, and so does any client from WithTimeout before go-redis 9.24. The cache does not see its writes and locks in
+// time, unless it is attached with [AttachTo] and [Near.Client].
 func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) (*Near, error) {
 	return AttachWithOptions(ctx, rdb, nearcache.Options{Prefixes: prefixes})
 }
 
 // AttachWithOptions is [Attach] with all options. Options.Prefixes is required.
 //
-// Options.Redis may stay empty: the addresses, database, credentials, dialer and timeouts then come from the client. A field that is set takes precedence,
-// and a TLSConfig or dial function replaces the client's dialer. With InitAddress, which a ring refuses, nothing comes from the client.
+// Options.Redis may stay empty: the addresses, database, credentials, dialer and timeouts then come from the client. A
+// field that is set takes precedence, and a TLSConfig or dial function replaces the client's dialer. With InitAddress,
+// which a ring refuses, nothing comes from the client.
 //
-// The servers of a ring share Options.MaxBytes equally, with at least 1 MiB each. Their addresses are appended to Options.Name.
-func AttachWithOptions(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (_ *Near, err error) {
-	if options.Prefixes, err = adapter.LiteralPrefixes(options.Prefixes); err != nil {
+// The servers of a ring share Options.MaxBytes equally, with at least 1 MiB each. Their addresses are appended to
+// Options.Name.
+func AttachWithOptions(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (*Near, error) {
+	prefixes, err := adapter.LiteralPrefixes(options.Prefixes)
+	if err != nil {
 		return nil, err
 	}
-	near := &Near{own: true}
+	options.Prefixes = prefixes
+	near := &Near{ownsClient: true}
 	if ring, ok := rdb.(*redis.Ring); ok {
-		near.ring, err = attachRing(ctx, ring, options, &near.closed)
-	} else if near.client, err = open(ctx, rdb, options); err != nil {
-		return nil, err
+		near.ring = newRing(ring, options, &near.closed)
+		err = near.ring.start(ctx)
 	} else {
+		near.client, err = open(ctx, rdb, options)
+		if err != nil {
+			return nil, err
+		}
 		err = near.attach(rdb)
 	}
 	if err != nil {
@@ -61,144 +71,134 @@ func AttachWithOptions(ctx context.Context, rdb redis.UniversalClient, options n
 	return near, nil
 }
 
-// AttachTo is [Attach] with a nearcache client that the caller has opened, and closes after the Near. Both clients must use the same servers and the same database.
-// The prefixes are those of the nearcache client.
+// AttachTo is [Attach] with a nearcache client that the caller has opened, and closes after the Near. Both clients must
+// use the same servers and the same database. The prefixes are those of the nearcache client.
 func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error) {
 	near := &Near{client: client}
 	if err := near.attach(rdb); err != nil {
 		near.closed.Store(true)
 		return nil, err
 	}
-	near.shared()
+	near.hook.followFailovers() // the caller may have typed caches
 	return near, nil
 }
 
-// NewHook returns the cache as a plain hook, for frameworks that accept a redis.Hook and hide their client. Prefer [AttachTo] where the client is accessible.
+// NewHook returns the cache as a plain hook, for frameworks that accept a redis.Hook and hide their client. Prefer
+// [AttachTo] where the client is accessible.
 //
-// Add the hook to a *redis.Client or *redis.ClusterClient, without wrapping it, and after all other hooks. It answers a client once a miss has shown that this client reads the same
-// server and database as the nearcache client. Otherwise, or if another hook follows it, it passes every command on and logs a warning. It stops when the nearcache client is closed.
-// If several clients share the hook, their clones and automatic pipelines get no hits.
+// Add the hook to a *redis.Client or *redis.ClusterClient, without wrapping it, and after all other hooks. It answers a
+// client once a miss has shown that this client reads the same server and database as the nearcache client. Otherwise,
+// or if another hook follows it, it passes every command on and logs a warning. It stops when the nearcache client is
+// closed. If several clients share the hook, their clones and automatic pipelines get no hits.
 //
-// The hook cannot reach the nodes of a cluster. So it keeps their replies for at most a second, and does not see the commands inside ClusterClient.Watch.
+// The hook cannot reach the nodes of a cluster. So it keeps their replies for at most a second, and does not see the
+// commands inside ClusterClient.Watch.
 func NewHook(client *nearcache.Client) (redis.Hook, error) {
 	cache, err := cacheOf(client)
 	if err != nil {
 		return nil, err
 	}
-	return newHook(cache, new(atomic.Bool)), nil
+	return newHook(cache, new(atomic.Bool), target{}), nil
 }
 
 func cacheOf(client *nearcache.Client) (adapter.Cache, error) {
 	if client == nil {
 		return adapter.Cache{}, errors.New("goredis: the nearcache client is nil: pass the result of nearcache.Open")
 	}
-	cache, err := adapter.CacheOf(client)
-	if err != nil {
-		return cache, err
-	}
-	return cache, checkVersion(cache)
+	return adapter.CacheOf(client)
 }
 
 func (n *Near) attach(rdb redis.UniversalClient) error {
-	h, err := hookFor(n.client, rdb, &n.closed)
+	if err := checkClient(rdb); err != nil {
+		return err
+	}
+	cache, err := cacheOf(n.client)
 	if err != nil {
 		return err
 	}
-	n.hook = h
-	return h.attach(rdb)
-}
-
-// shared returns the nearcache client for a caller who may make typed caches on it. Those learn of a failover only from the checks of a failover client.
-func (n *Near) shared() *nearcache.Client {
-	if rdb := n.hook.single; rdb != nil && rdb.Options().Addr == failoverAddress && !n.closed.Load() {
-		n.hook.witness.CheckAlways()
-	}
-	return n.client
-}
-
-// hookFor returns the hook for one client, or why that client cannot have one.
-func hookFor(client *nearcache.Client, rdb redis.UniversalClient, closed *atomic.Bool) (*hook, error) {
-	if err := checkClient(rdb); err != nil {
-		return nil, err
-	}
-	cache, err := cacheOf(client)
-	if err != nil {
-		return nil, err
-	}
-	return newHook(cache, closed), nil
-}
-
-// attach adds the hook to its client.
-func (h *hook) attach(rdb redis.UniversalClient) error {
 	switch rdb := rdb.(type) {
 	case *redis.Client:
-		h.addAgain = rdb.AddHook
-		return h.attachSingle(rdb)
+		n.hook = newHook(cache, &n.closed, target{single: rdb})
+		return n.hook.attachSingle()
 	case *redis.ClusterClient:
-		h.addAgain, h.nodes = rdb.AddHook, hookNodes(rdb, h)
-		h.trusted.Store(true)
-		rdb.AddHook(h)
+		n.hook = attachCluster(rdb, cache, &n.closed)
 		return nil
 	}
 	return unknownClient(rdb)
 }
 
-func (h *hook) attachSingle(rdb *redis.Client) error {
+// attachSingle adds the hook to its client of one server.
+func (h *hook) attachSingle() error {
+	options, database := h.single.Options(), h.cache.Database()
 	if h.cache.IsCluster() {
-		return partOfCluster(rdb)
+		return partOfCluster(h.single)
 	}
-	database := h.cache.Database()
-	if here := rdb.Options().DB; here != database {
-		return fmt.Errorf("goredis: the go-redis client reads database %d and the nearcache client database %d: open that with goredis.Options(rdb), or set Options.Redis.SelectDB to %d", here, database, here)
+	if options.DB != database {
+		return fmt.Errorf("goredis: the go-redis client reads database %d and the nearcache client database %d: "+
+			"open that with goredis.Options(rdb), or set Options.Redis.SelectDB to %d", options.DB, database, options.DB)
 	}
-	h.single = rdb
-	h.process.Store(new(h.cache.Process()))
-	h.checkRoleCommand()
-	h.trusted.Store(rdb.Options().OnConnect == nil)
-	if rdb.AddHook(h); h.trusted.Load() {
-		return nil
+	maySelect := options.OnConnect != nil
+	h.role.start()
+	h.identity.setKind(singleClient)
+	h.identity.setVerified(!maySelect)
+	h.single.AddHook(h)
+	if maySelect {
+		return h.verifyDatabase()
 	}
-	// If Redis does not answer now, the first miss verifies the database.
+	return nil
+}
+
+// verifyDatabase asks the client for its database. If Redis does not answer now, the first miss asks again.
+func (h *hook) verifyDatabase() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	info, err := rdb.ClientInfo(ctx).Result()
-	if err == nil && info.DB != database || err != nil && h.family.selects.Load() {
+	info, err := h.single.ClientInfo(ctx).Result()
+	selectsAnother := h.history.hasOtherDatabase()
+	if err == nil {
+		selectsAnother = info.DB != h.cache.Database()
+	}
+	if selectsAnother {
 		return errors.New("goredis: redis.Options.OnConnect selects another database than redis.Options.DB: set DB instead")
 	}
-	h.trusted.Store(err == nil)
+	h.identity.setVerified(err == nil)
 	return nil
 }
 
 // partOfCluster is the error for a client of one node.
 func partOfCluster(rdb *redis.Client) error {
 	address := rdb.Options().Addr
-	return fmt.Errorf("goredis: %s is a node of a Redis Cluster, and a *redis.Client reaches the keys of that node alone: use redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{%q}}), or set IsClusterMode in the options of redis.NewUniversalClient", address, address)
+	return fmt.Errorf("goredis: %s is a node of a Redis Cluster, and a *redis.Client reaches the keys of that node "+
+		"alone: use redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{%q}}), "+
+		"or set IsClusterMode in the options of redis.NewUniversalClient", address, address)
 }
 
-// Client returns the nearcache client, for typed caches and statistics. For a ring it is the first of [Near.Clients], and is closed when its server is removed.
-// It is nil while a ring that has started without Redis has had no server.
+// Client returns the nearcache client, for typed caches and statistics. For a ring it is the first of [Near.Clients],
+// and is closed when its server is removed. It is nil while a ring that has started without Redis has had no server.
 func (n *Near) Client() *nearcache.Client {
 	if n.ring != nil {
-		return n.ring.first.Load()
+		return n.ring.firstClient()
 	}
-	return n.shared()
+	n.hook.followFailovers() // the caller may make typed caches
+	return n.client
 }
 
-// Clients returns one client for each current server of a ring, and one otherwise. Fencing all of them covers the ring even after it has changed.
+// Clients returns one client for each current server of a ring, and one otherwise. Fencing all of them covers the ring
+// even after it has changed.
 func (n *Near) Clients() []*nearcache.Client {
 	if n.ring != nil {
 		return n.ring.clients()
 	}
-	return []*nearcache.Client{n.shared()}
+	return []*nearcache.Client{n.Client()}
 }
 
-// Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 may still answer hits until Close.
+// Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 may still answer
+// hits until Close.
 func (n *Near) Close(ctx context.Context) error {
 	n.closed.Store(true)
 	switch {
 	case n.ring != nil:
 		return n.ring.close(ctx)
-	case n.own:
+	case n.ownsClient:
 		return n.client.Close(ctx)
 	}
 	return nil

@@ -2,30 +2,38 @@ package goredis
 
 import (
 	"context"
-	"net"
 	"sync"
 	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// nodeHooks gives each node of a cluster a hook that observes. It sees the commands of Watch, which bypass the cluster's hooks, and tells which node has answered a miss.
-type nodeHooks struct {
+// clusterNodes gives each node of a cluster a hook that only observes. That hook tells which node has answered a miss.
+// It also sees the commands of Watch and the dials, which bypass the cluster's hooks.
+type clusterNodes struct {
 	cluster *redis.ClusterClient
-	parent  *hook
-	listed  atomic.Bool // the nodes from before Attach have their hooks, or are getting them
+	cache   adapter.Cache
+	closed  *atomic.Bool // of the Near
+	listed  atomic.Bool  // the nodes from before Attach have their hooks, or are getting them
 
 	mu     sync.Mutex
 	hooked map[*redis.Client]bool // nil once those nodes have their hooks
 }
 
-func hookNodes(cluster *redis.ClusterClient, parent *hook) *nodeHooks {
-	n := &nodeHooks{cluster: cluster, parent: parent, hooked: make(map[*redis.Client]bool)}
-	cluster.OnNewNode(n.add)
-	return n
+// attachCluster adds hooks to a cluster client and its nodes.
+func attachCluster(cluster *redis.ClusterClient, cache adapter.Cache, closed *atomic.Bool) *hook {
+	nodes := &clusterNodes{cluster: cluster, cache: cache, closed: closed, hooked: make(map[*redis.Client]bool)}
+	h := newHook(cache, closed, target{nodes: nodes})
+	h.identity.setKind(clusterClient)
+	h.identity.setVerified(true)
+	cluster.OnNewNode(nodes.hookNode)
+	cluster.AddHook(h)
+	return h
 }
 
-func (n *nodeHooks) add(node *redis.Client) {
+func (n *clusterNodes) hookNode(node *redis.Client) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.hooked[node] {
@@ -34,30 +42,24 @@ func (n *nodeHooks) add(node *redis.Client) {
 	if n.hooked != nil {
 		n.hooked[node] = true
 	}
-	h := newHook(n.parent.cache, n.parent.closed)
-	h.node, h.siblings = node, n
-	node.AddHook(h)
+	node.AddHook(newHook(n.cache, n.closed, target{nodes: n, node: node}))
 }
 
-// reloadOnFailure makes go-redis reload its slot map when a node cannot be dialed. By itself it does so only after a redirection, or once a minute.
-// L1 answers the reads that would have been redirected, so the map may still name a node that has been removed.
-func (n *nodeHooks) reloadOnFailure(dial redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dial(ctx, network, address)
-		if err != nil && !n.parent.closed.Load() {
-			n.cluster.ReloadState(ctx) // in the background, and one at a time
-		}
-		return conn, err
-	}
-}
-
-// hookExisting hooks the nodes from before Attach. It is called after a miss, because listing the nodes creates them. During Attach that would fail while the cluster is
-// unavailable, and would hide the nodes from a later OnNewNode. n may be nil.
-func (n *nodeHooks) hookExisting(ctx context.Context) {
-	if n == nil || n.listed.Load() || n.listed.Swap(true) {
+// hookExisting hooks the nodes from before Attach. The client must have been used, because listing the nodes would
+// otherwise create them, and hide them from the program's later OnNewNode.
+func (n *clusterNodes) hookExisting(ctx context.Context) {
+	if n.listed.Load() {
 		return
 	}
-	if n.cluster.ForEachShard(ctx, func(_ context.Context, node *redis.Client) error { n.add(node); return nil }) != nil {
+	isFirst := n.listed.CompareAndSwap(false, true)
+	if !isFirst {
+		return
+	}
+	err := n.cluster.ForEachShard(ctx, func(_ context.Context, node *redis.Client) error {
+		n.hookNode(node)
+		return nil
+	})
+	if err != nil {
 		n.listed.Store(false)
 		return
 	}
@@ -65,3 +67,11 @@ func (n *nodeHooks) hookExisting(ctx context.Context) {
 	defer n.mu.Unlock()
 	n.hooked = nil
 }
+
+// reloadSlots makes go-redis reload its slot map in the background, after a failed dial. By itself it does so only after
+// a redirection, or once a minute. Hits hide redirections, so the map may still name a node that has been removed.
+func (n *clusterNodes) reloadSlots(ctx context.Context) { n.cluster.ReloadState(ctx) }
+
+func (n *clusterNodes) followsRedirections() bool { return n.cluster.Options().MaxRedirects > 0 }
+
+func (n *clusterNodes) addClusterHook(h redis.Hook) { n.cluster.AddHook(h) }

@@ -1,7 +1,6 @@
 package goredis
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -27,7 +26,8 @@ func nameOf(cmd redis.Cmder) string {
 
 // keyOfGet returns the key of a plain GET. That command is by far the most frequent, so its hit skips readParts.
 func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
-	if get, ok = cmd.(*redis.StringCmd); !ok {
+	get, ok = cmd.(*redis.StringCmd)
+	if !ok {
 		return nil, "", false
 	}
 	args := get.Args()
@@ -39,21 +39,23 @@ func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
 	return get, key, ok && name == "get"
 }
 
-// readParts appends a read as package adapter takes it. It returns nil unless L1 may answer commands of that name and type, and the first key is under the prefixes.
-func (h *hook) readParts(parts []string, cmd redis.Cmder) []string {
+// readParts appends a read as package adapter takes it. It returns nil unless L1 may answer commands of that name and
+// type, and the first key is under the prefixes.
+func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
 	args := cmd.Args()
 	name := adapter.CacheableName(nameOf(cmd))
 	if name == "" || len(args) < 2 || codecOf(cmd) == nil {
 		return nil
 	}
 	_, isString := cmd.(*redis.StringCmd)
-	if _, isSlice := cmd.(*redis.SliceCmd); name == "mget" && !isSlice || name == "get" && !isString { // the two share their replies
+	_, isSlice := cmd.(*redis.SliceCmd)
+	if name == "mget" && !isSlice || name == "get" && !isString { // the two share their replies
 		return nil
 	}
 	parts = append(parts, name)
 	for i, arg := range args[1:] {
 		text, ok := textOf(arg)
-		if !ok || i == 0 && !adapter.UnderOneOf(text, h.prefixes) {
+		if !ok || i == 0 && !adapter.UnderOneOf(text, s.prefixes) {
 			return nil
 		}
 		parts = append(parts, text)
@@ -92,7 +94,8 @@ type scope struct{ prefixes, unordered []string }
 
 func scopeOf(cache adapter.Cache) scope { return scope{cache.Prefixes(), cache.UnorderedPrefixes()} }
 
-// addEffects adds the effects of a command. Arguments stay empty unless they can be an option, a key of the scope or the number of keys, because values may be large.
+// addEffects adds the effects of a command. Arguments stay empty unless they can be an option, a key of the scope or
+// the number of keys, because values may be large.
 func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)
@@ -107,11 +110,13 @@ func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 			}
 		case []byte:
 			begins := func(prefix string) bool { return len(arg) >= len(prefix) && string(arg[:len(prefix)]) == prefix }
-			if i == 0 || len(arg) <= longestOption || slices.ContainsFunc(s.prefixes, begins) || slices.ContainsFunc(s.unordered, begins) {
+			mayBeKeyword := i == 0 || len(arg) <= longestOption
+			if mayBeKeyword || slices.ContainsFunc(s.prefixes, begins) || slices.ContainsFunc(s.unordered, begins) {
 				text = string(arg)
 			}
 		default:
-			if i == 1 || i == 2 && len(s.unordered) > 0 {
+			mayBeKeyOrCount := i == 1 || i == 2 && len(s.unordered) > 0
+			if mayBeKeyOrCount {
 				text, _ = textOf(arg)
 			}
 		}
@@ -120,26 +125,22 @@ func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	e.AddExempting(parts, s.prefixes, s.unordered)
 }
 
+// addEffectsIn is addEffects for a connection that may be inside MULTI. t is nil for a pooled connection.
+func (s *scope) addEffectsIn(t *adapter.Transaction, all *adapter.Effects, cmd redis.Cmder) {
+	if t == nil {
+		s.addEffects(all, cmd)
+		return
+	}
+	var e adapter.Effects
+	s.addEffects(&e, cmd)
+	t.Pass(nameOf(cmd), e, all)
+}
+
 // selectsAnother reports whether a command selects another database than that of the cache.
-func (h *hook) selectsAnother(cmd redis.Cmder) bool {
+func (a *attachment) selectsAnother(cmd redis.Cmder) bool {
 	if args := cmd.Args(); len(args) == 2 && strings.EqualFold(nameOf(cmd), "select") {
 		database, _ := textOf(args[1])
-		return database != strconv.Itoa(h.cache.Database())
+		return database != strconv.Itoa(a.cache.Database())
 	}
 	return false
-}
-
-// isReply reports whether an error is a reply of Redis, such as redis.Nil.
-func isReply(err error) bool {
-	_, replied := errors.AsType[redis.Error](err)
-	return replied
-}
-
-func firstError(cmds []redis.Cmder) error {
-	for _, cmd := range cmds {
-		if err := cmd.Err(); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -4,45 +4,88 @@ import (
 	"context"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// reading says how one call reads.
-type reading struct {
-	bound     time.Duration // negative for Options.MaxStaleness
-	fromRedis bool
-
-	// A chain tells the chains below it through these fields.
-	inquiry  **chain   // the next chain stores itself here and sends nothing
-	outer    []*chain  // want to know whether their hooks appear again below
-	exchange *exchange // has already reported the commands to its cache
-}
-
-type readingKey struct{}
-
-var usual = reading{bound: -1}
-
-func readingOf(ctx context.Context) *reading {
-	if how, ok := ctx.Value(readingKey{}).(*reading); ok {
-		return how
-	}
-	return &usual
-}
-
-func withReading(ctx context.Context, how reading) context.Context {
-	return context.WithValue(ctx, readingKey{}, &how)
-}
-
-// Fresh makes reads with the returned context see every write that had been acknowledged when they began. Unchanged values still come from L1.
+// Fresh makes reads with the returned context see every write that had been acknowledged when they began.
+// Unchanged values still come from L1.
 func Fresh(ctx context.Context) context.Context { return MaxStaleness(ctx, 0) }
 
-// MaxStaleness makes reads with the returned context return nothing that had been overwritten for longer than bound when they began. A negative bound means [Fresh].
+// MaxStaleness makes reads with the returned context return nothing that had been overwritten for longer than bound
+// when they began. A negative bound means [Fresh].
 func MaxStaleness(ctx context.Context, bound time.Duration) context.Context {
 	bound = max(bound, 0)
-	return withReading(adapter.WithBound(ctx, bound), reading{bound: bound})
+	return withCall(adapter.WithBound(ctx, bound), callInfo{options: readOptions{bound: bound}})
 }
 
 // FromRedis makes reads with the returned context skip L1.
 func FromRedis(ctx context.Context) context.Context {
-	return withReading(adapter.WithoutL1(ctx), reading{bound: -1, fromRedis: true})
+	return withCall(adapter.WithoutL1(ctx), callInfo{options: readOptions{bound: defaultBound, fromRedis: true}})
+}
+
+// readOptions are what Fresh, MaxStaleness and FromRedis ask for.
+type readOptions struct {
+	bound     time.Duration
+	fromRedis bool
+}
+
+// defaultBound stands for Options.MaxStaleness.
+const defaultBound time.Duration = -1
+
+var (
+	plainRead     = readOptions{bound: defaultBound}
+	strictestRead = readOptions{bound: 0, fromRedis: true}
+)
+
+func (o readOptions) bounded() bool { return o.bound != defaultBound }
+
+// forCommand combines the options of a call with those of a command's own context. The stricter ones hold.
+//
+// queued says that ctx may not be the reader's. A hook gets the context of Exec for a pipeline, and no reader's context
+// for the batch of an AutoPipeliner.
+func (o readOptions) forCommand(ctx context.Context, cmd redis.Cmder, queued bool) readOptions {
+	ownCtx, known := ownContext(ctx, cmd)
+	switch {
+	case !known && queued:
+		return strictestRead
+	case ownCtx == nil:
+		return o
+	case adapter.InCall(ownCtx) && !adapter.InCall(ctx):
+		// A loader's reads are fresh, and the reads of a Compute cannot be recorded here.
+		adapter.RecordUncached(ownCtx)
+		return strictestRead
+	}
+	own := callOf(ownCtx).options
+	o.fromRedis = o.fromRedis || own.fromRedis
+	if own.bounded() && (!o.bounded() || own.bound < o.bound) {
+		o.bound = own.bound
+	}
+	return o
+}
+
+// callInfo is all that this package keeps in a context. It is one value, so that a hit searches the context once.
+type callInfo struct {
+	options readOptions
+
+	// A chain informs the chains below it through these fields.
+	inquiry  func(*chain) // the next chain passes itself to this function, and sends nothing
+	outer    []*chain     // the chains that ask whether their hook appears again below
+	exchange *exchange    // it has already reported the commands to its cache
+}
+
+type callKey struct{}
+
+var plainCall = callInfo{options: plainRead}
+
+func callOf(ctx context.Context) *callInfo {
+	if call, ok := ctx.Value(callKey{}).(*callInfo); ok {
+		return call
+	}
+	return &plainCall
+}
+
+func withCall(ctx context.Context, call callInfo) context.Context {
+	return context.WithValue(ctx, callKey{}, &call)
 }

@@ -40,13 +40,13 @@ var indirect = map[string]func(b bubble, reader context.Context) *redis.StringCm
 	},
 }
 
-func TestDemandOfAQueuedCommand(t *testing.T) {
-	demands := map[string]func(context.Context) context.Context{
+func TestOptionsOfAQueuedCommand(t *testing.T) {
+	options := map[string]func(context.Context) context.Context{
 		"Fresh": goredis.Fresh, "FromRedis": goredis.FromRedis,
 		"MaxStaleness": func(ctx context.Context) context.Context { return goredis.MaxStaleness(ctx, 10*time.Millisecond) },
 	}
 	for path, read := range indirect {
-		for name, demand := range demands {
+		for name, option := range options {
 			t.Run(path+"/"+name, func(t *testing.T) {
 				inBubble(t, func(b bubble) {
 					b.route.DelayLinks(300 * time.Millisecond)
@@ -55,7 +55,7 @@ func TestDemandOfAQueuedCommand(t *testing.T) {
 					if got := read(b, b.Context()).Val(); got != "old" {
 						b.Errorf("a plain read is no hit: %q", got)
 					}
-					if got := read(b, demand(b.Context())).Val(); got != "new" {
+					if got := read(b, option(b.Context())).Val(); got != "new" {
 						b.Errorf("read %q", got)
 					}
 				})

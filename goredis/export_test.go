@@ -1,29 +1,33 @@
 package goredis
 
 import (
-	"reflect"
 	"testing"
-
-	"github.com/redis/go-redis/v9"
 )
 
-// ForgetTransactions makes this package know no function of go-redis, as if there were a new version of go-redis.
-func ForgetTransactions(t *testing.T) {
-	known := dedicatedBy
-	dedicatedBy = nil
-	t.Cleanup(func() { dedicatedBy = known })
+// imitate changes a name that this package expects in go-redis, and repeats the self-test.
+func imitate[T any](t *testing.T, name *T, changed T) {
+	set := func(value T) {
+		*name = value
+		layouts.Store(nil)
+		getOffset = checkedGetOffset()
+		testedInternals.Store(nil)
+	}
+	known := *name
+	set(changed)
+	t.Cleanup(func() { set(known) })
 }
 
-// ForgetContexts makes this package find no context in a command, as if a new version of go-redis had renamed the field.
-func ForgetContexts(t *testing.T) {
-	rename := func(field string) {
-		contextField = field
-		layouts.Store(nil)
-		getOffset = findContext(reflect.TypeFor[*redis.StringCmd]())
-	}
-	known := contextField
-	rename("renamed")
-	t.Cleanup(func() { rename(known) })
+// These functions imitate a version of go-redis with other internals. Their tests must not be parallel.
+
+func ForgetTransactions(t *testing.T)  { imitate(t, &dedicatingMethods, nil) }
+func ForgetAutoPipelines(t *testing.T) { imitate(t, &autoPipelineTypes, nil) }
+func MistakeFullDuplex(t *testing.T)   { imitate(t, &autoPipelineTypes, []string{"("}) }
+func ForgetContexts(t *testing.T)      { imitate(t, &contextField, "renamed") }
+
+// FailedChecks runs the self-test.
+func FailedChecks() []string {
+	_, consequences := selfTest()
+	return consequences
 }
 
 // OwnContext is the function that reads the unexported field.

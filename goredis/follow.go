@@ -2,80 +2,55 @@ package goredis
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// go-redis can move to another primary while the tracked one keeps running: after SENTINEL FAILOVER, or when a name moves. It moves only by opening a connection.
-// So each new connection is identified before its first command, by its run ID or else by its peer address. A client that only hits opens none by itself.
-// The witness makes it send a command at each heartbeat.
+// go-redis can move to another primary while the tracked one keeps running: after SENTINEL FAILOVER, or when a name
+// moves. It moves only by opening a connection. So each new connection is identified before its first command, by its
+// run ID or else by its peer address. A client that only hits would open no connection, so its adapter.Witness calls
+// attachment.checkServer at each heartbeat.
 
-// failoverAddress is Options.Addr of the clients of redis.NewFailoverClient.
-const failoverAddress = "FailoverClient"
-
-// check implements the check of adapter.Witness. It passes no other hook.
-func (h *hook) check(ctx context.Context) (tracked, gone bool) {
-	if h.closed.Load() || !h.trusted.Load() {
-		return false, true
-	}
-	p := h.askIdentity(ctx, false)
-	batch := p.appendTo(nil)
-	err := h.first.Load().nextPipeline(ctx, batch)
-	if err != nil && firstError(batch) == nil { // nothing was sent
-		return false, errors.Is(err, redis.ErrClosed)
-	}
-	return h.judge(ctx, p, false), errors.Is(err, redis.ErrClosed)
+// isFollowed reports whether L1 may answer the client, and its witness decides when.
+func (a *attachment) isFollowed() bool {
+	return a.identity.isVerified() && !a.identity.isCluster() && !a.closed.Load()
 }
 
-// runID returns the run ID of the tracked server, or "" if the client cannot compare it.
-func (h *hook) runID() string {
-	if h.lacksInfo.Load() {
-		return ""
+// followFailovers keeps checking the server of a failover client while nothing reads through that client.
+func (a *attachment) followFailovers() {
+	if a.single != nil && dialerChoosesServer(a.single.Options()) && !a.closed.Load() {
+		a.witness.CheckAlways()
 	}
-	return h.cache.RunID()
 }
 
-// follows reports whether L1 may answer the client, and its witness decides when.
-func (h *hook) follows() bool { return h.trusted.Load() && !h.cluster && !h.closed.Load() }
+// dialerChoosesServer reports whether the address is only a label, as for a client of redis.NewFailoverClient.
+func dialerChoosesServer(o *redis.Options) bool {
+	_, _, err := net.SplitHostPort(o.Addr)
+	return err != nil && o.Network != "unix"
+}
 
 // identifyConnection asks a new connection for its run ID, after HELLO. An error means that the connection is unusable.
-func (c *chain) identifyConnection(ctx context.Context) error {
-	if !c.follows() || !c.witness.Checking() {
+func (a *attachment) identifyConnection(ctx context.Context, send redis.ProcessHook) error {
+	if !a.isFollowed() || !a.witness.Checking() {
 		return nil
 	}
-	run := c.runID()
-	if run == "" {
+	runID := a.identity.trackedRunID()
+	if runID == "" {
 		return nil
 	}
 	info := redis.NewStringCmd(ctx, "info", "server")
-	if err := c.next(ctx, info); isReply(err) {
+	err := send(ctx, info)
+	if isReply(err) {
 		return nil
-	} else if err != nil {
-		return err
 	}
-	if adapter.InfoField(info.Val(), "run_id") != run {
-		c.witness.Doubt()
+	if err == nil && adapter.InfoField(info.Val(), "run_id") != runID {
+		a.witness.Doubt()
 	}
-	return nil
-}
-
-// DialHook implements redis.Hook.
-func (h *hook) DialHook(next redis.DialHook) redis.DialHook {
-	if h.node != nil {
-		return h.siblings.reloadOnFailure(next)
-	}
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := next(ctx, network, address)
-		if err == nil && conn != nil && !h.closed.Load() {
-			h.notePeer(fmt.Sprint(conn.RemoteAddr()))
-		}
-		return conn, err
-	}
+	return err
 }
 
 // notePeer takes the peer address of a new connection as a sign of a move, wherever identifyConnection cannot tell.
@@ -83,17 +58,27 @@ func (h *hook) notePeer(address string) {
 	if address == h.cache.Peer() {
 		return
 	}
-	h.family.otherPeer.Store(&address)
-	clients, several := h.family.all()
-	for _, client := range clients {
-		if client.follows() && (several || client.runID() == "") {
-			client.witness.Doubt()
+	h.history.noteOtherPeer(address)
+	attachments, several := h.attachments()
+	for _, a := range attachments {
+		if a.isFollowed() && (several || a.identity.trackedRunID() == "") {
+			a.witness.Doubt()
 		}
 	}
 }
 
-// dialsElsewhere reports whether a client of NewHook may be connected to another server, as far as peer addresses tell.
-func (h *hook) dialsElsewhere() bool {
-	other := h.family.otherPeer.Load()
-	return other != nil && *other != h.cache.Peer()
+// A connectionHistory holds what the connections of a hook's clients have done. The clients share it, because go-redis
+// does not say for which of them it opens a connection.
+type connectionHistory struct {
+	otherDatabase atomic.Bool            // a connection has selected another database, and may be back in the pool
+	otherPeer     atomic.Pointer[string] // the last peer address that was not that of the tracking connection
+}
+
+func (h *connectionHistory) noteOtherDatabase()           { h.otherDatabase.Store(true) }
+func (h *connectionHistory) noteOtherPeer(address string) { h.otherPeer.Store(&address) }
+func (h *connectionHistory) hasOtherDatabase() bool       { return h.otherDatabase.Load() }
+
+func (h *connectionHistory) hasPeerOtherThan(address string) bool {
+	other := h.otherPeer.Load()
+	return other != nil && *other != address
 }

@@ -289,18 +289,6 @@ func TestTransactionsReadRedis(t *testing.T) {
 	}
 }
 
-// A go-redis whose transactions are not known from other clients is refused: they would read from memory. The client itself goes on.
-func TestUnknownVersion(t *testing.T) {
-	server := redistest.Start(t, redistest.Config{})
-	rdb := plainClient(t, server)
-	goredis.ForgetTransactions(t)
-	if _, err := attachPatiently(t, rdb); err == nil || !strings.Contains(err.Error(), "version of go-redis") {
-		t.Errorf("attached: %v", err)
-	}
-	check(t, rdb.Set(t.Context(), "test:k", "v", 0).Err())
-	check(t, rdb.Get(t.Context(), "test:k").Err())
-}
-
 // Each read counts once, as a hit or as a miss, however it comes to its answer.
 func TestEachReadCountsOnce(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})

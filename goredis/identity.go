@@ -14,176 +14,237 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// L1 may store a reply only if it comes from the server and the database of the tracking connection. go-redis chooses the connection, so each fill asks for the server's
-// run ID in the same round trip. In a cluster, the address of the node identifies the server, and a node ID the cluster.
+// L1 may store a reply only if it comes from the server and the database of the tracking connection. go-redis chooses
+// the connection, so each fill asks for the server's run ID in the same round trip. In a cluster, the address of the
+// node identifies the server, and a node ID identifies the cluster.
 
-// identity is what a hook knows about where its client's connections lead.
+// An identity knows where the connections of one client lead.
 type identity struct {
-	recognized atomic.Bool // the kind of client is known, and cluster is set
-	cluster    bool
+	cache        adapter.Cache
+	witness      adapter.Witness
+	role         *roleCheck
+	history      *connectionHistory
+	warn         func(remedy string)
+	optionsKnown bool // Attach has seen the client's address and database
 
-	// trusted says that the client reads the same data as the cache. Until then, L1 answers nothing.
-	trusted    atomic.Bool
-	nextVerify atomic.Int64 // a localcache.Instant
-
-	lacksInfo, lacksRole atomic.Bool // the server refuses the command
-
-	process    atomic.Pointer[any] // see adapter.Cache.Process
-	doubtUntil atomic.Int64        // a localcache.Instant: see needsRole
+	kind             atomic.Int32 // a clientKind
+	verified         atomic.Bool  // the client reads the same data as the cache; until then, L1 answers nothing
+	nextVerification atomic.Int64 // a localcache.Instant
+	infoRefused      atomic.Bool
 }
 
-// verifyInterval is the time between two attempts to verify a client that is not trusted.
-const verifyInterval = time.Second
+type clientKind int32
 
-func (h *hook) verificationDue() bool {
-	now, next := localcache.Now(), h.nextVerify.Load()
-	return int64(now) >= next && h.nextVerify.CompareAndSwap(next, int64(now.Add(verifyInterval)))
+const (
+	unknownKind clientKind = iota // L1 never answers it
+	singleClient
+	clusterClient
+)
+
+func (id *identity) setKind(kind clientKind) {
+	if kind == clusterClient {
+		id.witness.Exempt()
+	}
+	id.kind.Store(int32(kind))
 }
 
-// noteSelect records a SELECT of another database. pooled says that it ran on a connection that other commands use too.
-func (h *hook) noteSelect(pooled bool) {
-	h.family.selects.Store(true)
-	if !pooled {
-		return
+func (id *identity) knowsKind() bool           { return clientKind(id.kind.Load()) != unknownKind }
+func (id *identity) isCluster() bool           { return clientKind(id.kind.Load()) == clusterClient }
+func (id *identity) isVerified() bool          { return id.verified.Load() }
+func (id *identity) setVerified(verified bool) { id.verified.Store(verified) }
+
+// verificationInterval is the time between two attempts to verify a client.
+const verificationInterval = time.Second
+
+// startVerification reports whether the caller may make the next attempt.
+func (id *identity) startVerification() bool {
+	now, next := localcache.Now(), id.nextVerification.Load()
+	if int64(now) < next {
+		return false
 	}
-	hooks := []*hook{h}
-	if h.anonymous {
-		hooks, _ = h.family.all()
+	return id.nextVerification.CompareAndSwap(next, int64(now.Add(verificationInterval)))
+}
+
+// trackedRunID returns the run ID of the tracked server, or "" if the client cannot compare it.
+func (id *identity) trackedRunID() string {
+	if id.infoRefused.Load() {
+		return ""
 	}
-	for _, each := range hooks {
-		each.trusted.Store(false)
-	}
+	return id.cache.RunID()
 }
 
 // A proof is the commands that identify a connection. Any of them may be nil.
 type proof struct {
-	run            string
-	info, database *redis.StringCmd
-	role           *redis.Cmd
+	runID      string // serverInfo must name it
+	serverInfo *redis.StringCmd
+	role       *redis.Cmd // in place of serverInfo
+	clientInfo *redis.StringCmd
 
-	node  string // in a cluster: the ID of a tracked node, which slots must name
-	slots *redis.ClusterSlotsCmd
+	nodeID string // of a tracked node; slots must name it
+	slots  *redis.ClusterSlotsCmd
 }
 
-func (h *hook) askIdentity(ctx context.Context, verifies bool) (p proof) {
-	if p.run = h.runID(); p.run != "" {
-		p.info = redis.NewStringCmd(ctx, "info", "server")
+// askServer returns the unsent proof for a client of one server.
+func (id *identity) askServer(ctx context.Context, verifies bool) proof {
+	p := proof{runID: id.trackedRunID()}
+	if p.runID != "" {
+		p.serverInfo = redis.NewStringCmd(ctx, "info", "server")
 	} else {
-		p.role = h.roleCommand(ctx)
+		p.role = id.role.command(ctx)
 	}
-	if verifies || h.family.selects.Load() {
-		p.database = redis.NewStringCmd(ctx, "client", "info")
+	if verifies || id.history.hasOtherDatabase() {
+		p.clientInfo = redis.NewStringCmd(ctx, "client", "info")
 	}
 	return p
+}
+
+// askCluster returns the unsent proof for a cluster client.
+func askCluster(ctx context.Context, nodeID string) proof {
+	return proof{nodeID: nodeID, slots: redis.NewClusterSlotsCmd(ctx, "cluster", "slots")}
 }
 
 func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
 	switch {
 	case p.slots != nil:
 		batch = append(batch, p.slots)
-	case p.info != nil:
-		batch = append(batch, p.info)
-	default:
+	case p.serverInfo != nil:
+		batch = append(batch, p.serverInfo)
+	case p.role != nil:
 		batch = append(batch, p.role)
 	}
-	if p.database != nil {
-		batch = append(batch, p.database)
+	if p.clientInfo != nil {
+		batch = append(batch, p.clientInfo)
 	}
 	return batch
 }
 
-// judge reports whether a proof shows the tracked server and database. If the exchange verifies the client, that makes it trusted.
-func (h *hook) judge(ctx context.Context, p proof, verifies bool) (tracked bool) {
-	if h.cluster {
-		if verifies {
-			h.verifyCluster(p)
-		}
-		return h.trusted.Load()
+// A verdict says which server has answered a proof.
+type verdict uint8
+
+const (
+	unknownServer verdict = iota
+	trackedServer
+	otherServer
+)
+
+func trackedIf(same bool) verdict {
+	if same {
+		return trackedServer
 	}
-	if p.info == nil && p.role == nil {
-		return false
+	return otherServer
+}
+
+// confirm reports whether the proof of a verified client shows the tracked server and database.
+// Another server is a sign of a failover.
+func (id *identity) confirm(p proof) bool {
+	if id.isCluster() {
+		return id.isVerified()
 	}
-	server, certain := h.sameServer(p)
-	if verifies && p.info == nil && h.single == nil && server {
-		server, certain = h.sameAddress(ctx, p.database.Val())
+	server := id.serverOf(p)
+	if server == otherServer {
+		id.role.suspectFailover()
+		id.witness.Doubt()
 	}
-	database := true
-	remedy := "its client reads another server or database than the nearcache client: open that with the same address and SelectDB"
-	if p.database != nil {
-		info, err := p.database.Result()
-		database = err == nil && strings.Contains(info, " db="+strconv.Itoa(h.cache.Database())+" ")
-		if adapter.IsRefusal(err) {
-			database = h.single != nil && !h.family.selects.Load() // Attach has compared Options.DB
-			remedy = "it cannot verify the database of its client: grant the ACL permission +client|info"
-		}
+	return server == trackedServer && id.sameDatabase(p)
+}
+
+// verify reports whether a proof shows the tracked server and database. If so, the client becomes verified.
+func (id *identity) verify(ctx context.Context, p proof) bool {
+	if id.isCluster() {
+		id.verifyCluster(p)
+		return id.isVerified()
 	}
-	tracking := h.cache.Tracking()
-	switch tracked = server && database; {
-	case !verifies:
-		if certain && !server {
-			h.doubt()
-			h.witness.Doubt()
-		}
-	case !certain || !tracking.Live || tracking.Degraded:
-		return false
-	case tracked:
-		h.trusted.Store(true)
-		h.nextVerify.Store(0)
+	server := id.serverOf(p)
+	isAnyPrimary := server == trackedServer && p.serverInfo == nil
+	if isAnyPrimary && !id.optionsKnown {
+		server = id.serverByAddress(ctx, p.clientInfo.Val())
+	}
+	switch tracking := id.cache.Tracking(); {
+	case server == unknownServer || !tracking.Live || tracking.Degraded:
+		// A later miss tries again.
+	case server == trackedServer && id.sameDatabase(p):
+		id.verified.Store(true)
+		id.nextVerification.Store(0)
+		return true
+	case adapter.IsRefusal(p.clientInfo.Err()):
+		id.warn("it cannot verify the database of its client: grant the ACL permission +client|info")
 	default:
-		h.warn(remedy)
+		id.warn("its client reads another server or database than the nearcache client: " +
+			"open that with the same address and SelectDB")
 	}
-	return tracked
+	return false
 }
 
-func (h *hook) sameServer(p proof) (same, certain bool) {
-	if p.info == nil {
-		err := p.role.Err()
-		h.noteRoleError(err)
-		certain = err == nil || adapter.IsRefusal(err) // a server that does not tell its role counts as a primary
-		return certain && !isReplica(p.role.Val()), certain
+// serverOf compares run IDs. Without those, any server that does not call itself a replica counts as the tracked one.
+func (id *identity) serverOf(p proof) verdict {
+	switch {
+	case p.serverInfo != nil:
+		info, err := p.serverInfo.Result()
+		if err == nil {
+			return trackedIf(adapter.InfoField(info, "run_id") == p.runID)
+		}
+		if adapter.IsRefusal(err) {
+			id.infoRefused.Store(true)
+		}
+	case p.role != nil:
+		role, err := p.role.Result()
+		id.role.noteError(err)
+		if err == nil || adapter.IsRefusal(err) {
+			return trackedIf(!isReplica(role))
+		}
 	}
-	info, err := p.info.Result()
+	return unknownServer
+}
+
+func (id *identity) sameDatabase(p proof) bool {
+	if p.clientInfo == nil {
+		return true
+	}
+	info, err := p.clientInfo.Result()
 	if adapter.IsRefusal(err) {
-		h.lacksInfo.Store(true)
+		return id.optionsKnown && !id.history.hasOtherDatabase()
 	}
-	return err == nil && adapter.InfoField(info, "run_id") == p.run, err == nil
+	return err == nil && strings.Contains(info, " db="+strconv.Itoa(id.cache.Database())+" ")
 }
 
-// sameAddress stands in for the run ID. It compares the addresses that were dialed, and those at which the servers have accepted the connections of both clients.
-// Only the latter cover a connection that is older than the hook. info is the go-redis client's reply of CLIENT INFO.
-func (h *hook) sameAddress(ctx context.Context, info string) (same, certain bool) {
-	if info == "" || h.dialsElsewhere() {
-		return false, true
+// serverByAddress stands in for the run ID. It compares the addresses that both clients have dialed, and the addresses
+// at which their servers have accepted them. Only the latter cover a connection that is older than the hook.
+func (id *identity) serverByAddress(ctx context.Context, clientInfo string) verdict {
+	if clientInfo == "" || id.history.hasPeerOtherThan(id.cache.Peer()) {
+		return otherServer
 	}
-	if !h.cache.Tracking().Live {
-		return false, false
+	if !id.cache.Tracking().Live {
+		return unknownServer
 	}
-	ctx, cancel := context.WithTimeout(ctx, verifyInterval)
+	ctx, cancel := context.WithTimeout(ctx, verificationInterval)
 	defer cancel()
-	own, err := h.cache.SendClientInfo(ctx)
+	own, err := id.cache.SendClientInfo(ctx)
 	if adapter.IsRefusal(err) {
-		h.warn("it cannot verify the server of its client: grant the nearcache client the ACL permission +client|info")
+		id.warn("it cannot verify the server of its client: grant the nearcache client the ACL permission +client|info")
 	}
-	return err == nil && serverAddress(own) == serverAddress(info), err == nil
+	if err != nil {
+		return unknownServer
+	}
+	return trackedIf(serverAddress(own) == serverAddress(clientInfo))
 }
 
 // serverAddress returns the field laddr of a reply of CLIENT INFO.
-func serverAddress(info string) string {
-	_, rest, _ := strings.Cut(info, " laddr=")
+func serverAddress(clientInfo string) string {
+	_, rest, _ := strings.Cut(clientInfo, " laddr=")
 	address, _, _ := strings.Cut(rest, " ")
 	return address
 }
 
-// verifyCluster trusts a client whose cluster has a tracked node.
-func (h *hook) verifyCluster(p proof) {
-	if p.slots.Err() != nil || p.node == "" {
+// verifyCluster accepts a client whose cluster has a tracked node.
+func (id *identity) verifyCluster(p proof) {
+	if p.slots.Err() != nil || p.nodeID == "" {
 		return
 	}
 	for _, slots := range p.slots.Val() {
-		if slices.ContainsFunc(slots.Nodes, func(node redis.ClusterNode) bool { return node.ID == p.node }) {
-			h.trusted.Store(true)
+		if slices.ContainsFunc(slots.Nodes, func(node redis.ClusterNode) bool { return node.ID == p.nodeID }) {
+			id.verified.Store(true)
 			return
 		}
 	}
-	h.warn("its client reads another cluster than the nearcache client: open that with the same addresses")
+	id.warn("its client reads another cluster than the nearcache client: open that with the same addresses")
 }

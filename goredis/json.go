@@ -6,8 +6,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A JSON command of go-redis that has an error returns it again, and leaves its reply for the next command. A pipeline sets errors in each attempt, unlike a single command.
-// So a pipeline that this package has made or extended must clear them before it is repeated. In a cluster, each attempt passes the hook of a node, which does that.
+// A JSON command of go-redis that has an error returns it again, and leaves its reply for the next command. A pipeline
+// sets errors in each attempt, unlike a single command. So a pipeline that this package has made or extended must clear
+// them before it is repeated. In a cluster, each attempt passes the hook of a node, which does that.
 
 // retryable prepares a batch that begins with a question for any number of attempts on one server.
 func retryable(batch []redis.Cmder) []redis.Cmder {
@@ -24,10 +25,11 @@ type firstQuestion struct {
 	rest []redis.Cmder
 }
 
-// SetErr is called by go-redis before it reads the other replies or fails the other commands. It is called again after a successful attempt, whose errors must stay.
-// An attempt has failed if this question has an error, or if another command got no reply.
+// SetErr is called by go-redis before it reads the other replies or fails the other commands. It is called again after
+// a successful attempt, whose errors must stay. An attempt has failed if this question has an error, or if another
+// command got no reply.
 func (q firstQuestion) SetErr(err error) {
-	if q.Err() != nil || slices.ContainsFunc(q.rest, func(cmd redis.Cmder) bool { return cmd.Err() != nil && !isReply(cmd.Err()) }) {
+	if q.Err() != nil || slices.ContainsFunc(q.rest, gotNoReply) {
 		clearJSONErrors(q.rest)
 	}
 	q.Cmder.SetErr(err)

@@ -20,30 +20,33 @@ const (
 	// retryTime is how long Open is retried after go-redis has reached Redis.
 	retryTime = time.Second
 
-	// longestAsk limits the wait for go-redis, whose default retries take minutes if the network drops all packets.
-	longestAsk = 10 * time.Second
+	// goRedisTimeout limits the wait for go-redis, whose default retries take minutes if the network drops all packets.
+	goRedisTimeout = 10 * time.Second
 )
 
-// open opens the nearcache client for a *redis.Client or a *redis.ClusterClient. It outlasts the outages that the client's own first command would.
+// open opens the nearcache client for a *redis.Client or a *redis.ClusterClient. It outlasts the outages that the
+// client's own first command would.
 func open(ctx context.Context, rdb redis.UniversalClient, given nearcache.Options) (*nearcache.Client, error) {
 	options, err := optionsWith(rdb, given)
 	if err != nil {
 		return nil, err
 	}
-	client, works, err := openWhileItWorks(ctx, rdb, options, given.Redis.Dialer.Timeout)
-	if cluster, ok := rdb.(*redis.ClusterClient); ok && makesOwnNodes(cluster) && len(given.Redis.InitAddress) == 0 &&
-		(works || errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
+	client, onlyGoRedis, err := openWithRetries(ctx, rdb, options, given.Redis.Dialer.Timeout)
+	cluster, isCluster := rdb.(*redis.ClusterClient)
+	nodesMayDiffer := isCluster && makesOwnNodes(cluster) && len(given.Redis.InitAddress) == 0
+	if nodesMayDiffer && (onlyGoRedis || isDenied(err)) {
 		if node := anyNode(ctx, cluster); node != nil {
 			options = combine(optionsOfNodes(cluster, node.Options()), given, node.Options().DialTimeout)
-			client, works, err = openWhileItWorks(ctx, rdb, options, given.Redis.Dialer.Timeout)
+			client, onlyGoRedis, err = openWithRetries(ctx, rdb, options, given.Redis.Dialer.Timeout)
 		}
 	}
 	switch {
-	case works && adapter.ReachedRedis(err): // for example, Redis is at its limit of clients
+	case onlyGoRedis && adapter.ReachedRedis(err): // for example, Redis is at its limit of clients
 		options.StartWithoutRedis = true
 		return adapter.Open(ctx, options)
-	case works:
-		return nil, fmt.Errorf("goredis: go-redis reaches Redis, but nearcache does not with the same options: if a hook's DialHook or NewClient changes how it connects, "+
+	case onlyGoRedis:
+		return nil, fmt.Errorf("goredis: go-redis reaches Redis, but nearcache does not with the same options: "+
+			"if a hook's DialHook or NewClient changes how it connects, "+
 			"set Dialer in the options of go-redis, or Redis.DialCtxFn in those of AttachWithOptions: %w", err)
 	}
 	return client, explain(rdb, err)
@@ -59,32 +62,43 @@ func openOnce(ctx context.Context, rdb redis.UniversalClient, given nearcache.Op
 	return client, explain(rdb, err)
 }
 
-// openWhileItWorks retries Open while Redis is unavailable to it, but not to go-redis. works reports that this has not ended, and that the server is no replica.
+// openWithRetries retries Open while Redis is unavailable to it, but not to go-redis. onlyGoRedis reports that this has
+// not ended, and that the server is no replica.
 //
-// The first attempt has the caller's own Dialer.Timeout, by default less than that of go-redis. Open would wait that long for a busy server, on which go-redis fails at once.
-func openWhileItWorks(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options, firstTimeout time.Duration) (client *nearcache.Client, works bool, err error) {
+// The first attempt has the caller's own Dialer.Timeout, by default less than that of go-redis. Open would wait that
+// long for a busy server, on which go-redis fails at once.
+func openWithRetries(
+	ctx context.Context, rdb redis.UniversalClient, options nearcache.Options, firstTimeout time.Duration,
+) (client *nearcache.Client, onlyGoRedis bool, err error) {
 	var backoff background.Backoff
+	var deadline time.Time
+	ping := func(ctx context.Context) error { return rdb.Ping(ctx).Err() }
 	attempt := options
 	attempt.Redis.Dialer.Timeout = firstTimeout
-	for until := (time.Time{}); ; attempt = options {
-		last := !until.IsZero() && time.Now().After(until)
+	for retries := true; retries; retries = backoff.Wait(ctx) {
+		isLast := !deadline.IsZero() && time.Now().After(deadline)
 		client, err = adapter.Open(ctx, attempt)
-		works = errors.Is(err, nearcache.ErrUnavailable) && ask(ctx, func(ctx context.Context) error { return rdb.Ping(ctx).Err() })
-		if !works || last {
-			return client, works && !errors.Is(err, tracking.ErrNotPrimary), err
+		onlyGoRedis = errors.Is(err, nearcache.ErrUnavailable) && reachesRedis(ctx, ping)
+		if !onlyGoRedis || isLast {
+			return client, onlyGoRedis && !errors.Is(err, tracking.ErrNotPrimary), err
 		}
-		if until.IsZero() {
-			until = time.Now().Add(retryTime)
+		if deadline.IsZero() {
+			deadline = time.Now().Add(retryTime)
 		}
-		if !backoff.Wait(ctx) {
-			return nil, false, err
-		}
+		attempt = options
 	}
+	return nil, false, err
 }
 
-// ask reports whether a call of go-redis gets through to Redis. It returns when ctx ends, which go-redis does only with ContextTimeoutEnabled.
-func ask(ctx context.Context, call func(context.Context) error) bool {
-	ctx, cancel := context.WithTimeout(ctx, longestAsk)
+// isDenied reports whether Open might succeed as another user.
+func isDenied(err error) bool {
+	return errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)
+}
+
+// reachesRedis reports whether a call of go-redis gets through to Redis. It returns when ctx ends, which go-redis does
+// only with ContextTimeoutEnabled.
+func reachesRedis(ctx context.Context, call func(context.Context) error) bool {
+	ctx, cancel := context.WithTimeout(ctx, goRedisTimeout)
 	defer cancel()
 	result := make(chan error, 1)
 	go func() { result <- call(ctx) }()
@@ -96,16 +110,21 @@ func ask(ctx context.Context, call func(context.Context) error) bool {
 	}
 }
 
-// makesOwnNodes reports whether ClusterOptions.NewClient is set. The options of the nodes may then differ from those of the cluster.
+// makesOwnNodes reports whether ClusterOptions.NewClient is set. The options of the nodes may then differ from those of
+// the cluster.
 func makesOwnNodes(cluster *redis.ClusterClient) bool {
 	return functionName(cluster.Options().NewClient) != functionName(redis.NewClient)
 }
 
-// anyNode returns the client of a primary, or nil. It makes the cluster create its nodes, so it is only for a start that has failed.
+// anyNode returns the client of a primary, or nil. It makes the cluster create its nodes, so it is only for a start
+// that has failed.
 func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
 	var found atomic.Pointer[redis.Client]
-	ask(ctx, func(ctx context.Context) error {
-		return cluster.ForEachMaster(ctx, func(_ context.Context, node *redis.Client) error { found.Store(node); return nil })
+	reachesRedis(ctx, func(ctx context.Context) error {
+		return cluster.ForEachMaster(ctx, func(_ context.Context, node *redis.Client) error {
+			found.Store(node)
+			return nil
+		})
 	})
 	return found.Load()
 }
@@ -119,17 +138,21 @@ func explain(rdb redis.UniversalClient, err error) error {
 			return partOfCluster(rdb)
 		}
 		o := rdb.Options()
-		onConnect, nameOnly = o.OnConnect != nil, o.Username != "" && o.Password == ""
+		onConnect = o.OnConnect != nil
+		nameOnly = o.Username != "" && o.Password == ""
 	case *redis.ClusterClient:
 		o := rdb.Options()
-		onConnect, nameOnly = o.OnConnect != nil, o.Username != "" && o.Password == ""
+		onConnect = o.OnConnect != nil
+		nameOnly = o.Username != "" && o.Password == ""
 	}
-	if onConnect && (errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)) {
-		return fmt.Errorf("%w; nearcache does not run OnConnect: if that authenticates, set Username and Password or a CredentialsProvider in the options of go-redis, "+
+	if onConnect && isDenied(err) {
+		return fmt.Errorf("%w; nearcache does not run OnConnect: if that authenticates, "+
+			"set Username and Password or a CredentialsProvider in the options of go-redis, "+
 			"or Redis.Username and Redis.Password in those of AttachWithOptions", err)
 	}
 	if nameOnly && errors.Is(err, tracking.ErrCredentials) {
-		return fmt.Errorf("%w; go-redis ignores a Username without a Password, but nearcache sends it: if the default user is meant, leave Username out", err)
+		return fmt.Errorf("%w; go-redis ignores a Username without a Password, but nearcache sends it: "+
+			"if the default user is meant, leave Username out", err)
 	}
 	return err
 }
@@ -153,12 +176,17 @@ func combine(own, given nearcache.Options, dialTimeout time.Duration) nearcache.
 	if len(to.InitAddress) > 0 {
 		return given
 	}
-	to.InitAddress, to.ForceSingleClient = from.InitAddress, from.ForceSingleClient
-	to.SelectDB, to.ClientName = cmp.Or(to.SelectDB, from.SelectDB), cmp.Or(to.ClientName, from.ClientName)
+	to.InitAddress = from.InitAddress
+	to.ForceSingleClient = from.ForceSingleClient
+	to.SelectDB = cmp.Or(to.SelectDB, from.SelectDB)
+	to.ClientName = cmp.Or(to.ClientName, from.ClientName)
 	to.ConnWriteTimeout = cmp.Or(to.ConnWriteTimeout, from.ConnWriteTimeout)
-	to.Dialer.Timeout = cmp.Or(to.Dialer.Timeout, max(dialTimeout, 2*cmp.Or(given.RemoteTimeout, nearcache.DefaultRemoteTimeout)))
+	remoteTimeout := cmp.Or(given.RemoteTimeout, nearcache.DefaultRemoteTimeout)
+	to.Dialer.Timeout = cmp.Or(to.Dialer.Timeout, max(dialTimeout, 2*remoteTimeout))
 	if to.Username == "" && to.Password == "" && to.AuthCredentialsFn == nil {
-		to.Username, to.Password, to.AuthCredentialsFn = from.Username, from.Password, from.AuthCredentialsFn
+		to.Username = from.Username
+		to.Password = from.Password
+		to.AuthCredentialsFn = from.AuthCredentialsFn
 	}
 	if to.DialCtxFn == nil && to.DialFn == nil && to.TLSConfig == nil {
 		to.DialCtxFn = from.DialCtxFn

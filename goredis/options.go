@@ -1,6 +1,7 @@
 package goredis
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -25,19 +26,22 @@ func checkClient(rdb redis.UniversalClient) error {
 		ownCache = rdb.Options().ClientSideCache != nil || rdb.Options().ClientSideCacheConfig != nil
 	case *redis.ClusterClient:
 		if rdb.Options().ReadOnly {
-			return errors.New("goredis: the client has redis.ClusterOptions.ReadOnly, RouteByLatency or RouteRandomly, which let it read from replicas: leave them out, and use a separate client for reads that may be stale")
+			return errors.New("goredis: the client has redis.ClusterOptions.ReadOnly, RouteByLatency or RouteRandomly, " +
+				"which let it read from replicas: leave them out, and use a separate client for reads that may be stale")
 		}
 		config := reflect.ValueOf(rdb.Options()).Elem().FieldByName("ClientSideCacheConfig") // from go-redis 9.24
 		ownCache = config.IsValid() && !config.IsZero()
 	}
 	if ownCache {
-		return errors.New("goredis: the client has ClientSideCache or ClientSideCacheConfig: leave them out, because a second cache below this one has no staleness bound")
+		return errors.New("goredis: the client has ClientSideCache or ClientSideCacheConfig: " +
+			"leave them out, because a second cache below this one has no staleness bound")
 	}
 	return nil
 }
 
 func unknownClient(rdb redis.UniversalClient) error {
-	return fmt.Errorf("goredis: a %T is not supported here: give a *redis.Client or a *redis.ClusterClient, or give a *redis.Ring to Attach", rdb)
+	return fmt.Errorf("goredis: a %T is not supported here: "+
+		"give a *redis.Client or a *redis.ClusterClient, or give a *redis.Ring to Attach", rdb)
 }
 
 // Options returns how a go-redis client connects, for [nearcache.Open]. Prefixes and all else are left to the caller.
@@ -48,18 +52,24 @@ func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 	switch rdb := rdb.(type) {
 	case *redis.Client:
 		o := rdb.Options()
-		option := rueidis.ClientOption{InitAddress: []string{o.Addr}, ClientName: nameFor(o.ClientName), SelectDB: o.DB, ForceSingleClient: true}
-		credentials(&option, o.Username, o.Password, o.CredentialsProvider, o.CredentialsProviderContext, o.StreamingCredentialsProvider)
-		dialAs(&option, o.Dialer, o.Network, o.Addr)
-		return optionsFor(option, o.ReadTimeout), nil
+		option := connectLike(o)
+		option.InitAddress = []string{o.Addr}
+		option.SelectDB = o.DB
+		option.ForceSingleClient = true
+		option.DialCtxFn = dialWith(o.Dialer, o.Network, o.Addr)
+		return nearcache.Options{Redis: option}, nil
 	case *redis.ClusterClient:
 		o := rdb.Options()
 		if o.ClusterSlots != nil {
-			return nearcache.Options{}, errors.New("goredis: the client has redis.ClusterOptions.ClusterSlots, as one of NewFailoverClusterClient does: nearcache must read the slots from the servers: attach it to a redis.NewFailoverClient, or leave ClusterSlots out")
+			return nearcache.Options{}, errors.New("goredis: the client has redis.ClusterOptions.ClusterSlots, " +
+				"as one of NewFailoverClusterClient does: nearcache must read the slots from the servers: " +
+				"attach it to a redis.NewFailoverClient, or leave ClusterSlots out")
 		}
 		node := &redis.Options{
-			ClientName: o.ClientName, Dialer: o.Dialer, ReadTimeout: o.ReadTimeout, Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
-			CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
+			ClientName: o.ClientName, Dialer: o.Dialer, ReadTimeout: o.ReadTimeout,
+			Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
+			CredentialsProviderContext:   o.CredentialsProviderContext,
+			StreamingCredentialsProvider: o.StreamingCredentialsProvider,
 		}
 		if node.Dialer == nil {
 			node.Dialer = redis.NewDialer(&redis.Options{DialTimeout: 5 * time.Second, TLSConfig: o.TLSConfig})
@@ -71,71 +81,69 @@ func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 
 // optionsOfNodes connects to every node of a cluster as o says.
 func optionsOfNodes(cluster *redis.ClusterClient, o *redis.Options) nearcache.Options {
-	option := rueidis.ClientOption{InitAddress: slices.Clone(cluster.Options().Addrs), ClientName: nameFor(o.ClientName)}
-	credentials(&option, o.Username, o.Password, o.CredentialsProvider, o.CredentialsProviderContext, o.StreamingCredentialsProvider)
-	dialAs(&option, o.Dialer, "tcp", "")
-	return optionsFor(option, o.ReadTimeout)
-}
-
-// optionsFor has single commands take as long as go-redis lets them.
-func optionsFor(option rueidis.ClientOption, longest time.Duration) nearcache.Options {
-	option.ConnWriteTimeout = longest
-	if longest <= 0 { // go-redis waits for ever
-		option.ConnWriteTimeout = 10 * rueidis.DefaultTCPKeepAlive
-	}
+	option := connectLike(o)
+	option.InitAddress = slices.Clone(cluster.Options().Addrs)
+	option.DialCtxFn = dialWith(o.Dialer, "tcp", "")
 	return nearcache.Options{Redis: option}
 }
 
-// nameFor names the connections of the memory after the client, and not like it: who looks for a client by its name finds the client alone.
-func nameFor(client string) string {
-	if client == "" {
-		return ""
+// connectLike returns the timeout, the name and the credentials for connections beside those of a go-redis client.
+func connectLike(o *redis.Options) rueidis.ClientOption {
+	option := rueidis.ClientOption{ConnWriteTimeout: o.ReadTimeout, AuthCredentialsFn: credentialsProviderOf(o)}
+	if o.ReadTimeout <= 0 { // go-redis waits forever
+		option.ConnWriteTimeout = 10 * rueidis.DefaultTCPKeepAlive
 	}
-	return "nearcache-" + client
+	if o.ClientName != "" { // a search for the client's name must find only its own connections
+		option.ClientName = "nearcache-" + o.ClientName
+	}
+	if option.AuthCredentialsFn == nil {
+		option.Username = o.Username
+		option.Password = o.Password
+	}
+	return option
 }
 
-// dialAs makes connections as go-redis does, TLS and sentinels included. An address that is given stands for all.
-func dialAs(option *rueidis.ClientOption, dial func(ctx context.Context, network, address string) (net.Conn, error), network, address string) {
-	option.DialCtxFn = func(ctx context.Context, to string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		if address != "" {
-			to = address
-		}
-		return dial(ctx, network, to)
+type rueidisDialer = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error)
+
+// dialWith connects as go-redis does, TLS and sentinels included. fixedAddress, if set, replaces every address.
+func dialWith(dial redis.DialHook, network, fixedAddress string) rueidisDialer {
+	return func(ctx context.Context, address string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		return dial(ctx, network, cmp.Or(fixedAddress, address))
 	}
 }
 
-// renewal is how long credentials from a provider that pushes new ones are used before it is asked again.
-const renewal = time.Minute
+// credentialsTTL is how long the credentials of a streaming provider are used before it is asked again.
+const credentialsTTL = time.Minute
 
-func credentials(option *rueidis.ClientOption, username, password string, provide func() (string, string),
-	provideContext func(context.Context) (string, string, error), stream auth.StreamingCredentialsProvider) {
+// credentialsProviderOf returns nil if the credentials are fixed.
+func credentialsProviderOf(o *redis.Options) func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 	switch {
-	case stream != nil:
-		option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-			now, unsubscribe, err := stream.Subscribe(deaf{})
+	case o.StreamingCredentialsProvider != nil:
+		return func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+			current, unsubscribe, err := o.StreamingCredentialsProvider.Subscribe(ignoreUpdates{})
 			if err != nil {
 				return rueidis.AuthCredentials{}, err
 			}
-			username, password := now.BasicAuth()
-			return rueidis.AuthCredentials{Username: username, Password: password, RefreshAfter: time.Now().Add(renewal)}, unsubscribe()
+			username, password := current.BasicAuth()
+			refresh := time.Now().Add(credentialsTTL)
+			return rueidis.AuthCredentials{Username: username, Password: password, RefreshAfter: refresh}, unsubscribe()
 		}
-	case provideContext != nil:
-		option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-			username, password, err := provideContext(context.Background())
+	case o.CredentialsProviderContext != nil:
+		return func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+			username, password, err := o.CredentialsProviderContext(context.Background())
 			return rueidis.AuthCredentials{Username: username, Password: password}, err
 		}
-	case provide != nil:
-		option.AuthCredentialsFn = func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-			username, password := provide()
+	case o.CredentialsProvider != nil:
+		return func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
+			username, password := o.CredentialsProvider()
 			return rueidis.AuthCredentials{Username: username, Password: password}, nil
 		}
-	default:
-		option.Username, option.Password = username, password
 	}
+	return nil
 }
 
-// deaf listens to a provider of credentials for as long as it takes to be told the present ones.
-type deaf struct{}
+// ignoreUpdates is the listener of a subscription that only asks for the current credentials.
+type ignoreUpdates struct{}
 
-func (deaf) OnNext(auth.Credentials) {}
-func (deaf) OnError(error)           {}
+func (ignoreUpdates) OnNext(auth.Credentials) {}
+func (ignoreUpdates) OnError(error)           {}

@@ -3,22 +3,148 @@ package goredis
 import (
 	"context"
 	"reflect"
+	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
-	"time"
 	"unsafe"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A hook gets the context of Exec for a pipeline, and none of the readers' for the batch of an AutoPipeliner. A reader's demand is then only in its command.
+// This file holds what the package knows about go-redis beyond its public API. selftest.go checks it at start-up.
+//
+//	detail                                        if the check fails
+//	how a client builds its chains of hooks       all reads go to Redis
+//	which functions send automatic pipelines      the reads of an AutoPipeliner go to Redis
+//	where a command keeps its context             the reads of all pipelines go to Redis
 
-// contextField is the unexported field in which go-redis keeps the context of a command.
-var contextField = "ctx"
+const goRedisPackage = "github.com/redis/go-redis/v9."
 
-// noContext is the offset of a field that is missing.
+// Names in go-redis. Tests change them to imitate another version.
+var (
+	dedicatingMethods = []string{"Watch", "Conn"}
+	autoPipelineTypes = []string{"(*AutoPipeliner).", "(*apShard)."}
+	contextField      = "ctx"
+)
+
+// internals is what the self-test has found out about go-redis. With the zero value, L1 answers nothing.
+type internals struct {
+	// chainBuilder is the function that builds all chains of a client. For each hook it calls DialHook, ProcessHook,
+	// ProcessPipelineHook for pipelines, and ProcessPipelineHook for transactions.
+	chainBuilder string
+
+	singlePipeline     string // the function that sends the pipelines of a *redis.Client
+	knowsAutoPipelines bool
+}
+
+// A purpose says why go-redis builds a chain. Only the call stack shows it.
+type purpose uint8
+
+const (
+	forOtherCall    purpose = iota // one call, whose commands may have been sent already
+	forAutoPipeline                // one batch of an AutoPipeliner, which has not been sent
+	forAddHook                     // a client that gets another hook
+	forClone                       // the result of WithTimeout
+	forDedicated                   // a Tx or a Conn, which may watch keys or select a database
+	forHandshake                   // a connection that go-redis uses by itself
+)
+
+// isClient reports whether the chain builder is at work.
+func (p purpose) isClient() bool { return p != forOtherCall && p != forAutoPipeline }
+
+// purpose must be called directly by a method of redis.Hook. An unknown caller gets a purpose without hits.
+func (in *internals) purpose() purpose {
+	callers := goRedisCallers(maxCallers)
+	if foreign := slices.Index(callers, ""); foreign >= 0 {
+		callers = callers[:foreign]
+	}
+	isClient := len(callers) > 0 && callers[0] == in.chainBuilder
+	switch {
+	case !isClient && in.knowsAutoPipelines && hasReceiver(callers, autoPipelineTypes...):
+		return forAutoPipeline
+	case !isClient:
+		return forOtherCall
+	case hasMethod(callers, dedicatingMethods...):
+		return forDedicated
+	case hasMethod(callers, "AddHook"):
+		return forAddHook
+	case hasMethod(callers, "WithTimeout"):
+		return forClone
+	}
+	return forHandshake
+}
+
+// buildsClient is a cheaper purpose().isClient(). It must be called directly by a method of redis.Hook.
+func (in *internals) buildsClient() bool {
+	return in.chainBuilder != "" && goRedisCallers(1)[0] == in.chainBuilder
+}
+
+// callerOfHook must be called directly by a method of redis.Hook.
+func callerOfHook() string { return goRedisCallers(1)[0] }
+
+// kindOf returns the kind of the client whose pipelines end in send.
+func (in *internals) kindOf(send redis.ProcessPipelineHook) clientKind {
+	switch name := functionName(send); {
+	case name == in.singlePipeline:
+		return singleClient
+	case strings.HasPrefix(name, goRedisPackage+"(*ClusterClient)."):
+		return clusterClient
+	}
+	return unknownKind
+}
+
+const maxCallers = 32
+
+// goRedisCallers returns up to n callers of a hook's method, innermost first. Functions outside go-redis are "".
+func goRedisCallers(n int) (functions []string) {
+	const ownFrames = 4 // runtime.Callers, this function, its caller in this file, and the hook's method
+	callers := make([]uintptr, n)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(ownFrames, callers)])
+	for more := true; more && len(functions) < n; {
+		var frame runtime.Frame
+		frame, more = frames.Next()
+		name, ok := strings.CutPrefix(frame.Function, goRedisPackage)
+		if !ok {
+			name = ""
+		}
+		functions = append(functions, name)
+	}
+	return functions
+}
+
+func hasMethod(functions []string, methods ...string) bool {
+	return slices.ContainsFunc(functions, func(function string) bool {
+		_, method, _ := strings.Cut(function, ").")
+		return slices.Contains(methods, method)
+	})
+}
+
+func hasReceiver(functions []string, receivers ...string) bool {
+	for _, function := range functions {
+		for _, receiver := range receivers {
+			if strings.HasPrefix(function, receiver) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func functionName(function any) string {
+	return runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name()
+}
+
+// belongsToGoRedis reports whether the next function of a chain is go-redis itself, and not another hook.
+func belongsToGoRedis(next any) bool { return strings.HasPrefix(functionName(next), goRedisPackage) }
+
+// refusesPipeline reports whether a cluster client has sent nothing because of a command's routing policy.
+// The error has no type. It needs no check: only go-redis 9.23 returns it for a cached command, such as MGET.
+func refusesPipeline(err error) bool {
+	return err != nil && strings.HasPrefix(err.Error(), "redis: cannot pipeline command ")
+}
+
+// noContext is the offset of a context field that is missing.
 const noContext = ^uintptr(0)
 
 // A layout says where one type of command has its context.
@@ -29,8 +155,19 @@ type layout struct {
 
 var (
 	layouts   atomic.Pointer[[]layout] // of the types that the program uses, which are few
-	getOffset = findContext(reflect.TypeFor[*redis.StringCmd]())
+	getOffset = checkedGetOffset()     // noContext turns off the field for all types
 )
+
+// checkedGetOffset returns the offset of the context in a GET, if the constructor stores its argument there.
+func checkedGetOffset() uintptr {
+	ctx := context.TODO()
+	get := redis.NewStringCmd(ctx)
+	offset := findContext(reflect.TypeOf(get))
+	if offset == noContext || !identical(contextAt(unsafe.Pointer(get), offset), &ctx) {
+		return noContext
+	}
+	return offset
+}
 
 // contextOffset is findContext with a memo. An entry that loses a race is added again later.
 func contextOffset(command reflect.Type) uintptr {
@@ -59,77 +196,45 @@ func findContext(command reflect.Type) (offset uintptr) {
 		return noContext
 	}
 	for _, i := range field.Index {
-		if outer.Kind() != reflect.Struct { // it is embedded through a pointer
+		if outer.Kind() != reflect.Struct { // the field is embedded through a pointer
 			return noContext
 		}
-		offset, outer = offset+outer.Field(i).Offset, outer.Field(i).Type
+		offset += outer.Field(i).Offset
+		outer = outer.Field(i).Type
 	}
 	return offset
 }
 
-// ownContext returns the context that a command was made with, or nil if that is the context of the call. known is false if the command has no such field.
+func contextAt(command unsafe.Pointer, offset uintptr) *context.Context {
+	return (*context.Context)(unsafe.Add(command, offset))
+}
+
+// ownContext returns the context that a command was made with, or nil if that is the context of the call.
+// known is false if the command has no such field.
 func ownContext(call context.Context, cmd redis.Cmder) (own context.Context, known bool) {
-	get, isGet := cmd.(*redis.StringCmd)
-	command, offset := unsafe.Pointer(get), getOffset
-	if !isGet {
-		if offset = contextOffset(reflect.TypeOf(cmd)); offset != noContext {
-			command = reflect.ValueOf(cmd).UnsafePointer()
-		}
-	}
-	if offset == noContext {
+	if getOffset == noContext {
 		return nil, false
 	}
-	field := (*context.Context)(unsafe.Add(command, offset))
+	var field *context.Context
+	if get, isGet := cmd.(*redis.StringCmd); isGet {
+		field = contextAt(unsafe.Pointer(get), getOffset)
+	} else if offset := contextOffset(reflect.TypeOf(cmd)); offset != noContext {
+		field = contextAt(reflect.ValueOf(cmd).UnsafePointer(), offset)
+	} else {
+		return nil, false
+	}
 	if identical(field, &call) {
 		return nil, true
 	}
 	return *field, true
 }
 
+// madeWith reports whether a command has the context of its call. Unlike ownContext, it is inlined into a hit.
+func madeWith(call context.Context, get *redis.StringCmd) bool {
+	return getOffset != noContext && identical(contextAt(unsafe.Pointer(get), getOffset), &call)
+}
+
 // identical compares the words of two contexts, because == could panic on a context of a struct type.
 func identical(a, b *context.Context) bool {
 	return *(*[2]unsafe.Pointer)(unsafe.Pointer(a)) == *(*[2]unsafe.Pointer)(unsafe.Pointer(b))
-}
-
-// madeWith reports whether a command has the context of its call, and so no demand of its own. Unlike demandOf, it is inlined into a hit.
-func madeWith(call context.Context, get *redis.StringCmd) bool {
-	return getOffset != noContext && identical((*context.Context)(unsafe.Add(unsafe.Pointer(get), getOffset)), &call)
-}
-
-// demandOf adds the demand of a command's own context to that of its call. The stricter one holds. It returns how itself if nothing changes.
-// queued says that the context of the call may not be the reader's.
-func demandOf(ctx context.Context, how *reading, cmd redis.Cmder, queued bool) *reading {
-	own, known := ownContext(ctx, cmd)
-	switch {
-	case !known && queued:
-		return &unknownDemand
-	case own == nil:
-		return how
-	case adapter.InCall(own) && !adapter.InCall(ctx): // a loader's reads are fresh, and those of a Compute cannot be recorded here
-		adapter.RecordUncached(own)
-		return &unknownDemand
-	}
-	switch wants := readingOf(own); {
-	case wants.fromRedis && !how.fromRedis:
-		return &reading{bound: how.bound, fromRedis: true}
-	case wants.bound >= 0 && (how.bound < 0 || wants.bound < how.bound):
-		return &reading{bound: wants.bound, fromRedis: how.fromRedis}
-	}
-	return how
-}
-
-// unknownDemand satisfies every reader.
-var unknownDemand = reading{bound: 0, fromRedis: true}
-
-// queries are those of one pipeline. Reads with the same bound share one, and so its fence.
-type queries map[time.Duration]*adapter.Query
-
-func (all *queries) of(ctx context.Context, witness adapter.Witness, bound time.Duration) *adapter.Query {
-	if *all == nil {
-		*all = make(queries)
-	}
-	if (*all)[bound] == nil {
-		(*all)[bound] = new(witness.Query(ctx, bound))
-	}
-	return (*all)[bound]
 }

@@ -2,7 +2,6 @@ package goredis
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/redis/go-redis/v9"
@@ -10,8 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// record makes the commands of a Compute its inputs. The caller sends them with the returned context, which keeps the handshakes
-// and questions that go with them out of the recording. It then passes its error to end.
+// record makes the commands of a Compute its inputs. The caller sends them with the returned context, which keeps the
+// handshakes and questions that go with them out of the recording. It then passes its error to end.
 func (c *chain) record(ctx context.Context, q *adapter.Query, cmds ...redis.Cmder) (_ context.Context, end func(error)) {
 	if c.ring != nil { // a ring moves keys between its servers without an invalidation
 		adapter.RecordUncached(ctx)
@@ -21,15 +20,16 @@ func (c *chain) record(ctx context.Context, q *adapter.Query, cmds ...redis.Cmde
 	for _, cmd := range cmds {
 		recording.Add(c.readParts(nil, cmd))
 	}
-	failed := func(err error) bool { return err != nil && !errors.Is(err, redis.Nil) }
+	failed := func(cmd redis.Cmder) bool { return isFailure(cmd.Err()) }
 	return adapter.Unrecorded(ctx), func(err error) {
-		recording.End(failed(err) || slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return failed(cmd.Err()) }))
+		recording.End(isFailure(err) || slices.ContainsFunc(cmds, failed))
 	}
 }
 
-// refuse keeps the result of a Compute out of L1 after commands that this chain does not answer, unless a chain below has seen them.
-func (c *chain) refuse(ctx context.Context) {
-	if !c.repeated.Load() {
+// recordUncached keeps the result of a Compute out of L1 after commands that this chain does not answer, unless a chain
+// below has seen them.
+func (c *chain) recordUncached(ctx context.Context) {
+	if !c.superseded.Load() {
 		adapter.RecordUncached(ctx)
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A codec moves values between L1 and the commands of one type. L1 holds what go-redis has parsed, so a hit is the same as a miss in any protocol.
+// A codec moves values between L1 and the commands of one type. L1 holds what go-redis has parsed, so a hit is the same
+// as a miss in any protocol.
 type codec interface {
 	// save returns the value of a command. With keep, it returns a copy and its size.
 	save(cmd redis.Cmder, keep bool) (value any, size int64)
@@ -22,7 +23,8 @@ type codec interface {
 
 // A valueCodec is the codec of the commands whose value is a T.
 type valueCodec[T any] struct {
-	// clone copies all that a caller can change. That includes strings, whose memory Bytes and ScanSlice give away. nil: T has no pointers.
+	// clone copies all that a caller can change. That includes strings, whose memory Bytes and ScanSlice give away.
+	// nil: T has no pointers.
 	clone func(T) T
 	size  func(T) int
 }
@@ -36,7 +38,8 @@ func (c *valueCodec[T]) save(cmd redis.Cmder, keep bool) (any, int64) {
 	value := cmd.(valued[T]).Val()
 	size := int(unsafe.Sizeof(value))
 	if keep && c.clone != nil {
-		value, size = c.clone(value), size+c.size(value)
+		size += c.size(value)
+		value = c.clone(value)
 	}
 	return value, int64(size)
 }
@@ -64,7 +67,8 @@ const stringBytes = int(unsafe.Sizeof(""))
 func sliceCodec[E any](clone func([]E) []E, behind func(E) int) codec {
 	return &valueCodec[[]E]{clone, func(elements []E) (size int) {
 		for _, element := range elements {
-			if size += int(unsafe.Sizeof(element)); behind != nil {
+			size += int(unsafe.Sizeof(element))
+			if behind != nil {
 				size += behind(element)
 			}
 		}
@@ -130,7 +134,8 @@ func cloneStrings(values []string) []string {
 	}
 	copies := make([]string, len(values))
 	for i, value := range values {
-		copies[i], all = all[:len(value)], all[len(value):]
+		copies[i] = all[:len(value)]
+		all = all[len(value):]
 	}
 	return copies
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -35,25 +36,31 @@ type ring struct {
 	cancel  context.CancelFunc
 	working sync.WaitGroup
 
-	cached atomic.Pointer[[]*member]        // the members with a cache, oldest first
-	first  atomic.Pointer[nearcache.Client] // that of the oldest such member, or of the last one that there was
+	cached atomic.Pointer[[]*memberCache]   // oldest first
+	first  atomic.Pointer[nearcache.Client] // of the oldest cache; it stays when the last cache is removed
 	up     atomic.Int64                     // how many servers were up when they were last listed
 
 	mu      sync.Mutex
 	members map[*redis.Client]*member
 	started bool // new members open in the background
-	joined  int  // how many have
+	joined  int  // how many caches were opened in the background
 }
 
-// attachRing opens the caches of the servers that answer. The others follow in the background. It fails if a server refuses, or if none answers.
-func attachRing(ctx context.Context, rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) (*ring, error) {
+func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *ring {
 	r := &ring{rdb: rdb, options: options, closed: closed, members: make(map[*redis.Client]*member)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.cached.Store(new([]*member))
-	if len(options.Redis.InitAddress) > 0 {
-		return r, errors.New("goredis: Options.Redis.InitAddress is set for a ring: leave it empty, because the ring names its servers")
+	r.cached.Store(new([]*memberCache))
+	return r
+}
+
+// start opens the caches of the servers that answer. The others follow in the background.
+// It fails if a server refuses, or if none answers.
+func (r *ring) start(ctx context.Context) error {
+	if len(r.options.Redis.InitAddress) > 0 {
+		return errors.New("goredis: Options.Redis.InitAddress is set for a ring: " +
+			"leave it empty, because the ring names its servers")
 	}
-	rdb.OnNewNode(func(shard *redis.Client) {
+	r.rdb.OnNewNode(func(shard *redis.Client) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.add(shard)
@@ -61,10 +68,10 @@ func attachRing(ctx context.Context, rdb *redis.Ring, options nearcache.Options,
 	r.list()
 	members := r.all()
 	if err := r.openAll(ctx, members); err != nil {
-		return r, err
+		return err
 	}
-	if !listsAll(rdb, members) {
-		rdb.AddHook(lister{r})
+	if !listsAll(r.rdb, members) {
+		r.rdb.AddHook(lister{r})
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,22 +80,24 @@ func attachRing(ctx context.Context, rdb *redis.Ring, options nearcache.Options,
 		r.working.Go(m.run)
 	}
 	r.working.Go(r.follow)
-	return r, nil
+	return nil
 }
 
 // openAll opens the first members side by side. Only if none answers does it outlast an outage as go-redis does.
 func (r *ring) openAll(ctx context.Context, members []*member) error {
 	if len(members) == 0 && !r.options.StartWithoutRedis {
-		return errors.New("goredis: no server of the ring answers: try again when they do, or set StartWithoutRedis in the options of AttachWithOptions")
+		return errors.New("goredis: no server of the ring answers: " +
+			"try again when they do, or set StartWithoutRedis in the options of AttachWithOptions")
 	}
 	failures := make([]error, len(members))
-	for _, how := range []opener{openOnce, open} {
+	isRefusal := func(err error) bool { return err != nil && !errors.Is(err, nearcache.ErrUnavailable) }
+	for _, openClient := range []opener{openOnce, open} {
 		var opening sync.WaitGroup
 		for i, m := range members {
-			opening.Go(func() { failures[i] = m.open(ctx, how, r.options.StartWithoutRedis) })
+			opening.Go(func() { failures[i] = m.open(ctx, openClient, r.options.StartWithoutRedis) })
 		}
 		opening.Wait()
-		if slices.ContainsFunc(failures, func(err error) bool { return err != nil && !errors.Is(err, nearcache.ErrUnavailable) }) {
+		if slices.ContainsFunc(failures, isRefusal) {
 			break
 		}
 		if len(members) == 0 || slices.Contains(failures, nil) {
@@ -113,14 +122,51 @@ func (r *ring) add(shard *redis.Client) {
 	if r.members[shard] != nil || r.ctx.Err() != nil {
 		return
 	}
-	m := &member{ring: r, shard: shard}
-	m.ctx, m.leave = context.WithCancel(r.ctx)
-	shard.AddHook(m)
+	m := newMember(r.ctx, r, shard)
 	r.members[shard] = m
 	r.synchronize() // it may have granted a lock already
 	r.publish()
 	if r.started {
 		r.working.Go(m.run)
+	}
+}
+
+// optionsFor returns the options of a member's nearcache client.
+func (r *ring) optionsFor(m *member) nearcache.Options {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	options := r.options
+	options.Name = path.Join(options.Name, m.address())
+	options.MaxBytes = r.share()
+	return options
+}
+
+// addCache makes a client the cache of a member, unless the member has left. It returns the hook for the shard.
+func (r *ring) addCache(m *member, client *nearcache.Client) (*hook, error) {
+	cache, err := cacheOf(client)
+	if err != nil {
+		return nil, err
+	}
+	h := newHook(cache, r.closed, target{single: m.shard, ring: r})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return nil, nearcache.ErrClosed
+	}
+	if r.started {
+		r.joined++
+	}
+	added := &memberCache{attachment: h.attachment, member: m, client: client, rank: r.joined}
+	cache.WrapFence(func(ctx context.Context, own func(context.Context) error) error { return r.fence(ctx, added, own) })
+	m.setCache(added)
+	r.publish()
+	return h, nil
+}
+
+// listIfChanged calls list if the number of servers that are up has changed.
+func (r *ring) listIfChanged() {
+	if !r.closed.Load() && int64(r.rdb.Len()) != r.up.Load() {
+		r.list()
 	}
 }
 
@@ -140,7 +186,8 @@ func (r *ring) list() []*redis.Client {
 func (r *ring) follow() {
 	for background.Pause(r.ctx, ringInterval) == nil {
 		up := r.list()
-		removed := slices.DeleteFunc(r.all(), func(m *member) bool { return slices.Contains(up, m.shard) || !m.shardClosed() })
+		stays := func(m *member) bool { return slices.Contains(up, m.shard) || !m.shardClosed() }
+		removed := slices.DeleteFunc(r.all(), stays)
 		if _, err := r.rdb.GetShardClientForKey("any"); errors.Is(err, redis.ErrClosed) {
 			return
 		}
@@ -153,13 +200,13 @@ func (r *ring) follow() {
 func (r *ring) remove(m *member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.removed.Store(true)
-	m.leave()
+	m.remove()
 	delete(r.members, m.shard)
 	r.publish()
 }
 
-// share returns the budget of one member. The caller holds mu. An invalid Options.MaxBytes stays, so that Open refuses it.
+// share returns the budget of one member. The caller holds mu. An invalid Options.MaxBytes stays, so that Open refuses
+// it.
 func (r *ring) share() int64 {
 	total := cmp.Or(r.options.MaxBytes, nearcache.DefaultMaxBytes)
 	return min(total, max(total/int64(max(len(r.members), 1)), leastShare))
@@ -167,24 +214,27 @@ func (r *ring) share() int64 {
 
 // publish lists the members with a cache, and divides the budget anew. The caller holds mu.
 func (r *ring) publish() {
-	var cached []*member
+	var cached []*memberCache
 	for _, m := range r.members {
-		if m.client != nil {
-			_ = m.cache.SetMaxBytes(r.share()) // Open has accepted a share of the same budget
-			cached = append(cached, m)
+		if c := m.cache(); c != nil {
+			_ = c.cache.SetMaxBytes(r.share()) // Open has accepted a share of the same budget
+			cached = append(cached, c)
 		}
 	}
-	slices.SortFunc(cached, func(a, b *member) int {
-		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.shard.Options().Addr, b.shard.Options().Addr))
+	slices.SortFunc(cached, func(a, b *memberCache) int {
+		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.member.address(), b.member.address()))
 	})
-	if r.cached.Store(&cached); len(cached) > 0 {
+	r.cached.Store(&cached)
+	if len(cached) > 0 {
 		r.first.Store(cached[0].client)
 	}
 }
 
+func (r *ring) firstClient() *nearcache.Client { return r.first.Load() }
+
 func (r *ring) clients() (clients []*nearcache.Client) {
-	for _, m := range *r.cached.Load() {
-		clients = append(clients, m.client)
+	for _, c := range *r.cached.Load() {
+		clients = append(clients, c.client)
 	}
 	return clients
 }
@@ -199,32 +249,34 @@ func (r *ring) prefixes() []string {
 
 // synchronize makes a lock on one server order the reads of all.
 func (r *ring) synchronize() {
-	for _, m := range *r.cached.Load() {
-		m.cache.Synchronize()
+	for _, c := range *r.cached.Load() {
+		c.cache.Synchronize()
 	}
 }
 
 type ownFenceKey struct{}
 
-// fence is Client.Fence of a member. A list from Near.Clients, as a session.Guard holds one, must cover the ring after it has changed.
-// So a removed server needs no fence, and each member also fences those that came after it.
-func (r *ring) fence(ctx context.Context, m *member, own func(context.Context) error) error {
+// fence is Client.Fence of a member. A list from Near.Clients, as a session.Guard holds one, must cover the ring after
+// it has changed. So a removed server needs no fence, and each member also fences those that came after it.
+func (r *ring) fence(ctx context.Context, c *memberCache, own func(context.Context) error) error {
 	if ctx.Value(ownFenceKey{}) != nil || r.ctx.Err() != nil {
 		return own(ctx)
 	}
-	later := slices.DeleteFunc(slices.Clone(*r.cached.Load()), func(other *member) bool { return other.rank <= m.rank })
+	later := slices.DeleteFunc(slices.Clone(*r.cached.Load()), func(other *memberCache) bool { return other.rank <= c.rank })
 	failures := make([]error, len(later))
 	var fencing sync.WaitGroup
 	for i, other := range later {
 		fencing.Go(func() {
 			err := other.client.Fence(context.WithValue(ctx, ownFenceKey{}, true))
-			if !other.removed.Load() && !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNoTracking) { // L1 does not vouch for such a server
+			servesNoHits := errors.Is(err, tracking.ErrLinkDown) || errors.Is(err, tracking.ErrNoTracking)
+			if !servesNoHits && !other.member.isRemoved() {
 				failures[i] = err
 			}
 		})
 	}
 	err := own(ctx)
-	if fencing.Wait(); err != nil && !m.removed.Load() {
+	fencing.Wait()
+	if err != nil && !c.member.isRemoved() {
 		return err
 	}
 	return errors.Join(failures...)
@@ -251,31 +303,28 @@ func (r *ring) close(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-func (r *ring) warn(shard *redis.Client, err error) {
+func (r *ring) warn(m *member, err error) {
 	if logger := r.options.Logger; logger != nil {
-		logger.Warn("nearcache: the go-redis hook does not cache", slog.String("server", shard.Options().Addr), slog.String("error", err.Error()))
+		logger.Warn("nearcache: the go-redis hook does not cache",
+			slog.String("server", m.address()), slog.String("error", err.Error()))
 	}
 }
 
-// listsAll reports whether members are the configured servers of a ring. Otherwise some may be down, and go-redis does not list those.
+// listsAll reports whether members are the configured servers of a ring. Otherwise some may be down, and go-redis does
+// not list those.
 func listsAll(rdb *redis.Ring, members []*member) bool {
 	configured := rdb.Options().Addrs
 	for _, address := range configured {
-		if !slices.ContainsFunc(members, func(m *member) bool { return m.shard.Options().Addr == address }) {
+		if !slices.ContainsFunc(members, func(m *member) bool { return m.address() == address }) {
 			return false
 		}
 	}
 	return len(members) == len(configured)
 }
 
-// A lister is a hook on a ring that may have unlisted servers. It finds one that has come up before the next command, which may depend on a lock from there.
+// A lister is a hook on a ring that may have unlisted servers. It finds one that has come up before the next command,
+// which may depend on a lock from there.
 type lister struct{ ring *ring }
-
-func (l lister) refresh() {
-	if r := l.ring; !r.closed.Load() && int64(r.rdb.Len()) != r.up.Load() {
-		r.list()
-	}
-}
 
 // DialHook implements redis.Hook.
 func (lister) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -283,7 +332,7 @@ func (lister) DialHook(next redis.DialHook) redis.DialHook { return next }
 // ProcessHook implements redis.Hook.
 func (l lister) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		l.refresh()
+		l.ring.listIfChanged()
 		return next(ctx, cmd)
 	}
 }
@@ -291,7 +340,7 @@ func (l lister) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 // ProcessPipelineHook implements redis.Hook.
 func (l lister) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		l.refresh()
+		l.ring.listIfChanged()
 		return next(ctx, cmds)
 	}
 }

@@ -3,7 +3,6 @@ package goredis
 import (
 	"context"
 	"errors"
-	"path"
 	"sync/atomic"
 	"time"
 
@@ -14,82 +13,79 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A member is one server of a ring. Until it has a cache, it is itself the hook of its shard: a lock on this server must order the reads of the others.
+// A member is one server of a ring. Until it has a cache, it is itself the hook of its shard: a lock on this server
+// must order the reads of the others.
 type member struct {
 	ring  *ring
 	shard *redis.Client
 	send  redis.ProcessHook // below the shard's hooks
 
-	ctx     context.Context // ends when it is removed, or the Near is closed
-	leave   context.CancelFunc
+	ctx     context.Context // ends when the server is removed, or the Near is closed
+	cancel  context.CancelFunc
 	removed atomic.Bool
+	opened  atomic.Pointer[memberCache] // nil until the member has a cache
+}
 
-	// These are set once, under ring.mu and before hook.
+// A memberCache is the cache of a member. It does not change.
+type memberCache struct {
+	*attachment
+	member *member
 	client *nearcache.Client
-	cache  adapter.Cache
-	rank   int // 0 for the members that had their caches when Attach returned; later ones count up
-	hook   atomic.Pointer[hook]
+	rank   int // 0 for the caches that were open when Attach returned; later ones count up
+}
+
+func newMember(ctx context.Context, r *ring, shard *redis.Client) *member {
+	m := &member{ring: r, shard: shard}
+	m.ctx, m.cancel = context.WithCancel(ctx)
+	shard.AddHook(m)
+	return m
+}
+
+func (m *member) address() string         { return m.shard.Options().Addr }
+func (m *member) cache() *memberCache     { return m.opened.Load() }
+func (m *member) setCache(c *memberCache) { m.opened.Store(c) }
+func (m *member) isRemoved() bool         { return m.removed.Load() }
+
+// remove makes run close the cache.
+func (m *member) remove() {
+	m.removed.Store(true)
+	m.cancel()
 }
 
 // An opener opens the nearcache client for a go-redis client.
 type opener func(context.Context, redis.UniversalClient, nearcache.Options) (*nearcache.Client, error)
 
 // open gives the member its cache.
-func (m *member) open(ctx context.Context, how opener, withoutRedis bool) error {
-	r := m.ring
-	options := r.options
-	options.Name, options.StartWithoutRedis = path.Join(options.Name, m.shard.Options().Addr), withoutRedis
-	r.mu.Lock()
-	options.MaxBytes = r.share()
-	r.mu.Unlock()
-	client, err := how(ctx, m.shard, options)
+func (m *member) open(ctx context.Context, openClient opener, withoutRedis bool) error {
+	options := m.ring.optionsFor(m)
+	options.StartWithoutRedis = withoutRedis
+	client, err := openClient(ctx, m.shard, options)
 	if err != nil {
 		return err
 	}
-	h, err := hookFor(client, m.shard, r.closed)
-	if err == nil {
-		h.ring = r
-		err = m.adopt(client, h)
-	}
+	h, err := m.ring.addCache(m, client)
 	if err != nil {
 		return errors.Join(err, closeSoon(client))
 	}
-	return h.attach(m.shard)
+	return h.attachSingle()
 }
 
-// adopt adds a cache to the ring, unless the member has left.
-func (m *member) adopt(client *nearcache.Client, h *hook) error {
-	r := m.ring
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if m.ctx.Err() != nil {
-		return nearcache.ErrClosed
-	}
-	if m.client, m.cache = client, h.cache; r.started {
-		r.joined++
-		m.rank = r.joined
-	}
-	h.cache.WrapFence(func(ctx context.Context, own func(context.Context) error) error { return r.fence(ctx, m, own) })
-	r.publish()
-	m.hook.Store(h)
-	return nil
-}
-
-// run opens the member's cache, unless it has one, and closes it after the server is removed. A server that refuses may be repaired, so it is tried again.
+// run opens the member's cache, unless it has one, and closes it after the server is removed.
+// A server that refuses may be repaired, so it is tried again.
 func (m *member) run() {
-	backoff, logged := background.Backoff{Min: time.Second, Max: time.Minute}, ""
-	for m.hook.Load() == nil {
+	backoff := background.Backoff{Min: time.Second, Max: time.Minute}
+	logged := ""
+	for retries := m.cache() == nil; retries; {
 		err := m.open(m.ctx, openOnce, true)
 		if err != nil && m.ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
-			m.ring.warn(m.shard, err)
+			m.ring.warn(m, err)
 		}
-		if m.hook.Load() == nil && !backoff.Wait(m.ctx) {
-			return
-		}
+		retries = m.cache() == nil && backoff.Wait(m.ctx)
 	}
-	if <-m.ctx.Done(); m.removed.Load() {
-		_ = closeSoon(m.client) // nobody is left to tell
+	<-m.ctx.Done()
+	if c := m.cache(); c != nil && m.isRemoved() {
+		_ = closeSoon(c.client) // no caller could take the error
 	}
 }
 
@@ -100,7 +96,8 @@ func closeSoon(client *nearcache.Client) error {
 	return client.Close(ctx)
 }
 
-// shardClosed reports whether go-redis has closed the shard, as SetAddrs does with a removed one. With an ended context, nothing is sent.
+// shardClosed reports whether go-redis has closed the shard, as SetAddrs does with a removed one. With an ended
+// context, nothing is sent.
 func (m *member) shardClosed() bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -109,8 +106,8 @@ func (m *member) shardClosed() bool {
 
 // replaced reports whether the hook of the cache has been added to the shard.
 func (m *member) replaced() bool {
-	h := m.hook.Load()
-	return h != nil && h.first.Load() != nil
+	c := m.cache()
+	return c != nil && c.hooked()
 }
 
 // DialHook implements redis.Hook.
@@ -141,21 +138,22 @@ func (m *member) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-// report passes on the effects of commands whose chain is older than the cache. Nothing would invalidate a derived value that has read them.
+// report passes on the effects of commands whose chain is older than the cache. Nothing would invalidate a derived
+// value that has read them.
 func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	adapter.RecordUncached(ctx)
 	var e adapter.Effects
 	s := scope{prefixes: m.ring.prefixes()} // without a cache, nothing is exempt
-	hooked := m.hook.Load() != nil
-	if hooked {
-		s = scopeOf(m.cache)
+	opened := m.cache()
+	if opened != nil {
+		s = opened.scope
 	}
 	for _, cmd := range cmds {
 		s.addEffects(&e, cmd)
 	}
 	e.NoteWrites(ctx) // other nodes may have a cache of this server already
-	if hooked {
-		m.cache.After(&e)
+	if opened != nil {
+		opened.cache.After(&e)
 	}
 	if e.Synchronizes() {
 		m.ring.synchronize()

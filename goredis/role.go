@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -12,52 +13,30 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// After a failover behind one address, go-redis may keep connections to the demoted server, which still answers reads. While that is likely, reads ask for the role first.
+// After a failover behind one address, go-redis may keep connections to the demoted server, which still answers reads.
+// While that is likely, reads ask for the role first.
 
-// doubtTime is how long reads ask for the role after the last sign of a failover.
-const doubtTime = time.Minute
+// suspicionTime is how long reads ask for the role after the last sign of a failover.
+const suspicionTime = time.Minute
 
-func (h *hook) doubt() { h.doubtUntil.Store(int64(localcache.Now().Add(doubtTime))) }
-
-// needsRole reports whether a replica must not answer an exchange. That holds for reads with a bound of their own. For plain reads under the prefixes it holds while the
-// tracking connection is late or down, and after it has moved to another server. A replica in a cluster redirects readers by itself.
-func (h *hook) needsRole(q *adapter.Query, e *adapter.Effects) bool {
-	switch {
-	case h.cluster:
-		return false
-	case q.Bounded():
-		return e.ReadsValues()
-	case !e.ReadsCachedKeys() || h.cache.Closed():
-		return false
-	}
-	tracking := h.cache.Tracking()
-	if tracking.Degraded {
-		return false
-	}
-	if before := h.process.Load(); before == nil || !h.cache.IsProcess(*before) {
-		if h.process.Store(new(h.cache.Process())); before != nil {
-			h.doubt()
-		}
-	}
-	return !tracking.Live || tracking.Watermark < q.NotBefore() || int64(q.Began()) < h.doubtUntil.Load()
+// A roleCheck decides when and how the reads of one client ask for the server's role.
+type roleCheck struct {
+	cache          adapter.Cache
+	roleRefused    atomic.Bool
+	process        atomic.Pointer[any] // see adapter.Cache.Process
+	suspectedUntil atomic.Int64        // a localcache.Instant
 }
 
-func (h *hook) roleCommand(ctx context.Context) *redis.Cmd {
-	if h.lacksRole.Load() {
-		return redis.NewCmd(ctx, "hello") // no ACL denies it
-	}
-	return redis.NewCmd(ctx, "role")
-}
-
-// checkRoleCommand finds out whether the server offers ROLE. If Redis is unavailable, the first question for the role does.
-// It waits only briefly for the answer, because during a write pause the connection is still blocked by the test write of Open.
-func (h *hook) checkRoleCommand() {
+// start finds out whether the server offers ROLE. If Redis is unavailable, the first question for the role does.
+// It waits only briefly, because during a write pause the probe of Open still blocks the connection.
+func (r *roleCheck) start() {
+	r.noteProcess()
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		h.noteRoleError(h.cache.SendRole(ctx))
+		r.noteError(r.cache.SendRole(ctx))
 	}()
 	select {
 	case <-answered:
@@ -65,13 +44,59 @@ func (h *hook) checkRoleCommand() {
 	}
 }
 
-func (h *hook) noteRoleError(err error) {
+// isNeeded reports whether a replica must not answer commands. That holds for reads with their own bound. For plain
+// reads under the prefixes it holds while the tracking connection is late or down, and after it has moved to another
+// server.
+func (r *roleCheck) isNeeded(q *adapter.Query, e *adapter.Effects) bool {
+	if q.Bounded() {
+		return e.ReadsValues()
+	}
+	if !e.ReadsCachedKeys() || r.cache.Closed() {
+		return false
+	}
+	tracking := r.cache.Tracking()
+	if tracking.Degraded {
+		return false
+	}
+	r.noteProcess()
+	late := tracking.Watermark < q.NotBefore()
+	suspected := int64(q.Began()) < r.suspectedUntil.Load()
+	return !tracking.Live || late || suspected
+}
+
+// noteProcess suspects a failover if another process has taken the place of the tracked server.
+func (r *roleCheck) noteProcess() {
+	before := r.process.Load()
+	if before != nil && r.cache.IsProcess(*before) {
+		return
+	}
+	if before != nil {
+		r.suspectFailover()
+	}
+	r.process.Store(new(r.cache.Process()))
+}
+
+func (r *roleCheck) suspectFailover() {
+	r.suspectedUntil.Store(int64(localcache.Now().Add(suspicionTime)))
+}
+
+// command returns a command whose reply names the role.
+func (r *roleCheck) command(ctx context.Context) *redis.Cmd {
+	if r.roleRefused.Load() {
+		return redis.NewCmd(ctx, "hello") // no ACL denies it
+	}
+	return redis.NewCmd(ctx, "role")
+}
+
+// noteError takes the error of such a command.
+func (r *roleCheck) noteError(err error) {
 	if adapter.IsRefusal(err) {
-		h.lacksRole.Store(true)
+		r.roleRefused.Store(true)
 	}
 }
 
-// A roleQuestion fails if a replica answers it, as a write does. Then go-redis drops the connection, and retries the pipeline on another one.
+// A roleQuestion fails if a replica answers it, as a write does. Then go-redis drops the connection, and retries the
+// pipeline on another one.
 type roleQuestion struct {
 	*redis.Cmd
 	replicas *int // how many have answered
@@ -80,7 +105,7 @@ type roleQuestion struct {
 // SetErr is called by go-redis after the reply, or after a failure.
 func (q roleQuestion) SetErr(err error) {
 	if err == nil && isReplica(q.Val()) {
-		err = errorLike(redis.ErrCrossSlot, "READONLY The connection leads to a replica.")
+		err = readOnlyError{}
 		*q.replicas++
 	}
 	q.Cmd.SetErr(err)
@@ -94,20 +119,26 @@ func isReplica(reply any) bool {
 	return adapter.IsReplica(reply)
 }
 
-// errorLike returns an error of the type that go-redis has for the errors of Redis. The type has no public name.
-func errorLike[E ~string](_ E, text string) E { return E(text) }
+// A readOnlyError is a redis.Error like a replica's reply to a write.
+type readOnlyError struct{}
+
+func (readOnlyError) Error() string { return "READONLY The connection leads to a replica." }
+func (readOnlyError) RedisError()   {}
 
 var errReplica = errors.New("goredis: the connections of go-redis lead to a replica")
 
-// fromPrimary sends the batch after the question for the role, and returns the error of the user's commands in it. They fail if only replicas answer.
-func (x *exchange) fromPrimary(ctx context.Context, cmds []redis.Cmder, alone bool) error {
+// sendToPrimary sends the batch after the question for the role, and returns the error of the program's commands in it.
+// They fail if only replicas answer.
+func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error {
 	batch, replicas := x.batch, 0
 	for round, rounds := 0, 1; round < rounds; round++ {
-		role := roleQuestion{x.roleCommand(ctx), &replicas}
+		role := roleQuestion{x.role.command(ctx), &replicas}
 		all := append([]redis.Cmder{role}, batch...)
 		err := x.nextPipeline(ctx, retryable(all))
-		if x.noteRoleError(role.Err()); replicas > 0 {
-			x.doubt()
+		role.SetErr(role.Err()) // in case go-redis has not called it
+		x.role.noteError(role.Err())
+		if replicas > 0 {
+			x.role.suspectFailover()
 		}
 		switch {
 		case adapter.IsReadOnly(role.Err()):
@@ -118,19 +149,19 @@ func (x *exchange) fromPrimary(ctx context.Context, cmds []redis.Cmder, alone bo
 		case adapter.IsLoading(err): // go-redis retries only if the first command fails so
 			all = batch
 			clearJSONErrors(all)
-			err = x.sendBatch(ctx, alone)
+			err = x.sendBatch(ctx)
 		}
 		err = errorOf(err, all, cmds)
 		for _, cmd := range cmds {
 			if replicas > 0 && cmd.Err() != nil {
-				empty(cmd) // of what a replica has answered before
+				clearValue(cmd) // a replica may have set it in an earlier attempt
 			}
 		}
 		return err
 	}
 	for _, cmd := range batch {
-		if err := cmd.Err(); err == nil || errors.Is(err, redis.Nil) {
-			empty(cmd)
+		if !isFailure(cmd.Err()) {
+			clearValue(cmd)
 			cmd.SetErr(errReplica)
 		}
 	}
@@ -138,20 +169,20 @@ func (x *exchange) fromPrimary(ctx context.Context, cmds []redis.Cmder, alone bo
 }
 
 // roundsToDrainPool returns how many more pipelines drop every pooled connection. go-redis drops one for each attempt.
-func (h *hook) roundsToDrainPool() int {
-	if h.single == nil {
+func (a *attachment) roundsToDrainPool() int {
+	if a.single == nil {
 		return 8 // the pool is unknown
 	}
-	stats := h.single.PoolStats()
+	stats := a.single.PoolStats()
 	connections := stats.TotalConns
 	if stats.PipelineStats != nil {
 		connections += stats.PipelineStats.TotalConns
 	}
-	return 1 + int(connections)/(1+max(h.single.Options().MaxRetries, 0))
+	return 1 + int(connections)/(1+max(a.single.Options().MaxRetries, 0))
 }
 
-// empty takes the value of a command away, and leaves its error.
-func empty(cmd redis.Cmder) {
+// clearValue removes the value of a command, and keeps its error.
+func clearValue(cmd redis.Cmder) {
 	set := reflect.ValueOf(cmd).MethodByName("SetVal")
 	if !set.IsValid() {
 		return

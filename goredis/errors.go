@@ -1,0 +1,49 @@
+package goredis
+
+import (
+	"errors"
+	"net"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// isFailure reports whether a command has returned neither a value nor redis.Nil.
+func isFailure(err error) bool { return err != nil && !errors.Is(err, redis.Nil) }
+
+func gotNoReply(cmd redis.Cmder) bool {
+	err := cmd.Err()
+	return err != nil && !isReply(err)
+}
+
+func isTimeout(err error) bool {
+	failure, ok := errors.AsType[net.Error](err)
+	return ok && failure.Timeout()
+}
+
+// isReply reports whether an error is a reply of Redis, such as redis.Nil.
+func isReply(err error) bool {
+	_, replied := errors.AsType[redis.Error](err)
+	return replied
+}
+
+func firstError(cmds []redis.Cmder) error {
+	for _, cmd := range cmds {
+		if err := cmd.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// failedUnsent reports whether a pipeline has failed before any command was sent.
+func failedUnsent(err error, batch []redis.Cmder) bool { return err != nil && firstError(batch) == nil }
+
+// errorOf returns what a pipeline of cmds would have returned, given the error of a larger batch.
+func errorOf(err error, batch, cmds []redis.Cmder) error {
+	if failedUnsent(err, batch) {
+		for _, cmd := range cmds {
+			cmd.SetErr(err)
+		}
+	}
+	return firstError(cmds)
+}

@@ -1,0 +1,109 @@
+package goredis
+
+import (
+	"context"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/internal/adapter"
+)
+
+// Commands that bypass L1 still have effects on it. A write evicts its keys. After a synchronizing command, such as
+// a lock, reads go to Redis until L1 has applied all earlier writes.
+
+// A sender passes the commands of one call to the next hook.
+type sender func(context.Context) error
+
+// forwardOne is forward for a single command.
+func (c *chain) forwardOne(ctx context.Context, call *callInfo, cmd redis.Cmder) error {
+	return c.forward(ctx, call, []redis.Cmder{cmd}, func(ctx context.Context) error {
+		err := c.next(ctx, cmd)
+		if err == nil && c.identifies && nameOf(cmd) == "hello" {
+			return c.identifyConnection(ctx, c.next)
+		}
+		return err
+	})
+}
+
+// forward sends the commands of a call that this chain does not answer.
+func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder, send sender) error {
+	defer c.recordUncached(ctx)
+	x := call.exchange
+	switch {
+	case x != nil && c.hasOwnConnection(): // go-redis opens a connection for the exchange
+		err := c.observe(ctx, cmds, send)
+		x.noteHandshake(err)
+		return err
+	case x != nil && x.cache == c.cache: // the exchange reports the effects
+		if c.node != nil {
+			clearJSONErrors(cmds) // of an earlier attempt
+			x.noteNode(c.node, cmds)
+			defer x.noteRedirection(cmds)
+		}
+		return send(ctx)
+	case c.superseded.Load() || c.closed.Load():
+		return send(ctx)
+	case c.position == outer:
+		return c.forwardToOtherHooks(ctx, *call, cmds, send)
+	}
+	return c.observe(ctx, cmds, send)
+}
+
+// forwardToOtherHooks also finds out whether the hook appears again below those. If not, it moves there.
+func (c *chain) forwardToOtherHooks(ctx context.Context, call callInfo, cmds []redis.Cmder, send sender) error {
+	call.outer = append(slices.Clip(call.outer), c)
+	err := c.observe(withCall(ctx, call), cmds, send)
+	if !c.superseded.Load() {
+		c.hook.moveDown(c)
+	}
+	return err
+}
+
+// transactionHook returns the function that takes transactions.
+func (c *chain) transactionHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		c.recordUncached(ctx)
+		return c.observe(ctx, cmds, func(ctx context.Context) error { return next(ctx, cmds) })
+	}
+}
+
+// observe sends commands and reports their effects to the cache.
+func (c *chain) observe(ctx context.Context, cmds []redis.Cmder, send sender) error {
+	if c.closed.Load() {
+		return send(ctx)
+	}
+	effects := c.effectsOf(cmds)
+	c.cache.Before(ctx, &effects)
+	defer func() {
+		if c.position == outer {
+			if c.superseded.Load() {
+				return
+			}
+			for _, cmd := range cmds { // a hook below may have changed the keys
+				c.addEffects(&effects, cmd)
+			}
+		}
+		c.after(&effects)
+	}()
+	return send(ctx)
+}
+
+// effectsOf must be called once for the commands of a call, because it follows SELECT and MULTI.
+func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
+	for _, cmd := range cmds {
+		if c.selectsAnother(cmd) {
+			c.hook.noteSelect(c.attachment, !c.hasOwnConnection())
+		}
+		c.addEffectsIn(c.transaction, &all, cmd)
+	}
+	return all
+}
+
+// after reports commands that have returned. A lock on one shard of a ring also orders the reads of the others.
+func (c *chain) after(e *adapter.Effects) {
+	c.cache.After(e)
+	if c.ring != nil && e.Synchronizes() {
+		c.ring.synchronize()
+	}
+}

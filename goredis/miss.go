@@ -1,0 +1,129 @@
+package goredis
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/internal/adapter"
+)
+
+// A callShape says how the program has given its commands to go-redis.
+type callShape uint8
+
+const (
+	asPipeline callShape = iota
+	asCommand            // it stays outside a pipeline unless questions go with it
+)
+
+// sendOne sends a command that L1 has not answered. Writes, and GETs that fill nothing, need no exchange.
+func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) error {
+	effects := c.effectsOf([]redis.Cmder{cmd})
+	reads := effects.ReadsCachedKeys()
+	serverUncertain := !c.identity.isVerified() || c.timedOut.Load() || c.needsRole(q, &effects)
+	needsExchange := serverUncertain || reads && !c.declines(cmd)
+	if needsExchange {
+		return c.send(ctx, q, []redis.Cmder{cmd}, effects, asCommand)
+	}
+	c.cache.Before(ctx, &effects)
+	defer c.after(&effects)
+	err := c.next(ctx, cmd)
+	cmd.SetErr(err)
+	if reads && !isFailure(err) {
+		c.cache.CountReply(err != nil)
+	}
+	return err
+}
+
+// declines reports whether a command is a GET whose reply L1 does not admit. It has then counted the miss.
+// Chains below would need an exchange to recognize the miss.
+func (c *chain) declines(cmd redis.Cmder) bool {
+	_, key, isGet := keyOfGet(cmd)
+	return isGet && !c.hasChainsBelow() && c.cache.Declines(key)
+}
+
+// send sends the commands that L1 has not answered, and fills L1 with their replies.
+func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, e adapter.Effects, shape callShape) error {
+	alone := shape == asCommand
+	skipsQuestions := alone && c.timedOut.Load() && e.ReadsValues() && e.Plain() && !q.Bounded()
+	if skipsQuestions {
+		err := c.observe(ctx, cmds, func(ctx context.Context) error { return c.next(ctx, cmds[0]) })
+		c.noteOutcome(err)
+		mayBeFromReplica := !c.timedOut.Load() && c.identity.isVerified() && c.needsRole(q, &e)
+		if !mayBeFromReplica {
+			return err
+		}
+	}
+	verified := c.identity.isVerified()
+	fitsPipeline := !alone || e.Plain() // a blocking command would lose its timeout
+	asksRole := verified && fitsPipeline && c.needsRole(q, &e) && !slices.ContainsFunc(cmds, redis.Cmder.NoRetry)
+	cacheable := e.ReadsCachedKeys() && !e.Opaque() && !c.cache.Closed()
+	hasMisses := cacheable && (verified || c.identity.startVerification())
+
+	x := &exchange{chain: c, batch: slices.Clip(cmds), alone: alone, asksRole: asksRole, verifies: !verified}
+	defer x.endMisses()
+	if hasMisses {
+		e = x.beginMisses(ctx, cmds)
+	}
+	c.cache.Before(ctx, &e)
+	proof := x.addProof(ctx)
+	err := x.roundTrip(ctx, cmds, &e)
+	if len(x.reads) > 0 {
+		x.deliver(ctx, q, proof)
+	}
+	return err
+}
+
+// A missedRead is a cacheable command that goes to Redis.
+type missedRead struct {
+	cmd       redis.Cmder
+	isMGet    bool
+	misses    adapter.Misses // one for each key
+	questions []redis.Cmder  // of all misses, in order; a part of the exchange's batch
+}
+
+func (r missedRead) fills() bool { return len(r.questions) > 0 }
+
+// takeAnswers passes the replies to the questions to their misses.
+func (r missedRead) takeAnswers() {
+	rest := r.questions
+	for i := range r.misses.Len() {
+		m := r.misses.At(i)
+		if m.Fills() {
+			m.SetPTTL(rest[0].(*redis.IntCmd).Result())
+			rest = rest[1:]
+		}
+		for q := range m.Questions() {
+			answer, err := rest[0].(*redis.Cmd).Result()
+			if errors.Is(err, redis.Nil) {
+				err = nil
+			} else if err != nil {
+				answer = nil // from an earlier attempt
+			}
+			m.SetAnswer(q, answer, err)
+			rest = rest[1:]
+		}
+	}
+}
+
+// reply returns what Redis has said about the key of miss i, or nil for an error.
+func (r missedRead) reply(i int, err error) (value any, size int64) {
+	switch {
+	case errors.Is(err, redis.Nil):
+		return adapter.Absent(), 0
+	case err != nil:
+		return nil, 0
+	case !r.isMGet:
+		return codecOf(r.cmd).save(r.cmd, r.fills())
+	}
+	values := r.cmd.(*redis.SliceCmd).Val()
+	if len(values) != r.misses.Len() {
+		return nil, 0
+	}
+	if values[i] == nil {
+		return adapter.Absent(), 0
+	}
+	return values[i], int64(boxedLength(values[i]))
+}

@@ -1,0 +1,210 @@
+package goredis
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/adapter"
+)
+
+// process takes a single command. It answers the most frequent hit, a plain GET, and leaves all else to processAny.
+func (c *chain) process(ctx context.Context, cmd redis.Cmder) error {
+	call := callOf(ctx)
+	get, key, isGet := keyOfGet(cmd)
+	cached := isGet && call == &plainCall && c.usesL1() && c.identity.isVerified() && adapter.UnderOneOf(key, c.prefixes)
+	plain := cached && (madeWith(ctx, get) || plainRead.forCommand(ctx, cmd, c.isAutoPipeline()) == plainRead)
+	if plain && ctx.Err() == nil {
+		value := c.witness.Hit(ctx, key)
+		if text, ok := value.(string); ok {
+			get.SetVal(strings.Clone(text))
+			return nil
+		}
+		if adapter.IsAbsent(value) {
+			get.SetErr(redis.Nil)
+			return redis.Nil
+		}
+	}
+	return c.processAny(ctx, call, cmd)
+}
+
+func (c *chain) processAny(ctx context.Context, call *callInfo, cmd redis.Cmder) (err error) {
+	if call.inquiry != nil {
+		call.inquiry(c)
+		return nil
+	}
+	c.supersede(call)
+	if !c.answers(ctx, call) {
+		return c.forwardOne(ctx, call, cmd)
+	}
+	options := call.options.forCommand(ctx, cmd, c.isAutoPipeline())
+	if options.fromRedis && !options.bounded() {
+		return c.forwardOne(ctx, call, cmd)
+	}
+	q := c.witness.Query(ctx, options.bound)
+	if q.Recorded() {
+		var end func(error)
+		ctx, end = c.record(ctx, &q, cmd)
+		defer func() { end(err) }()
+	}
+	if c.identity.isVerified() && !options.fromRedis {
+		answered, err := c.lookup(ctx, cmd, &q)
+		if answered {
+			return err
+		}
+	}
+	return c.sendOne(ctx, &q, cmd)
+}
+
+// pipeline takes a pipeline. It answers the hits, and sends the other commands in one round trip.
+func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
+	call := callOf(ctx)
+	if call.inquiry != nil {
+		call.inquiry(c)
+		return nil
+	}
+	c.supersede(call)
+	if !c.answers(ctx, call) {
+		return c.forward(ctx, call, cmds, func(ctx context.Context) error { return c.nextPipeline(ctx, cmds) })
+	}
+	q := c.witness.Query(ctx, call.options.bound)
+	sendCtx := ctx
+	if q.Recorded() {
+		var end func(error)
+		sendCtx, end = c.record(ctx, &q, cmds...)
+		defer func() { end(err) }()
+	}
+	rest := cmds
+	if c.identity.isVerified() {
+		rest = c.lookupAll(ctx, call.options, cmds, &q)
+	}
+	switch {
+	case len(rest) == 0 && c.isAutoPipeline():
+		return nil // go-redis would give an error to every command of the batch
+	case len(rest) == 0:
+		return firstError(cmds)
+	}
+	for _, cmd := range rest {
+		options := call.options.forCommand(ctx, cmd, true)
+		if options.bounded() && !q.Bounded() { // a replica must not answer this read
+			q = c.witness.Query(ctx, options.bound)
+		}
+	}
+	err = c.send(sendCtx, &q, rest, c.effectsOf(rest), asPipeline)
+	if len(rest) == len(cmds) {
+		return err
+	}
+	failedAsAWhole := err != nil && (!isReply(err) || firstError(rest) == nil)
+	if failedAsAWhole {
+		return err
+	}
+	return firstError(cmds)
+}
+
+// lookup answers a command from L1, if it can. The error is the command's.
+func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (answered bool, err error) {
+	var value any
+	if get, key, isGet := keyOfGet(cmd); isGet {
+		if !adapter.UnderOneOf(key, c.prefixes) {
+			return false, nil
+		}
+		value, err = c.cache.Lookup(ctx, []string{"get", key}, q)
+		if text, ok := value.(string); ok {
+			get.SetVal(strings.Clone(text))
+			return true, nil
+		}
+	} else {
+		parts := c.readParts(make([]string, 0, shortCommand), cmd)
+		switch {
+		case parts == nil:
+			return false, nil
+		case parts[0] == "mget":
+			return c.lookupMGet(ctx, cmd.(*redis.SliceCmd), parts, q)
+		}
+		value, err = c.cache.Lookup(ctx, parts, q)
+	}
+	if value == nil {
+		return errors.Is(err, nearcache.ErrDisconnected), err
+	}
+	answered = codecOf(cmd).load(cmd, value)
+	return answered, cmd.Err()
+}
+
+func (c *chain) lookupMGet(ctx context.Context, cmd *redis.SliceCmd, parts []string, q *adapter.Query) (bool, error) {
+	if !c.cache.Caches(parts) {
+		return false, nil
+	}
+	values, err := c.cache.LookupMany(ctx, parts[1:], q)
+	if values == nil {
+		return errors.Is(err, nearcache.ErrDisconnected), err
+	}
+	cmd.SetVal(values)
+	return true, nil
+}
+
+// lookupAll answers the reads of a pipeline that none of its earlier commands can affect. It returns the commands
+// to send. shared is the query for the options of the call.
+func (c *chain) lookupAll(ctx context.Context, ofCall readOptions, cmds []redis.Cmder, shared *adapter.Query) []redis.Cmder {
+	var rest []redis.Cmder
+	var stricter queries
+	var sentKeys map[string]bool
+	for i, cmd := range cmds {
+		options := ofCall
+		if get, ok := cmd.(*redis.StringCmd); !ok || !madeWith(ctx, get) {
+			options = ofCall.forCommand(ctx, cmd, true)
+		}
+		if !options.fromRedis && !namesAny(cmd, sentKeys) {
+			q := shared
+			if options != ofCall {
+				q = stricter.of(ctx, c.witness, options.bound)
+			}
+			answered, err := c.lookup(ctx, cmd, q)
+			if answered {
+				cmd.SetErr(err)
+				continue
+			}
+		}
+		var e adapter.Effects
+		c.addEffects(&e, cmd)
+		if e.Opaque() || i+1 == len(cmds) {
+			return append(rest, cmds[i:]...)
+		}
+		rest = append(rest, cmd)
+		for _, key := range e.Keys() {
+			if sentKeys == nil {
+				sentKeys = make(map[string]bool)
+			}
+			sentKeys[key] = true
+		}
+	}
+	return rest
+}
+
+func namesAny(cmd redis.Cmder, keys map[string]bool) bool {
+	if len(keys) == 0 {
+		return false
+	}
+	for _, arg := range cmd.Args() {
+		if text, _ := textOf(arg); keys[text] {
+			return true
+		}
+	}
+	return false
+}
+
+// queries are those of one pipeline. Reads with the same bound share a query, and so its fence.
+type queries map[time.Duration]*adapter.Query
+
+func (all *queries) of(ctx context.Context, witness adapter.Witness, bound time.Duration) *adapter.Query {
+	if *all == nil {
+		*all = make(queries)
+	}
+	if (*all)[bound] == nil {
+		(*all)[bound] = new(witness.Query(ctx, bound))
+	}
+	return (*all)[bound]
+}
