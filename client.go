@@ -19,6 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -74,9 +75,13 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 
 func (o Options) nodeConfig() node.Config {
 	return node.Config{
+		Settings: settings.Settings{
+			Prefixes: o.Prefixes, MaxStaleness: o.MaxStaleness, RemoteTimeout: o.RemoteTimeout,
+			Heartbeat: o.heartbeat(), Logger: o.Logger,
+		},
 		Servers: servers.Config{
-			Redis: o.Redis, Prefixes: o.Prefixes, MaxStaleness: o.MaxStaleness, RemoteTimeout: o.RemoteTimeout, Heartbeat: o.heartbeat(),
-			Canary: o.Canary, Degrade: o.Tracking == Degrade, Freeze: o.OnDisconnect == ServeStale, FollowReplicas: o.FollowReplicas, Logger: o.Logger,
+			Redis: o.Redis, Canary: o.Canary, FollowReplicas: o.FollowReplicas,
+			Degrade: o.Tracking == Degrade, Freeze: o.OnDisconnect == ServeStale,
 		},
 		Telemetry: telemetry.Options{
 			Name: o.Name, Namespace: strconv.Itoa(o.Redis.SelectDB),

@@ -145,7 +145,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 func (c *Cache[K, V]) settle(ctx context.Context, previous *result[K, V]) {
 	if previous != nil && previous.inputs.Written() && !c.node.NoRedis {
 		// A server that takes longer than the bound answers no hits, so waiting for it is useless.
-		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.Servers.MaxStaleness).Time())
+		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.MaxStaleness).Time())
 		defer cancel()
 		behind, _ := previous.inputs.Behind(previous.ended + 1)
 		behind = lists.Filter(behind, func(s *servers.Server) bool { return !s.FenceIsOverdue() })

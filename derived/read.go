@@ -119,7 +119,7 @@ func (c *Cache[K, V]) resolve(ctx context.Context, key K, q readthrough.Query, o
 func (c *Cache[K, V]) tighten(o, carried readthrough.Options) readthrough.Options {
 	if carried.Flags&readthrough.Bounded != 0 {
 		if o.Flags&readthrough.Bounded == 0 {
-			o.Staleness = c.node.Servers.MaxStaleness
+			o.Staleness = c.node.MaxStaleness
 		}
 		o.Staleness = min(o.Staleness, carried.Staleness)
 	}

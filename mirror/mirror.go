@@ -68,7 +68,7 @@ type Config[V any] struct {
 }
 
 func (c Config[V]) validate(n *node.Node) error {
-	switch prefixes, tagged := n.Servers.Prefixes, overlappingTagged(n.Caches(), c.Prefix); {
+	switch prefixes, tagged := n.Prefixes, overlappingTagged(n.Caches(), c.Prefix); {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
 	case n.NoRedis:
@@ -87,8 +87,8 @@ func (c Config[V]) validate(n *node.Node) error {
 		return errs.Config(c.Name, "Version", strconv.Quote(c.Version), fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength))
 	case c.MaxBytes < 0:
 		return errs.Config(c.Name, "MaxBytes", c.MaxBytes, "must be positive, or 0 for the default")
-	case c.StaleLimit != 0 && c.StaleLimit <= n.Servers.MaxStaleness:
-		return errs.Config(c.Name, "StaleLimit", c.StaleLimit, fmt.Sprintf("must be 0, or more than Options.MaxStaleness, which is %v", n.Servers.MaxStaleness))
+	case c.StaleLimit != 0 && c.StaleLimit <= n.MaxStaleness:
+		return errs.Config(c.Name, "StaleLimit", c.StaleLimit, fmt.Sprintf("must be 0, or more than Options.MaxStaleness, which is %v", n.MaxStaleness))
 	case c.Codec.Decode != nil:
 		return nil
 	case c.Codec.Encode != nil:

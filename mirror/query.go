@@ -58,7 +58,7 @@ func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key strin
 	if q.notBefore == localcache.Never {
 		q.notBefore = q.began.Add(-readpolicy.Fresh)
 	}
-	q.picky = q.call != nil && (q.inputs == nil || q.notBefore > q.began.Add(-m.node.Servers.MaxStaleness))
+	q.picky = q.call != nil && (q.inputs == nil || q.notBefore > q.began.Add(-m.node.MaxStaleness))
 	if q.inputs == nil {
 		return q
 	}
@@ -78,11 +78,11 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 	progress, err := m.attempt(ctx, q, answer)
 	if q.waits {
 		traced, span := m.node.Telemetry.StartGet(ctx, m.keys.Cache)
-		waiting, cancel := context.WithTimeout(traced, m.node.Servers.RemoteTimeout)
+		waiting, cancel := context.WithTimeout(traced, m.node.RemoteTimeout)
 		defer cancel()
 		patient := waiting
 		if q.key != "" || q.inputs != nil {
-			patient, cancel = context.WithTimeout(waiting, m.node.Servers.RemoteTimeout/patienceShare)
+			patient, cancel = context.WithTimeout(waiting, m.node.RemoteTimeout/patienceShare)
 			defer cancel()
 		}
 		for retry := (background.Backoff{Max: retryPause}); q.waits; {
@@ -250,7 +250,7 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 	} else if !outdated && !k.leased && m.servesStale(q, k.state, k.err != nil || q.failed()) {
 		return nil
 	}
-	longLease := k.leased && k.step == parked && k.asOf < localcache.Now().Add(-m.node.Servers.MaxStaleness)
+	longLease := k.leased && k.step == parked && k.asOf < localcache.Now().Add(-m.node.MaxStaleness)
 	q.waits, q.fence = !q.last && !longLease, false
 	if q.key != "" && q.waits && (m.coverage.incomplete() || q.late) && (!k.leased || k.step != parked || !m.coverage.live) {
 		q.asks = !errors.Is(m.scope.checkTracked(), tracking.ErrNoTracking)

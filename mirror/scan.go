@@ -103,7 +103,7 @@ func (m *Mirror[V]) discover(ctx context.Context, p *plan) (walked bool, listErr
 			return err
 		})
 	}()
-	heartbeat := time.NewTicker(m.node.Servers.Heartbeat)
+	heartbeat := time.NewTicker(m.node.Heartbeat)
 	defer heartbeat.Stop()
 	for err == nil {
 		select {

@@ -33,7 +33,7 @@ func (m *Mirror[V]) Stats() Stats {
 	defer m.mu.Unlock()
 	now, stats := localcache.Now(), m.stats
 	m.advance()
-	notBefore, oldest := now.Add(-m.node.Servers.MaxStaleness), m.coverage.whole().asOf
+	notBefore, oldest := now.Add(-m.node.MaxStaleness), m.coverage.whole().asOf
 	var ofKey, ofLease error
 	for key, k := range m.marks {
 		if !k.leased {
@@ -84,7 +84,7 @@ func (m *Mirror[V]) health() (h node.MirrorHealth) {
 	stats, evicts := m.Stats(), m.evictingPolicy()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	bound := m.node.Servers.MaxStaleness
+	bound := m.node.MaxStaleness
 	h.Unloaded = m.published && !m.loaded
 	h.Answers = m.broken == nil && m.coverage.whole().passed >= m.flushed && m.coverage.whole().asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
 	switch {

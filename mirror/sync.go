@@ -40,13 +40,13 @@ func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
 		} else if !lasting && m.node.StartWithoutRedis {
 			err = nil
 		} else if giveUp == localcache.Never {
-			giveUp = localcache.Now().Add(m.node.Servers.RemoteTimeout)
+			giveUp = localcache.Now().Add(m.node.RemoteTimeout)
 		}
 		if started != nil && (err == nil || lasting || localcache.Now() > giveUp) {
 			started <- err
 			started, current = nil, ctx
 		}
-		pause := m.node.Servers.Heartbeat
+		pause := m.node.Heartbeat
 		if rest := m.resting.Sub(localcache.Now()); rest > 0 {
 			pause = min(pause, rest)
 		}
@@ -74,7 +74,7 @@ func (m *Mirror[V]) sync(ctx context.Context) error {
 		m.logged = nil
 	} else if ctx.Err() == nil && !passes(err) && (m.logged == nil || errors.Is(err, ErrTooLarge) && !errors.Is(m.logged, ErrTooLarge)) {
 		m.logged = err
-		m.node.Servers.Warn(ctx, "nearcache: a mirror is out of sync; will try again", fmt.Errorf("mirror %q: %w", m.keys.Cache, err))
+		m.node.Warn(ctx, "nearcache: a mirror is out of sync; will try again", fmt.Errorf("mirror %q: %w", m.keys.Cache, err))
 	}
 	m.warnOfEviction(ctx)
 	m.mu.Lock()
@@ -115,7 +115,7 @@ func (m *Mirror[V]) restore(ctx context.Context, began localcache.Instant) (err 
 // checkPlacement looks for slot moves about once a heartbeat. A derived value depends on all primaries, even if its mirror does not.
 func (m *Mirror[V]) checkPlacement(ctx context.Context) error {
 	pool := m.node.Servers
-	notBefore := localcache.Now().Add(-pool.Heartbeat / 2)
+	notBefore := localcache.Now().Add(-m.node.Heartbeat / 2)
 	err := pool.CheckPlacement(ctx, m.scope.primaries(), notBefore)
 	if err == nil && m.recorded.Load() {
 		_ = pool.CheckPlacement(ctx, pool.All(), notBefore)
@@ -124,7 +124,7 @@ func (m *Mirror[V]) checkPlacement(ctx context.Context) error {
 }
 
 func (m *Mirror[V]) fence(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, m.node.Servers.RemoteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.node.RemoteTimeout)
 	defer cancel()
 	return m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
 }

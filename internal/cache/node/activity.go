@@ -63,7 +63,7 @@ func (n *Node) Watch(ctx context.Context, top int, period time.Duration, hits fu
 	case <-n.done:
 	}
 	n.activity.Store(nil)
-	report := Report{For: time.Since(began), Prefixes: keycodec.Texts(n.Servers.Prefixes), Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
+	report := Report{For: time.Since(began), Prefixes: keycodec.Texts(n.Prefixes), Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
 	report.Mirrors = lists.Map(n.allMirrors(), func(m *Mirror) keycodec.Text { return keycodec.Text(m.Prefix) })
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -226,12 +226,12 @@ func (n *Node) DeletedSince(ctx context.Context, prefix string, keys []string, s
 }
 
 func (n *Node) mayMissDeletions(prefix, key string, since localcache.Instant) bool {
-	return !n.NoRedis && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).TrackedSince(since, n.Servers.MaxStaleness))
+	return !n.NoRedis && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).TrackedSince(since, n.MaxStaleness))
 }
 
 // MustCheck reports whether DeletedSince would ask Redis about a key, and could expect an answer.
 func (n *Node) MustCheck(prefix, key string, since localcache.Instant) bool {
 	s := n.Servers.Of(prefix, key)
-	reachable := !s.Unreachable() && (!s.Pushes() || s.Shard.AsOf() >= localcache.Now().Add(-n.Servers.MaxStaleness))
+	reachable := !s.Unreachable() && (!s.Pushes() || s.Shard.AsOf() >= localcache.Now().Add(-n.MaxStaleness))
 	return reachable && n.mayMissDeletions(prefix, key, since)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +29,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/startup"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -37,8 +37,9 @@ import (
 
 // A Config is what Open needs. The root package derives it from validated Options.
 type Config struct {
-	// Servers has the user's settings. Open adds the parts that the node owns.
-	Servers servers.Config
+	// Settings and Servers have the user's options. Open adds the parts that the node owns.
+	Settings settings.Settings
+	Servers  servers.Config
 
 	Telemetry telemetry.Options
 	MaxBytes  int64
@@ -58,14 +59,13 @@ type Config struct {
 
 // A Node is one client. All methods may be called from any goroutine.
 type Node struct {
+	settings.Settings
+
 	Local         *localcache.Cache
 	Unstored      *localcache.Shard // for loaded values that Redis did not accept; its watermark satisfies no read
 	Servers       *servers.Pool
 	Remote        *l2.Store
 	Peers         *peers.Link // nil without a bus
-	Telemetry     *telemetry.Telemetry
-	Logger        *slog.Logger
-	Secrets       secret.Keeper
 	Touch         *touch.Reporter
 	Rules         readpolicy.Rules
 	Origins       *expiry.Origins
@@ -121,17 +121,20 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		return nil, fmt.Errorf("nearcache: %w", err)
 	}
 	n := &Node{
-		Local: local, Unstored: local.NewShard(), Telemetry: instruments, Logger: config.Servers.Logger, Touch: touch.NewReporter(),
+		Settings: config.Settings, Local: local, Unstored: local.NewShard(), Touch: touch.NewReporter(),
 		Rules: config.Rules, DegradedTTL: config.DegradedTTL, Panicked: config.Panicked, done: make(chan struct{}),
 		NoRedis: config.NoRedis, Unbounded: config.NoRedis && !config.RequireBus, StartWithoutRedis: config.StartWithoutRedis,
 	}
+	n.Telemetry, n.Secrets = instruments, new(secret.Keeper)
 	n.Origins = expiry.NewOrigins(config.MaxBytes/sideShare, local.Reserve)
 	n.SharedParts = heapsize.NewLedger(config.MaxBytes/2, local.ReserveLazily)
 	n.Unstored.RenewUnconfirmed()
 	n.directory.Store(new(directory))
 	n.Work.Init(nil, errs.ErrClosed)
 	n.Servers = n.newPool(config.Servers)
-	n.Remote = l2.New(l2.Config{Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType})
+	n.Remote = l2.New(l2.Config{
+		Settings: n.Settings, Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType,
+	})
 	if !n.NoRedis && config.Servers.Redis.ReadNodeSelector == nil {
 		n.Names = names.NewBudget(config.MaxBytes/sideShare, local.Reserve)
 	}
@@ -143,7 +146,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		err = n.Servers.OpenLater(ctx, err)
 	}
 	if err != nil {
-		overdue, cancel := outlast(ctx, n.Servers.RemoteTimeout)
+		overdue, cancel := outlast(ctx, n.RemoteTimeout)
 		defer cancel()
 		return nil, errors.Join(err, n.disconnect(ctx, overdue))
 	}
@@ -158,7 +161,7 @@ func (n *Node) newPool(c servers.Config) *servers.Pool {
 	n.Invalidations = rueidisclient.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
 	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands too.
 	c.Redis.AlwaysPipelining = true
-	c.Local, c.Secrets, c.Telemetry, c.Background = n.Local, &n.Secrets, n.Telemetry, &n.Background
+	c.Settings, c.Local, c.Background = n.Settings, n.Local, &n.Background
 	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
 	c.AbsentKey = func(key string) string { return l2.CompanionKey(key, l2.ProbeSuffix) }
 	return servers.New(c)
@@ -183,7 +186,9 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	if o := config.Telemetry; o.TracerProvider != nil || o.MeterProvider != nil || o.Propagator != nil {
 		config.Bus.UseTelemetry(n.Telemetry)
 	}
-	link := peers.Config{Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, News: (*listener)(n)}
+	link := peers.Config{
+		Settings: n.Settings, Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, News: (*listener)(n),
+	}
 	link.Spawn = func(do func(context.Context)) { n.spawn(context.Background(), nil, do) }
 	link.Source, link.Bounded, link.NoRedis = config.RequireBus || n.NoRedis, config.RequireBus, n.NoRedis
 	if n.Unbounded {
@@ -238,10 +243,10 @@ func (n *Node) Close(ctx context.Context) error {
 	n.Servers.Suspend()
 	n.Remote.Undelivered.Attempt("") // a stuck loader may use up the time before their turn
 	n.Remote.Unannounced.Attempt("")
-	grace := n.Servers.RemoteTimeout * 3 / 4
+	grace := n.RemoteTimeout * 3 / 4
 	graceOver, cancelGrace := outlast(ctx, grace)
 	defer cancelGrace()
-	overdue, cancel := outlast(ctx, n.Servers.RemoteTimeout)
+	overdue, cancel := outlast(ctx, n.RemoteTimeout)
 	defer cancel()
 	err := errors.Join(n.closeMirrors(ctx), n.Background.Stop(ctx), n.Work.Close(ctx, grace), n.Remote.Undelivered.Close(ctx, graceOver),
 		n.Remote.Unannounced.Close(ctx, graceOver))

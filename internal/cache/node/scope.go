@@ -62,13 +62,13 @@ func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) e
 	}
 	defer close(s.done)
 	defer release()
-	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.node.Servers.RemoteTimeout)
+	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.node.RemoteTimeout)
 	defer cancel()
 	var attempts []l2.Attempt
 	for _, prefix := range prefixes {
 		attempts = append(attempts, s.node.Remote.Undelivered.Attempt(prefix))
 	}
-	err := s.work.Close(ctx, s.node.Servers.RemoteTimeout)
+	err := s.work.Close(ctx, s.node.RemoteTimeout)
 	for _, attempt := range attempts {
 		attempt.Wait(limit)
 	}

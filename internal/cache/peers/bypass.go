@@ -70,7 +70,7 @@ func (l *Link) later(t *throttle, publish func(context.Context) error) {
 		t.next = time.Now().Add(throttleInterval)
 		t.due.Store(false)
 		if err := publish(ctx); err != nil && !l.Servers.IsClosed() {
-			l.Servers.Warn(ctx, "nearcache: the bus failed: other nodes may miss a bypass", err)
+			l.Warn(ctx, "nearcache: the bus failed: other nodes may miss a bypass", err)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/telemetry"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -32,6 +33,7 @@ const announcementBytes = 64 << 10
 
 // A Config describes a Link.
 type Config struct {
+	settings.Settings
 	Bus     *broadcast.Bus
 	Topic   string
 	Servers *servers.Pool
@@ -145,7 +147,7 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 // Help tells degraded nodes what was written. The write succeeds even if the bus fails, or does not accept the message within
 // RemoteTimeout. A degraded node then sees the write after DegradedTTL.
 func (l *Link) Help(ctx context.Context, keys []string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.Servers.RemoteTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.RemoteTimeout)
 	defer cancel()
 	l.help(ctx, keys, l.publish)
 }
@@ -158,7 +160,7 @@ type sender func(ctx context.Context, kind string, payload []byte) error
 
 func (l *Link) help(ctx context.Context, keys []string, send sender) {
 	if err := l.announce(ctx, keys, send); err != nil && l.log.Allow(time.Second) {
-		l.Servers.Warn(ctx, "nearcache: the bus failed: degraded nodes may miss an invalidation", err)
+		l.Warn(ctx, "nearcache: the bus failed: degraded nodes may miss an invalidation", err)
 	}
 }
 

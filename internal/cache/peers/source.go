@@ -56,7 +56,7 @@ func (l *Link) fence(ctx, limited context.Context) error {
 	case ctx.Err() != nil:
 		return err
 	case l.suspend(number, err):
-		l.Servers.Warn(ctx, "nearcache: the bus confirms no messages: L1 is suspended until it does", err)
+		l.Warn(ctx, "nearcache: the bus confirms no messages: L1 is suspended until it does", err)
 	}
 	return fmt.Errorf("%.0w%w", tracking.ErrLinkDown, err) // it matches ErrLinkDown without its text
 }
@@ -93,10 +93,10 @@ func (l *Link) suspend(fence uint64, why error) bool {
 }
 
 func (l *Link) heartbeatLoop(ctx context.Context) {
-	timeout := max(tracking.DefaultDeadline, l.Servers.RemoteTimeout, l.Servers.MaxStaleness)
+	timeout := max(tracking.DefaultDeadline, l.RemoteTimeout, l.MaxStaleness)
 	for took := time.Duration(0); ; {
 		select {
-		case <-time.After(l.Servers.Heartbeat - took):
+		case <-time.After(l.Heartbeat - took):
 		case <-l.beatNow:
 		case <-ctx.Done():
 			return

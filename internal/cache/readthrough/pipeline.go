@@ -156,7 +156,7 @@ func (p *Pipeline[V]) Close() {
 func (p *Pipeline[V]) Loads() bool { return p.Load != nil || p.LoadMany != nil }
 
 // LeaseTTL covers a load and the storing of its result.
-func (p *Pipeline[V]) LeaseTTL() time.Duration { return p.LoadTimeout + p.Node.Servers.RemoteTimeout }
+func (p *Pipeline[V]) LeaseTTL() time.Duration { return p.LoadTimeout + p.Node.RemoteTimeout }
 
 // Check returns an error if the cache is closed or cannot hold the key.
 func (p *Pipeline[V]) Check(key string) error {

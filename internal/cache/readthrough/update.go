@@ -127,7 +127,7 @@ func (p *Pipeline[V]) awaitSource(ctx context.Context, caughtUp localcache.Insta
 			p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
 	}
 	for now := localcache.Now(); now < caughtUp; now = localcache.Now() {
-		step := min(caughtUp.Sub(now), p.Node.Servers.RemoteTimeout/4) // Close waits for updates
+		step := min(caughtUp.Sub(now), p.Node.RemoteTimeout/4) // Close waits for updates
 		if err := cmp.Or(background.Pause(ctx, step), p.Scope.Err()); err != nil {
 			return err
 		}

@@ -130,7 +130,7 @@ func (b onBus) announceLater(keys ...string) {
 func (b onBus) publish(ctx context.Context, send func(context.Context) error, queue func()) (err error) {
 	if b.store.Servers.Client != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, b.store.Servers.RemoteTimeout)
+		ctx, cancel = context.WithTimeout(ctx, b.store.RemoteTimeout)
 		defer cancel()
 		if b.store.Unannounced.Waiting.Load() > 0 {
 			err = b.nodes.Away()
@@ -150,7 +150,7 @@ func (b onBus) publish(ctx context.Context, send func(context.Context) error, qu
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
 	keys, prefixes, _ := u.ready()
-	ctx, cancel := context.WithTimeout(ctx, u.store.Servers.RemoteTimeout+time.Since(u.since))
+	ctx, cancel := context.WithTimeout(ctx, u.store.RemoteTimeout+time.Since(u.since))
 	defer cancel()
 	if len(keys) > 0 {
 		if err = b.nodes.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name })); err == nil {

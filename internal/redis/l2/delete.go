@@ -138,7 +138,7 @@ func (r *Store) delete(ctx context.Context, keys []string) error {
 	}
 	s := r.Servers.Of("", keys[0])
 	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL blocks the server
-		err := send.RepeatIfBroken(ctx, r.Servers.RemoteTimeout, func() error { return s.Send.Delete(ctx, batch) })
+		err := send.RepeatIfBroken(ctx, r.RemoteTimeout, func() error { return s.Send.Delete(ctx, batch) })
 		if s.Send.Refusals.Record(ctx, send.Deletions, batch[0], err); err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func (r *Store) eachRepeated(ctx context.Context, operation string, keys []strin
 	for i := range open {
 		open[i] = i
 	}
-	_ = send.RepeatIfBroken(ctx, r.Servers.RemoteTimeout, func() (broken error) {
+	_ = send.RepeatIfBroken(ctx, r.RemoteTimeout, func() (broken error) {
 		sent := open
 		open = nil
 		build := func(redis rueidis.Client, n int) rueidis.Completed { return command(redis, sent[n]) }

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -28,6 +29,7 @@ type Store struct {
 
 // A Config holds the dependencies of a Store. Every field is required.
 type Config struct {
+	settings.Settings
 	Servers *servers.Pool
 	Work    *background.Work // tracks operations that outlive their callers
 	Caches  Caches

@@ -55,7 +55,7 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 		progress, blocked, err := u.send(forAttempts(ctx, attempts))
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
 			u.warned = true // the error that queued a deletion is not logged: it may only say that the caller left
-			u.store.Servers.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
+			u.store.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
 		}
 		u.mu.Lock()
 		u.blocked = blocked
@@ -193,7 +193,7 @@ func (u *Undelivered) logLost() {
 	}
 	u.mu.Unlock()
 	if prefix != nil {
-		u.store.Servers.Logger.Error("nearcache: an invalidation is lost: too many are pending, and no loader would restore all items of the cache",
+		u.store.Logger.Error("nearcache: an invalidation is lost: too many are pending, and no loader would restore all items of the cache",
 			slog.String("prefix", *prefix), slog.Uint64("lost since Open", u.lost.Load()))
 	}
 }
@@ -206,7 +206,7 @@ func (u *Undelivered) stopIfEmpty() bool {
 		after := time.Since(u.since)
 		u.warned = false
 		u.mu.Unlock() // see logLost
-		u.store.Servers.Logger.Info("nearcache: all pending invalidations are delivered",
+		u.store.Logger.Info("nearcache: all pending invalidations are delivered",
 			slog.Uint64("delivered since Open", u.delivered.Load()), slog.Duration("after", after))
 		u.mu.Lock()
 	}

@@ -223,7 +223,7 @@ func (t *Tombstones) DeletedUntil(ctx context.Context, prefix string, keys []str
 			return localcache.Never
 		}
 		marked := localcache.Now().Add(tombstone.TTL - time.Duration(ttl)*time.Millisecond)
-		return marked.Add(t.store.Servers.RemoteTimeout) // the deletion follows its tombstone within this time
+		return marked.Add(t.store.RemoteTimeout) // the deletion follows its tombstone within this time
 	})
 	return lists.Map(until[:len(keys)], func(own localcache.Instant) localcache.Instant { return max(own, until[len(keys)]) })
 }
@@ -268,7 +268,7 @@ func firstNetworkError(errs []error) error {
 // warnRefused logs that Redis refuses a tombstone, usually because of the ACL. That must not prevent the deletion.
 func (t *Tombstones) warnRefused(err error) {
 	if t.refusalLog.Allow(time.Second) {
-		t.store.Servers.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)
+		t.store.Warn(context.Background(), "nearcache: deletion markers cannot be written: other nodes may serve deleted items from FailSafe, or store them from a lagging source", err)
 	}
 }
 

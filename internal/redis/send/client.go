@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"sync/atomic"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -34,21 +34,18 @@ type Router interface {
 
 // A Config describes a Client.
 type Config struct {
+	settings.Settings
 	Address      string
 	Redis        rueidis.Client // nil without Redis
 	Pinned       *conn.Pinned   // the connections of a primary; otherwise nil
 	Replica      bool           // failed reads are not retried, because the primary answers sooner
 	SharedOnly   bool           // no command gets an exclusive connection
-	Timeout      time.Duration  // of one round trip
 	LongestWrite time.Duration  // bounds a large write that goes on without its caller
 	Unreachable  func() bool    // reports whether the tracking connection is down too
 	Silent       func() bool    // reports whether its heartbeats are unanswered too; may be nil
 	CacheOf      func(key string) (prefix string)
 	AbsentKey    func(key string) string // returns a key that does not exist, with the same slot and prefix
 	Router       Router
-	Secrets      *secret.Keeper
-	Telemetry    *telemetry.Telemetry
-	Logger       *slog.Logger
 }
 
 // A Client sends commands to one server. All methods may be called from any goroutine.
@@ -72,7 +69,7 @@ type Client struct {
 // New returns a client. It does not connect.
 func New(config Config) *Client {
 	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address), retries: make(chan struct{}, maxRetries)}
-	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.Timeout, c.Timeout, &c.Config
+	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.RemoteTimeout, c.RemoteTimeout, &c.Config
 	c.fetches.send, c.Circuit.probe = c.fetchQueued, c.probeCircuit
 	if c.Pinned != nil {
 		c.batcher.Client = c.Redis
@@ -95,7 +92,7 @@ func (c *Client) Healthy() bool {
 }
 
 func (c *Client) isSlow() bool { return int64(localcache.Now()) < c.slowUntil.Load() }
-func (c *Client) markSlow()    { c.slowUntil.Store(int64(localcache.Now().Add(c.Timeout))) }
+func (c *Client) markSlow()    { c.slowUntil.Store(int64(localcache.Now().Add(c.RemoteTimeout))) }
 
 // RoundTrip calls do with the timeout and a span, and redacts its error. A nil reply is no error.
 func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
@@ -228,7 +225,7 @@ func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
 // The caller's deadline closes that connection, so a caller with little time must share: otherwise each read of a slow server would dial.
 func (c *Client) allowsExclusive(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
-	hurried := limited && time.Until(deadline) <= c.Timeout/10
+	hurried := limited && time.Until(deadline) <= c.RemoteTimeout/10
 	return !hurried && c.hasExclusive() && !c.Pinned.Saturated()
 }
 

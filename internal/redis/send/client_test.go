@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -51,9 +52,11 @@ func withClient(t *testing.T, test func(*testing.T, *send.Client, *memoryredis.R
 		instruments, err := telemetry.New(telemetry.Options{})
 		check(t, err)
 		c := send.New(send.Config{
-			Redis: redis, Timeout: timeout, Unreachable: func() bool { return true }, Router: routes,
+			Redis: redis, Unreachable: func() bool { return true }, Router: routes,
 			CacheOf: func(key string) string { return key[:1] }, AbsentKey: func(key string) string { return key + " absent" },
-			Secrets: secrets, Telemetry: instruments, Logger: slog.New(slog.DiscardHandler),
+			Settings: settings.Settings{
+				RemoteTimeout: timeout, Secrets: secrets, Telemetry: instruments, Logger: slog.New(slog.DiscardHandler),
+			},
 		})
 		defer c.Close()
 		test(t, c, route, routes)

@@ -74,7 +74,7 @@ func (c *Client) fetchQueued(batch []*fetch) {
 		deliver(batch, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.RemoteTimeout)
 	defer cancel()
 	for one := range slices.Chunk(batch, 1) { // one large value must not fail the other readers
 		deliver(one, c.fetchAll(ctx, one))

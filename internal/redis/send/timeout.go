@@ -90,5 +90,5 @@ func WithTimeSpent(ctx context.Context, spent time.Duration) context.Context {
 
 func (c *Client) timeoutFor(ctx context.Context) time.Duration {
 	spent, _ := ctx.Value(timeSpentKey{}).(time.Duration)
-	return c.Timeout - min(spent, c.Timeout/2)
+	return c.RemoteTimeout - min(spent, c.RemoteTimeout/2)
 }

@@ -10,34 +10,30 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/localcache"
-	"github.com/go-nearcache/nearcache/telemetry"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A Config describes a Pool. Options in the root package documents the settings.
 type Config struct {
+	settings.Settings
 	Redis          rueidis.ClientOption
-	Prefixes       []string
-	MaxStaleness   time.Duration
-	RemoteTimeout  time.Duration
-	Heartbeat      time.Duration
 	Canary         time.Duration // 0 for none
 	Degrade        bool          // a server without tracking is used too
 	Freeze         bool          // L1 may be served during a disconnect
 	FollowReplicas bool
-	PromptStart    bool // a write pause or a silent node delays Open by about RemoteTimeout, not Dialer.Timeout; LOADING does not fail it
+
+	// With PromptStart, a write pause or a silent node delays Open by about RemoteTimeout instead of Dialer.Timeout.
+	// LOADING then does not fail Open.
+	PromptStart bool
 
 	DegradedMode func() Mode             // returns the best mode for a server without tracking
 	CacheOf      func(key string) string // returns the prefix of a key's cache
 	AbsentKey    func(key string) string // see send.Config
 
 	Local      *localcache.Cache
-	Secrets    *secret.Keeper
-	Telemetry  *telemetry.Telemetry
-	Logger     *slog.Logger
 	Background *background.Group // stopped before Pool.Close
 	Listener   Listener
 
@@ -101,11 +97,6 @@ func (c *Config) checkSingleServer() error {
 		return nil
 	}
 	return errs.Option("FollowReplicas", true, "needs to know the replicas: name them in Redis.Standalone.ReplicaAddress, or name sentinels or a node of a cluster")
-}
-
-// Warn logs an error for operators.
-func (c *Config) Warn(ctx context.Context, message string, err error) {
-	c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("error", err.Error()))
 }
 
 // warnOnce logs the error of a repeated operation, unless it repeats earlier ones. A success resets repeats.

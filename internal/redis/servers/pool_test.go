@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -23,7 +24,8 @@ func TestServersHaveClientsBeforeTheyAreOpen(t *testing.T) {
 	}
 	defer local.Close()
 	nobody := ports.ForTest(t).Addr()
-	config := Config{Redis: rueidis.ClientOption{InitAddress: []string{nobody}, DisableCache: true}, RemoteTimeout: time.Millisecond, Local: local}
+	config := Config{Redis: rueidis.ClientOption{InitAddress: []string{nobody}, DisableCache: true}, Local: local}
+	config.RemoteTimeout = time.Millisecond
 	s := New(config).newPrimary(tracking.Node{Address: nobody}, true)
 	defer s.pinned.Close()
 	if s.invalid != nil || s.Send.Redis == nil {
@@ -37,7 +39,7 @@ func TestFenceFailsAfterLeavingALaggingReplica(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := New(Config{RemoteTimeout: time.Minute, Telemetry: instruments})
+	p := New(Config{Settings: settings.Settings{RemoteTimeout: time.Minute, Telemetry: instruments}})
 	s := &Server{pool: p}
 	s.Tracking.server, s.Tracking.failure = s, fmt.Errorf("%w: %w", tracking.ErrLinkDown, replica.ErrBehind) // as fallBackToPrimary leaves it
 	p.routing.Store(&routing{only: s, servers: []*Server{s}})

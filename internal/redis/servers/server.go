@@ -48,9 +48,8 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 	s.canary.server, s.canary.restarted = s, background.NewSignal()
 	s.placement.running = make(chan struct{}, 1)
 	config := send.Config{
-		Address: node.Address, Timeout: p.RemoteTimeout, Unreachable: s.Unreachable, Silent: s.silent,
+		Settings: p.Settings, Address: node.Address, Unreachable: s.Unreachable, Silent: s.silent,
 		CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
-		Secrets: p.Secrets, Telemetry: p.Telemetry, Logger: p.Logger,
 		LongestWrite: 2 * p.Redis.ConnWriteTimeout,  // about as long as rueidis takes to give up a shared connection
 		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
 	}

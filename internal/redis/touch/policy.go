@@ -29,7 +29,7 @@ type Policy struct {
 // AskPolicy reads a server's policy from INFO. ok is false if the server does not answer.
 func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) {
 	now, redis := time.Now(), s.Send.Redis
-	ctx, cancel := context.WithTimeout(ctx, s.Send.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, s.Send.RemoteTimeout)
 	defer cancel()
 	results := redis.DoMulti(ctx, redis.B().Info().Section("memory").Build(), redis.B().Info().Section("clients").Build())
 	memory, err := results[0].ToString()

@@ -141,7 +141,7 @@ func (r *Reporter) Eviction(s *servers.Server) string {
 
 // touch reports false if the server does not allow TOUCH. TOUCH causes no invalidation. A failure is not retried: keys that are still read are queued again.
 func (r *Reporter) touch(ctx context.Context, c *send.Client, keys []string) (allowed bool) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.RemoteTimeout)
 	defer cancel()
 	parts := [][]string{keys}
 	if c.Router.Slotted() {
