@@ -39,7 +39,7 @@ func (c *Client) Health() Health {
 	links := linkStats(c.node)
 	health := Health{Ready: true, Link: worst(links), Links: links, Undelivered: UndeliveredStats(c.node.Remote.Waiting()), Refusals: refusals(c.node.Servers.Refusals())}
 	for _, s := range c.node.Servers.All() {
-		health.Mode = max(health.Mode, Mode(c.node.Servers.Protocol.ShownMode(s)))
+		health.Mode = max(health.Mode, Mode(s.ShownMode()))
 		ready, since, reason := c.healthOf(s)
 		if health.Ready && (!ready || since.After(health.Since)) {
 			health.Since = since
@@ -72,7 +72,7 @@ func (c *Client) Health() Health {
 // healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
 func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
 	status := s.Tracking.Status()
-	if since, trouble := c.node.Servers.Protocol.Outage(s); trouble != nil {
+	if since, trouble := s.Outage(); trouble != nil {
 		return false, since, c.node.Secrets.Redact(trouble).Error()
 	}
 	switch {
@@ -86,7 +86,7 @@ func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reaso
 	case status.LastError != nil:
 		reason = ": " + status.LastError.Error()
 	}
-	return false, status.Since, c.node.Servers.Protocol.String() + " is down" + reason
+	return false, status.Since, c.node.Servers.SourceName() + " is down" + reason
 }
 
 // serves reports whether reads can be answered, as far as that is known without a round trip.

@@ -162,7 +162,7 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 	switch {
 	case n.Servers.Client == nil:
 		return nil, fmt.Errorf("%w: to get a rueidis.Client, leave Options.Bus out and set Options.Redis", ErrNoRedis)
-	case !n.Servers.Protocol.Tracks():
+	case !n.Servers.Capabilities().SeesOtherWriters:
 		return nil, fmt.Errorf("%w: a drop-in client needs it, and Options.Tracking is RequireBus: use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
 	case n.Closed():
 		return nil, ErrClosed

@@ -210,7 +210,7 @@ func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
 		Server:     s.Node.Address,
 		Replica:    s.Primary != nil,
 		Follows:    s.FollowedReplica(),
-		Mode:       Mode(n.Servers.Protocol.ShownMode(s)),
+		Mode:       Mode(s.ShownMode()),
 		Live:       s.Shard.Live() && !s.Degraded(),
 		Epoch:      s.Shard.Beginnings(),
 		Staleness:  staleness,
@@ -311,11 +311,11 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 	}
 	outages := make(map[string]time.Time) // by address
 	for _, s := range c.node.Servers.All() {
-		if since, why := c.node.Servers.Protocol.Outage(s); why != nil {
+		if since, why := s.Outage(); why != nil {
 			outages[s.Node.Address] = since
 		}
 	}
-	if !c.node.Servers.Protocol.Tracks() { // the bus has the watermark, so a server is reported only while it does not answer
+	if !c.node.Servers.Capabilities().WatchesServers { // the bus has the watermark, so a server is reported only while it does not answer
 		for address, since := range outages {
 			snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(address), Staleness: time.Since(since)})
 		}

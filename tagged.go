@@ -99,7 +99,7 @@ func openTagged[V any](client *Client, config Config[V], tagsOf func(key string)
 	index.HasLoader = func() bool { return t.items.member.entry.Supply.HasLoader() }
 	role := tagRole{items: t}
 	if !n.NoRedis {
-		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Protocol.Tracks(), index
+		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Capabilities().SeesOtherWriters, index
 	} else if !n.Unbounded {
 		index.Watermark = n.Servers.All()[0].Shard.AsOf
 	}

@@ -16,12 +16,12 @@ type Bus interface {
 	Attach(*Tracking) InvalidationSource
 }
 
-// onBus is the Protocol in which a bus takes the place of the tracking connections. Nothing then vouches for a server. So each read
+// onBus is the protocol in which a bus takes the place of the tracking connections. Nothing then vouches for a server. So each read
 // asks for the server's role, and L1 drops the server's entries when the data connections move to another one.
 type onBus struct{ Bus }
 
 // UseBus makes a bus the source of invalidations. It must precede Open.
-func (p *Pool) UseBus(bus Bus) { p.Protocol = onBus{bus} }
+func (p *Pool) UseBus(bus Bus) { p.protocol = onBus{bus} }
 
 // OpenWithoutRedis makes the only server of a client without Redis.
 func (p *Pool) OpenWithoutRedis(name string, bus Bus) {
@@ -37,11 +37,11 @@ func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
 	}
 }
 
-func (onBus) String() string         { return "the bus" }
-func (onBus) Tracks() bool           { return false }
-func (onBus) ShownMode(*Server) Mode { return ByMessages }
+func (onBus) String() string             { return "the bus" }
+func (onBus) capabilities() Capabilities { return Capabilities{} }
+func (onBus) shownMode(*Server) Mode     { return ByMessages }
 
-func (onBus) Outage(s *Server) (time.Time, error) {
+func (onBus) outage(s *Server) (time.Time, error) {
 	since, why := unanswered(s)
 	if why != nil {
 		why = fmt.Errorf("Redis does not answer: %w", why) //nolint:staticcheck // Redis is a name

@@ -1,7 +1,7 @@
 // Package servers knows which Redis server answers for a key, and whether L1 may keep its reply.
 //
 // A [Pool] routes keys to primaries. A [Server] joins a shard of L1, the [Tracking] that keeps the shard coherent, and a send.Client for commands.
-// The pool's [Protocol] decides whether invalidations come from tracking connections or from a bus.
+// The pool's protocol decides whether invalidations come from tracking connections or from a bus.
 // The package knows nothing of what a key holds. It calls upward only through [Listener].
 //
 // The code relies on these rules:

@@ -56,7 +56,7 @@ func (p *primaries) finishLateOpen(ctx context.Context) {
 
 // verifyLate closes a tracking connection that fails its probe, as Open would.
 func verifyLate(ctx context.Context, t *Tracking) error {
-	err := t.server.pool.Protocol.verify(ctx, t.server)
+	err := t.server.pool.protocol.verify(ctx, t.server)
 	if err == nil {
 		return nil
 	}

@@ -22,10 +22,10 @@ import (
 // A Pool is the Redis servers of a client.
 type Pool struct {
 	Config
-	Protocol Protocol        // tracking, unless UseBus was called
-	Client   rueidis.Client  // finds a key's server by itself; nil without Redis
-	Floors   *replica.Floors // nil unless replicas are read
+	Client rueidis.Client  // finds a key's server by itself; nil without Redis
+	Floors *replica.Floors // nil unless replicas are read
 
+	protocol  protocol // tracked, unless UseBus was called
 	routing   atomic.Pointer[routing]
 	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
 	primaries *primaries // nil for a single server that answered Open
@@ -40,7 +40,7 @@ type Pool struct {
 func New(config Config) *Pool {
 	config.customDial = config.Redis.DialCtxFn != nil || config.Redis.DialFn != nil
 	config.Redis = conn.ShareCredentials(conn.BoundDials(config.Redis), conn.Renewal{Logger: config.Logger})
-	p := &Pool{Config: config, Protocol: tracked{}, seed: maphash.MakeSeed()}
+	p := &Pool{Config: config, protocol: tracked{}, seed: maphash.MakeSeed()}
 	p.prefixes.requested.Store(&config.Prefixes)
 	p.prefixes.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {
@@ -52,7 +52,7 @@ func New(config Config) *Pool {
 
 // Open connects to one server, to the primary that sentinels name, or to the primaries of a cluster.
 func (p *Pool) Open(ctx context.Context) error {
-	err := p.Protocol.connect(ctx, p)
+	err := p.protocol.connect(ctx, p)
 	if err == nil {
 		return nil
 	}

@@ -71,7 +71,11 @@ func newPrimaries(pool *Pool, newSource func(topology.Options) topology.Source) 
 }
 
 func (p *Pool) topologyOptions() topology.Options {
-	return topology.Options{Redis: p.Redis, Timeout: p.RemoteTimeout, Replicas: p.readsReplicas() || p.FollowReplicas, Changed: p.Refresh, Bus: !p.Protocol.Tracks()}
+	return topology.Options{
+		Redis: p.Redis, Timeout: p.RemoteTimeout, Changed: p.Refresh,
+		Replicas: p.readsReplicas() || p.FollowReplicas,
+		Bus:      !p.Capabilities().WatchesServers,
+	}
 }
 
 // connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
@@ -103,7 +107,7 @@ func (p *primaries) connect(ctx context.Context) error {
 	for s := range p.ready {
 		s.start()
 	}
-	if err := InParallel(slices.Collect(maps.Keys(p.ready)), func(s *Server) error { return p.pool.Protocol.verify(ctx, s) }); err != nil {
+	if err := InParallel(slices.Collect(maps.Keys(p.ready)), func(s *Server) error { return p.pool.protocol.verify(ctx, s) }); err != nil {
 		return err
 	}
 	p.view = view

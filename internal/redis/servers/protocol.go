@@ -5,22 +5,40 @@ import (
 	"time"
 )
 
-// A Protocol gives each server of a pool its InvalidationSource, and supervises the server. There are two: tracked.go and bus.go.
-type Protocol interface {
-	// String names the source in Health.
+// Capabilities say what a pool's source of invalidations reports.
+type Capabilities struct {
+	// SeesOtherWriters means that changes are reported although no node has announced them.
+	// Examples are the writes of other programs, leases and evictions.
+	SeesOtherWriters bool
+
+	// PushesUnreadKeys means that Redis pushes the changes of all keys under the prefixes, read by this node or not.
+	PushesUnreadKeys bool
+
+	// WatchesServers means that each server has its own source, which shows whether that server answers as a primary.
+	WatchesServers bool
+}
+
+// A protocol gives each server of a pool its InvalidationSource, and supervises the server.
+// The implementations are in tracked.go and bus.go.
+type protocol interface {
 	String() string
-	// Tracks reports whether Redis itself pushes every change, also those of other programs and of leases.
-	Tracks() bool
-	// ShownMode returns the mode that users see.
-	ShownMode(*Server) Mode
-	// Outage returns why and since when a server does not answer, if its source does not show that.
-	Outage(*Server) (since time.Time, why error)
+	capabilities() Capabilities
 
 	connect(context.Context, *Pool) error  // finds and opens the primaries
 	open(context.Context, *Server) error   // makes a data connection and the source; a failure leaves only the shard
 	verify(context.Context, *Server) error // tests that the source of an open server works
 	check(context.Context, *Server)        // runs periodically
 	moved(*Server)                         // the data connections have been replaced; it must not block
+
+	// The methods of Server with the same names document these.
+	shownMode(*Server) Mode
+	outage(*Server) (since time.Time, why error)
 	unreachable(*Server) bool
-	claims(s *Server, prefix, key string) bool // L1 may keep the server's reply about a key that is routed to it
+	claims(s *Server, prefix, key string) bool
 }
+
+// Capabilities returns what the source of invalidations reports.
+func (p *Pool) Capabilities() Capabilities { return p.protocol.capabilities() }
+
+// SourceName names the source of invalidations in Health.
+func (p *Pool) SourceName() string { return p.protocol.String() }

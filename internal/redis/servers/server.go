@@ -62,7 +62,7 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	return p.newServer(node, func(s *Server, config *send.Config) {
 		options := conn.Options{Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: fixed, Verify: s.verifyAddress}
-		options.Moved = func() { p.Protocol.moved(s) }
+		options.Moved = func() { p.protocol.moved(s) }
 		s.pinned, s.invalid = conn.New(options)
 		if s.invalid == nil {
 			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
@@ -83,7 +83,7 @@ func (s *Server) open(ctx context.Context) error {
 	if s.invalid != nil {
 		return fmt.Errorf("nearcache: Options.Redis: %w", s.invalid)
 	}
-	return s.pool.Protocol.open(ctx, s)
+	return s.pool.protocol.open(ctx, s)
 }
 
 // start starts the background work of an open primary. That work may need the other servers.
@@ -110,7 +110,7 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 		if r := s.Replica(); r != nil {
 			r.Send.RecheckRefusals(ctx)
 		}
-		s.pool.Protocol.check(ctx, s)
+		s.pool.protocol.check(ctx, s)
 		failure := s.pinned.DialFailure()
 		if failure == nil && !s.Unreachable() {
 			s.Send.Refusals.Record(ctx, send.Connections, "", nil)
@@ -157,11 +157,20 @@ func (s *Server) Mode() Mode { return s.mode.load() }
 // Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
 func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
 
-// Pushes reports whether a live tracking connection protects the server's shard.
-func (s *Server) Pushes() bool { return s.pool.Protocol.Tracks() && !s.Degraded() && s.Shard.Live() }
+// Pushes reports whether a live tracking connection reports every change of the server's keys.
+func (s *Server) Pushes() bool {
+	source := s.pool.Capabilities()
+	return source.SeesOtherWriters && source.PushesUnreadKeys && !s.Degraded() && s.Shard.Live()
+}
+
+// ShownMode returns the mode that users see.
+func (s *Server) ShownMode() Mode { return s.pool.protocol.shownMode(s) }
+
+// Outage returns why and since when the server does not answer, if its source does not show that.
+func (s *Server) Outage() (since time.Time, why error) { return s.pool.protocol.outage(s) }
 
 // Unreachable reports whether the server is known not to answer.
-func (s *Server) Unreachable() bool { return s.pool.Protocol.unreachable(s) }
+func (s *Server) Unreachable() bool { return s.pool.protocol.unreachable(s) }
 
 // silent reports whether the server has answered no heartbeat or check that was sent within RemoteTimeout.
 // A command that has timed out has then not merely been slow.
@@ -218,7 +227,7 @@ func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
 
 // claims reports whether L1 may keep a primary's reply about the key prefix+key.
 func (s *Server) claims(prefix, key string) bool {
-	return s.Node.ID == "" || s.pool.Protocol.claims(s, prefix, key)
+	return s.Node.ID == "" || s.pool.protocol.claims(s, prefix, key)
 }
 
 // slots returns the slots that the server's source of invalidations has reported, or nil.

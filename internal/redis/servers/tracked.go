@@ -11,15 +11,18 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// tracked is the Protocol in which each primary has a tracking connection. That connection also shows whether the server answers,
+// tracked is the protocol in which each primary has a tracking connection. That connection also shows whether the server answers,
 // is a primary, and owns its slots.
 type tracked struct{}
 
 func (tracked) String() string           { return "the tracking connection" }
-func (tracked) Tracks() bool             { return true }
-func (tracked) ShownMode(s *Server) Mode { return s.Mode() }
+func (tracked) shownMode(s *Server) Mode { return s.Mode() }
 
-func (tracked) Outage(s *Server) (time.Time, error) {
+func (tracked) capabilities() Capabilities {
+	return Capabilities{SeesOtherWriters: true, PushesUnreadKeys: true, WatchesServers: true}
+}
+
+func (tracked) outage(s *Server) (time.Time, error) {
 	if err := s.Send.Pinned.DialFailure(); err != nil && s.Degraded() {
 		return s.Send.Pinned.FailingSince(), fmt.Errorf("no connection can be made for reads and writes: %w", err)
 	} else if err != nil && s.Shard.Live() {
