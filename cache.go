@@ -229,10 +229,10 @@ func (m *member[V]) Invalidate(full string, cause localcache.Cause) {
 func (m *member[V]) deletionNotice(full string) bool {
 	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
 	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
-		m.Node.Servers.Floors.RaiseAll()
+		m.Node.Servers.RaiseAllFloors()
 		m.Emptied()
 	} else if isNotice {
-		m.Node.Servers.Floors.Raise(key) // a lagging replica must not give fail-safe the value back
+		m.Node.Servers.RaiseFloor(key) // a lagging replica must not give fail-safe the value back
 		m.Overwritten(key)
 	}
 	return isNotice

@@ -178,7 +178,7 @@ func (m *Mirror[V]) drain(ctx context.Context) error {
 func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
 	var silent send.Timeouts
 	for len(keys) > 0 {
-		batch := keys[:min(len(keys), m.node.Servers.Of("", keys[0]).Send.Batches.Keys(&m.weight))]
+		batch := keys[:min(len(keys), m.node.Remote.BatchKeys("", keys[0], &m.weight))]
 		keys = keys[len(batch):]
 		m.mu.Lock()
 		m.advance()

@@ -22,7 +22,7 @@ import (
 func (n *Node) Invalidate(full string, cause localcache.Cause) {
 	n.tellMirrors(full, cause == localcache.Local)
 	if cause == localcache.Local {
-		n.Servers.Floors.Raise(full)
+		n.Servers.RaiseFloor(full)
 	} else if a := n.activity.Load(); a != nil && !servers.IsOwnKey(full) {
 		a.announced(full, n.holder(full))
 	}
@@ -37,7 +37,7 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
 		n.tellMirrors(key, true)
-		n.Servers.Floors.Raise(key)
+		n.Servers.RaiseFloor(key)
 		for c := range n.Holders(key) {
 			c.Invalidate(key, localcache.Local)
 			if c.Typed != nil {
@@ -109,7 +109,7 @@ func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
 			c.Typed.Emptied()
 		}
 	}
-	n.Servers.Floors.RaiseAll()
+	n.Servers.RaiseAllFloors()
 	n.flushed(why)
 	n.wakeAll()
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -61,7 +60,7 @@ func (p *Pipeline[V]) Extend(ctx context.Context, _ reqctx.Origin, keys []string
 			return 0
 		}
 		o := p.runOne(inflight.Outside(ctx), plan[V]{asksRedis: true}, key)
-		if o.err == nil && p.due(key, o.reply) && p.owner(key).Send.Refusals.Allow(send.Writes) == nil {
+		if o.err == nil && p.due(key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, key) == nil {
 			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {
 				_ = p.Node.Remote.Announce(ctx, []string{p.Keys.Full(key)}) // it is queued after a failure
 				p.View.Invalidate(p.View.Key(key), localcache.Local)        // a bus does not bring a node its own announcement

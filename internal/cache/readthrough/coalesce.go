@@ -97,7 +97,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		}
 		if len(led) == 0 {
 			if limit = len(batch) - i; r.plan.shared && limit > 1 {
-				limit = min(limit, r.owner(s.Key).Send.Batches.Keys(&r.itemSize))
+				limit = min(limit, r.Node.Remote.BatchKeys(r.Keys.Prefix, s.Key, &r.itemSize))
 			}
 			led = make([]*flight[V], 0, limit)
 		}

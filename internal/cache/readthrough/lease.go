@@ -12,7 +12,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -131,7 +130,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		case state == l2.Leased && r.plan.lease != toUpdate:
 			a.refusal = errLeased
 		case r.plan.lease != toUpdate && !a.Data.presumed:
-			a.refusal = r.owner(a.Data.key).Send.Refusals.Allow(send.Writes)
+			a.refusal = r.Node.Remote.AllowWrites(r.Keys.Prefix, a.Data.key)
 		}
 		if a.refusal == nil {
 			wanted = append(wanted, a)

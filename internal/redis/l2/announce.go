@@ -115,7 +115,7 @@ func (b onBus) AnnounceEverything(ctx context.Context) error {
 
 // Swept flushes L1 on all nodes. They may hold keys that Redis had evicted, which no sweep finds.
 func (b onBus) Swept(ctx context.Context) error {
-	if b.store.Servers.Client != nil {
+	if b.store.hasRedis() {
 		b.store.Caches.ForgetAll(servers.FlushManual)
 	}
 	return b.AnnounceEverything(ctx)
@@ -128,7 +128,7 @@ func (b onBus) announceLater(keys ...string) {
 // publish calls send, and queue if that fails. With Redis it waits at most RemoteTimeout. It does not wait for a broker
 // that is away once an announcement has failed. Until then the outage may be a short reconnect.
 func (b onBus) publish(ctx context.Context, send func(context.Context) error, queue func()) (err error) {
-	if b.store.Servers.Client != nil {
+	if b.store.hasRedis() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, b.store.RemoteTimeout)
 		defer cancel()

@@ -59,7 +59,7 @@ func (e *detachedError) Unwrap() error { return e.cause }
 // DeleteWithTombstones deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. Their gone tombstones get a TTL
 // of at least gone. It returns nil, or one result per key.
 func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone time.Duration) []error {
-	if r.Servers.Client == nil { // without Redis, the announcement is all there is
+	if !r.hasRedis() { // without Redis, the announcement is all there is
 		return nil
 	}
 	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 && r.deleteInline(ctx, keys[0]) {

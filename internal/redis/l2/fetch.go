@@ -122,7 +122,7 @@ const NoExpiry = time.Duration(-1)
 // Fetch reads a value and its TTL in one round trip. The TTL counts from before the request, so it ends no later here than in Redis.
 func (r *Store) Fetch(ctx context.Context, key string) Reply {
 	answer := r.fetchAt(ctx, r.Servers.Of("", key), key)
-	r.Servers.Floors.Raise(key)
+	r.Servers.RaiseFloor(key)
 	return answer
 }
 
@@ -233,5 +233,5 @@ func (r *Store) Healthy(s *servers.Server) bool {
 
 // CircuitOpen reports whether the circuit breaker of a key's server is open.
 func (r *Store) CircuitOpen(key string) bool {
-	return r.Servers.Of("", key).Send.Circuit.Allow(key) != nil
+	return r.checkCircuit(key) != nil
 }

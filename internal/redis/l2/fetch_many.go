@@ -95,7 +95,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 		}
 		for n, key := range part {
 			if s.Primary == nil {
-				r.Servers.Floors.Raise(key)
+				r.Servers.RaiseFloor(key)
 			}
 			answer := Reply{State: Missing, Fetched: began}
 			if values[n] != nil {
@@ -130,7 +130,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 			continue
 		}
 		if s.Primary == nil {
-			r.Servers.Floors.Raise(key)
+			r.Servers.RaiseFloor(key)
 		}
 	}
 }

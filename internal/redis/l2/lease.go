@@ -93,7 +93,7 @@ func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl tim
 	case err != nil || read.State == Unavailable: // Fetch conclusive what each failure means, and repeats a read on a broken connection
 		return ls.store.Fetch(ctx, key), false
 	}
-	ls.store.Servers.Floors.Raise(key)
+	ls.store.Servers.RaiseFloor(key)
 	return *read, false
 }
 
@@ -137,7 +137,7 @@ func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte
 	if err != nil {
 		dropMarkers(err)
 	} else if replaced && ttl > 0 { // the script has run SET
-		ls.store.Servers.Of("", key).Send.Refusals.Record(ctx, send.Writes, key, nil)
+		ls.store.recordWritten(ctx, key)
 	}
 	return replaced, err
 }
@@ -156,7 +156,7 @@ func (ls *Leases) Release(ctx context.Context, key, lease string, over *Reply) {
 		return
 	}
 	if send.IsRefusal(ls.store.delete(ctx, []string{key})) {
-		_, _ = ls.store.Servers.Of("", key).Send.Set(ctx, key, []byte(lease), time.Millisecond)
+		_, _ = ls.store.sender("", key).Set(ctx, key, []byte(lease), time.Millisecond)
 	}
 }
 
@@ -229,7 +229,7 @@ func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duratio
 	copy(waiting, r.Pending.AwaitDeletes(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
 	var ready []int
 	for i := range values {
-		if values[i].Err = cmp.Or(waiting[i], r.Servers.Of("", values[i].Key).Send.Refusals.Allow(send.Writes)); values[i].Err == nil {
+		if values[i].Err = cmp.Or(waiting[i], r.AllowWrites("", values[i].Key)); values[i].Err == nil {
 			ready = append(ready, i)
 		}
 	}

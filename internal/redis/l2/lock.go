@@ -37,7 +37,7 @@ func (ls *Leases) NewLock(key string, hold time.Duration) *Lock {
 
 // TryAcquire acquires the lock if it is free or has expired. Otherwise it returns the longest useful wait before the next try.
 func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duration, err error) {
-	if err := l.store.Servers.Of("", l.Key).Send.Circuit.Allow(l.Key); err != nil {
+	if err := l.store.checkCircuit(l.Key); err != nil {
 		return false, 0, err
 	}
 	l.Dirty = false

@@ -36,7 +36,7 @@ func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, er
 // EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. The caller then calls Swept.
 // It resumes the earlier attempts for that version of the pending prefix.
 func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int, spared []string) error {
-	if sc.store.Servers.Client == nil {
+	if !sc.store.hasRedis() {
 		return nil
 	}
 	emptied := func(p string) bool {

@@ -22,10 +22,10 @@ import (
 // A Pool is the Redis servers of a client.
 type Pool struct {
 	Config
-	Client rueidis.Client  // finds a key's server by itself; nil without Redis
-	Floors *replica.Floors // nil unless replicas are read
+	Client rueidis.Client // finds a key's server by itself; nil without Redis
 
-	protocol  protocol // tracked, unless UseBus was called
+	floors    *replica.Floors // nil unless replicas are read
+	protocol  protocol        // tracked, unless UseBus was called
 	routing   atomic.Pointer[routing]
 	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
 	primaries *primaries // nil for a single server that answered Open
@@ -44,7 +44,7 @@ func New(config Config) *Pool {
 	p.prefixes.requested.Store(&config.Prefixes)
 	p.prefixes.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {
-		p.Floors = replica.NewFloors()
+		p.floors = replica.NewFloors()
 	}
 	p.routing.Store(new(routing))
 	return p

@@ -56,11 +56,17 @@ func (p *Pool) Owners(keys []string) []*Server {
 func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Server {
 	owner := p.Of(prefix, key)
 	r := owner.Replica()
-	if r == nil || owner.Degraded() || !owner.claims(prefix, key) || !r.Shard.Live() || r.Shard.AsOf() < max(notBefore, owner.replicas.floor.Load(), p.Floors.Of(prefix, key)) {
+	if r == nil || owner.Degraded() || !owner.claims(prefix, key) || !r.Shard.Live() || r.Shard.AsOf() < max(notBefore, owner.replicas.floor.Load(), p.floors.Of(prefix, key)) {
 		return owner
 	}
 	return r
 }
+
+// RaiseFloor keeps the reads of a key away from replicas until these have caught up with the present.
+func (p *Pool) RaiseFloor(key string) { p.floors.Raise(key) }
+
+// RaiseAllFloors is RaiseFloor for every key.
+func (p *Pool) RaiseAllFloors() { p.floors.RaiseAll() }
 
 // All returns the primaries. Some may still be opening.
 func (p *Pool) All() []*Server { return p.routing.Load().servers }
