@@ -60,42 +60,6 @@ func (r *Reported) Raise(s telemetry.CacheSnapshot) telemetry.CacheSnapshot {
 	return s
 }
 
-// A directory is an immutable list of caches, sorted by prefix.
-type directory struct {
-	caches []*Cache
-	outer  []int // the index of the longest other prefix that this one begins with, or -1
-}
-
-func newDirectory(caches []*Cache) *directory {
-	d := &directory{caches: caches, outer: make([]int, len(caches))}
-	for i, c := range caches {
-		d.outer[i] = d.enclosing(i-1, c.Prefix)
-	}
-	return d
-}
-
-func (d *directory) search(prefix string) (i int, found bool) {
-	return slices.BinarySearchFunc(d.caches, prefix, func(c *Cache, prefix string) int { return strings.Compare(c.Prefix, prefix) })
-}
-
-// enclosing walks outward from index i to the first prefix of key. It returns -1 if there is none.
-func (d *directory) enclosing(i int, key string) int {
-	for i >= 0 && !strings.HasPrefix(key, d.caches[i].Prefix) {
-		i = d.outer[i]
-	}
-	return i
-}
-
-// innermost returns the index of the longest prefix of key, or -1. A client may have thousands of caches, hence the binary search.
-// Every prefix of the key encloses the last entry that does not sort after the key.
-func (d *directory) innermost(key string) int {
-	i, found := d.search(key)
-	if !found {
-		i--
-	}
-	return d.enclosing(i, key)
-}
-
 // Caches returns all open caches. Do not modify the slice.
 func (n *Node) Caches() []*Cache { return n.directory.Load().caches }
 
@@ -189,3 +153,14 @@ func (n *Node) Unregister(c *Cache) {
 	defer n.registering.Unlock()
 	n.directory.Store(newDirectory(slices.DeleteFunc(slices.Clone(n.Caches()), func(other *Cache) bool { return other == c })))
 }
+
+func (n *Node) useInL1(prefixes []string) {
+	n.registering.Lock()
+	defer n.registering.Unlock()
+	n.Servers.SetTracked(prefixes)
+	for c := range n.typed {
+		n.applyTracked(c)
+	}
+}
+
+func (n *Node) applyTracked(c *Cache) { c.Typed.SetTracked(n.tracks(c.Prefix)) }
