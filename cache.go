@@ -65,7 +65,7 @@ func (c *Cache[V]) close(ctx context.Context, prefixes ...string) error {
 	m.Node.Inputs.Bypass(m.Keys.Prefix)
 	return m.Scope.Close(ctx, func() {
 		m.Shutdown()
-		m.Node.Unregister(&m.entry)
+		m.Node.Caches.Unregister(&m.entry)
 		m.Node.Local.Reserve(-emptyCacheBytes)
 		m.Close()
 		m.lastGood.Close()
@@ -101,7 +101,7 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	m := &member[V]{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.entry.Supply.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
-	err := n.Register(&m.entry, func() {
+	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = readthrough.New(readthrough.Config[V]{
 			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure,
@@ -121,7 +121,8 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
 			Check: m.Check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
-			NoRedis: n.NoRedis, Supply: &m.entry.Supply, LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
+			NoRedis: n.NoRedis, Pushes: &n.Pushes, Supply: &m.entry.Supply,
+			LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
 		}}
 		if config.RequestScoped {
 			c.writes.Contexts.ScopeToCalls()
@@ -164,7 +165,7 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		m.lastGood = failsafe.New[V](m.Node.Local, failsafe.Config{
 			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,
 			DeletedSince: func(ctx context.Context, keys []string, since []localcache.Instant) []bool {
-				return m.Node.DeletedSince(ctx, m.Keys.Prefix, keys, since)
+				return m.Node.Pushes.DeletedSince(ctx, m.Keys.Prefix, keys, since)
 			},
 		})
 		m.FailSafe, m.entry.GoneTTL = m.lastGood, config.FailSafe.MaxAge+config.LocalTTL

@@ -181,6 +181,6 @@ func (c *Client) SetUntracked(prefixes ...string) error {
 	if len(tracked) == 0 {
 		return fmt.Errorf("nearcache: SetUntracked: %q are all of Options.Prefixes: leave one, or use Client.SetBypass to go past L1", prefixes)
 	}
-	c.node.Track(tracked)
+	c.node.Pushes.Track(tracked)
 	return nil
 }

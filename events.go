@@ -99,7 +99,7 @@ func (f *feed) close() {
 }
 
 func (f *feed) Hit(key string, absent bool) {
-	f.node.Activity().Hit(f.keys.Prefix, key)
+	f.node.Watcher.Activity().Hit(f.keys.Prefix, key)
 	if absent {
 		f.send(EventHit, key, "", ErrNotFound)
 	} else {
@@ -112,7 +112,7 @@ func (f *feed) Loaded(key string, err error) { f.send(EventLoad, key, "", err) }
 
 func (f *feed) evicted(key string, cause localcache.Cause) {
 	if cause != localcache.Local {
-		f.node.Activity().Evicted(f.keys.Cache)
+		f.node.Watcher.Activity().Evicted(f.keys.Cache)
 	}
 	f.send(EventEvict, key, cause.String(), nil)
 }

@@ -60,7 +60,7 @@ func (c *Client) Health() Health {
 		health.Reason = health.Refusals[0].String()
 	}
 	health.Source = SourceStats(c.node.Relays.Stats())
-	mirrors := c.node.MirrorHealth()
+	mirrors := c.node.Mirrors.Health()
 	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
 	if c.node.Closed() {
 		health.Reason = ErrClosed.Error()
@@ -91,7 +91,7 @@ func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reaso
 
 // serves reports whether reads can be answered, as far as that is known without a round trip.
 func (c *Client) serves(mirrors node.MirrorHealth) bool {
-	caches := c.node.Caches()
+	caches := c.node.Caches.All()
 	if c.node.Closed() || mirrors.Unloaded {
 		return false
 	} else if len(caches) == 0 && mirrors.Answers {

@@ -51,7 +51,7 @@ func TestInspectHandlerLooksOn(t *testing.T) {
 		handler.ServeHTTP(recorder, httptest.NewRequestWithContext(ctx, http.MethodGet, "/?top=5&for=30s", nil))
 		answered <- recorder
 	}()
-	Eventually(t, "hits are looked at", func() bool { return nearcache.NodeOf(client).Activity() != nil })
+	Eventually(t, "hits are looked at", func() bool { return nearcache.NodeOf(client).Watcher.Activity() != nil })
 	for range 10 {
 		Warm(t, cache, "held", "1")
 	}

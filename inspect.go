@@ -261,7 +261,7 @@ type explainer interface {
 }
 
 func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.Values) {
-	for _, entry := range c.node.Caches() {
+	for _, entry := range c.node.Caches.All() {
 		switch cache, typed := entry.Member.(explainer); {
 		case !typed || entry.Name != query.Get("cache"):
 			continue
@@ -279,7 +279,7 @@ func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 
 // explainKey asks the cache with the longest prefix of the key, or else the Tagged cache that has such an item: see Client.Invalidate.
 func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
-	for entry := range c.node.Holders(full) {
+	for entry := range c.node.Caches.Holders(full) {
 		if cache, typed := entry.Member.(explainer); typed {
 			answerJSON(w, http.StatusOK, cache.explain(r.Context(), full[len(entry.Prefix):]))
 			return
@@ -307,7 +307,7 @@ func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values)
 		return
 	}
 	resume := pauseWriteTimeout(w, r)
-	report := c.node.Watch(r.Context(), top, period, func(entry *node.Cache) uint64 {
+	report := c.node.Watcher.Watch(r.Context(), top, period, func(entry *node.Cache) uint64 {
 		stats, _ := statsOf(entry)
 		return stats.LocalHits + stats.LocalNegatives + stats.LocalStale
 	})

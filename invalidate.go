@@ -49,7 +49,7 @@ func (c *Client) invalidate(ctx context.Context, keys []string, goneTTL time.Dur
 	}
 	keys = lists.Map(keys, strings.Clone) // the deletions outlive ctx, and the caller may reuse the memory
 	failures := make([]error, len(keys))
-	copy(failures, c.node.Delete(ctx, keys, goneTTL))
+	copy(failures, c.node.Deleter.Delete(ctx, keys, goneTTL))
 	for _, t := range c.taggedCaches() {
 		items, indexes := itemsOf(t, keys)
 		for n, err := range t.deleteEach(ctx, items) {
@@ -82,7 +82,7 @@ func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 		return ErrClosed
 	}
 	defer c.node.End()
-	err := c.node.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
+	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
 			err = errs.Join(err, t.InvalidateAll(ctx)) // the Redis keys of its items do not begin with the prefix
@@ -150,7 +150,7 @@ func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int6
 	if p.Node.NoRedis {
 		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.Name())
 	}
-	removed, err = p.Node.Clear(ctx, p.Keys.Prefix, pause)
+	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
 	return removed, writeFailure(c.Name(), "clear", nil, err)
 }
 

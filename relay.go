@@ -62,7 +62,7 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 	for _, prefix := range prefixes {
 		claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(common, " ")})
 	}
-	for _, entry := range c.node.Caches() {
+	for _, entry := range c.node.Caches.All() {
 		prefix, kind := entry.Prefix, slices.Clone(common)
 		if typed, ok := entry.Member.(explainer); ok && typed.asTagged() != nil {
 			prefix, kind = typed.asTagged().prefix(), append(kind, relay.Tagged)

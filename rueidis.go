@@ -180,7 +180,7 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := n.Register(&node.Cache{Name: rueidisName, Member: dropInMember{wrapped, n}}, func() {}); err != nil {
+		if err := n.Caches.Register(&node.Cache{Name: rueidisName, Member: dropInMember{wrapped, n}}, func() {}); err != nil {
 			return nil, err
 		}
 		c.wrapped = wrapped
@@ -206,7 +206,7 @@ type dropInMember struct {
 
 func (d dropInMember) Invalidate(key string, cause localcache.Cause) {
 	if d.Client.Invalidate(key, cause) && cause != localcache.Local {
-		d.node.Activity().Evicted(rueidisName)
+		d.node.Watcher.Activity().Evicted(rueidisName)
 	}
 }
 

@@ -138,7 +138,7 @@ func (c *Client) Stats() Stats {
 		Losses: LossStats{Resumed: n.Resumed.Load(), Lost: n.Refiller.Lost.Load(), Refilled: n.Refiller.Refilled.Load(), Forgotten: n.Refiller.Forgotten.Load()},
 		Source: SourceStats(n.Relays.Stats()),
 	}
-	for _, entry := range n.Caches() {
+	for _, entry := range n.Caches.All() {
 		stats.Caches[entry.Name], _ = statsOf(entry)
 	}
 	return stats
@@ -234,7 +234,7 @@ func worst(links []LinkStats) (found LinkStats) {
 
 // observe fills a snapshot for the instruments.
 func (c *Client) observe(snapshot *telemetry.Snapshot) {
-	for _, entry := range c.node.Caches() {
+	for _, entry := range c.node.Caches.All() {
 		n, shadows := statsOf(entry)
 		snapshot.Caches = append(snapshot.Caches, entry.Reported.Raise(telemetry.CacheSnapshot{
 			Name: entry.Name,
@@ -259,7 +259,7 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 			},
 		}))
 	}
-	for _, derived := range c.node.DerivedCaches() {
+	for _, derived := range c.node.Caches.Derived() {
 		snapshot.Caches = append(snapshot.Caches, derived.Snapshot())
 	}
 	local := c.node.Local.Stats()

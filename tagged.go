@@ -443,7 +443,7 @@ func (t *Tagged[V]) current(ctx context.Context, locations []string) []string {
 
 // taggedCaches returns the client's open Tagged caches.
 func (c *Client) taggedCaches() (all []taggedCache) {
-	for _, entry := range c.node.Caches() {
+	for _, entry := range c.node.Caches.All() {
 		if typed, ok := entry.Member.(explainer); ok && typed.asTagged() != nil {
 			all = append(all, typed.asTagged())
 		}

@@ -123,7 +123,7 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	c.watch = readonly.NewWatch[K, V](config.Name, n.OnModified)
 	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error
-	if c.shard, err = n.RegisterDerived(config.Name, node.Derived{SetBypass: c.setBypass, Snapshot: c.snapshot}); err != nil {
+	if c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{SetBypass: c.setBypass, Snapshot: c.snapshot}); err != nil {
 		c.view.Close()
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (c *Cache[K, V]) Close(ctx context.Context) error {
 	c.switches.Set(readthrough.Closed, true)
 	return c.scope.Close(ctx, func() {
 		c.view.Close()
-		c.node.UnregisterDerived(c.config.Name)
+		c.node.Caches.UnregisterDerived(c.config.Name)
 	})
 }
 

@@ -68,7 +68,7 @@ type Config[V any] struct {
 }
 
 func (c Config[V]) validate(n *node.Node) error {
-	switch prefixes, tagged := n.Prefixes, overlappingTagged(n.Caches(), c.Prefix); {
+	switch prefixes, tagged := n.Prefixes, overlappingTagged(n.Caches.All(), c.Prefix); {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
 	case n.NoRedis:
@@ -234,10 +234,10 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 		})
 		cancel()
 		cancelFirst()
-		n.RemoveMirror(&m.member)
+		n.Mirrors.Remove(&m.member)
 		return m.telemetry.Close()
 	})
-	if err := n.AddMirror(&m.member); err != nil {
+	if err := n.Mirrors.Add(&m.member); err != nil {
 		return nil, errs.Join(err, m.stop())
 	}
 	started := make(chan error, 1)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
@@ -39,38 +40,65 @@ type Report struct {
 	Announced []hotkeys.Count `json:"announced"`
 }
 
-// Activity returns the running recording, or nil.
-func (n *Node) Activity() *Activity { return n.activity.Load() }
+// A Watcher records the activity of a node on an operator's request.
+type Watcher struct {
+	node    *Node
+	mu      sync.Mutex // serializes Watch
+	running atomic.Pointer[Activity]
+}
 
-// Watch records activity until the period or ctx ends or the node closes. It reports the top keys. Concurrent callers take turns.
-// The function hits returns the L1 hits of a cache so far.
-func (n *Node) Watch(ctx context.Context, top int, period time.Duration, hits func(*Cache) uint64) Report {
-	n.watching.Lock()
-	defer n.watching.Unlock()
-	a, caches, began := &Activity{byCache: make(map[string]*CacheActivity)}, n.Caches(), time.Now()
+// Activity returns the running recording, or nil.
+func (w *Watcher) Activity() *Activity { return w.running.Load() }
+
+// Watch records activity until the period or ctx ends or the node closes. It reports the top keys.
+// Concurrent callers take turns. The function hits returns the L1 hits of a cache so far.
+func (w *Watcher) Watch(ctx context.Context, top int, period time.Duration, hits func(*Cache) uint64) Report {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n, began := w.node, time.Now()
+	caches := n.Caches.All()
 	before := lists.Map(caches, hits)
+	a := newActivity(caches)
 	for _, c := range caches {
-		a.byCache[c.Name] = &CacheActivity{Name: c.Name, Prefix: keycodec.Text(c.Prefix)}
 		if c.Typed != nil {
 			c.Typed.SetWatched(true)
 			defer c.Typed.SetWatched(false)
 		}
 	}
-	n.activity.Store(a)
+	w.running.Store(a)
 	select {
 	case <-time.After(period):
 	case <-ctx.Done():
 	case <-n.done:
 	}
-	n.activity.Store(nil)
-	report := Report{For: time.Since(began), Prefixes: keycodec.Texts(n.Prefixes), Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
-	report.Mirrors = lists.Map(n.allMirrors(), func(m *Mirror) keycodec.Text { return keycodec.Text(m.Prefix) })
+	w.running.Store(nil)
+
+	report := a.report(caches, top, time.Since(began))
+	report.Prefixes = keycodec.Texts(n.Prefixes)
+	report.Mirrors = lists.Map(n.Mirrors.all(), func(m *Mirror) keycodec.Text { return keycodec.Text(m.Prefix) })
+	for i, c := range caches {
+		report.Caches[i].Hits = max(hits(c), before[i]) - before[i]
+	}
+	return report
+}
+
+func newActivity(caches []*Cache) *Activity {
+	a := &Activity{byCache: make(map[string]*CacheActivity)}
+	for _, c := range caches {
+		a.byCache[c.Name] = &CacheActivity{Name: c.Name, Prefix: keycodec.Text(c.Prefix)}
+	}
+	return a
+}
+
+// report returns the counts, with the caches in the given order.
+func (a *Activity) report(caches []*Cache, top int, period time.Duration) Report {
+	report := Report{For: period, Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	report.Strange, report.Caches = a.strange, make([]CacheActivity, len(caches))
+	report.Strange = a.strange
+	report.Caches = make([]CacheActivity, len(caches))
 	for i, c := range caches {
 		report.Caches[i] = *a.byCache[c.Name]
-		report.Caches[i].Hits = max(hits(c), before[i]) - before[i]
 	}
 	return report
 }

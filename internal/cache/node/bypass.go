@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/peers"
@@ -12,11 +13,11 @@ import (
 // SetBypass sets the bypass flags of one cache, or of all caches if the name is empty, on every node of the bus.
 func (n *Node) SetBypass(ctx context.Context, cache string, flags uint8) error {
 	at := time.Now().UnixNano()
-	for _, known := range (*listener)(n).Bypasses() {
+	for _, known := range n.Caches.knownBypasses() {
 		at = max(at, known.At+1) // another node's clock may be ahead
 	}
 	setting := map[string]peers.Bypass{cache: {Bypass: flags, At: at}}
-	n.adoptBypasses(setting)
+	n.Caches.adoptBypasses(setting)
 	if n.Peers != nil {
 		if err := n.Peers.TellBypasses(ctx, setting); err != nil {
 			return fmt.Errorf("nearcache: set bypass: %w", err)
@@ -25,33 +26,39 @@ func (n *Node) SetBypass(ctx context.Context, cache string, flags uint8) error {
 	return nil
 }
 
-// adoptBypasses applies the settings that are newer than the known ones.
-func (n *Node) adoptBypasses(settings map[string]peers.Bypass) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
+func (d *Directory) knownBypasses() map[string]peers.Bypass {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return maps.Clone(d.bypasses)
+}
+
+// adoptBypasses applies the bypasses that are newer than the known ones.
+func (d *Directory) adoptBypasses(bypasses map[string]peers.Bypass) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	changed := make(map[string]bool)
-	for name, setting := range settings {
-		if known, ok := n.bypasses[name]; !ok || setting.After(known) {
-			lists.Put(&n.bypasses, name, setting)
+	for name, setting := range bypasses {
+		if known, ok := d.bypasses[name]; !ok || setting.After(known) {
+			lists.Put(&d.bypasses, name, setting)
 			changed[name] = true
 		}
 	}
-	for _, c := range n.Caches() {
+	for _, c := range d.All() {
 		if changed[c.Name] || changed[""] {
-			n.applyBypass(c.Name, c.SetBypass)
+			d.applyBypass(c.Name, c.SetBypass)
 		}
 	}
-	for name, d := range n.derived {
+	for name, c := range d.derived {
 		if changed[name] || changed[""] {
-			n.applyBypass(name, d.SetBypass)
+			d.applyBypass(name, c.SetBypass)
 		}
 	}
 }
 
-// applyBypass gives a cache the later of its own setting and the general one. The caller holds registering.
-func (n *Node) applyBypass(cache string, set func(flags uint8)) {
-	setting, named := n.bypasses[cache]
-	all, general := n.bypasses[""]
+// applyBypass gives a cache the later of its own setting and the general one. The caller holds mu.
+func (d *Directory) applyBypass(cache string, set func(flags uint8)) {
+	setting, named := d.bypasses[cache]
+	all, general := d.bypasses[""]
 	if general && (!named || all.After(setting)) {
 		setting = all
 	}

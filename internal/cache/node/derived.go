@@ -3,9 +3,7 @@ package node
 import (
 	"maps"
 	"slices"
-	"strconv"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -17,41 +15,34 @@ type Derived struct {
 	Snapshot  func() telemetry.CacheSnapshot
 }
 
-// RegisterDerived adds a cache of derived values. It stores them under the returned shard, whose watermark satisfies every read.
-func (n *Node) RegisterDerived(name string, d Derived) (*localcache.Shard, error) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	if err := n.checkName(name); err != nil {
+// RegisterDerived adds a cache of derived values. The cache stores them under the returned shard, whose watermark
+// satisfies every read.
+func (d *Directory) RegisterDerived(name string, cache Derived) (*localcache.Shard, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.checkName(name); err != nil {
 		return nil, err
 	}
-	if n.derivedShard == nil {
-		n.derivedShard = n.Local.NewShard()
-		n.derivedShard.Renew(localcache.Never)
-		n.Inputs.SetBudget(n.Local)
+	if d.derivedShard == nil {
+		d.derivedShard = d.node.Local.NewShard()
+		d.derivedShard.Renew(localcache.Never)
+		d.node.Inputs.SetBudget(d.node.Local)
 	}
-	lists.Put(&n.derived, name, d)
-	n.applyBypass(name, d.SetBypass)
-	return n.derivedShard, nil
+	lists.Put(&d.derived, name, cache)
+	d.applyBypass(name, cache.SetBypass)
+	return d.derivedShard, nil
 }
 
 // UnregisterDerived frees the name of a cache of derived values.
-func (n *Node) UnregisterDerived(name string) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	delete(n.derived, name)
+func (d *Directory) UnregisterDerived(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.derived, name)
 }
 
-// DerivedCaches returns the open caches of derived values.
-func (n *Node) DerivedCaches() []Derived {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	return slices.Collect(maps.Values(n.derived))
-}
-
-// checkName returns an error if a cache of either kind has the name. The caller holds registering.
-func (n *Node) checkName(name string) error {
-	if _, taken := n.derived[name]; taken || slices.ContainsFunc(n.Caches(), func(c *Cache) bool { return c.Name == name }) {
-		return errs.Config(name, "Name", strconv.Quote(name), "is taken by another cache of this client: use that one, close it, or take another name")
-	}
-	return nil
+// Derived returns the open caches of derived values.
+func (d *Directory) Derived() []Derived {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Values(d.derived))
 }

@@ -8,8 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/peers"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -33,7 +36,7 @@ type Typed interface {
 	Emptied()                // all items may have been deleted
 	WakeAll()                // invalidations may have been lost
 	SetTracked(tracked bool)
-	SetWatched(watched bool) // see Node.Watch
+	SetWatched(watched bool) // see Watcher.Watch
 }
 
 // A Cache is an entry of the directory.
@@ -60,30 +63,48 @@ func (r *Reported) Raise(s telemetry.CacheSnapshot) telemetry.CacheSnapshot {
 	return s
 }
 
-// Caches returns all open caches. Do not modify the slice.
-func (n *Node) Caches() []*Cache { return n.directory.Load().caches }
+// A Directory holds the open caches of a node. It gives each cache its bypass, and says whether its prefix is tracked.
+type Directory struct {
+	node  *Node
+	index atomic.Pointer[prefixIndex]
+
+	mu           sync.Mutex // guards the fields below, and serializes changes of index and of the tracked prefixes
+	lastSerial   uint64
+	overlaps     int                     // logged so far
+	bypasses     map[string]peers.Bypass // by cache name; "" stands for all caches
+	derived      map[string]Derived      // by name
+	derivedShard *localcache.Shard       // nil until there is a derived cache
+}
+
+func (d *Directory) init(n *Node) {
+	d.node = n
+	d.index.Store(new(prefixIndex))
+}
+
+// All returns the open caches, except those of derived values. Do not modify the slice.
+func (d *Directory) All() []*Cache { return d.index.Load().caches }
 
 // Holders yields the caches whose prefix a key has, longest prefix first.
-func (n *Node) Holders(full string) iter.Seq[*Cache] {
+func (d *Directory) Holders(full string) iter.Seq[*Cache] {
 	return func(yield func(*Cache) bool) {
-		d := n.directory.Load()
-		for i := d.innermost(full); i >= 0 && yield(d.caches[i]); {
-			i = d.outer[i]
+		x := d.index.Load()
+		for i := x.innermost(full); i >= 0 && yield(x.caches[i]); {
+			i = x.outer[i]
 		}
 	}
 }
 
 // holder returns the first of Holders, or nil.
-func (n *Node) holder(full string) *Cache {
-	for c := range n.Holders(full) {
+func (d *Directory) holder(full string) *Cache {
+	for c := range d.Holders(full) {
 		return c
 	}
 	return nil
 }
 
 // typed yields the typed caches.
-func (n *Node) typed(yield func(*Cache) bool) {
-	for _, c := range n.Caches() {
+func (d *Directory) typed(yield func(*Cache) bool) {
+	for _, c := range d.All() {
 		if c.Typed != nil && !yield(c) {
 			return
 		}
@@ -91,8 +112,8 @@ func (n *Node) typed(yield func(*Cache) bool) {
 }
 
 // prefixesUnder returns the prefixes of other caches that begin with prefix.
-func (n *Node) prefixesUnder(prefix string) (under []string) {
-	for _, c := range n.Caches() {
+func (d *Directory) prefixesUnder(prefix string) (under []string) {
+	for _, c := range d.All() {
 		if c.Prefix != prefix && strings.HasPrefix(c.Prefix, prefix) {
 			under = append(under, c.Prefix)
 		}
@@ -100,13 +121,15 @@ func (n *Node) prefixesUnder(prefix string) (under []string) {
 	return under
 }
 
-// Register adds a cache. It calls build to complete the entry only if the name and the prefix are free, so a refused cache costs no memory.
-func (n *Node) Register(c *Cache, build func()) error {
-	inner, outer, err := n.register(c, build)
-	n.Relays.CachesChanged()
+// Register adds a cache. It calls build to complete the entry only if the name and the prefix are free, so a refused
+// cache costs no memory.
+func (d *Directory) Register(c *Cache, build func()) error {
+	inner, outer, err := d.register(c, build)
+	d.node.Relays.CachesChanged()
 	if outer != nil { // outside the lock: a logger may block
-		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, "nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
-			"if that is not meant, end each prefix with a separator, and let no prefix begin with another one",
+		d.node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
+				"if that is not meant, end each prefix with a separator, and let no prefix begin with another one",
 			slog.String("cache", inner.Name), slog.String("other cache", outer.Name))
 	}
 	return err
@@ -116,51 +139,64 @@ func (n *Node) Register(c *Cache, build func()) error {
 const maxOverlaps = 10
 
 // register returns a pair of caches if their nested prefixes deserve a warning.
-func (n *Node) register(c *Cache, build func()) (inner, outer *Cache, err error) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	if err := n.checkName(c.Name); err != nil {
+func (d *Directory) register(c *Cache, build func()) (inner, outer *Cache, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.checkName(c.Name); err != nil {
 		return nil, nil, err
 	}
-	d := n.directory.Load()
-	i, taken := d.search(c.Prefix)
+	x := d.index.Load()
+	i, taken := x.search(c.Prefix)
 	if taken {
-		return nil, nil, errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), fmt.Sprintf("is the one of the cache %q: two caches would decode each other's values", d.caches[i].Name))
+		return nil, nil, errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix),
+			fmt.Sprintf("is the one of the cache %q: two caches would decode each other's values", x.caches[i].Name))
 	}
-	n.lastSerial++
-	c.Serial = n.lastSerial
+	d.lastSerial++
+	c.Serial = d.lastSerial
 	build()
-	d = newDirectory(slices.Insert(slices.Clone(d.caches), i, c))
-	n.directory.Store(d)
-	n.applyBypass(c.Name, c.SetBypass)
+	x = newPrefixIndex(slices.Insert(slices.Clone(x.caches), i, c))
+	d.index.Store(x)
+	d.applyBypass(c.Name, c.SetBypass)
 	if c.Typed == nil {
 		return nil, nil, nil
 	}
-	n.applyTracked(c)
-	if d.outer[i] < 0 {
+	d.applyTracked(c)
+	if x.outer[i] < 0 {
 		i++ // the next cache may lie inside the new one
 	}
-	if i == len(d.caches) || d.outer[i] < 0 || n.overlaps == maxOverlaps {
+	if i == len(x.caches) || x.outer[i] < 0 || d.overlaps == maxOverlaps {
 		return nil, nil, nil
 	}
-	n.overlaps++
-	return d.caches[i], d.caches[d.outer[i]], nil
+	d.overlaps++
+	return x.caches[i], x.caches[x.outer[i]], nil
+}
+
+// checkName returns an error if a cache of either kind has the name. The caller holds mu.
+func (d *Directory) checkName(name string) error {
+	_, isDerived := d.derived[name]
+	if isDerived || slices.ContainsFunc(d.All(), func(c *Cache) bool { return c.Name == name }) {
+		return errs.Config(name, "Name", strconv.Quote(name),
+			"is taken by another cache of this client: use that one, close it, or take another name")
+	}
+	return nil
 }
 
 // Unregister frees the name and the prefix of a cache.
-func (n *Node) Unregister(c *Cache) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	n.directory.Store(newDirectory(slices.DeleteFunc(slices.Clone(n.Caches()), func(other *Cache) bool { return other == c })))
+func (d *Directory) Unregister(c *Cache) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	others := slices.DeleteFunc(slices.Clone(d.All()), func(other *Cache) bool { return other == c })
+	d.index.Store(newPrefixIndex(others))
 }
 
-func (n *Node) useInL1(prefixes []string) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	n.Servers.SetTracked(prefixes)
-	for c := range n.typed {
-		n.applyTracked(c)
+// setTracked lets the caches use L1 under exactly these prefixes.
+func (d *Directory) setTracked(prefixes []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.node.Servers.SetTracked(prefixes)
+	for c := range d.typed {
+		d.applyTracked(c)
 	}
 }
 
-func (n *Node) applyTracked(c *Cache) { c.Typed.SetTracked(n.tracks(c.Prefix)) }
+func (d *Directory) applyTracked(c *Cache) { c.Typed.SetTracked(d.node.Pushes.tracks(c.Prefix)) }

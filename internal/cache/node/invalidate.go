@@ -17,13 +17,13 @@ import (
 
 // Invalidate evicts a Redis key from all caches that may hold it.
 func (n *Node) Invalidate(full string, cause localcache.Cause) {
-	n.tellMirrors(full, cause == localcache.Local)
+	n.Mirrors.changed(full, cause == localcache.Local)
 	if cause == localcache.Local {
 		n.Servers.RaiseFloor(full)
-	} else if a := n.activity.Load(); a != nil && !servers.IsOwnKey(full) {
-		a.announced(full, n.holder(full))
+	} else if a := n.Watcher.Activity(); a != nil && !servers.IsOwnKey(full) {
+		a.announced(full, n.Caches.holder(full))
 	}
-	for c := range n.Holders(full) {
+	for c := range n.Caches.Holders(full) {
 		c.Invalidate(full, cause)
 	}
 	n.Inputs.Invalidate(full)
@@ -33,9 +33,9 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 // command and again after the reply, because the reply can overtake the push.
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
-		n.tellMirrors(key, true)
+		n.Mirrors.changed(key, true)
 		n.Servers.RaiseFloor(key)
-		for c := range n.Holders(key) {
+		for c := range n.Caches.Holders(key) {
 			c.Invalidate(key, localcache.Local)
 			if c.Typed != nil {
 				c.Typed.Overwritten(key)
@@ -60,10 +60,11 @@ func (n *Node) AnnounceDeleted(ctx context.Context, full []string, goneTTL time.
 // help tells degraded nodes about written keys. It goes on after ctx has ended.
 func (n *Node) help(ctx context.Context, full []string) {
 	done := make(chan struct{})
-	if ctx.Done() == nil || !n.spawn(ctx, nil, func(ctx context.Context) {
+	detached := ctx.Done() != nil && n.spawn(ctx, nil, func(ctx context.Context) {
 		defer close(done)
 		n.Peers.Help(ctx, full)
-	}) {
+	})
+	if !detached {
 		n.Peers.Help(ctx, full)
 		return
 	}
@@ -76,13 +77,13 @@ func (n *Node) Fence(ctx context.Context) error {
 	err := n.Servers.Fence(ctx)
 	if err == nil {
 		n.Unstored.Flush()
-		for _, m := range n.allMirrors() {
+		for _, m := range n.Mirrors.all() {
 			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began) // otherwise the mirror's reads have to check
 			m.Fenced(began)
 		}
 	}
 	if errors.Is(err, tracking.ErrLinkDown) {
-		for _, m := range n.allMirrors() { // a session's request goes on, and a copy would answer it until the bound has passed
+		for _, m := range n.Mirrors.all() { // a session's request goes on, and a copy would answer it until the bound has passed
 			m.Fenced(began)
 		}
 		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // it matches them without their texts
@@ -95,14 +96,14 @@ func (n *Node) FlushLocal(why servers.FlushReason) { n.flushUnder("", why) }
 
 // flushUnder is FlushLocal for a change of the keys under a prefix. It spares the mirrors of other keys.
 func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
-	for _, m := range n.allMirrors() { // first, so that a derived value of the next epoch cannot read the old copy
+	for _, m := range n.Mirrors.all() { // first, so that a derived value of the next epoch cannot read the old copy
 		if strings.HasPrefix(m.Prefix, prefix) || strings.HasPrefix(prefix, m.Prefix) {
 			m.Flushed()
 		}
 	}
 	n.Local.Flush()
 	if n.NoRedis { // with Redis, a flush of L1 says nothing about the source
-		for c := range n.typed {
+		for c := range n.Caches.typed {
 			c.Typed.Emptied()
 		}
 	}
@@ -113,16 +114,16 @@ func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
 
 func (n *Node) flushed(why servers.FlushReason) {
 	n.Flushes[why].Add(1)
-	for _, c := range n.Caches() {
+	for _, c := range n.Caches.All() {
 		c.Flushed(why)
 	}
 }
 
 func (n *Node) wakeAll() {
-	for c := range n.typed {
+	for c := range n.Caches.typed {
 		c.Typed.WakeAll()
 	}
-	for _, m := range n.allMirrors() {
+	for _, m := range n.Mirrors.all() {
 		m.Wake()
 	}
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"maps"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/peers"
@@ -20,13 +19,9 @@ func (l *listener) Announced(key string)  { (*Node)(l).Invalidate(key, localcach
 func (l *listener) Forget(key string)     { (*Node)(l).Overwritten(key) }
 
 func (l *listener) ForgetAll(why servers.FlushReason)      { (*Node)(l).FlushLocal(why) }
-func (l *listener) Adopt(bypasses map[string]peers.Bypass) { (*Node)(l).adoptBypasses(bypasses) }
+func (l *listener) Adopt(bypasses map[string]peers.Bypass) { l.Caches.adoptBypasses(bypasses) }
 
-func (l *listener) Bypasses() map[string]peers.Bypass {
-	l.registering.Lock()
-	defer l.registering.Unlock()
-	return maps.Clone(l.bypasses)
-}
+func (l *listener) Bypasses() map[string]peers.Bypass { return l.Caches.knownBypasses() }
 
 func (l *listener) Flushed(why servers.FlushReason) {
 	if why != servers.FlushReconnect {
@@ -51,27 +46,28 @@ func (l *listener) Connected(s *servers.Server, resumed bool) {
 		return
 	}
 	epoch := s.Shard.Beginnings()
-	if n.Names == nil || !n.spawn(context.Background(), nil, func(ctx context.Context) {
+	started := n.Names != nil && n.spawn(context.Background(), nil, func(ctx context.Context) {
 		defer s.Shard.Forget(epoch)
 		var caches []refill.Cache
-		for c := range n.typed {
+		for c := range n.Caches.typed {
 			caches = append(caches, c.Typed)
 		}
 		n.Refiller.Run(ctx, s, epoch, resumed, caches)
-	}) {
+	})
+	if !started {
 		s.Shard.Forget(epoch)
 	}
 }
 
 func (l *listener) TombstoneTTLs(key string) (lag, gone time.Duration) {
-	if c := (*Node)(l).holder(key); c != nil {
+	if c := l.Caches.holder(key); c != nil {
 		return c.LagTTL, c.GoneTTL
 	}
 	return 0, 0
 }
 
 func (l *listener) Emptied(chosen func(prefix string) bool) (emptied []l2.Emptied) {
-	for c := range (*Node)(l).typed {
+	for c := range l.Caches.typed {
 		if chosen(c.Prefix) {
 			c.Typed.Emptied()
 			emptied = append(emptied, l2.Emptied{Prefix: c.Prefix, Lag: c.LagTTL, Gone: c.GoneTTL})
@@ -81,16 +77,16 @@ func (l *listener) Emptied(chosen func(prefix string) bool) (emptied []l2.Emptie
 }
 
 func (l *listener) PrefixOf(key string) string {
-	if c := (*Node)(l).holder(key); c != nil {
+	if c := l.Caches.holder(key); c != nil {
 		return c.Prefix
 	}
 	return ""
 }
 
 func (l *listener) CacheOf(key string) (prefix string, others []string, maySweep bool) {
-	c := (*Node)(l).holder(key)
+	c := l.Caches.holder(key)
 	if c == nil || c.Typed == nil {
 		return "", nil, false
 	}
-	return c.Prefix, (*Node)(l).prefixesUnder(c.Prefix), c.Supply.MaySweep()
+	return c.Prefix, l.Caches.prefixesUnder(c.Prefix), c.Supply.MaySweep()
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -33,63 +35,74 @@ type MirrorHealth struct {
 	Warning  string // how it can lose keys
 }
 
-// MirrorHealth combines the health of all mirrors. Answers is false if there are none.
-func (n *Node) MirrorHealth() MirrorHealth {
-	mirrors := n.allMirrors()
-	all := MirrorHealth{Answers: len(mirrors) > 0}
-	for _, m := range mirrors {
-		h := m.Health()
-		if h.Unloaded && !all.Unloaded || all.Failure == "" {
-			all.Failure = h.Failure
-		}
-		all.Unloaded, all.Answers, all.Warning = all.Unloaded || h.Unloaded, all.Answers && h.Answers, cmp.Or(all.Warning, h.Warning)
-	}
-	return all
+// Mirrors holds the open mirrors of a node.
+type Mirrors struct {
+	nodeClosed func() bool
+	mu         sync.Mutex // serializes changes of list
+	list       atomic.Pointer[[]*Mirror]
 }
 
-// AddMirror starts the routing of invalidations to a mirror.
-func (n *Node) AddMirror(m *Mirror) error {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	if n.Closed() {
+// Add starts the routing of invalidations to a mirror.
+func (ms *Mirrors) Add(m *Mirror) error {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if ms.nodeClosed() {
 		return errs.ErrClosed
 	}
-	all := n.allMirrors()
+	all := ms.all()
 	if slices.ContainsFunc(all, func(other *Mirror) bool { return other.Name == m.Name }) {
-		return errs.Config(m.Name, "Name", strconv.Quote(m.Name), "is taken by another mirror of this client: use that one, close it, or take another name")
+		return errs.Config(m.Name, "Name", strconv.Quote(m.Name),
+			"is taken by another mirror of this client: use that one, close it, or take another name")
 	}
-	n.mirrors.Store(new(append(slices.Clone(all), m)))
+	ms.list.Store(new(append(slices.Clone(all), m)))
 	return nil
 }
 
-// RemoveMirror ends what AddMirror has started.
-func (n *Node) RemoveMirror(m *Mirror) {
-	n.registering.Lock()
-	defer n.registering.Unlock()
-	n.mirrors.Store(new(slices.DeleteFunc(slices.Clone(n.allMirrors()), func(other *Mirror) bool { return other == m })))
+// Remove undoes Add.
+func (ms *Mirrors) Remove(m *Mirror) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	ms.list.Store(new(slices.DeleteFunc(slices.Clone(ms.all()), func(other *Mirror) bool { return other == m })))
 }
 
-func (n *Node) allMirrors() []*Mirror {
-	if all := n.mirrors.Load(); all != nil {
+func (ms *Mirrors) all() []*Mirror {
+	if all := ms.list.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-func (n *Node) tellMirrors(full string, own bool) {
-	for _, m := range n.allMirrors() {
+// changed reports a write to the mirrors that hold the key. own means that this node is the writer.
+func (ms *Mirrors) changed(full string, own bool) {
+	for _, m := range ms.all() {
 		if strings.HasPrefix(full, m.Prefix) {
 			m.Changed(full, own)
 		}
 	}
 }
 
-func (n *Node) closeMirrors(ctx context.Context) (err error) {
-	n.registering.Lock() // AddMirror has either returned, or will see that the node is closed
-	all := n.allMirrors()
-	n.registering.Unlock()
+func (ms *Mirrors) close(ctx context.Context) (err error) {
+	ms.mu.Lock() // Add has either returned, or will see that the node is closed
+	all := ms.all()
+	ms.mu.Unlock()
 	for _, m := range all {
 		err = errors.Join(err, m.Close(ctx))
 	}
 	return err
+}
+
+// Health combines the health of all mirrors. Answers is false if there are none.
+func (ms *Mirrors) Health() MirrorHealth {
+	mirrors := ms.all()
+	all := MirrorHealth{Answers: len(mirrors) > 0}
+	for _, m := range mirrors {
+		h := m.Health()
+		if h.Unloaded && !all.Unloaded || all.Failure == "" {
+			all.Failure = h.Failure
+		}
+		all.Unloaded = all.Unloaded || h.Unloaded
+		all.Answers = all.Answers && h.Answers
+		all.Warning = cmp.Or(all.Warning, h.Warning)
+	}
+	return all
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -57,9 +56,16 @@ type Config struct {
 	Panicked  func(function string, ending *usercode.Ending) error
 }
 
-// A Node is one client. All methods may be called from any goroutine.
+// A Node is one client. Its own methods concern its lifetime, or several of its parts.
+// All methods may be called from any goroutine.
 type Node struct {
 	settings.Settings
+
+	Caches  Directory
+	Mirrors Mirrors
+	Pushes  Pushes
+	Deleter Deleter
+	Watcher Watcher
 
 	Local         *localcache.Cache
 	Unstored      *localcache.Shard // for loaded values that Redis did not accept; its watermark satisfies no read
@@ -90,19 +96,6 @@ type Node struct {
 	Flushes [servers.FlushReasons]atomic.Int64
 	Resumed atomic.Uint64 // reconnects that kept L1
 
-	registering  sync.Mutex // serializes changes of the directory, of bypasses and of tracked prefixes
-	directory    atomic.Pointer[directory]
-	mirrors      atomic.Pointer[[]*Mirror]
-	lastSerial   uint64                  // of a cache; guarded by registering
-	overlaps     int                     // logged so far; guarded by registering
-	bypasses     map[string]peers.Bypass // by cache name; guarded by registering
-	derived      map[string]Derived      // by name; guarded by registering
-	derivedShard *localcache.Shard       // nil until there is a derived cache; guarded by registering
-	untracking   sync.Mutex              // serializes SetUntracked
-
-	watching sync.Mutex // serializes Watch
-	activity atomic.Pointer[Activity]
-
 	closed atomic.Bool
 	done   chan struct{} // closed when Close returns
 }
@@ -123,29 +116,30 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 	n := &Node{
 		Settings: config.Settings, Local: local, Unstored: local.NewShard(), Touch: touch.NewReporter(),
 		Rules: config.Rules, DegradedTTL: config.DegradedTTL, Panicked: config.Panicked, done: make(chan struct{}),
-		NoRedis: config.NoRedis, Unbounded: config.NoRedis && !config.RequireBus, StartWithoutRedis: config.StartWithoutRedis,
+		NoRedis: config.NoRedis, Unbounded: config.NoRedis && !config.RequireBus,
+		StartWithoutRedis: config.StartWithoutRedis,
 	}
 	n.Telemetry, n.Secrets = instruments, new(secret.Keeper)
 	n.Origins = expiry.NewOrigins(config.MaxBytes/sideShare, local.Reserve)
 	n.SharedParts = heapsize.NewLedger(config.MaxBytes/2, local.ReserveLazily)
 	n.Unstored.RenewUnconfirmed()
-	n.directory.Store(new(directory))
+	n.Caches.init(n)
+	n.Mirrors = Mirrors{nodeClosed: n.Closed}
+	n.Watcher = Watcher{node: n}
 	n.Work.Init(nil, errs.ErrClosed)
 	n.Servers = n.newPool(config.Servers)
 	n.Remote = l2.New(l2.Config{
 		Settings: n.Settings, Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType,
 	})
+	n.Deleter = Deleter{node: n, remote: n.Remote}
+	n.Pushes = Pushes{
+		servers: n.Servers, caches: &n.Caches, tombstones: &n.Remote.Tombstones,
+		maxStaleness: n.MaxStaleness, noRedis: n.NoRedis,
+	}
 	if !n.NoRedis && config.Servers.Redis.ReadNodeSelector == nil {
 		n.Names = names.NewBudget(config.MaxBytes/sideShare, local.Reserve)
 	}
-	unsubscribed := n.subscribe(ctx, config)
-	if err = unsubscribed; err == nil && !n.NoRedis {
-		err = n.Servers.Open(ctx)
-	}
-	if err != nil && config.StartWithoutRedis && (unsubscribed == nil || !config.RequireBus) && startup.WorthWaiting(ctx, err) {
-		err = n.Servers.OpenLater(ctx, err)
-	}
-	if err != nil {
+	if err := n.connect(ctx, config); err != nil {
 		overdue, cancel := outlast(ctx, n.RemoteTimeout)
 		defer cancel()
 		return nil, errors.Join(err, n.disconnect(ctx, overdue))
@@ -154,6 +148,21 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		n.Background.Start(func(ctx context.Context) { n.Touch.Run(ctx, n.Servers) })
 	}
 	return n, nil
+}
+
+// connect subscribes to the bus, and opens the servers.
+func (n *Node) connect(ctx context.Context, config Config) error {
+	err := n.subscribe(ctx, config)
+	if err != nil && config.RequireBus {
+		return err
+	}
+	if err == nil && !n.NoRedis {
+		err = n.Servers.Open(ctx)
+	}
+	if err != nil && config.StartWithoutRedis && startup.WorthWaiting(ctx, err) {
+		return n.Servers.OpenLater(ctx, err)
+	}
+	return err
 }
 
 func (n *Node) newPool(c servers.Config) *servers.Pool {
@@ -194,7 +203,8 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	if n.Unbounded {
 		link.StaleLimit = config.Rules.StaleLimit
 	}
-	if n.Peers = peers.New(link); link.Source {
+	n.Peers = peers.New(link)
+	if link.Source {
 		n.Servers.UseBus(n.Peers)
 		n.Remote.UseBus(n.Peers)
 	} else {
@@ -248,10 +258,15 @@ func (n *Node) Close(ctx context.Context) error {
 	defer cancelGrace()
 	overdue, cancel := outlast(ctx, n.RemoteTimeout)
 	defer cancel()
-	err := errors.Join(n.closeMirrors(ctx), n.Background.Stop(ctx), n.Work.Close(ctx, grace), n.Remote.Undelivered.Close(ctx, graceOver),
-		n.Remote.Unannounced.Close(ctx, graceOver))
+	err := errors.Join(
+		n.Mirrors.close(ctx),
+		n.Background.Stop(ctx),
+		n.Work.Close(ctx, grace),
+		n.Remote.Undelivered.Close(ctx, graceOver),
+		n.Remote.Unannounced.Close(ctx, graceOver),
+	)
 	n.wakeAll()
-	for _, c := range n.Caches() {
+	for _, c := range n.Caches.All() {
 		c.Shutdown()
 	}
 	return errors.Join(err, n.disconnect(ctx, overdue))
@@ -272,7 +287,8 @@ func (n *Node) Unavailable(cache string, cause error) error {
 		return errs.ErrClosed
 	}
 	if send.NeedsOperator(cause) { // it matches ErrUnavailable without its text
-		return fmt.Errorf("%.0wnearcache: cache %q: Redis refuses the read, so fix the server or the ACL: %w", errs.ErrUnavailable, cache, cause)
+		return fmt.Errorf("%.0wnearcache: cache %q: Redis refuses the read, so fix the server or the ACL: %w",
+			errs.ErrUnavailable, cache, cause)
 	}
 	return fmt.Errorf("%w: cache %q: %w", errs.ErrUnavailable, cache, cause)
 }

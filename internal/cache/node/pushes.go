@@ -3,26 +3,42 @@ package node
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Track makes Redis send invalidations for exactly these prefixes.
-func (n *Node) Track(prefixes []string) {
-	n.untracking.Lock()
-	defer n.untracking.Unlock()
-	// L1 stops using a prefix before its pushes end, and resumes only after they have started.
-	before := n.Servers.Tracked()
-	n.useInL1(lists.Filter(prefixes, func(prefix string) bool { return slices.Contains(before, prefix) }))
-	n.Servers.Retrack(prefixes)
-	n.useInL1(prefixes)
+// Pushes knows for which keys the node gets pushes, and how to notice the changes of other keys.
+type Pushes struct {
+	servers      *servers.Pool
+	caches       *Directory
+	tombstones   *l2.Tombstones
+	maxStaleness time.Duration
+	noRedis      bool
+	mu           sync.Mutex // serializes Track
 }
 
-func (n *Node) tracks(key string) bool {
-	return n.NoRedis || l2.UnderOneOf(key, n.Servers.Tracked())
+// Track makes Redis send invalidations for exactly these prefixes.
+func (p *Pushes) Track(prefixes []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	// L1 stops using a prefix before its pushes end, and resumes only after they have started.
+	before := p.servers.Tracked()
+	p.caches.setTracked(lists.Filter(prefixes, func(prefix string) bool { return slices.Contains(before, prefix) }))
+	p.servers.Retrack(prefixes)
+	p.caches.setTracked(prefixes)
+}
+
+func (p *Pushes) tracks(key string) bool { return p.noRedis || l2.UnderOneOf(key, p.servers.Tracked()) }
+
+// ArriveAtOnce reports whether a key's primary itself pushes the key's changes to this node.
+func (p *Pushes) ArriveAtOnce(full string) bool {
+	s := p.servers.Of("", full)
+	return s.Pushes() && p.tracks(full) && s.FollowedReplica() == ""
 }
 
 // Poll intervals for a lease whose end may not be pushed.
@@ -33,9 +49,9 @@ const (
 )
 
 // PollInterval returns when a waiter that began at since must read a key again to notice a change, at most limit.
-func (n *Node) PollInterval(full string, since localcache.Instant, limit time.Duration) time.Duration {
-	switch s := n.Servers.Of("", full); {
-	case !s.Pushes() || !n.tracks(full): // the interval grows with the wait, so a short load is noticed soon
+func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.Duration) time.Duration {
+	switch s := p.servers.Of("", full); {
+	case !s.Pushes() || !p.tracks(full): // the interval grows with the wait, so a short load is noticed soon
 		return min(limit, unpushedPoll, max(localcache.Now().Sub(since)/2, shortestPoll))
 	case s.FollowedReplica() != "":
 		return min(limit, followedPoll)
@@ -43,37 +59,31 @@ func (n *Node) PollInterval(full string, since localcache.Instant, limit time.Du
 	return limit
 }
 
-// PushesAtOnce reports whether a key's primary itself pushes the key's changes to this node.
-func (n *Node) PushesAtOnce(full string) bool {
-	s := n.Servers.Of("", full)
-	return s.Pushes() && n.tracks(full) && s.FollowedReplica() == ""
-}
-
 // DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
-// It reads the deletion markers in Redis for keys whose invalidations may have been missed.
-func (n *Node) DeletedSince(ctx context.Context, prefix string, keys []string, since []localcache.Instant) []bool {
+// It reads the tombstones of the keys whose invalidations may have been missed.
+func (p *Pushes) DeletedSince(ctx context.Context, prefix string, keys []string, since []localcache.Instant) []bool {
 	deleted := make([]bool, len(keys))
 	var unsure []int
 	for i, key := range keys {
-		if n.mayMissDeletions(prefix, key, since[i]) {
+		if p.mayMissDeletions(prefix, key, since[i]) {
 			unsure = append(unsure, i)
 		}
 	}
 	if len(unsure) > 0 {
-		for j, until := range n.Remote.Tombstones.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
+		for j, until := range p.tombstones.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
 			deleted[unsure[j]] = until >= since[unsure[j]]
 		}
 	}
 	return deleted
 }
 
-func (n *Node) mayMissDeletions(prefix, key string, since localcache.Instant) bool {
-	return !n.NoRedis && (!n.tracks(prefix) || !n.Servers.Of(prefix, key).TrackedSince(since, n.MaxStaleness))
+func (p *Pushes) mayMissDeletions(prefix, key string, since localcache.Instant) bool {
+	return !p.noRedis && (!p.tracks(prefix) || !p.servers.Of(prefix, key).TrackedSince(since, p.maxStaleness))
 }
 
 // MustCheck reports whether DeletedSince would ask Redis about a key, and could expect an answer.
-func (n *Node) MustCheck(prefix, key string, since localcache.Instant) bool {
-	s := n.Servers.Of(prefix, key)
-	reachable := !s.Unreachable() && (!s.Pushes() || s.Shard.AsOf() >= localcache.Now().Add(-n.MaxStaleness))
-	return reachable && n.mayMissDeletions(prefix, key, since)
+func (p *Pushes) MustCheck(prefix, key string, since localcache.Instant) bool {
+	s := p.servers.Of(prefix, key)
+	lagging := s.Pushes() && s.Shard.AsOf() < localcache.Now().Add(-p.maxStaleness)
+	return !s.Unreachable() && !lagging && p.mayMissDeletions(prefix, key, since)
 }

@@ -305,7 +305,7 @@ func (w *waiter[V]) fallBack() {
 		}
 		// A read that must not ask Redis gets no value that needs the check.
 		last := w.FailSafe.Peek(s.Hash)
-		if last.Value != nil && (w.plan.asksRedis || !w.Node.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+		if last.Value != nil && (w.plan.asksRedis || !w.Node.Pushes.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
 			w.caller.answeredEarly = w.caller.answeredEarly || w.flights.Done(s.flight) != nil
 			w.watch.Check(s.Hash, *last.Value)
 			w.Counts.FailSafe.Add(1)

@@ -239,7 +239,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 		}
 	case <-done:
 	case <-ctx.Done():
-	case <-time.After(r.Node.PollInterval(full, r.plan.Began, limit)):
+	case <-time.After(r.Node.Pushes.PollInterval(full, r.plan.Began, limit)):
 		if reply.TTL == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
 			_, _ = r.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
 		}

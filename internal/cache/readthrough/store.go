@@ -191,7 +191,7 @@ func (r *read[V]) awaitOwnPush(full string, pushed <-chan struct{}) {
 		return
 	default:
 	}
-	if r.Node.PushesAtOnce(full) {
+	if r.Node.Pushes.ArriveAtOnce(full) {
 		select {
 		case <-pushed:
 		case <-time.After(maxPushDelay):

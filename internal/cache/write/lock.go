@@ -56,7 +56,7 @@ func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock, si
 		select {
 		case <-pushed:
 		case <-ctx.Done():
-		case <-time.After(w.Node.PollInterval(lock.Key, since, min(wait, w.LeaseTTL)+time.Millisecond)):
+		case <-time.After(w.Pushes.PollInterval(lock.Key, since, min(wait, w.LeaseTTL)+time.Millisecond)):
 		}
 	}
 	return acquired, nil

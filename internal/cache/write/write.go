@@ -61,7 +61,6 @@ type Node interface {
 	Overwritten(keys ...string)
 	Announce(ctx context.Context, keys []string) error
 	AnnounceDeleted(ctx context.Context, keys []string, goneTTL time.Duration) error
-	PollInterval(full string, since localcache.Instant, limit time.Duration) time.Duration
 	Unavailable(cache string, cause error) error
 }
 
@@ -77,6 +76,7 @@ type Writer[V any] struct {
 	Leases     Leases
 	Tombstones Tombstones
 	Node       Node
+	Pushes     *node.Pushes
 	Supply     *node.Supply
 
 	Check       func(key string) error                                                                 // whether the cache is open and can hold the key
