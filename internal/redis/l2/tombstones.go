@@ -12,9 +12,9 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -57,7 +57,7 @@ const noteTTL = time.Minute
 func CompanionKey(key, suffix string) string {
 	name := tombstoneKey(key, suffix)
 	if slot := tracking.Slot(key); strings.ContainsAny(key, "{}") && tracking.Slot(name) != slot {
-		return topology.KeyInSlot(key+suffix, slot) // a key with a stray brace cannot be a hash tag
+		return keyslot.KeyInSlot(key+suffix, slot) // a key with a stray brace cannot be a hash tag
 	}
 	return name
 }
@@ -65,7 +65,7 @@ func CompanionKey(key, suffix string) string {
 // tombstoneKey returns the name of a key's tombstone or note, as all releases and lua.Replace compute it. It differs from CompanionKey
 // only for a key with a brace but no hash tag, whose tombstone is in another slot.
 func tombstoneKey(key, suffix string) string {
-	if topology.HasHashTag(key) {
+	if keyslot.HasHashTag(key) {
 		return key + suffix
 	}
 	return key + suffix + "{" + key + "}"

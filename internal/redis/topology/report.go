@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -143,12 +144,12 @@ func ProbeSlots(ctx context.Context, redis rueidis.Client, node tracking.Node, u
 	}
 	var probed []int
 	var commands rueidis.Commands
-	tagged := HasHashTag(unused)
+	tagged := keyslot.HasHashTag(unused)
 	for _, slots := range ranges {
 		r.Owners.add(tracking.Node(slots.Primary), slots.First, slots.Last)
 		for slot := slots.First; slot <= slots.Last && slots.Primary.ID == node.ID; slot++ {
 			if r.Owned.Add(slot, slot); !tagged || slot == tracking.Slot(unused) {
-				probed, commands = append(probed, slot), append(commands, redis.B().Unlink().Key(KeyInSlot(unused, slot)).Build())
+				probed, commands = append(probed, slot), append(commands, redis.B().Unlink().Key(keyslot.KeyInSlot(unused, slot)).Build())
 			}
 		}
 	}

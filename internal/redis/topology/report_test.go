@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -60,12 +61,12 @@ func TestMovedSlots(t *testing.T) {
 func TestKeyInSlot(t *testing.T) {
 	for _, key := range []string{"", "user:", "a{}b{c}", "a}b", "a{b", "}{"} {
 		for slot := range tracking.Slots {
-			if name := KeyInSlot(key, slot); tracking.Slot(name) != slot {
+			if name := keyslot.KeyInSlot(key, slot); tracking.Slot(name) != slot {
 				t.Fatalf("%q is not in slot %d", name, slot)
 			}
 		}
 	}
-	if got := KeyInSlot("user:{}", 42); got != "user:{}1eon" {
+	if got := keyslot.KeyInSlot("user:{}", 42); got != "user:{}1eon" {
 		t.Errorf("the name has changed to %q, so other releases miss it", got)
 	}
 }

@@ -1,11 +1,9 @@
-package topology
+package keyslot
 
 import (
 	"strconv"
 	"strings"
 	"sync"
-
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // HasHashTag reports whether a part of a key in braces decides its slot. Appending to such a key never changes the slot.
@@ -18,15 +16,15 @@ func HasHashTag(key string) bool {
 // these names, so the result must never change.
 func KeyInSlot(key string, slot int) string {
 	// The checksum is linear: the slot of the key with an ending is that of the key with zeros, XOR that of the ending.
-	return key + string(endings()[slot^tracking.Slot(key, "\x00\x00\x00\x00")][:])
+	return key + string(endings()[slot^Of(key, "\x00\x00\x00\x00")][:])
 }
 
 // endings returns the lowest number of four digits in each slot.
-var endings = sync.OnceValue(func() *[tracking.Slots][4]byte {
-	all := new([tracking.Slots][4]byte)
-	for n, missing := int64(36*36*36), tracking.Slots; missing > 0; n++ {
+var endings = sync.OnceValue(func() *[Count][4]byte {
+	all := new([Count][4]byte)
+	for n, missing := int64(36*36*36), Count; missing > 0; n++ {
 		digits := strconv.FormatInt(n, 36)
-		if ending := &all[tracking.Slot(digits)]; ending[0] == 0 {
+		if ending := &all[Of(digits)]; ending[0] == 0 {
 			copy(ending[:], digits)
 			missing--
 		}
