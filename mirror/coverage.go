@@ -4,9 +4,9 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -23,7 +23,7 @@ type scope struct {
 const anySlot = -1
 
 func scopeOf(pool *servers.Pool, prefix string) scope {
-	if _, rest, _ := strings.Cut(prefix, "{"); strings.IndexByte(rest, '}') > 0 {
+	if keyslot.HasHashTag(prefix) {
 		return scope{pool, prefix, tracking.Slot(prefix)}
 	}
 	return scope{pool, prefix, anySlot}

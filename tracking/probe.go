@@ -14,6 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
@@ -72,19 +73,13 @@ func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error
 	return nil
 }
 
-// ownKeyTries is enough to find a key on a node that owns one slot in a thousand.
-const ownKeyTries = 20_000
-
 // ownKey returns a key with the given prefix in a slot of the node t.Self, or "" if it finds none.
 func (t Topology) ownKey(key string) string {
-	for n := range ownKeyTries {
-		candidate := key + ":" + strconv.Itoa(n)
-		slot := Slot(candidate)
-		if slices.ContainsFunc(t.Slots, func(r SlotRange) bool { return r.Primary.ID == t.Self && r.First <= slot && slot <= r.Last }) {
-			return candidate
-		}
-	}
-	return ""
+	return keyslot.OwnedKey(key, func(slot int) bool {
+		return slices.ContainsFunc(t.Slots, func(r SlotRange) bool {
+			return r.Primary.ID == t.Self && r.First <= slot && slot <= r.Last
+		})
+	})
 }
 
 // writeProbe writes the key on a separate connection.

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -24,18 +26,13 @@ type primary struct {
 
 // keyUnder returns a new key, without its prefix, that the primary owns. A prefix with a hash tag has keys on only one primary.
 func (p primary) keyUnder(prefix string) (key string, ok bool) {
-	tries := 8 * tracking.Slots // finds the slot of a primary that owns only one, but for a chance of 1 in 3,000
-	if tagged := tracking.Slot(prefix, "a") == tracking.Slot(prefix, "b"); tagged {
-		tries = 1
-	}
-	for range tries {
-		key = rand.Text()
-		slot := tracking.Slot(prefix, key)
-		if p.slots == nil || slices.ContainsFunc(p.slots, func(r tracking.SlotRange) bool { return r.First <= slot && slot <= r.Last }) {
-			return key, true
-		}
-	}
-	return "", false
+	full := keyslot.OwnedKey(prefix+rand.Text(), p.ownsSlot)
+	return strings.TrimPrefix(full, prefix), full != ""
+}
+
+func (p primary) ownsSlot(slot int) bool {
+	hasSlot := func(r tracking.SlotRange) bool { return r.First <= slot && slot <= r.Last }
+	return p.slots == nil || slices.ContainsFunc(p.slots, hasSlot)
 }
 
 // An advised error contains its remedy.

@@ -19,6 +19,27 @@ func KeyInSlot(key string, slot int) string {
 	return key + string(endings()[slot^Of(key, "\x00\x00\x00\x00")][:])
 }
 
+// OwnedKey returns the key if its slot is owned, and otherwise KeyInSlot for an owned slot. It returns "" if no slot
+// is owned, or if a hash tag ties the key to another slot.
+func OwnedKey(key string, owned func(slot int) bool) string {
+	slot := Of(key)
+	if owned(slot) {
+		return key
+	}
+	if HasHashTag(key) {
+		return ""
+	}
+	// An odd stride visits every slot. A long one spreads the keys over a range, instead of using its first slot.
+	const stride = 10125
+	for range Count - 1 {
+		slot = (slot + stride) % Count
+		if owned(slot) {
+			return KeyInSlot(key, slot)
+		}
+	}
+	return ""
+}
+
 // endings returns the lowest number of four digits in each slot.
 var endings = sync.OnceValue(func() *[Count][4]byte {
 	all := new([Count][4]byte)

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -69,21 +70,15 @@ func IsOwnKey(key string) bool {
 		strings.HasPrefix(key, replica.KeyPrefix)
 }
 
-// newKey returns a unique key under the first prefix in a slot of the server, or "" if it finds none.
-func (t *Tracking) newKey(purpose string) string {
-	const tries = 20_000 // enough for a server that owns one in a thousand slots
-	for range tries {
-		if key := t.server.pool.prefixes.wanted()[0] + "nearcache:" + purpose + ":" + rand.Text(); t.mayOwn(key) {
-			return key
-		}
-	}
-	return ""
+// newTestKey returns a unique key under the first prefix in a slot of the server, or "" if there is none.
+func (s *Server) newTestKey(purpose string) string {
+	return keyslot.OwnedKey(s.pool.prefixes.wanted()[0]+"nearcache:"+purpose+":"+rand.Text(), s.mayOwn)
 }
 
-// mayOwn reports whether the server owns a key, or its slots are unknown.
-func (t *Tracking) mayOwn(key string) bool {
-	slots := t.server.slots()
-	return slots == nil || slots.Has(tracking.Slot(key))
+// mayOwn reports whether the server owns a slot, or its slots are unknown.
+func (s *Server) mayOwn(slot int) bool {
+	slots := s.slots()
+	return slots == nil || slots.Has(slot)
 }
 
 // probe proves that the server pushes. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
@@ -125,7 +120,7 @@ func (t *Tracking) answersReads(ctx context.Context) bool {
 // probeOnce writes a key at the primary and waits for its push.
 func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 	s, p := t.server, t.server.pool
-	key, prefix, redis := primary.Tracking.newKey("probe"), p.prefixes.wanted()[0], primary.Send.Redis
+	key, prefix, redis := primary.newTestKey("probe"), p.prefixes.wanted()[0], primary.Send.Redis
 	if key == "" {
 		p.Warn(ctx, "nearcache: tracking is not verified", errors.New("the server owns the slot of no key under the first prefix"))
 		return nil

@@ -3,6 +3,7 @@ package topology
 import (
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -68,5 +69,21 @@ func TestKeyInSlot(t *testing.T) {
 	}
 	if got := keyslot.KeyInSlot("user:{}", 42); got != "user:{}1eon" {
 		t.Errorf("the name has changed to %q, so other releases miss it", got)
+	}
+}
+
+func TestOwnedKey(t *testing.T) {
+	for _, key := range []string{"user:1", "user:{", "user:{}", "user:{tag}"} {
+		for _, only := range []int{0, 42, keyslot.Count - 1, keyslot.Of(key)} {
+			got := keyslot.OwnedKey(key, func(slot int) bool { return slot == only })
+			possible := key != "user:{tag}" || only == keyslot.Of(key)
+			found := strings.HasPrefix(got, key) && keyslot.Of(got) == only
+			if possible && !found || !possible && got != "" {
+				t.Errorf("OwnedKey(%q) for slot %d = %q", key, only, got)
+			}
+		}
+		if got := keyslot.OwnedKey(key, func(int) bool { return false }); got != "" {
+			t.Errorf("OwnedKey(%q) without a slot = %q", key, got)
+		}
 	}
 }
