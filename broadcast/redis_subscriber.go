@@ -102,10 +102,10 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 			return err
 		}
 	}
-	hello := []string{"HELLO", "3"}
+	hello := resp.Hello(user.Username, user.Password)
 	var further [][]string // the same without HELLO
-	if auth := authCommand(user); auth != nil {
-		hello, further = append(hello, "AUTH", cmp.Or(user.Username, "default"), user.Password), append(further, auth)
+	if auth := resp.Auth(user.Username, user.Password); auth != nil {
+		further = append(further, auth)
 	}
 	if option.ClientName != "" {
 		hello, further = append(hello, "SETNAME", option.ClientName), append(further, []string{"CLIENT", "SETNAME", option.ClientName})
@@ -129,22 +129,11 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 	return nil
 }
 
-// authCommand returns nil for empty credentials.
-func authCommand(user rueidis.AuthCredentials) []string {
-	switch {
-	case user.Username != "":
-		return []string{"AUTH", user.Username, user.Password}
-	case user.Password != "":
-		return []string{"AUTH", user.Password}
-	}
-	return nil
-}
-
 // renew sends new credentials when they are due. conn.ShareCredentials decides when, and handles failed renewals.
 func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
 	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
 		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
-		if auth := authCommand(user); auth != nil {
+		if auth := resp.Auth(user.Username, user.Password); auth != nil {
 			if _, err := c.do(c.ctx, auth...); reply.Is(err, reply.BadCredentials) {
 				conn.Rejected(c.socket.RemoteAddr(), err)
 			}

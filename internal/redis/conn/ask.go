@@ -22,6 +22,8 @@ const busyRetryDelay = 20 * time.Millisecond
 // errUnread means that a server sent more replies than it received commands.
 var errUnread = errors.New("the server sent more than the reply")
 
+var infoServer = []string{"INFO", "server"}
+
 // Ask identifies the server of a new connection, which it needs exclusively. It authenticates as the connection's user, if there are
 // credentials. After an error, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
@@ -38,52 +40,25 @@ func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 
 func identify(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	h := handshake{conn: conn, r: bufio.NewReader(conn)}
-	hello, info := []string{"HELLO", "3"}, []string{"INFO", "server"}
-	var auth []string
-	switch {
-	case username != "":
-		auth = []string{"AUTH", username, password}
-	case password != "":
-		auth = []string{"AUTH", "default", password}
-	}
-	replies, err := h.do(append(hello, auth...), info)
+	role, info, err := h.greet(username, password)
 	if err != nil {
 		return ID{}, err
 	}
-	var role reply.Role
-	if elements := replies[0].Elements; elements != nil { // names and values alternate, in RESP2 and RESP3
-		fields := make(map[string]any)
-		for i := 0; i+1 < len(elements); i += 2 {
-			fields[elements[i].Text] = elements[i+1].Text
-		}
-		role = reply.ParseRole(fields)
-	} else if refusal := refusalOf(replies[0]); reply.Is(refusal, reply.BadCredentials) {
-		return ID{}, refusal
-	} else { // a server or a proxy without HELLO
-		if username == "" && password != "" {
-			auth = []string{"AUTH", password}
-		}
-		if auth != nil {
-			if _, err := h.do(auth); err != nil {
-				return ID{}, err
-			}
-		}
-		if replies, err = h.do([]string{"INFO", "replication"}, info); err != nil {
-			return ID{}, err
-		}
-		role = reply.ParseRole(replies[0].Text)
-	}
-	for reply.IsBusy(refusalOf(replies[1])) {
+	for reply.IsBusy(refusalOf(info)) {
 		if err := background.Pause(ctx, busyRetryDelay); err != nil {
 			return ID{}, err
 		}
-		again, err := h.do(info)
+		replies, err := h.do(infoServer)
 		if err != nil {
 			return ID{}, err
 		}
-		replies[1] = again[0]
+		info = replies[0]
 	}
-	return ID{Run: reply.Info(replies[1].Text).Field("run_id"), Replica: role.NotPrimary() && role != reply.Sentinel, Sentinel: role == reply.Sentinel}, nil
+	return ID{
+		Run:      reply.Info(info.Text).Field("run_id"),
+		Replica:  role.NotPrimary() && role != reply.Sentinel,
+		Sentinel: role == reply.Sentinel,
+	}, nil
 }
 
 // refusalOf returns an error reply as an error, and nil for any other reply.
@@ -98,6 +73,40 @@ func refusalOf(v resp.Value) error {
 type handshake struct {
 	conn net.Conn
 	r    *bufio.Reader
+}
+
+// greet authenticates, and returns the server's role and its reply to INFO server.
+func (h handshake) greet(username, password string) (role reply.Role, info resp.Value, err error) {
+	replies, err := h.do(resp.Hello(username, password), infoServer)
+	if err != nil {
+		return role, info, err
+	}
+	hello := replies[0]
+	if hello.Elements == nil {
+		if refusal := refusalOf(hello); reply.Is(refusal, reply.BadCredentials) {
+			return role, info, refusal
+		}
+		return h.greetWithoutHello(username, password)
+	}
+	fields := make(map[string]any)
+	for i := 0; i+1 < len(hello.Elements); i += 2 { // names and values alternate, in RESP2 and RESP3
+		fields[hello.Elements[i].Text] = hello.Elements[i+1].Text
+	}
+	return reply.ParseRole(fields), replies[1], nil
+}
+
+// greetWithoutHello is greet for a server or a proxy that lacks HELLO.
+func (h handshake) greetWithoutHello(username, password string) (role reply.Role, info resp.Value, err error) {
+	if auth := resp.Auth(username, password); auth != nil {
+		if _, err := h.do(auth); err != nil {
+			return role, info, err
+		}
+	}
+	replies, err := h.do([]string{"INFO", "replication"}, infoServer)
+	if err != nil {
+		return role, info, err
+	}
+	return reply.ParseRole(replies[0].Text), replies[1], nil
 }
 
 // do sends commands in one round trip, and returns their replies.
