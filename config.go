@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A Config describes one cache of a client. Name and Prefix are required. The zero value of any other field means its default.
@@ -283,7 +283,7 @@ func (c Config[V]) validate(client Options) error {
 		{c.Name == "", "Name", `""`, "is required: it names the cache in errors and telemetry"},
 		{c.Prefix == "", "Prefix", `""`, "is required: without one the cache would own every key of the server"},
 		{strings.Contains(c.Prefix, keycodec.Reserved), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must not contain %q, which marks the library's own keys", keycodec.Reserved)},
-		{len(client.Prefixes) > 0 && !l2.UnderOneOf(c.Prefix, client.Prefixes), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", client.Prefixes)},
+		{len(client.Prefixes) > 0 && !lists.UnderOneOf(c.Prefix, client.Prefixes), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", client.Prefixes)},
 		{!loads && without, "Load", "nil", "is required without Redis, unless LoadMany is set: nothing else has values"},
 		within("TTL", c.TTL, time.Millisecond, expiry.MaxTTL),
 		within("LocalTTL", c.LocalTTL, time.Millisecond, expiry.MaxTTL),

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
@@ -123,7 +124,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 	}
 	scan := l2.Sweep{Prefix: sweep.Prefix, Deadline: deadline, Delete: func(batch l2.Batch) error {
 		keys := slices.DeleteFunc(batch.Keys, func(key string) bool {
-			return !l2.UnderOneOf(key, sweep.Scopes) || l2.IsTombstone(key) || !pattern.MatchString(key)
+			return !lists.UnderOneOf(key, sweep.Scopes) || l2.IsTombstone(key) || !pattern.MatchString(key)
 		})
 		if len(keys) == 0 {
 			return nil

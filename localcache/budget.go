@@ -20,7 +20,7 @@ func newBudget(maxBytes int64) budget {
 func (c *Cache) Reserve(bytes int64) {
 	c.reserved.Add(bytes)
 	if bytes > 0 {
-		signal(c.drainRequests)
+		c.drainRequests.Give()
 	}
 }
 
@@ -36,7 +36,7 @@ func (c *Cache) SetMaxBytes(maxBytes int64) error {
 	defer c.mu.Unlock()
 	c.budget.capacity = max(maxBytes-c.budget.stripes*stripeBytes-recentBytes, 0)
 	c.maxBytes = maxBytes
-	signal(c.drainRequests)
+	c.drainRequests.Give()
 	return nil
 }
 

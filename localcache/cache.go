@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // Options configures a [Cache].
@@ -82,7 +84,7 @@ type Cache struct {
 
 	store *store // belongs to the maintenance goroutine
 
-	sweepRequests, drainRequests chan struct{}
+	sweepRequests, drainRequests background.Signal
 	waitBegins, waitEnds         chan struct{}
 	stop                         chan struct{}
 	wg                           sync.WaitGroup
@@ -104,8 +106,8 @@ func New(o Options) (*Cache, error) {
 		planned:       minPlanned,
 		closedViews:   make(map[uint32]struct{}),
 		beforeLock:    func(Key) {},
-		sweepRequests: make(chan struct{}, 1),
-		drainRequests: make(chan struct{}, 1),
+		sweepRequests: background.NewSignal(),
+		drainRequests: background.NewSignal(),
 		waitBegins:    make(chan struct{}),
 		waitEnds:      make(chan struct{}),
 		stop:          make(chan struct{}),

@@ -116,7 +116,7 @@ func TestCloseDuringEverything(t *testing.T) {
 			func(Key) { c.Reserve(smallestBudget); c.Reserve(-smallestBudget) },
 			func(Key) { c.Stats(); v.Lookups() },
 			func(Key) { s.Renew(Now()); s.Confirm(Now()); s.Freeze() },
-			func(Key) { signal(c.sweepRequests) },
+			func(Key) { c.sweepRequests.Give() },
 			func(k Key) {
 				if k.lo%1000 == 0 {
 					NewView[int](c, "w").Get(k, 0, 0)

@@ -34,7 +34,7 @@ func mustFill[V any](t testing.TB, v *View[V], k Key, token Token, value V, dead
 
 // sweep runs the periodic sweep now.
 func sweep(c *Cache) {
-	signal(c.sweepRequests)
+	c.sweepRequests.Give()
 	c.Wait()
 }
 

@@ -47,14 +47,6 @@ func (c *Cache) maintain() {
 	}
 }
 
-// signal leaves a request for the maintenance goroutine, unless one is pending. It never blocks.
-func signal(requests chan<- struct{}) {
-	select {
-	case requests <- struct{}{}:
-	default:
-	}
-}
-
 // signaled takes a pending request, if there is one.
 func signaled(requests <-chan struct{}) bool {
 	select {

@@ -47,7 +47,7 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 	c.window.adapt(e, room)
 	c.window.push(e)
 	if c.batchDue() {
-		signal(c.drainRequests)
+		c.drainRequests.Give()
 	}
 	return Filled
 }

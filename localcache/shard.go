@@ -182,7 +182,7 @@ func (s *Shard) update(change func(*shardState)) {
 	}
 	c.shards.Store(&table)
 	if before.epoch != epochNone && before.epoch != after.epoch || before.kept != epochNone && after.kept == epochNone {
-		signal(c.sweepRequests)
+		c.sweepRequests.Give()
 	}
 }
 

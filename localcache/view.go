@@ -58,7 +58,7 @@ func (v *View[V]) Close() {
 	defer c.shardsMu.Unlock()
 	c.Reserve(-v.bytes())
 	c.closedViews[v.id] = struct{}{}
-	signal(c.sweepRequests)
+	c.sweepRequests.Give()
 }
 
 // Name returns the name given to [NewView].

@@ -22,6 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -77,7 +78,7 @@ func (c Config[V]) validate(n *node.Node) error {
 		return fmt.Errorf("%w: the mirror %q needs it, and Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case c.Prefix == "":
 		return errs.Config(c.Name, "Prefix", `""`, "is required: without one the mirror would hold every key of the server")
-	case !l2.UnderOneOf(c.Prefix, prefixes):
+	case !lists.UnderOneOf(c.Prefix, prefixes):
 		return errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", prefixes))
 	case reserved(c.Prefix):
 		return errs.Config(c.Name, "Prefix", strconv.Quote(c.Prefix), "marks the library's own keys, which a mirror leaves out: use another prefix")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
@@ -114,7 +115,7 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 		}
 		lost := r.lostPrefixes(*r.claims.Load())
 		for _, key := range own {
-			if slices.ContainsFunc(lost, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+			if lists.UnderOneOf(key, lost) {
 				failed = append(failed, key)
 			}
 		}

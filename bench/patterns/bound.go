@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
@@ -112,7 +113,9 @@ func (f *fleet) underFaults(ctx context.Context, phase time.Duration, wired bool
 			continue
 		}
 		// Reads and writes go on after the fault, because a reconnect may bring stale entries back.
-		o, err := f.watchWarm(ctx, func() error { return errors.Join(fault.do(ctx, phase), f.awaitLive(ctx), pause(ctx, 2*bound)) })
+		o, err := f.watchWarm(ctx, func() error {
+			return errors.Join(fault.do(ctx, phase), f.awaitLive(ctx), background.Pause(ctx, 2*bound))
+		})
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", fault.name, err)
 		}
@@ -126,7 +129,7 @@ func (f *fleet) lagBehind(ctx context.Context, phase time.Duration) error {
 	wire := f.nodes[nodes-1].wire
 	f.system.Lag(lag, wire)
 	defer f.system.Lag(0, wire)
-	return pause(ctx, phase)
+	return background.Pause(ctx, phase)
 }
 
 // watchWarm is watch after every L1 has come to hold every item. An empty L1 would keep any bound.
@@ -159,7 +162,7 @@ func await(ctx context.Context, failure string, condition func() bool) (err erro
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, errors.New(failure))
 	defer cancel()
 	for err == nil && !condition() {
-		err = pause(ctx, 10*time.Millisecond)
+		err = background.Pause(ctx, 10*time.Millisecond)
 	}
 	return err
 }
@@ -178,7 +181,7 @@ func (f *fleet) fenceTrips(ctx context.Context) (int, error) {
 	defer f.system.Lag(0, n.wire)
 	var took measure.Samples
 	for range tries {
-		if err := pause(ctx, 3*trip); err != nil {
+		if err := background.Pause(ctx, 3*trip); err != nil {
 			return 0, err
 		}
 		began := time.Now()
@@ -220,14 +223,14 @@ func (f *fleet) idle(ctx context.Context, size int, phase time.Duration) (traffi
 		}
 		return t
 	}
-	if err := errors.Join(f.grow(ctx, size), pause(ctx, phase/3)); err != nil {
+	if err := errors.Join(f.grow(ctx, size), background.Pause(ctx, phase/3)); err != nil {
 		return traffic{}, err
 	}
 	const periods = 5
 	var requests, received []float64
 	for range periods {
 		before, began := sum(), time.Now()
-		if err := pause(ctx, phase/(periods+1)); err != nil {
+		if err := background.Pause(ctx, phase/(periods+1)); err != nil {
 			return traffic{}, err
 		}
 		t, seconds := sum().minus(before), time.Since(began).Seconds()

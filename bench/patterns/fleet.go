@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/examples/transports"
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -249,7 +250,7 @@ func (f *fleet) arrived(ctx context.Context, before tally, within time.Duration)
 		if lost == 0 || reported && waited > within || waited > patience {
 			return lost, reported, nil
 		}
-		if err := pause(ctx, 10*time.Millisecond); err != nil {
+		if err := background.Pause(ctx, 10*time.Millisecond); err != nil {
 			return lost, reported, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
@@ -59,7 +60,7 @@ func measureSystem(ctx context.Context, name string, phase time.Duration) (r res
 	if err := f.settle(ctx); err != nil {
 		return r, err
 	}
-	if r.healthy, err = f.observe(ctx, patience, func() error { return pause(ctx, phase) }); err != nil {
+	if r.healthy, err = f.observe(ctx, patience, func() error { return background.Pause(ctx, phase) }); err != nil {
 		return r, err
 	}
 	r.cut, err = f.observe(ctx, afterFault, func() error { return f.cutOff(ctx, phase) })
@@ -76,20 +77,11 @@ func (f *fleet) cutOff(ctx context.Context, phase time.Duration) error {
 	wire := f.nodes[nodes-1].wire
 	wire.Cut()
 	defer wire.Mend()
-	return pause(ctx, phase)
+	return background.Pause(ctx, phase)
 }
 
 func (f *fleet) restart(ctx context.Context, phase time.Duration) error {
-	return errors.Join(f.system.Broker.Stop(ctx), pause(ctx, phase/3), f.system.Broker.Start(ctx))
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return errors.Join(f.system.Broker.Stop(ctx), background.Pause(ctx, phase/3), f.system.Broker.Start(ctx))
 }
 
 // latencies writes on one node and waits until another reads that, one after the other.
@@ -110,7 +102,7 @@ func (f *fleet) latencies(ctx context.Context, phase time.Duration) (samples mea
 			if got >= version {
 				break
 			}
-			if err := pause(ctx, 20*time.Microsecond); err != nil {
+			if err := background.Pause(ctx, 20*time.Microsecond); err != nil {
 				return nil, err
 			}
 		}

@@ -1,7 +1,11 @@
 // Package lists has what the packages slices and maps of the standard library lack.
 package lists
 
-import "iter"
+import (
+	"iter"
+	"slices"
+	"strings"
+)
 
 // Map returns what do makes of each element.
 func Map[From, To any](of []From, do func(From) To) []To {
@@ -61,4 +65,9 @@ func Batches[T any](elements iter.Seq[T], size int) iter.Seq[[]T] {
 			yield(batch)
 		}
 	}
+}
+
+// UnderOneOf reports whether a key begins with one of the prefixes.
+func UnderOneOf(key string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
@@ -66,7 +67,7 @@ func (d *Deleter) Clear(
 		return 0, err
 	}
 	nested := d.node.Caches.prefixesUnder(prefix)
-	isSpared := func(key string) bool { return l2.UnderOneOf(key, nested) || l2.IsTombstone(key) }
+	isSpared := func(key string) bool { return lists.UnderOneOf(key, nested) || l2.IsTombstone(key) }
 	unlink := func(batch l2.Batch) error {
 		left := slices.DeleteFunc(batch.Keys, isSpared)
 		for keys := range slices.Chunk(left, clearBatch) {

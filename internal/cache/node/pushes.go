@@ -33,7 +33,9 @@ func (p *Pushes) Track(prefixes []string) {
 	p.caches.setTracked(prefixes)
 }
 
-func (p *Pushes) tracks(key string) bool { return p.noRedis || l2.UnderOneOf(key, p.servers.Tracked()) }
+func (p *Pushes) tracks(key string) bool {
+	return p.noRedis || lists.UnderOneOf(key, p.servers.Tracked())
+}
 
 // ArriveAtOnce reports whether a key's primary itself pushes the key's changes to this node.
 func (p *Pushes) ArriveAtOnce(full string) bool {

@@ -40,7 +40,7 @@ func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int, 
 		return nil
 	}
 	emptied := func(p string) bool {
-		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !UnderOneOf(p, spared)
+		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !lists.UnderOneOf(p, spared)
 	}
 	// Tombstones drop the last good values of all nodes, so a resumed attempt writes them only if it reaches new slots.
 	markBefore := sync.OnceValue(func() error { return sc.store.Tombstones.WriteForPrefixes(ctx, emptied) })
@@ -48,7 +48,7 @@ func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int, 
 		if err := markBefore(); err != nil {
 			return err
 		}
-		return sc.unlinkChosen(ctx, batch, func(key string) bool { return !UnderOneOf(key, spared) && !IsTombstone(key) })
+		return sc.unlinkChosen(ctx, batch, func(key string) bool { return !lists.UnderOneOf(key, spared) && !IsTombstone(key) })
 	}}
 	if sweep.Covered.Empty() && markBefore() != nil {
 		return markBefore()

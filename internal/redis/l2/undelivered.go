@@ -11,7 +11,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -219,7 +218,7 @@ func (u *Undelivered) addPrefix(prefix string, spared []string) {
 	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, spared: spared, done: make(map[string]bool)}
 	u.Waiting.Add(1)
 	for key := range u.keys {
-		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, spared) {
+		if strings.HasPrefix(key, prefix) && !lists.UnderOneOf(key, spared) {
 			u.remove(key)
 		}
 	}
@@ -228,7 +227,7 @@ func (u *Undelivered) addPrefix(prefix string, spared []string) {
 // covering returns the pending prefix that includes a key, or nil. No prefix includes tombstones and locks. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
-		if strings.HasPrefix(key, prefix) && !UnderOneOf(key, p.spared) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
+		if strings.HasPrefix(key, prefix) && !lists.UnderOneOf(key, p.spared) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
 			return p
 		}
 	}
@@ -360,4 +359,4 @@ func (u *Undelivered) Stats() Waiting {
 }
 
 // UnderOneOf reports whether a key begins with one of the prefixes.
-func UnderOneOf(key string, prefixes []string) bool { return servers.UnderOneOf(key, prefixes) }
+func UnderOneOf(key string, prefixes []string) bool { return lists.UnderOneOf(key, prefixes) }

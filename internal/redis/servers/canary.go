@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
@@ -52,7 +53,7 @@ var errCanaryUnheard = errors.New("nearcache: the server acknowledged the canary
 // test writes once. A fence tells a late push from a lost one. The verdict concerns only the connection of that epoch, whose loss ends the wait.
 func (c *canary) test(ctx context.Context, source doubtable) {
 	s, p, status := c.server, c.server.pool, source.Status()
-	if !UnderOneOf(c.key, p.prefixes.wanted()) || !s.mayOwn(keyslot.Of(c.key)) {
+	if !lists.UnderOneOf(c.key, p.prefixes.wanted()) || !s.mayOwn(keyslot.Of(c.key)) {
 		c.key = s.newTestKey("canary")
 	}
 	if !status.Live || c.key == "" {

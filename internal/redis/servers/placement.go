@@ -21,7 +21,7 @@ func (s *Server) Gaps() uint64 { return s.mode.gaps.Load() }
 // CheckTracked returns why one of the primaries pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or ErrLinkDown of
 // package tracking. It ignores connections that are only being replaced.
 func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
-	if !UnderOneOf(prefix, p.Tracked()) {
+	if !lists.UnderOneOf(prefix, p.Tracked()) {
 		return fmt.Errorf("%w: Client.SetUntracked has turned it off for %q", tracking.ErrNoTracking, prefix)
 	}
 	if _, err := p.Every(); err != nil {

@@ -2,10 +2,10 @@ package servers
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -63,13 +63,8 @@ func (t *Tracking) retrack() {
 func (t *Tracking) prefixes() []string {
 	s, wanted := t.server, t.server.pool.prefixes.wanted()
 	heartbeats := replica.HeartbeatsOf(s.Node.Address)
-	if s.Primary == nil || !s.Primary.MayFollowReplica() || UnderOneOf(heartbeats, wanted) {
+	if s.Primary == nil || !s.Primary.MayFollowReplica() || lists.UnderOneOf(heartbeats, wanted) {
 		return wanted
 	}
 	return append(slices.Clone(wanted), heartbeats)
-}
-
-// UnderOneOf reports whether a key begins with one of the prefixes.
-func UnderOneOf(key string, prefixes []string) bool {
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }

@@ -3,9 +3,8 @@ package memoryredis
 import (
 	"bufio"
 	"errors"
-	"slices"
-	"strings"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
@@ -63,5 +62,5 @@ func (c *connection) send(value any) {
 }
 
 func (c *connection) follows(key string) bool {
-	return c.tracking && slices.ContainsFunc(c.prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+	return c.tracking && lists.UnderOneOf(key, c.prefixes)
 }
