@@ -13,6 +13,7 @@ import (
 	"github.com/Shopify/toxiproxy/v2/toxics"
 	"github.com/rs/zerolog"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
 
@@ -30,10 +31,9 @@ type wire struct {
 	free     chan struct{} // holds a token while no fault has the wire
 
 	mu          sync.Mutex
-	listener    net.Listener // nil while connections are refused
+	forwarder   *forward.Forwarder // nil while connections are refused
 	connections map[*proxied]struct{}
 	toxics      [2]toxics.Toxic // by direction, for new connections
-	work        sync.WaitGroup
 }
 
 // A direction is one of the two ways that bytes go.
@@ -62,41 +62,26 @@ func newWire(name, host string, upstream func() string) (*wire, error) {
 }
 
 func (w *wire) serve(listener net.Listener) {
+	dial := func(string) (net.Conn, error) { return net.Dial("tcp", w.upstream()) }
+	options := forward.Options{Listener: listener, Dial: dial, Relay: w.relay}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.listener = listener
-	w.work.Go(func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return // it was closed
-			}
-			w.work.Go(func() { w.pass(near.(*net.TCPConn)) })
-		}
-	})
+	w.forwarder, _ = options.New(w.name) // it fails only without a listener
 }
 
-// pass carries one connection until either side, or a fault, ends it.
-func (w *wire) pass(near *net.TCPConn) {
-	defer near.Close()
-	far, err := net.Dial("tcp", w.upstream())
-	if err != nil {
-		return
-	}
-	defer far.Close()
-	p := &proxied{near: near, far: far.(*net.TCPConn)}
-	w.mu.Lock()
-	if w.listener == nil {
-		w.mu.Unlock()
-		return
-	}
-	w.connections[p] = struct{}{}
-	p.start(w.toxics)
-	w.mu.Unlock()
-	p.work.Wait()
+// relay passes one connection through the toxics until either side, or a fault, ends it.
+func (w *wire) relay(c *forward.Conn) (requests, replies func()) {
+	p := &proxied{near: c.Client.(*net.TCPConn), far: c.Server.(*net.TCPConn)}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.connections, p)
+	w.connections[p] = struct{}{}
+	p.start(w.toxics)
+	return p.work.Wait, func() {
+		p.work.Wait()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.connections, p)
+	}
 }
 
 // take waits until no other fault has the wire; release gives it back.
@@ -154,7 +139,8 @@ func (w *wire) refuse(ctx context.Context) error {
 	if err := w.take(ctx); err != nil {
 		return err
 	}
-	return w.cut()
+	w.cut()
+	return nil
 }
 
 func (w *wire) accept(context.Context) error {
@@ -175,23 +161,20 @@ func (w *wire) renew(ctx context.Context) error {
 	return w.accept(ctx)
 }
 
-func (w *wire) cut() (err error) {
+func (w *wire) cut() {
 	w.mu.Lock()
-	if w.listener != nil {
-		err = w.listener.Close()
-		w.listener = nil
-	}
-	for p := range w.connections {
-		p.close()
-	}
+	forwarder := w.forwarder
+	w.forwarder = nil
 	w.mu.Unlock()
-	w.work.Wait()
-	return err
+	if forwarder != nil {
+		forwarder.Close()
+	}
 }
 
 func (w *wire) close() error {
 	defer w.port.Release()
-	return w.cut()
+	w.cut()
+	return nil
 }
 
 // proxied is one connection through a wire.

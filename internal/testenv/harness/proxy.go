@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
@@ -21,7 +20,7 @@ import (
 type Proxy struct {
 	forwarder *forward.Forwarder
 	heal      func() // ends Refuse
-	gates     [flows]gate
+	gates     [flows]forward.Gate
 
 	mu        sync.Mutex
 	conns     map[*proxied]struct{}
@@ -58,46 +57,6 @@ func (r Request) Is(words ...string) bool {
 	return len(r.Args) >= len(words) && slices.EqualFunc(r.Args[:len(words)], words, strings.EqualFold)
 }
 
-// A gate lets everybody through until it is shut.
-type gate struct {
-	mu   sync.Mutex
-	open chan struct{} // closed: open; nil: never shut
-	step chan struct{} // lets one through while it is shut
-}
-
-func (g *gate) shut() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.open == nil || IsClosed(g.open) {
-		g.open, g.step = make(chan struct{}), make(chan struct{})
-	}
-}
-
-func (g *gate) reopen() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.open != nil && !IsClosed(g.open) {
-		close(g.open)
-	}
-}
-
-func (g *gate) pass(done <-chan struct{}) bool {
-	g.mu.Lock()
-	open, step := g.open, g.step
-	g.mu.Unlock()
-	if open == nil {
-		return true
-	}
-	select {
-	case <-open:
-		return true
-	case <-step:
-		return true
-	case <-done:
-		return false
-	}
-}
-
 // StartProxy starts a proxy that ends with the test.
 func StartProxy(t testing.TB, server Redis) *Proxy {
 	t.Helper()
@@ -126,27 +85,21 @@ func (p *Proxy) Addr() string { return p.forwarder.Addr() }
 // Hold stops flows without a sign to either side: the connections stay open.
 func (p *Proxy) Hold(flows ...Flow) {
 	for _, f := range flows {
-		p.gates[f].shut()
+		p.gates[f].Shut()
 	}
 }
 
 // Release lets go what hold stopped, in order.
 func (p *Proxy) Release(flows ...Flow) {
 	for _, f := range flows {
-		p.gates[f].reopen()
+		p.gates[f].Open()
 	}
 }
 
 // Step lets one portion of what hold stopped go: what came in one read.
 func (p *Proxy) Step(t testing.TB, f Flow) {
 	t.Helper()
-	g := &p.gates[f]
-	g.mu.Lock()
-	step := g.step
-	g.mu.Unlock()
-	select {
-	case step <- struct{}{}:
-	case <-time.After(Patience):
+	if !p.gates[f].Step(Patience) {
 		t.Fatalf("nothing is held back within %v", Patience)
 	}
 }
@@ -241,7 +194,7 @@ func (c *proxied) pass(ofLink, ofData Flow) bool {
 	if c.link.Load() {
 		f = ofLink
 	}
-	return c.proxy.gates[f].pass(c.Done)
+	return c.proxy.gates[f].Pass(c.Done)
 }
 
 func (c *proxied) forwardRequests() {

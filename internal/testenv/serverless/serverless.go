@@ -28,7 +28,7 @@ var clusterQueries = []string{"countkeysinslot", "getkeysinslot", "info", "keysl
 // A Proxy is the service. Its methods may be called from any goroutine.
 type Proxy struct {
 	forwarder         *forward.Forwarder
-	requests, replies gate
+	requests, replies forward.Gate
 	serverPort        string // empty unless the server is a cluster
 
 	mu        sync.Mutex
@@ -75,43 +75,21 @@ func (p *Proxy) Addr() string { return p.forwarder.Addr() }
 func (p *Proxy) Break() { p.forwarder.Cut("") }
 
 // HoldReplies delays all that the server sends, until release is called. The proxy still answers PING on an idle connection.
-func (p *Proxy) HoldReplies() (release func()) { return p.replies.shut() }
+func (p *Proxy) HoldReplies() (release func()) { return hold(&p.replies) }
 
 // HoldRequests delays the commands for the server, until release is called. HELLO passes, because a test cannot tell a heartbeat's from another.
-func (p *Proxy) HoldRequests() (release func()) { return p.requests.shut() }
+func (p *Proxy) HoldRequests() (release func()) { return hold(&p.requests) }
+
+func hold(gate *forward.Gate) (release func()) {
+	gate.Shut()
+	return sync.OnceFunc(gate.Open)
+}
 
 // Forwarded returns how often a command, such as "XREAD", has been sent to the server.
 func (p *Proxy) Forwarded(command string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.forwarded[strings.ToLower(command)]
-}
-
-// A gate is open until it is shut.
-type gate struct {
-	mu     sync.Mutex
-	opened chan struct{} // nil if it was never shut
-}
-
-func (g *gate) shut() (open func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	opened := make(chan struct{})
-	g.opened = opened
-	return sync.OnceFunc(func() { close(opened) })
-}
-
-// pass waits until the gate is open, or done is closed.
-func (g *gate) pass(done <-chan struct{}) {
-	g.mu.Lock()
-	opened := g.opened
-	g.mu.Unlock()
-	if opened != nil {
-		select {
-		case <-opened:
-		case <-done:
-		}
-	}
 }
 
 // A session is one client's connection. Replies keep the order of their commands.
@@ -160,7 +138,7 @@ func (s *session) forwardRequests() {
 			continue
 		}
 		if !strings.EqualFold(words[0], "hello") {
-			s.proxy.requests.pass(s.Done)
+			s.proxy.requests.Pass(s.Done)
 		}
 		if _, err := s.Server.Write(resp.AppendCommand(nil, words...)); err != nil {
 			return
@@ -177,7 +155,7 @@ func (s *session) forwardReplies() {
 		if err != nil {
 			return
 		}
-		s.proxy.replies.pass(s.Done)
+		s.proxy.replies.Pass(s.Done)
 		s.mu.Lock()
 		_, _ = s.Client.Write(s.proxy.asItself(frame)) // forwardRequests notices a client that has gone
 		if len(s.owed) > 0 && !isMessage(frame) {
