@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"maps"
 	"net"
 	"slices"
@@ -96,11 +95,6 @@ func newConnector(option rueidis.ClientOption, eager bool, dial func(context.Con
 	opened.Store(true)
 	return c, err
 }
-
-// errUnconnected refuses a dial on a caller's goroutine.
-var errUnconnected error = &DialError{errors.New("there is no connection yet")}
-
-func isUnconnected(err error) bool { return err == errUnconnected } //nolint:errorlint // rueidis returns that very error
 
 func (c *connector) refusesDial(ctx context.Context) bool {
 	switch ctx.(type) {

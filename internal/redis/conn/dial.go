@@ -13,8 +13,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -57,36 +55,6 @@ func (c *conn) Close() error {
 func (c *conn) abort() {
 	c.aborted.Store(true)
 	_ = c.NetConn().Close()
-}
-
-// errCredentials means that the server was not identified, because AuthCredentialsFn failed.
-var errCredentials = errors.New("no credentials")
-
-// dialAndIdentify dials as rueidis would, and identifies the server. If only the identification fails, it returns both the connection
-// and the error. The option must come from ShareCredentials.
-func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
-	raw, err := Dial(ctx, *option)
-	if err != nil {
-		return nil, err
-	}
-	c := &conn{Conn: raw}
-	username, password := option.Username, option.Password
-	if s := sessionOf(raw.RemoteAddr()); s != nil {
-		if s.err != nil {
-			return c, errors.Join(errCredentials, s.err)
-		}
-		username, password = s.first.Username, s.first.Password
-	}
-	if !option.AlwaysRESP2 { // a RESP2 proxy may close the connection on an unknown command
-		c.server, err = Ask(ctx, raw, username, password)
-	}
-	return c, err
-}
-
-// isRefusal reports whether dialAndIdentify failed with an error reply or without credentials. No reply is outstanding then.
-func isRefusal(err error) bool {
-	_, isReply := secret.AsType[reply.HandshakeError](err)
-	return isReply || errors.Is(err, errCredentials)
 }
 
 // Dial connects to the first address of an option, as rueidis would. It sends no command.

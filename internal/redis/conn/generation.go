@@ -2,6 +2,8 @@ package conn
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -67,4 +69,13 @@ func (gen *generation) abort() {
 	if redis, ok := gen.redis.(*connector); ok {
 		redis.abort()
 	}
+}
+
+// checkSlots returns an error for a command that was built before the client became a cluster client. Such a command has no slot.
+func (gen *generation) checkSlots(commands ...rueidis.Completed) error {
+	const noSlot = 1 << 15
+	if gen.cluster && slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.Slot() >= noSlot }) {
+		return &DialError{fmt.Errorf("%.0wthe command was built before the cluster was known: build it anew", rueidis.ErrNoSlot)}
+	}
+	return nil
 }

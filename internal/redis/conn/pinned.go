@@ -3,9 +3,7 @@ package conn
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -97,115 +95,11 @@ func (p *Pinned) FailFast() *Client { return &p.failFast }
 // failFastTimeout is longer than it takes to open a new tracking connection to an available server.
 const failFastTimeout = 50 * time.Millisecond
 
-// TrackingOption returns the option for the tracking connection. Each connection dialed with it identifies its server.
-func (p *Pinned) TrackingOption() rueidis.ClientOption {
-	return identifying(p.options.Redis, p.onTrackingDial)
-}
-
-// ReportRunID is TrackingOption without a Pinned. Before each connection is used, reached receives the run ID, or "" if it is unknown.
-func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
-	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
-		if err != nil {
-			reached("")
-		} else {
-			reached(c.server.Run)
-		}
-	})
-}
-
-func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
-	option := redis
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := dialAndIdentify(ctx, &redis)
-		if c != nil && err != nil && !isRefusal(err) {
-			_ = c.Close()
-			c = nil // late replies would be taken for those of later commands
-		}
-		reached(c, err)
-		if c == nil {
-			return nil, err
-		}
-		return c, nil // after a refusal, the tracking connection's own handshake gets the error
-	}
-	return option
-}
-
-func (p *Pinned) onTrackingDial(c *conn, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now, current := time.Now(), p.current.Load()
-	if err != nil {
-		p.dialed = ID{}
-		if c == nil && !p.live.Load() && now.Sub(p.primaryAt) > p.options.Timeout {
-			p.rotate(ID{}) // the state of the pinned server is unknown
-		}
-		return
-	}
-	if p.ignoreRunIDs {
-		c.server.Run = ""
-	}
-	p.dialed = c.server
-	switch {
-	case !p.dialed.Same(current.server):
-	case p.dialed.Replica && !p.options.Replica:
-		p.rotate(ID{})
-	default:
-		p.primaryAt = now
-	}
-}
-
-// Live records that the latest tracking connection is live, and that its server is a primary. Call it before anything relies on that.
-// After it returns, no command starts on another server.
-func (p *Pinned) Live() {
-	if p == nil {
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	server := ID{Run: p.dialed.Run}
-	p.live.Store(true)
-	p.primaryAt, p.retryAt = time.Now(), time.Time{}
-	p.backoff.Reset()
-	if current := p.current.Load(); current.fresh {
-		current.server = server
-	} else if !server.Same(current.server) {
-		p.rotate(server)
-	}
-}
-
-// Lost records that the tracking connection is no longer live. demoted means that its server has reported that it is not a primary.
-func (p *Pinned) Lost(demoted bool) {
-	if p == nil {
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.live.Store(false)
-	p.primaryAt = time.Now()
-	if demoted {
-		p.rotate(ID{})
-	}
-}
-
 // RunID returns the run ID of the pinned server, or "" if it is unknown.
 func (p *Pinned) RunID() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.current.Load().server.Run
-}
-
-// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary. If that is not
-// the pinned server, Vouch does nothing and reports false.
-func (p *Pinned) Vouch(run string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if run == "" || p.current.Load().server.Run != run {
-		return false
-	}
-	p.live.Store(true)
-	p.primaryAt = time.Now()
-	return true
 }
 
 // rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches. The caller holds mu.
@@ -226,48 +120,26 @@ func (p *Pinned) rotate(server ID) {
 	}
 }
 
-// DialFailure returns the error of the last dial, or nil.
-func (p *Pinned) DialFailure() error {
+// onReadOnly handles a write that the server of a generation has refused.
+func (p *Pinned) onReadOnly(gen *generation, refusal error) {
+	p.mu.Lock()
+	current, live := p.current.Load() == gen && !p.options.Replica, p.live.Load()
+	if current {
+		p.rotate(ID{})
+	}
+	p.mu.Unlock()
+	if current && live {
+		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
+	}
+}
+
+// Saturated reports whether a command with a LimitedKey would have to wait for an exclusive connection.
+func (p *Pinned) Saturated() bool {
 	if p == nil {
-		return nil
+		return false
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.dialErr
-}
-
-// FailingSince returns when dials began to fail. It is meaningful only while DialFailure is not nil.
-func (p *Pinned) FailingSince() time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.failingSince
-}
-
-// Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new one instead,
-// because the existing connections prove nothing.
-func (p *Pinned) Check(ctx context.Context) error {
-	before := p.DialFailure()
-	if isRefusal(before) {
-		c, err := p.dial(ctx, p.current.Load())
-		if c != nil {
-			_ = c.Close()
-		}
-		return err
-	}
-	err := p.client.Do(ctx, p.client.B().Ping().Build()).NonRedisError()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if err == nil && p.dialErr == before { //nolint:errorlint // that very error
-		p.dialErr = nil
-	}
-	return err
-}
-
-// Reach is Check for connections without other users. The end of ctx closes them, so Reach does not wait for a silent server.
-func (p *Pinned) Reach(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
-	defer stop()
-	return p.Check(ctx)
+	redis, ok := p.current.Load().redis.(*connector)
+	return ok && len(redis.pool.slots) == maxExclusive
 }
 
 // Close closes all connections of the client. As with rueidis, commands in flight may still get their replies.
@@ -284,159 +156,14 @@ func (p *Pinned) Close() {
 	p.retired.Wait()
 }
 
-const (
-	// dialsToConfirm is how often an address must lead to the same wrong server before that counts. A load balancer or a name with
-	// several addresses leads to a different server each time.
-	dialsToConfirm = 3
-	// maxDials bounds the attempts while the servers differ.
-	maxDials = 8
-
-	minDialBackoff, maxDialBackoff = 10 * time.Millisecond, 200 * time.Millisecond
-
-	// maxRefusedBackoff replaces maxDialBackoff after a refusal that needs an operator, such as a wrong password or too many clients.
-	maxRefusedBackoff = time.Second
-)
-
-// dial opens a connection to the server of a generation.
-func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
-	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
-	defer cancel()
-	if p.closed.Load() {
-		return nil, rueidis.ErrClosing
-	}
-	if err := p.backoffError(); err != nil {
-		return nil, &DialError{err}
-	}
-	seen := make(map[string]int)
-	for tries := 1; ; tries++ {
-		c, err := dialAndIdentify(ctx, &p.options.Redis)
-		if err == nil && p.options.Verify != nil && !p.live.Load() && !c.server.Same(ID{Run: p.RunID()}) {
-			err = p.options.Verify(ctx)
-		}
-		if err != nil {
-			if c != nil {
-				_ = c.Close()
-			}
-			if caller.Err() == nil && !gen.isRetired.Load() { // otherwise the failure says nothing about the current server
-				p.recordFailure(fmt.Errorf("connect to %s: %w", p.options.Redis.InitAddress[0], err), isRefusal(err))
-			}
-			return nil, &DialError{err}
-		}
-		refusal := p.admit(c, gen)
-		if refusal == nil {
-			return c, nil
-		}
-		_ = c.Close()
-		seen[c.server.Run]++
-		if seen[c.server.Run] < dialsToConfirm && tries < maxDials && !gen.isRetired.Load() {
-			continue
-		}
-		if tries == maxDials && len(seen) == maxDials && !p.options.Replica && p.disableRunIDs(gen) {
-			continue
-		}
-		p.onWrongServer(c.server, gen, refusal)
-		return nil, &DialError{refusal}
-	}
-}
-
-// disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents them. From then
-// on only the role is known. It reports false if run IDs were already disabled.
-func (p *Pinned) disableRunIDs(gen *generation) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.ignoreRunIDs {
-		return false
-	}
-	p.ignoreRunIDs, gen.server.Run = true, ""
-	return true
-}
-
-// admit accepts a connection for a generation, or returns why the connection is rejected.
-func (p *Pinned) admit(c *conn, gen *generation) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.ignoreRunIDs {
-		c.server.Run = ""
-	}
-	switch {
-	case gen.isRetired.Load():
-		return ErrWrongServer
-	case c.server.Replica && !p.options.Replica:
-		return fmt.Errorf("%s: %w", p.options.Redis.InitAddress[0], ErrNotPrimary)
-	case gen.server.Run != "" && !gen.server.Same(c.server):
-		tracked := ID{Run: gen.server.Run, Replica: p.options.Replica}
-		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, tracked)
-	case !p.live.Load() && gen.server.Run == "":
-		gen.server = c.server
-	}
-	gen.fresh = false
-	p.dialErr, p.retryAt = nil, time.Time{}
-	p.backoff.Reset()
-	return nil
-}
-
-// onWrongServer handles an address that has repeatedly led to a server other than the generation's.
-func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
-	p.mu.Lock()
-	current, live := !gen.isRetired.Load(), p.live.Load()
-	demoted := server.Replica && server.Same(gen.server)
-	switch {
-	case !current:
-	case demoted:
-		p.rotate(ID{})
-	case !server.Replica && !live: // no tracking connection vouches for the pinned server
-		p.rotate(server)
-	}
-	p.mu.Unlock()
-	if !current {
+// CloseWithin is Close, except that the end of ctx or of closeGrace aborts the connections. rueidis waits that long on each, one after the other.
+func (p *Pinned) CloseWithin(ctx context.Context) {
+	if p == nil {
 		return
 	}
-	p.recordFailure(refusal, live || server.Replica)
-	moved := demoted || !server.Replica
-	if p.options.Replica { // a reader endpoint often leads elsewhere, so only a lasting failure counts
-		moved = time.Since(p.FailingSince()) > p.options.Timeout
-	}
-	if live && moved {
-		p.options.Doubt(refusal)
-	}
-}
-
-// recordFailure records a failed dial. After a refusal all dials back off, because they would get the same result.
-func (p *Pinned) recordFailure(dialErr error, refused bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.dialErr == nil {
-		p.failingSince = time.Now()
-	}
-	p.dialErr = dialErr
-	if refused {
-		p.backoff.Max = maxDialBackoff
-		if isRefusal(dialErr) {
-			p.backoff.Max = maxRefusedBackoff
-		}
-		p.retryAt = time.Now().Add(background.Jitter(p.backoff.Next()))
-	}
-}
-
-// backoffError returns the last refusal while dials are backing off.
-func (p *Pinned) backoffError() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Now().Before(p.retryAt) {
-		return p.dialErr
-	}
-	return nil
-}
-
-// onReadOnly handles a write that the server of a generation has refused.
-func (p *Pinned) onReadOnly(gen *generation, refusal error) {
-	p.mu.Lock()
-	current, live := p.current.Load() == gen && !p.options.Replica, p.live.Load()
-	if current {
-		p.rotate(ID{})
-	}
-	p.mu.Unlock()
-	if current && live {
-		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
-	}
+	ctx, cancel := context.WithTimeout(ctx, closeGrace)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
+	defer stop()
+	p.Close()
 }

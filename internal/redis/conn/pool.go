@@ -120,15 +120,6 @@ func (p *pool) forSharing(commands []rueidis.Completed) []rueidis.Completed {
 	})
 }
 
-// Saturated reports whether a command with a LimitedKey would have to wait for an exclusive connection.
-func (p *Pinned) Saturated() bool {
-	if p == nil {
-		return false
-	}
-	redis, ok := p.current.Load().redis.(*connector)
-	return ok && len(redis.pool.slots) == maxExclusive
-}
-
 // await waits until a dial has ended. A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
 func (p *pool) await(ctx context.Context) error {
 	turn := make(chan error, 1)

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -87,9 +86,4 @@ func (c *connector) sendShared(ctx context.Context, n int, missing bool, send se
 	case <-ctx.Done():
 		return FailAll(ctx.Err(), n)
 	}
-}
-
-// unconnected reports whether no command was sent, because there was no connection and no dial was allowed.
-func unconnected(results []rueidis.RedisResult) bool {
-	return !slices.ContainsFunc(results, func(result rueidis.RedisResult) bool { return !isUnconnected(result.NonRedisError()) })
 }

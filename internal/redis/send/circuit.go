@@ -1,6 +1,7 @@
 package send
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -43,3 +44,9 @@ func (c *Circuit) Close() {
 }
 
 func (c *Circuit) open() { c.nextProbe.CompareAndSwap(0, int64(localcache.Now())) }
+
+// probeCircuit makes a read whose reply closes the circuit.
+func (c *Client) probeCircuit(key string) {
+	absent := c.AbsentKey(key)
+	c.fetches.spawn(func() { c.fetchOne(context.Background(), fetch{key: absent, exclusive: c.hasExclusive()}) })
+}

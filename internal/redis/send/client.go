@@ -7,18 +7,14 @@ package send
 import (
 	"context"
 	"errors"
-	"io"
-	"net"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -135,123 +131,4 @@ func (c *Client) noteRoundTrip(took time.Duration) {
 		took = min(took, 2*usual)
 	}
 	c.usual.Store(int64(max(took, time.Microsecond)))
-}
-
-// probeCircuit makes a read whose reply closes the circuit.
-func (c *Client) probeCircuit(key string) {
-	absent := c.AbsentKey(key)
-	c.fetches.spawn(func() { c.fetchOne(context.Background(), fetch{key: absent, exclusive: c.hasExclusive()}) })
-}
-
-// ConnectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
-func ConnectionBroke(err error) bool {
-	op, ok := secret.AsType[*net.OpError](err)
-	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
-}
-
-// Read is RoundTrip with retries, because a restart of the server breaks every idle connection.
-func (c *Client) Read(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
-	return c.RoundTrip(ctx, operation, commands, func(ctx context.Context) error {
-		return Retry(ctx, func() error { return do(ctx) }, func(err error) bool {
-			_, rejected := secret.AsType[reply.HandshakeError](err)
-			return unanswered(err) && !c.Replica && !rejected
-		})
-	})
-}
-
-// unanswered reports whether another connection might answer a read that has failed.
-func unanswered(err error) bool { return reply.IsNetworkError(err) || reply.IsFromReplica(err) }
-
-// Retry calls do, and up to three more times while its error is retryable. The delays give rueidis time to drop a broken connection.
-func Retry(ctx context.Context, do func() error, retryable func(error) bool) error {
-	err := do()
-	for _, delay := range [...]time.Duration{0, time.Millisecond, 10 * time.Millisecond} {
-		if err == nil || !retryable(err) || background.Pause(ctx, delay) != nil {
-			break
-		}
-		err = do()
-	}
-	return err
-}
-
-// Once sends one command. After a redirection it sends the command to the right server, and direct is false.
-func (c *Client) Once(ctx context.Context, operation string, do func(context.Context, rueidis.Client) error) (direct bool, err error) {
-	direct = true
-	err = c.RoundTrip(ctx, operation, 1, func(ctx context.Context) error {
-		err := do(ctx, c.Redis)
-		if c.Redirects(err) {
-			direct = false
-			err = do(ctx, c.Router.Redirector())
-		}
-		return err
-	})
-	if !reply.IsNetworkError(err) {
-		c.batcher.startIfBusy(c.inFlight.Load())
-	} else if !Expired(ctx) {
-		c.markSlow()
-	}
-	return direct, err
-}
-
-// Redirects reports whether a command was not executed and must go to another server. It refreshes the topology if that may have changed.
-func (c *Client) Redirects(err error) bool {
-	if err == nil || c.Router.Redirector() == nil {
-		return false
-	}
-	if reply.Is(err, reply.Moved, reply.ReadOnly, reply.MasterDown) || conn.Misdirected(err) {
-		c.Router.Refresh()
-		return true
-	}
-	return reply.Is(err, reply.Ask)
-}
-
-// WaitForPrimary returns the client for a write that has no alternative. It waits while the server's name leads to no primary.
-func (c *Client) WaitForPrimary(redis rueidis.Client) rueidis.Client {
-	if redis == c.Redis && c.Pinned != nil {
-		return c.Pinned.Client()
-	}
-	return redis
-}
-
-// Batched returns the batcher in place of the server's own client while the node is busy with writes.
-func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
-	if redis == c.Redis && c.batcher.active() {
-		return &c.batcher
-	}
-	return redis
-}
-
-// allowsExclusive reports whether a command may have a connection to itself. rueidis then uses the caller's goroutine, which takes half the time.
-// The caller's deadline closes that connection, so a caller with little time must share: otherwise each read of a slow server would dial.
-func (c *Client) allowsExclusive(ctx context.Context) bool {
-	deadline, limited := ctx.Deadline()
-	hurried := limited && time.Until(deadline) <= c.RemoteTimeout/10
-	return !hurried && c.hasExclusive() && !c.Pinned.Saturated()
-}
-
-// hasExclusive reports whether exclusive connections are available at all.
-func (c *Client) hasExclusive() bool {
-	return !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil
-}
-
-// AcquireExclusive reports whether a command may use an exclusive connection. Few may at a time, because these connections stay open.
-// After true, the caller must call ReleaseExclusive.
-func (c *Client) AcquireExclusive(ctx context.Context) bool {
-	if !c.allowsExclusive(ctx) {
-		return false
-	}
-	if c.exclusive.Add(1) > maxRoundTrips {
-		c.ReleaseExclusive()
-		return false
-	}
-	return true
-}
-
-// ReleaseExclusive undoes AcquireExclusive.
-func (c *Client) ReleaseExclusive() { c.exclusive.Add(-1) }
-
-// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does. The failure then concerns only that caller.
-func Expired(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }

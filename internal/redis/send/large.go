@@ -2,12 +2,10 @@ package send
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -64,49 +62,4 @@ func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check an exclusive connection while it is in use
 	defer cancel()
 	return c.Redis.Do(ctx, c.blocking(command))
-}
-
-// blocking returns a command that gives its round trip an exclusive connection.
-func (c *Client) blocking(command rueidis.Completed) rueidis.Completed {
-	parts := command.Commands()
-	return c.Redis.B().Arbitrary(parts[0]).Args(parts[1:]...).Blocking()
-}
-
-// readValues is Read for replies of any size. It tells do whether to use an exclusive connection. The argument exclusive asks for one in the first attempt.
-//
-// The reply itself may be what breaks a connection. So a read that has met a broken connection is retried on an exclusive one.
-func (c *Client) readValues(ctx context.Context, operation string, commands int, exclusive bool, do func(ctx context.Context, exclusive bool) error) error {
-	broke := false
-	return c.Read(ctx, operation, commands, func(ctx context.Context) (err error) {
-		if broke && c.hasExclusive() {
-			return c.retryExclusive(ctx, do)
-		}
-		err = do(ctx, exclusive && !c.SharedOnly || c.expectsLarge() && c.hasExclusive())
-		broke, exclusive = broke || ConnectionBroke(err), false
-		return err
-	})
-}
-
-func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context, exclusive bool) error) error {
-	select {
-	case c.retries <- struct{}{}:
-		defer func() { <-c.retries }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	// A restart breaks all idle connections. The pool drops each when it fails, and hands out the one that answers next.
-	var err error
-	for range maxBroken {
-		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !ConnectionBroke(err) {
-			break
-		}
-	}
-	if reply.IsNetworkError(err) {
-		return err
-	}
-	if err = do(ctx, true); ConnectionBroke(err) {
-		c.markLarge()
-		return fmt.Errorf("a working connection was closed during the read: the reply may exceed client-output-buffer-limit of the server: %w", err)
-	}
-	return err
 }

@@ -2,8 +2,6 @@ package send
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -16,103 +14,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A Refusal is a kind of request that Redis rejects until the server's state or configuration changes. The root package documents the fields.
-type Refusal struct {
-	Server, Reason, What, Prefix, Answer string
-	Since                                time.Time
-	Count                                uint64
-}
-
-// String returns one line for people.
-func (r Refusal) String() string {
-	what := map[string]string{"read": "reads", "write": "writes", "connect": "connections"}[r.What]
-	if r.Prefix != "" {
-		what += fmt.Sprintf(" under %q", r.Prefix)
-	}
-	return fmt.Sprintf("Redis refuses %s (%s): %s", what, r.Reason, r.Answer)
-}
-
-// An Operation is what Redis refuses. Operations can be combined into a set.
-type Operation uint8
-
-// The operations. Deletions and Scripts are reported as writes. They are kept apart because their success does not show that Redis stores values.
-const (
-	Reads Operation = 1 << iota
-	Writes
-	Deletions
-	Scripts
-	Connections
-)
-
-// WriteOperation returns the operation of a command that writes, or of a pipeline that is named after it.
-func WriteOperation(command string) Operation {
-	switch strings.TrimPrefix(command, "PIPELINE ") {
-	case "DEL", "UNLINK":
-		return Deletions
-	case "EVAL", "EVALSHA":
-		return Scripts
-	}
-	return Writes
-}
-
-// group returns the operation under which o is reported.
-func (o Operation) group() Operation {
-	if o == Deletions || o == Scripts {
-		return Writes
-	}
-	return o
-}
-
-// String returns Refusal.What.
-func (o Operation) String() string {
-	return map[Operation]string{Reads: "read", Writes: "write", Connections: "connect"}[o.group()]
-}
-
 var logMessages = map[Operation]string{
 	Reads:       "Redis refuses reads: misses go to the loader; will try again",
 	Writes:      "Redis refuses writes: loads are not stored, so every node loads for itself; will try again",
 	Connections: "Redis refuses connections; will try again",
 }
-
-const reasonRights, reasonBusy, reasonCluster, reasonOther = "rights", "busy", "cluster", "other"
-
-// reasons gives Refusal.Reason for a class. An empty reason means no refusal: the error concerns one key or one moment, or other code handles it.
-var reasons = map[reply.Class]string{
-	reply.CommandDenied: reasonRights, reply.KeyDenied: reasonRights, reply.ScriptDenied: reasonRights, reply.BadCredentials: "credentials",
-	reply.Busy: reasonBusy, reply.Loading: reasonBusy, reply.ClusterDown: reasonCluster, reply.MasterDown: reasonCluster,
-	reply.OutOfMemory: "memory", reply.DiskFailure: "disk", reply.NoReplicas: "replicas", reply.MaxClients: "clients",
-	reply.None: "", reply.WrongType: "", reply.NoScript: "", reply.ExecAbort: "", reply.Unblocked: "",
-	reply.Moved: "", reply.Ask: "", reply.TryAgain: "", reply.CrossSlot: "", reply.ReadOnly: "",
-}
-
-func reasonOf(err error) string {
-	if reason, known := reasons[reply.Classify(err)]; known {
-		return reason
-	}
-	return reasonOther
-}
-
-// IsRefusal reports whether err is a reply that counts as a Refusal.
-func IsRefusal(err error) bool { return reasonOf(err) != "" }
-
-// IsUnsupported reports whether the ACL, the server or a proxy does not offer a command at all.
-func IsUnsupported(err error) bool {
-	return reasonOf(err) == reasonRights || reasonOf(err) == reasonOther
-}
-
-// NeedsOperator reports whether err is a refusal that waiting does not end. A server that is busy or has no primary counts as unavailable instead.
-func NeedsOperator(err error) bool {
-	reason := reasonOf(err)
-	if skipped, ok := errors.AsType[*refusedError](err); ok {
-		reason = skipped.refusal.Reason
-	}
-	return reason != "" && reason != reasonBusy && reason != reasonCluster
-}
-
-// A refusedError is the error of a request that was not sent, because Redis has just refused such requests.
-type refusedError struct{ refusal Refusal }
-
-func (e *refusedError) Error() string { return "nearcache: " + e.refusal.String() }
 
 const (
 	refusalExpiry = time.Minute      // a refusal is forgotten this long after its last error

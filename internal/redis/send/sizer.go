@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -101,33 +99,4 @@ func (s *ItemSize) record(bytes int64, items int) {
 		each = (3*before + each) / 4 // it falls slowly, because a low estimate causes timeouts
 	}
 	s.bytes.Store(each)
-}
-
-// Timeouts lets one read of many batches give up on a server after two timeouts in a row. The zero value is ready.
-type Timeouts struct {
-	mu   sync.Mutex
-	errs map[*Client][]error
-}
-
-const maxTimeouts = 2
-
-// Allow returns an error if the read should skip the server.
-func (t *Timeouts) Allow(c *Client) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if errs := t.errs[c]; len(errs) >= maxTimeouts {
-		return errs[0]
-	}
-	return nil
-}
-
-// Record takes the result of a batch.
-func (t *Timeouts) Record(c *Client, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if errors.Is(err, context.DeadlineExceeded) {
-		lists.Put(&t.errs, c, append(t.errs[c], err))
-	} else {
-		delete(t.errs, c)
-	}
 }

@@ -2,10 +2,12 @@ package send
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
@@ -91,4 +93,39 @@ func WithTimeSpent(ctx context.Context, spent time.Duration) context.Context {
 func (c *Client) timeoutFor(ctx context.Context) time.Duration {
 	spent, _ := ctx.Value(timeSpentKey{}).(time.Duration)
 	return c.RemoteTimeout - min(spent, c.RemoteTimeout/2)
+}
+
+// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does. The failure then concerns only that caller.
+func Expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}
+
+// Timeouts lets one read of many batches give up on a server after two timeouts in a row. The zero value is ready.
+type Timeouts struct {
+	mu   sync.Mutex
+	errs map[*Client][]error
+}
+
+const maxTimeouts = 2
+
+// Allow returns an error if the read should skip the server.
+func (t *Timeouts) Allow(c *Client) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errs := t.errs[c]; len(errs) >= maxTimeouts {
+		return errs[0]
+	}
+	return nil
+}
+
+// Record takes the result of a batch.
+func (t *Timeouts) Record(c *Client, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errors.Is(err, context.DeadlineExceeded) {
+		lists.Put(&t.errs, c, append(t.errs[c], err))
+	} else {
+		delete(t.errs, c)
+	}
 }

@@ -30,13 +30,6 @@ func (p *Pool) OpenWithoutRedis(name string, bus Bus) {
 	s.Tracking.SetSource(bus.Attach(&s.Tracking))
 }
 
-// Subscribed is Live or Resumed for a bus, which says nothing about the server's role.
-func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
-	if !t.server.pool.closed.Load() {
-		t.connected(asOf, resumed)
-	}
-}
-
 func (onBus) String() string             { return "the bus" }
 func (onBus) capabilities() Capabilities { return Capabilities{} }
 func (onBus) shownMode(*Server) Mode     { return ByMessages }

@@ -4,12 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -88,61 +84,6 @@ func (rs *replicaSelector) unfollow(r *replicaState, why error) {
 	rs.moved.Give()
 }
 
-const (
-	fallbackDelay = time.Second            // how long a node that has lost its replica waits for another one
-	fallbackRetry = 100 * time.Millisecond // the first backoff of connections to the primary
-)
-
-// fallbackLoop opens a tracking connection to the primary while no replica is followed, and closes it when one is.
-func (rs *replicaSelector) fallbackLoop(ctx context.Context) {
-	s, t := rs.primary, &rs.primary.Tracking
-	backoff := background.Backoff{Min: fallbackRetry, Max: s.pool.maxBackoff()}
-	var nextAttempt time.Time
-	var noSourceSince time.Time
-	var ignoredSince time.Time // the own connection went live or down during a switch, so L1 has not heard of it
-	for ctx.Err() == nil {
-		wait, own, followed := retryInterval, t.own.Load(), rs.followed.Load() != nil
-		if own == nil || followed || s.Degraded() || s.Shard.Live() || !(*own).Status().Live {
-			ignoredSince = time.Time{}
-		} else if ignoredSince.IsZero() {
-			ignoredSince = time.Now()
-		}
-		switch {
-		case own != nil && (followed || !ignoredSince.IsZero() && time.Since(ignoredSince) >= retryInterval):
-			t.own.Store(nil)
-			closing, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout) // the user's dialer may hang
-			_ = (*own).Close(closing)
-			cancel()
-			if wait = 0; !followed {
-				rs.needPrimary.Store(true)
-			}
-		case followed, own != nil:
-			noSourceSince = time.Time{}
-		case noSourceSince.IsZero() && !rs.needPrimary.Load() && len(rs.known()) > 1:
-			noSourceSince, wait = time.Now(), fallbackRetry
-		case time.Now().Before(nextAttempt):
-			wait = time.Until(nextAttempt)
-		case rs.needPrimary.Load() || time.Since(noSourceSince) > fallbackDelay:
-			if t.reopen(ctx) == nil {
-				rs.needPrimary.Store(false)
-				backoff.Reset()
-			}
-			wait = rand.N(backoff.Next())
-			nextAttempt = time.Now().Add(wait)
-		default:
-			wait = fallbackRetry
-		}
-		if !rs.learnSlots(ctx) {
-			wait = min(wait, fallbackRetry)
-		}
-		select {
-		case <-time.After(wait):
-		case <-rs.moved:
-		case <-ctx.Done():
-		}
-	}
-}
-
 // learnSlots asks the primary for its slots after a heartbeat has shown a change. Until they are known, L1 keeps none of the primary's replies.
 func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	s, r := rs.primary, rs.followed.Load()
@@ -159,64 +100,4 @@ func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 		r.slots.Store(slots)
 	}
 	return known
-}
-
-// A replicaSource is a followed replica as its primary's source of invalidations.
-type replicaSource struct{ replica *replicaState }
-
-func (s replicaSource) Doubt(epoch uint64, evidence error) { s.replica.tracker.Doubt(epoch, evidence) }
-
-// Close does nothing, because selectLoop closes the replica.
-func (s replicaSource) Close(context.Context) error { return nil }
-
-// Status is that of the replica's connection, since it last skipped a push.
-func (s replicaSource) Status() tracking.Status {
-	status := s.replica.tracker.Status()
-	if since := localcache.Instant(s.replica.since.Load()).Time(); status.Since.Before(since) {
-		status.Since = since
-	}
-	if status.Live {
-		status.AsOf = s.replica.primary.Shard.AsOf().Time()
-	}
-	return status
-}
-
-// Fence waits for a heartbeat that was written after the call. If none comes in time, it flushes the shard instead.
-func (s replicaSource) Fence(ctx context.Context) error {
-	r, called := s.replica, localcache.Now()
-	limited, cancel := context.WithTimeout(ctx, max(r.primary.pool.RemoteTimeout, 2*replica.LeaseTTL))
-	defer cancel()
-	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
-		switch err := r.tracker.Fence(limited); {
-		case ctx.Err() != nil:
-			return background.Cause(ctx)
-		case err != nil && limited.Err() == nil:
-			return err
-		case err != nil:
-			return s.fenceByFlush(ctx, called)
-		}
-		_ = background.Pause(limited, replica.Interval/5)
-	}
-	if !r.isFollowed() || !r.primary.Shard.Live() {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, errDropped)
-	}
-	return nil
-}
-
-// fenceByFlush first checks that the server is still a primary. Only then do later reads see every write from before called.
-func (s replicaSource) fenceByFlush(ctx context.Context, called localcache.Instant) error {
-	r, primary, redis := s.replica, s.replica.primary, s.replica.primary.Send.Redis
-	ctx, cancel := context.WithTimeout(ctx, primary.pool.RemoteTimeout)
-	defer cancel()
-	if err := redis.Do(conn.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, primary.pool.Secrets.Redact(err))
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.isFollowed() {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, errDropped)
-	}
-	primary.Tracking.flush(FlushReconnect)
-	primary.mode.confirm(called.Time())
-	return nil
 }

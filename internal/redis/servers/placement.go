@@ -2,7 +2,6 @@ package servers
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -11,32 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
-	"github.com/go-nearcache/nearcache/tracking"
 )
-
-// Gaps counts the times when the server's keys may have changed without a push. It grows before the watermark passes such a change.
-// Unlike the shard's epoch, it ignores local flushes and slot moves.
-func (s *Server) Gaps() uint64 { return s.mode.gaps.Load() }
-
-// CheckTracked returns why one of the primaries pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or ErrLinkDown of
-// package tracking. It ignores connections that are only being replaced.
-func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
-	if !lists.UnderOneOf(prefix, p.Tracked()) {
-		return fmt.Errorf("%w: Client.SetUntracked has turned it off for %q", tracking.ErrNoTracking, prefix)
-	}
-	if _, err := p.Every(); err != nil {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, err)
-	}
-	for _, s := range primaries {
-		if s.Degraded() {
-			return fmt.Errorf("%w: the server %s is degraded to %q", tracking.ErrNoTracking, s.Node.Address, s.Mode())
-		}
-		if !s.Shard.Live() && !s.Tracking.Switching() && s.Tracking.Status().LastError != nil {
-			down = fmt.Errorf("%w: the server is %s", tracking.ErrLinkDown, s.Node.Address)
-		}
-	}
-	return down
-}
 
 // A Placement is what a cluster node's CLUSTER NODES has shown. A primary without slots is not tracked, yet it holds the keys of a slot
 // that it is importing, and accepts writes to them. No push and no CLUSTER SLOTS reveals that.
@@ -137,15 +111,4 @@ func (p *Pool) Contained() localcache.Instant {
 		return localcache.Never
 	}
 	return p.contained.Load()
-}
-
-// FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas. It also renews their Placement.
-func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
-	began := localcache.Now()
-	return p.timeFence(ctx, func() error {
-		if err := InParallel(primaries, func(s *Server) error { return s.Tracking.fence(ctx) }); err != nil {
-			return err
-		}
-		return p.CheckPlacement(ctx, primaries, began)
-	})
 }

@@ -2,11 +2,9 @@ package servers
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"hash/maphash"
 	"sync/atomic"
-	"time"
 
 	"github.com/redis/rueidis"
 
@@ -16,7 +14,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/startup"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A Pool is the Redis servers of a client.
@@ -94,41 +91,6 @@ func (p *Pool) Close(ctx context.Context) (err error) {
 	}
 	if p.Client != nil {
 		p.Client.Close()
-	}
-	return err
-}
-
-// Fence returns once L1 has applied every write that was acknowledged before the call. A replica that does not catch up in time is suspended until it does.
-func (p *Pool) Fence(ctx context.Context) error {
-	since := replica.NextTick()
-	return p.timeFence(ctx, func() error {
-		return InParallel(p.All(), func(s *Server) error {
-			s.replicas.floor.Raise(since) // also for a replica that opens later
-			r, err := s.fence(ctx, since)
-			if err != nil && Fenced(err) {
-				r.server.Shard.Suspend()
-				return nil
-			}
-			// A session's request goes on. The loss has suspended only the primary's shard, and the replica's may be behind.
-			if r = s.replicas.reading.Load(); r != nil && errors.Is(err, tracking.ErrLinkDown) && !p.Freeze {
-				r.server.Shard.Suspend()
-			}
-			return err
-		})
-	})
-}
-
-func (p *Pool) timeFence(ctx context.Context, fence func() error) error {
-	if p.closed.Load() {
-		return errs.ErrClosed
-	}
-	began := time.Now()
-	err := fence()
-	if !errors.Is(err, errs.ErrNoRedis) { // otherwise nothing was fenced
-		p.Telemetry.Fence(ctx, time.Since(began), err)
-	}
-	if err != nil && p.closed.Load() {
-		return errs.ErrClosed
 	}
 	return err
 }

@@ -2,19 +2,13 @@ package servers
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -76,101 +70,6 @@ func (p *Pool) topologyOptions() topology.Options {
 		Replicas: p.readsReplicas() || p.FollowReplicas,
 		Bus:      !p.Capabilities().WatchesServers,
 	}
-}
-
-// connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
-func (p *primaries) connect(ctx context.Context) error {
-	pool := p.pool
-	var view tracking.Topology
-	if err := pool.outlastStall(ctx, func() (err error) { view, err = p.source.Discover(ctx, nil); return err }); err != nil {
-		return fmt.Errorf("nearcache: %w", pool.Secrets.Redact(err))
-	}
-	p.members.Store(new(topology.Nodes(view)))
-	all := lists.Map(topology.Primaries(view), p.add)
-	results := p.openAll(ctx, all)
-	failures := lists.Filter(results, func(err error) bool { return err != nil })
-	for i, err := range results {
-		switch {
-		case err == nil:
-			p.ready[all[i]] = true
-		case !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNotPrimary) || len(failures) == len(all):
-			return errors.Join(failures...)
-		default:
-			pool.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
-		}
-	}
-	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
-	if err := pool.outlastStall(ctx, func() (err error) { pool.Client, err = p.newRedirector(); return err }); err != nil {
-		return err
-	}
-	pool.unowned.Send.Redis = pool.Client
-	for s := range p.ready {
-		s.start()
-	}
-	if err := InParallel(slices.Collect(maps.Keys(p.ready)), func(s *Server) error { return p.pool.protocol.verify(ctx, s) }); err != nil {
-		return err
-	}
-	p.view = view
-	p.route()
-	pool.Background.Start(p.run)
-	return nil
-}
-
-// openAll opens servers side by side, and returns their errors. With PromptStart, the others get RemoteTimeout after the first.
-func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
-	opening, stop := background.WithCancelCause(ctx)
-	defer stop(nil)
-	hurry := sync.OnceFunc(func() { time.AfterFunc(p.pool.RemoteTimeout, func() { stop(context.DeadlineExceeded) }) })
-	results := make([]error, len(all))
-	_ = InParallel(all, func(s *Server) error {
-		err := s.open(opening)
-		if err == nil && p.pool.PromptStart && len(all) > 1 {
-			hurry()
-		} else if err != nil && opening.Err() != nil && ctx.Err() == nil {
-			err = fmt.Errorf("%w: %w", tracking.ErrLinkDown, err)
-		}
-		results[slices.Index(all, s)] = err
-		return nil
-	})
-	return results
-}
-
-// newRedirector makes the client for keys whose owner the routing lacks or has wrong.
-func (p *primaries) newRedirector() (rueidis.Client, error) {
-	var reachable []string
-	for s := range p.ready {
-		if p.source.Kind() == topology.Name {
-			return s.pinned.Client(), nil
-		}
-		reachable = append(reachable, s.Node.Address)
-	}
-	option := p.source.RedirectorOption(reachable)
-	if p.source.Kind() == topology.Cluster {
-		option = topology.CheckingDials(option, func(ctx context.Context, address string) error {
-			if p.tracks(address) {
-				return nil
-			}
-			return p.checkMember(ctx, address)
-		})
-	}
-	redis, err := conn.NewClient(option)
-	if err != nil {
-		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", option.InitAddress, p.pool.Secrets.Redact(err))
-	}
-	if p.source.Kind() == topology.Cluster {
-		return redis, nil // a demoted node says MOVED, not READONLY
-	}
-	return conn.Retrying(redis, p.pool.RemoteTimeout), nil
-}
-
-// tracks reports whether a live tracking connection has verified the node at an address.
-func (p *primaries) tracks(address string) bool {
-	return slices.ContainsFunc(p.pool.All(), func(s *Server) bool { return s.Node.Address == address && s.Pushes() })
-}
-
-// checkMember returns an error unless an address still leads to a node of the cluster.
-func (p *primaries) checkMember(ctx context.Context, address string) error {
-	return topology.CheckMember(ctx, p.pool.topologyOptions(), address, *p.members.Load())
 }
 
 // add makes a server that is not open yet.

@@ -54,19 +54,6 @@ func (s *Server) identify(ctx context.Context) (id conn.ID, peer string, err err
 	return id, peer, err
 }
 
-// Peer returns the peer address of the latest tracking connection to the primary, or "".
-func (t *Tracking) Peer() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.peer
-}
-
-func (t *Tracking) setPeer(address string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.peer = address
-}
-
 // reportingPeer returns an option that reports the peer address of each connection. The option must have DialCtxFn.
 func reportingPeer(option rueidis.ClientOption, report func(address string)) rueidis.ClientOption {
 	dial := option.DialCtxFn

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/redis/rueidis"
-
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -101,14 +99,6 @@ func (p *Pool) Slotted() bool { return p.routing.Load().slots != nil }
 
 // Refresh implements send.Router.
 func (p *Pool) Refresh() { p.watch.refresh.Give() }
-
-// Redirector implements send.Router.
-func (p *Pool) Redirector() rueidis.Client {
-	if p.primaries == nil {
-		return nil
-	}
-	return p.Client
-}
 
 // Split calls do in parallel for each server, with its keys and their indexes. It skips keys whose server is nil, and joins the errors.
 func Split(keys []string, servers []*Server, do func(s *Server, indexes []int, keys []string) error) error {

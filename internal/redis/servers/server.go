@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -103,38 +101,6 @@ func (s *Server) start() {
 	}
 }
 
-// reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name has moved.
-func (s *Server) reconnectLoop(ctx context.Context) {
-	for background.Pause(ctx, retryInterval) == nil {
-		s.Send.RecheckRefusals(ctx)
-		if r := s.Replica(); r != nil {
-			r.Send.RecheckRefusals(ctx)
-		}
-		s.pool.protocol.check(ctx, s)
-		failure := s.pinned.DialFailure()
-		if failure == nil && !s.Unreachable() {
-			s.Send.Refusals.Record(ctx, send.Connections, "", nil)
-			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
-			if !s.redialsName() {
-				continue
-			}
-		} else {
-			s.Send.Refusals.Record(ctx, send.Connections, "", failure)
-		}
-		attempt, cancel := context.WithTimeout(ctx, max(s.pool.RemoteTimeout, s.pool.dialTimeout()))
-		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
-			s.Send.Circuit.Close()
-		}
-		cancel()
-	}
-}
-
-// redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name. Only a command replaces an expired
-// connection, so a node that only hits must send one.
-func (s *Server) redialsName() bool {
-	return s.pool.Redis.ConnLifetime > 0 && s.Node.ID == "" && s.pool.Redis.Sentinel.MasterSet == ""
-}
-
 // suspend stops L1 from serving anything of the server and its replicas. A replica that opens later finds the pool closed, or the server without keys.
 func (s *Server) suspend() {
 	s.Shard.Suspend()
@@ -149,48 +115,6 @@ func (s *Server) close(ctx context.Context) error {
 	s.Send.Close()
 	s.Shard.Close()
 	return err
-}
-
-// Mode returns what keeps the server's shard coherent.
-func (s *Server) Mode() Mode { return s.mode.load() }
-
-// Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
-func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
-
-// Pushes reports whether a live tracking connection reports every change of the server's keys.
-func (s *Server) Pushes() bool {
-	source := s.pool.Capabilities()
-	return source.SeesOtherWriters && source.PushesUnreadKeys && !s.Degraded() && s.Shard.Live()
-}
-
-// ShownMode returns the mode that users see.
-func (s *Server) ShownMode() Mode { return s.pool.protocol.shownMode(s) }
-
-// Outage returns why and since when the server does not answer, if its source does not show that.
-func (s *Server) Outage() (since time.Time, why error) { return s.pool.protocol.outage(s) }
-
-// Unreachable reports whether the server is known not to answer.
-func (s *Server) Unreachable() bool { return s.pool.protocol.unreachable(s) }
-
-// silent reports whether the server has answered no heartbeat or check that was sent within RemoteTimeout.
-// A command that has timed out has then not merely been slow.
-func (s *Server) silent() bool {
-	answered, interval := s.Tracking.Status().Answered, s.pool.Heartbeat
-	if checked := s.checked.Load(); checked != nil {
-		answered, interval = *checked, retryInterval
-	}
-	return !answered.IsZero() && interval < s.pool.RemoteTimeout && time.Since(answered) >= s.pool.RemoteTimeout
-}
-
-// Healthy reports whether the server is a tracked primary that has lately answered and refused nothing.
-func (s *Server) Healthy() bool {
-	return s.Primary == nil && !s.Degraded() && !s.Unreachable() && s.Send.Healthy()
-}
-
-// AnswersReads reports whether the server answered the last reads. A live tracking connection outweighs an open circuit.
-func (s *Server) AnswersReads() bool {
-	return s.pinned.DialFailure() == nil && (!s.Send.Circuit.IsOpen() || !s.Unreachable()) &&
-		!slices.ContainsFunc(s.Send.Refusals.Active(), func(r send.Refusal) bool { return r.What == send.Reads.String() })
 }
 
 // RunID returns the server's run ID, or "" if it is unknown.
@@ -267,46 +191,3 @@ func (s *Server) ReplicaRejection() string {
 
 // CanaryLag returns the canary's latest measurement, or 0.
 func (s *Server) CanaryLag() time.Duration { return time.Duration(s.canary.lag.Load()) }
-
-// FenceForRead fences this server within RemoteTimeout. After a failure the read can ask Redis: see Fenced.
-func (s *Server) FenceForRead(ctx context.Context) error {
-	return s.fenceWithin(ctx, s.pool.RemoteTimeout)
-}
-
-func (s *Server) fenceWithin(ctx context.Context, timeout time.Duration) error {
-	since := replica.NextTick()
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return s.pool.timeFence(ctx, func() error {
-		_, err := s.fence(ctx, since)
-		return err
-	})
-}
-
-// fence returns once L1 has applied every write acknowledged before since, and so has the replica that is read. It returns that replica.
-func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replicaState, err error) {
-	if err = s.Tracking.fence(ctx); err != nil {
-		return nil, err
-	}
-	if r = s.replicas.reading.Load(); r != nil {
-		err = r.fence(ctx, since)
-	}
-	return r, err
-}
-
-// LastFence returns an instant that is not before the start of the last Pool.Fence. A session's request goes on if that fails.
-func (s *Server) LastFence() localcache.Instant { return s.replicas.floor.Load() }
-
-// Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.
-// A tracking connection that is down because its replica was behind has covered nothing.
-func Fenced(err error) bool {
-	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
-}
-
-// TrackedSince reports whether every write since an instant has been pushed, except those within the bound.
-func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) bool {
-	status := s.Tracking.Status()
-	uptime := time.Since(status.Since)
-	now := localcache.Now()
-	return status.Live && s.Pushes() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
-}

@@ -1,0 +1,114 @@
+package conn
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"time"
+
+	"github.com/redis/rueidis"
+)
+
+// TrackingOption returns the option for the tracking connection. Each connection dialed with it identifies its server.
+func (p *Pinned) TrackingOption() rueidis.ClientOption {
+	return identifying(p.options.Redis, p.onTrackingDial)
+}
+
+// ReportRunID is TrackingOption without a Pinned. Before each connection is used, reached receives the run ID, or "" if it is unknown.
+func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
+	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
+		if err != nil {
+			reached("")
+		} else {
+			reached(c.server.Run)
+		}
+	})
+}
+
+func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
+	option := redis
+	option.DialFn = nil
+	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		c, err := dialAndIdentify(ctx, &redis)
+		if c != nil && err != nil && !isRefusal(err) {
+			_ = c.Close()
+			c = nil // late replies would be taken for those of later commands
+		}
+		reached(c, err)
+		if c == nil {
+			return nil, err
+		}
+		return c, nil // after a refusal, the tracking connection's own handshake gets the error
+	}
+	return option
+}
+
+func (p *Pinned) onTrackingDial(c *conn, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now, current := time.Now(), p.current.Load()
+	if err != nil {
+		p.dialed = ID{}
+		if c == nil && !p.live.Load() && now.Sub(p.primaryAt) > p.options.Timeout {
+			p.rotate(ID{}) // the state of the pinned server is unknown
+		}
+		return
+	}
+	if p.ignoreRunIDs {
+		c.server.Run = ""
+	}
+	p.dialed = c.server
+	switch {
+	case !p.dialed.Same(current.server):
+	case p.dialed.Replica && !p.options.Replica:
+		p.rotate(ID{})
+	default:
+		p.primaryAt = now
+	}
+}
+
+// Live records that the latest tracking connection is live, and that its server is a primary. Call it before anything relies on that.
+// After it returns, no command starts on another server.
+func (p *Pinned) Live() {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	server := ID{Run: p.dialed.Run}
+	p.live.Store(true)
+	p.primaryAt, p.retryAt = time.Now(), time.Time{}
+	p.backoff.Reset()
+	if current := p.current.Load(); current.fresh {
+		current.server = server
+	} else if !server.Same(current.server) {
+		p.rotate(server)
+	}
+}
+
+// Lost records that the tracking connection is no longer live. demoted means that its server has reported that it is not a primary.
+func (p *Pinned) Lost(demoted bool) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.live.Store(false)
+	p.primaryAt = time.Now()
+	if demoted {
+		p.rotate(ID{})
+	}
+}
+
+// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary. If that is not
+// the pinned server, Vouch does nothing and reports false.
+func (p *Pinned) Vouch(run string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if run == "" || p.current.Load().server.Run != run {
+		return false
+	}
+	p.live.Store(true)
+	p.primaryAt = time.Now()
+	return true
+}

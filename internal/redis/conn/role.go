@@ -1,0 +1,51 @@
+package conn
+
+import (
+	"context"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+type fromPrimaryKey struct{}
+
+// FromPrimary returns a context for reads whose replies count only if the server reports, in the same round trip, that it is a primary.
+func FromPrimary(ctx context.Context) context.Context {
+	return context.WithValue(ctx, fromPrimaryKey{}, true)
+}
+
+// IsFromPrimary reports whether ctx comes from FromPrimary.
+func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}) != nil }
+
+// needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking connection knows the
+// role. A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
+func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) bool {
+	untracked := c.pinned.options.Redis.InitAddress != nil && !c.pinned.live.Load()
+	return !gen.cluster && !c.pinned.options.Replica && (IsFromPrimary(ctx) || untracked && c.retryable(commands))
+}
+
+// sendWithRoleCheck sends ROLE and then the commands. A demoted server still answers reads, with outdated data. Its replies are
+// dropped, so that the commands can be retried.
+func (c *Client) sendWithRoleCheck(ctx context.Context, gen *generation, commands ...rueidis.Completed) []rueidis.RedisResult {
+	b, roleRefused := gen.redis.B, c.pinned.roleRefused.Load()
+	all := make([]rueidis.Completed, 1, 1+len(commands))
+	if roleRefused {
+		all[0] = b().Hello().Build()
+	} else {
+		all[0] = b().Role().Build()
+	}
+	for _, command := range commands {
+		all = append(all, gen.copyOf(command))
+	}
+	replies := gen.redis.DoMulti(ctx, all...)
+	if reply.IsError(replies[0].Error()) && !roleRefused {
+		c.pinned.roleRefused.Store(true)
+		replies[0] = gen.redis.Do(ctx, b().Hello().Build())
+	}
+	if role, _ := replies[0].ToAny(); !reply.ParseRole(role).NotPrimary() { // a server that reports no role counts as a primary
+		return replies[1:]
+	}
+	c.pinned.onReadOnly(gen, ErrNotPrimary)
+	return FailAll(&DialError{ErrNotPrimary}, len(commands))
+}

@@ -1,0 +1,103 @@
+package send
+
+import (
+	"context"
+	"slices"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// A Builder builds the command for the key at an index. It may be called again for a retry or a redirection.
+type Builder func(redis rueidis.Client, i int) rueidis.Completed
+
+func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
+	commands := make(rueidis.Commands, n)
+	for i := range commands {
+		commands[i] = build(c.Redis, i)
+	}
+	return commands
+}
+
+// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys. direct says which replies came from this server.
+func (c *Client) Each(ctx context.Context, redis rueidis.Client, operation string, n int, build Builder) (results []rueidis.RedisResult, direct []bool) {
+	results, direct = make([]rueidis.RedisResult, n), make([]bool, n)
+	var size ItemSize
+	size.record(KeyBytes, 1)
+	c.Batches.Run(ctx, n, &size, false, func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
+		commands := make(rueidis.Commands, 0, last-first)
+		for limit := c.Batches.limit(); sent < last-first && (sent == 0 || bytes < limit); sent++ {
+			commands = append(commands, build(c.Redis, first+sent))
+			bytes += bytesOf(commands[sent]) + KeyBytes
+		}
+		part, own, err := c.pipeline(ctx, redis, operation, commands, exclusive || bytes > exclusiveBytes, func(redis rueidis.Client, i int) rueidis.Completed {
+			return build(redis, first+i)
+		})
+		copy(results[first:], part)
+		copy(direct[first:], own)
+		return sent, bytes, err
+	}, func(first, last int, err error) { copy(results[first:], conn.FailAll(err, last-first)) })
+	return results, direct
+}
+
+// pipeline sends commands in one round trip, and redirected ones in a second. It retries if all commands are reads.
+func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation string, commands rueidis.Commands, exclusive bool, build Builder) (results []rueidis.RedisResult, direct []bool, err error) {
+	direct = slices.Repeat([]bool{true}, len(commands))
+	if !exclusive && redis == c.Redis && commands[0].IsReadOnly() && c.AcquireExclusive(ctx) {
+		defer c.ReleaseExclusive()
+		exclusive = true
+	}
+	isRetry := false
+	attempt := func(ctx context.Context, exclusive bool) error {
+		if isRetry { // it needs a new slice: a cancelled call may still read the old one
+			commands = c.buildAll(len(commands), build)
+		}
+		if isRetry = true; exclusive {
+			commands[0] = c.blocking(commands[0])
+		}
+		results = c.redact(redis.DoMulti(ctx, commands...))
+		var moved []int
+		var again rueidis.Commands
+		for i, result := range results {
+			if err := result.Error(); reply.IsNetworkError(err) {
+				return err
+			} else if c.Redirects(err) {
+				moved, again = append(moved, i), append(again, build(c.Router.Redirector(), i))
+			}
+		}
+		if len(moved) == 0 {
+			return nil
+		}
+		for n, result := range c.redact(c.Router.Redirector().DoMulti(ctx, again...)) {
+			if err := result.Error(); reply.IsNetworkError(err) {
+				return err
+			}
+			results[moved[n]], direct[moved[n]] = result, false
+		}
+		return nil
+	}
+	if slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() }) {
+		err = c.RoundTrip(ctx, operation, len(commands), func(ctx context.Context) error { return attempt(ctx, exclusive && !c.SharedOnly) })
+	} else {
+		err = c.readValues(ctx, operation, len(commands), exclusive, attempt)
+	}
+	return results, direct, err
+}
+
+func (c *Client) redact(results []rueidis.RedisResult) []rueidis.RedisResult {
+	for i, result := range results {
+		if err := result.Error(); c.Secrets.In(err) {
+			results[i] = rueidis.NewErrorResult(c.Secrets.Redact(err))
+		}
+	}
+	return results
+}
+
+func bytesOf(command rueidis.Completed) (bytes int64) {
+	for _, part := range command.Commands() {
+		bytes += int64(len(part))
+	}
+	return bytes
+}

@@ -1,0 +1,136 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Read is RoundTrip with retries, because a restart of the server breaks every idle connection.
+func (c *Client) Read(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
+	return c.RoundTrip(ctx, operation, commands, func(ctx context.Context) error {
+		return Retry(ctx, func() error { return do(ctx) }, func(err error) bool {
+			_, rejected := secret.AsType[reply.HandshakeError](err)
+			return unanswered(err) && !c.Replica && !rejected
+		})
+	})
+}
+
+// unanswered reports whether another connection might answer a read that has failed.
+func unanswered(err error) bool { return reply.IsNetworkError(err) || reply.IsFromReplica(err) }
+
+// Retry calls do, and up to three more times while its error is retryable. The delays give rueidis time to drop a broken connection.
+func Retry(ctx context.Context, do func() error, retryable func(error) bool) error {
+	err := do()
+	for _, delay := range [...]time.Duration{0, time.Millisecond, 10 * time.Millisecond} {
+		if err == nil || !retryable(err) || background.Pause(ctx, delay) != nil {
+			break
+		}
+		err = do()
+	}
+	return err
+}
+
+// readValues is Read for replies of any size. It tells do whether to use an exclusive connection. The argument exclusive asks for one in the first attempt.
+//
+// The reply itself may be what breaks a connection. So a read that has met a broken connection is retried on an exclusive one.
+func (c *Client) readValues(ctx context.Context, operation string, commands int, exclusive bool, do func(ctx context.Context, exclusive bool) error) error {
+	broke := false
+	return c.Read(ctx, operation, commands, func(ctx context.Context) (err error) {
+		if broke && c.hasExclusive() {
+			return c.retryExclusive(ctx, do)
+		}
+		err = do(ctx, exclusive && !c.SharedOnly || c.expectsLarge() && c.hasExclusive())
+		broke, exclusive = broke || ConnectionBroke(err), false
+		return err
+	})
+}
+
+func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context, exclusive bool) error) error {
+	select {
+	case c.retries <- struct{}{}:
+		defer func() { <-c.retries }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	// A restart breaks all idle connections. The pool drops each when it fails, and hands out the one that answers next.
+	var err error
+	for range maxBroken {
+		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !ConnectionBroke(err) {
+			break
+		}
+	}
+	if reply.IsNetworkError(err) {
+		return err
+	}
+	if err = do(ctx, true); ConnectionBroke(err) {
+		c.markLarge()
+		return fmt.Errorf("a working connection was closed during the read: the reply may exceed client-output-buffer-limit of the server: %w", err)
+	}
+	return err
+}
+
+// maxIdle is more than the connections that a node keeps to one server.
+const maxIdle = 64
+
+// RepeatIfBroken calls do again while it meets a broken connection, and starts no attempt after the timeout. A server
+// or a proxy may have closed all idle connections, and each attempt discards one. It must be safe to execute do twice.
+func RepeatIfBroken(ctx context.Context, timeout time.Duration, do func() error) error {
+	began, err := localcache.Now(), do()
+	for attempt := 0; err != nil && attempt < maxIdle && ConnectionBroke(err); attempt++ {
+		// The pause gives rueidis time to drop the connection.
+		if localcache.Now().Sub(began) >= timeout || background.Pause(ctx, time.Millisecond) != nil {
+			break
+		}
+		err = do()
+	}
+	return err
+}
+
+// ConnectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
+func ConnectionBroke(err error) bool {
+	op, ok := secret.AsType[*net.OpError](err)
+	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
+}
+
+// Once sends one command. After a redirection it sends the command to the right server, and direct is false.
+func (c *Client) Once(ctx context.Context, operation string, do func(context.Context, rueidis.Client) error) (direct bool, err error) {
+	direct = true
+	err = c.RoundTrip(ctx, operation, 1, func(ctx context.Context) error {
+		err := do(ctx, c.Redis)
+		if c.Redirects(err) {
+			direct = false
+			err = do(ctx, c.Router.Redirector())
+		}
+		return err
+	})
+	if !reply.IsNetworkError(err) {
+		c.batcher.startIfBusy(c.inFlight.Load())
+	} else if !Expired(ctx) {
+		c.markSlow()
+	}
+	return direct, err
+}
+
+// Redirects reports whether a command was not executed and must go to another server. It refreshes the topology if that may have changed.
+func (c *Client) Redirects(err error) bool {
+	if err == nil || c.Router.Redirector() == nil {
+		return false
+	}
+	if reply.Is(err, reply.Moved, reply.ReadOnly, reply.MasterDown) || conn.Misdirected(err) {
+		c.Router.Refresh()
+		return true
+	}
+	return reply.Is(err, reply.Ask)
+}

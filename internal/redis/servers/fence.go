@@ -1,0 +1,119 @@
+package servers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// Fence returns once L1 has applied every write that was acknowledged before the call. A replica that does not catch up in time is suspended until it does.
+func (p *Pool) Fence(ctx context.Context) error {
+	since := replica.NextTick()
+	return p.timeFence(ctx, func() error {
+		return InParallel(p.All(), func(s *Server) error {
+			s.replicas.floor.Raise(since) // also for a replica that opens later
+			r, err := s.fence(ctx, since)
+			if err != nil && Fenced(err) {
+				r.server.Shard.Suspend()
+				return nil
+			}
+			// A session's request goes on. The loss has suspended only the primary's shard, and the replica's may be behind.
+			if r = s.replicas.reading.Load(); r != nil && errors.Is(err, tracking.ErrLinkDown) && !p.Freeze {
+				r.server.Shard.Suspend()
+			}
+			return err
+		})
+	})
+}
+
+// FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas. It also renews their Placement.
+func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
+	began := localcache.Now()
+	return p.timeFence(ctx, func() error {
+		if err := InParallel(primaries, func(s *Server) error { return s.Tracking.fence(ctx) }); err != nil {
+			return err
+		}
+		return p.CheckPlacement(ctx, primaries, began)
+	})
+}
+
+func (p *Pool) timeFence(ctx context.Context, fence func() error) error {
+	if p.closed.Load() {
+		return errs.ErrClosed
+	}
+	began := time.Now()
+	err := fence()
+	if !errors.Is(err, errs.ErrNoRedis) { // otherwise nothing was fenced
+		p.Telemetry.Fence(ctx, time.Since(began), err)
+	}
+	if err != nil && p.closed.Load() {
+		return errs.ErrClosed
+	}
+	return err
+}
+
+// FenceForRead fences this server within RemoteTimeout. After a failure the read can ask Redis: see Fenced.
+func (s *Server) FenceForRead(ctx context.Context) error {
+	return s.fenceWithin(ctx, s.pool.RemoteTimeout)
+}
+
+func (s *Server) fenceWithin(ctx context.Context, timeout time.Duration) error {
+	since := replica.NextTick()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return s.pool.timeFence(ctx, func() error {
+		_, err := s.fence(ctx, since)
+		return err
+	})
+}
+
+// fence returns once L1 has applied every write acknowledged before since, and so has the replica that is read. It returns that replica.
+func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replicaState, err error) {
+	if err = s.Tracking.fence(ctx); err != nil {
+		return nil, err
+	}
+	if r = s.replicas.reading.Load(); r != nil {
+		err = r.fence(ctx, since)
+	}
+	return r, err
+}
+
+// LastFence returns an instant that is not before the start of the last Pool.Fence. A session's request goes on if that fails.
+func (s *Server) LastFence() localcache.Instant { return s.replicas.floor.Load() }
+
+// Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.
+// A tracking connection that is down because its replica was behind has covered nothing.
+func Fenced(err error) bool {
+	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
+}
+
+func (t *Tracking) fence(ctx context.Context) error {
+	if !t.server.Degraded() {
+		return t.fenceSource(ctx)
+	}
+	_, reason := t.ModeSince()
+	err := fmt.Errorf("nearcache: L1 is degraded to %q, and there is no fence without tracking: %w", t.server.Mode(), reason)
+	if !errors.Is(err, tracking.ErrNoTracking) {
+		err = fmt.Errorf("%w: %w", tracking.ErrNoTracking, err)
+	}
+	return err
+}
+
+// fenceSource fences the source in any mode, and the next source if the node switches meanwhile.
+func (t *Tracking) fenceSource(ctx context.Context) error {
+	for {
+		source := t.source()
+		if source == nil {
+			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, t.Status().LastError)
+		}
+		if err := source.Fence(ctx); err == nil || ctx.Err() != nil || t.source() == source {
+			return err
+		}
+	}
+}

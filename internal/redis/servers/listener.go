@@ -1,0 +1,32 @@
+package servers
+
+// A Listener receives the events of all servers. The goroutines that read pushes call it, so no method may block.
+type Listener interface {
+	// Invalidate reports a write to a key.
+	Invalidate(key string)
+	// Flushed reports that L1 has stopped serving a server's entries.
+	Flushed(FlushReason)
+	// Connected reports a new tracking connection. If resumed, L1 serves its old entries again. Otherwise the listener may refill them.
+	Connected(s *Server, resumed bool)
+	// Wake reports that awaited pushes may never come, so waiters must ask Redis again.
+	Wake()
+}
+
+// A FlushReason is why L1 is flushed, for one server or all.
+type FlushReason int
+
+// The reasons.
+const (
+	FlushReconnect FlushReason = iota // the tracking connection was lost
+	FlushOverflow                     // one push had too many keys
+	FlushAll                          // FLUSHALL or FLUSHDB
+	FlushGap                          // bus messages are missing or unknown
+	FlushManual                       // a caller asked for it
+	FlushTopology                     // a server has lost slots, or is no longer the primary
+	FlushReasons   = iota
+)
+
+// String returns the name in events and metrics.
+func (r FlushReason) String() string {
+	return [FlushReasons]string{"reconnect", "overflow", "flush_all", "gap", "manual", "topology"}[r]
+}

@@ -1,0 +1,125 @@
+package servers
+
+import (
+	"errors"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// DeadlineOption names the option behind tracking.Options.Deadline, for error texts.
+func (*Tracking) DeadlineOption() string { return "RemoteTimeout" }
+
+// Live implements tracking.Handler.
+func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
+
+// Resumed is Live for a server that has changed nothing since the previous connection.
+func (t *Tracking) Resumed(asOf time.Time) { t.onLive(asOf, true) }
+
+func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
+	if s := t.server; !s.pool.closed.Load() && s.replicas.followed.Load() == nil {
+		s.pinned.Live()
+		unchanged = unchanged && s.LastFence() <= localcache.At(asOf) // a later fence has failed, and its pushes may be on their way
+		t.connected(asOf, unchanged)
+	}
+}
+
+// Subscribed is Live or Resumed for a bus, which says nothing about the server's role.
+func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
+	if !t.server.pool.closed.Load() {
+		t.connected(asOf, resumed)
+	}
+}
+
+// connected lets L1 rely on a new source, unless the server is degraded.
+func (t *Tracking) connected(asOf time.Time, unchanged bool) {
+	s := t.server
+	s.Send.Circuit.Close()
+	if protects, resumed := s.mode.connected(asOf, unchanged); protects {
+		s.canary.restart()
+		s.pool.Listener.Wake()
+		s.pool.Listener.Connected(s, resumed)
+	}
+}
+
+// Invalidate implements tracking.Handler.
+func (t *Tracking) Invalidate(key string) {
+	if !t.server.canary.writes.pushed(key) && !t.probes.pushed(key) {
+		t.server.pool.Listener.Invalidate(key)
+	}
+}
+
+// Flush implements tracking.Handler. It also proves that pushes arrive.
+func (t *Tracking) Flush() {
+	t.probes.end()
+	t.flush(FlushAll)
+}
+
+// Overflow implements tracking.OverflowHandler.
+func (t *Tracking) Overflow() {
+	t.probes.end()
+	t.flush(FlushOverflow)
+}
+
+// Gap handles lost messages of a bus that stays live.
+func (t *Tracking) Gap() { t.flush(FlushGap) }
+
+// flush handles a gap: any key of the server may have changed without a push.
+func (t *Tracking) flush(why FlushReason) {
+	t.server.mode.gaps.Add(1)
+	t.flushShards(why)
+}
+
+// flushShards empties the shards of the server and of its replica.
+func (t *Tracking) flushShards(why FlushReason) {
+	s := t.server
+	s.placement.flushed.Raise(localcache.Now())
+	s.Shard.Flush()
+	if r := s.Replica(); r != nil {
+		r.Shard.Flush()
+	}
+	s.pool.Listener.Flushed(why)
+	s.canary.writes.end()
+	s.pool.Listener.Wake()
+}
+
+// Lost implements tracking.Handler.
+func (t *Tracking) Lost(err error) {
+	if t.server.replicas.followed.Load() == nil {
+		t.disconnected(err)
+	}
+}
+
+func (t *Tracking) disconnected(err error) {
+	s, closed := t.server, t.server.pool.closed.Load()
+	if failedStep(err) != conn.StepPrefixes {
+		t.switchUntil.Store(0)
+	}
+	if protected := s.mode.disconnected(err, s.pool.Freeze && !closed); protected && !closed {
+		s.pool.Listener.Flushed(FlushReconnect)
+	}
+	s.pinned.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
+	s.canary.writes.end()
+	s.pool.Listener.Wake()
+	s.pool.Refresh()
+}
+
+// Confirm implements tracking.Handler.
+func (t *Tracking) Confirm(asOf time.Time) {
+	if s := t.server; s.replicas.followed.Load() == nil {
+		s.mode.confirm(asOf)
+		s.replicas.switchToReplica(localcache.At(asOf))
+	}
+}
+
+// onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push. A gained slot does no harm.
+func (t *Tracking) onTopology(view tracking.Topology) {
+	slots := topology.OwnSlots(view)
+	if before := t.slots.Swap(slots); before != nil && !slots.Contains(before) {
+		t.flushShards(FlushTopology)
+	}
+	t.server.pool.watch.report(view)
+}
