@@ -33,7 +33,8 @@ func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 
 // Replace makes a client from Retrying send new commands through redis. The previous client is closed.
 func (c *Client) Replace(redis rueidis.Client) {
-	next := &generation{redis: redis, cluster: redis.Mode() == rueidis.ClientModeCluster}
+	ping := redis.B().Ping().Build()
+	next := &generation{redis: redis, cluster: redis.Mode() == rueidis.ClientModeCluster, keyless: ping.Slot()}
 	before := c.pinned.current.Swap(next)
 	before.isRetired.Store(true)
 	c.pinned.retired.Go(func() { before.drain(c.retryTimeout) })

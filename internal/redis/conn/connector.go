@@ -3,7 +3,6 @@ package conn
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"maps"
 	"net"
 	"slices"
@@ -17,26 +16,32 @@ import (
 // A connector is a rueidis.Client that dials in the background. rueidis dials on the goroutine and under the context of the command that
 // needs a connection. A handshake that takes longer than a command may would then never finish.
 //
-// A command for a single server first runs on the caller's goroutine, with a context for which the dial is refused. If it finds no
+// A command for a single server first runs on the caller's goroutine, with a purpose that refuses the dial. If it finds no
 // connection, another goroutine dials under Dialer.Timeout. The caller waits until its own context ends, and the connection stays.
 //
 // A client of a cluster or of sentinels takes a refused dial for a failure of the server. So its commands always run on another goroutine,
 // unless their context cannot end.
 type connector struct {
 	rueidis.Client
+	connect      connectFunc
+	eager        bool // the first connection is made with the client
 	single       bool // the client has one server
 	pipelining   bool // ClientOption.DisableAutoPipelining is false
 	longPipeline int  // rueidis gives this many commands a connection of their own; 0 for none
 
 	ctx        context.Context // ends with Close, and ends the dials
 	cancel     context.CancelFunc
-	never      chan struct{} // never closed: see sharedContext
+	never      chan struct{} // never closed: see callContext
+	started    atomic.Bool   // rueidis.NewClient has returned
 	connecting atomic.Int32  // goroutines that may be dialing a shared connection
 	pool       pool
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 }
+
+// A connectFunc opens a connection to the first address of an option.
+type connectFunc func(context.Context, rueidis.ClientOption) (*conn, error)
 
 // NewClient is rueidis.NewClient for a client whose later connections are opened in the background. It returns no client with an error.
 func NewClient(option rueidis.ClientOption) (rueidis.Client, error) {
@@ -53,62 +58,61 @@ func NewClient(option rueidis.ClientOption) (rueidis.Client, error) {
 	return nil, err
 }
 
-// newConnector makes a client whose connections come from dial. Only an eager client connects at once. As with rueidis, a client for one
-// server is returned even with the error of its first dial.
-func newConnector(option rueidis.ClientOption, eager bool, dial func(context.Context, rueidis.ClientOption) (*conn, error)) (*connector, error) {
+// newConnector makes a client whose connections come from connect. As with rueidis, a client for one server is
+// returned even with the error of its first dial.
+func newConnector(option rueidis.ClientOption, eager bool, connect connectFunc) (*connector, error) {
 	c := &connector{
-		single: option.ForceSingleClient, pipelining: !option.DisableAutoPipelining,
+		connect:      connect,
+		eager:        eager,
+		single:       option.ForceSingleClient,
+		pipelining:   !option.DisableAutoPipelining,
 		longPipeline: max(cmp.Or(option.BlockingPipeline, rueidis.DefaultBlockingPipeline), 0),
-		never:        make(chan struct{}), conns: make(map[*conn]struct{}),
+		never:        make(chan struct{}),
+		conns:        make(map[*conn]struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.pool.owner, c.pool.slots = c, make(chan struct{}, maxExclusive)
-	c.pool.dialTimeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
-	c.pool.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections
-	if (!c.single || !c.pipelining) && option.BlockingPoolCleanup == 0 {     // pool does not see these connections
+	c.pool.init(c, &option)
+	poolTrims := c.single && c.pipelining // otherwise it does not see the connections
+	if !poolTrims && option.BlockingPoolCleanup == 0 {
 		option.BlockingPoolCleanup, option.BlockingPoolMinSize = 2*trimInterval, int(c.pool.base)
 	}
-	base := option
-	var opened atomic.Bool
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		if !eager && !opened.Load() || c.refusesDial(ctx) {
-			return nil, errUnconnected
-		}
-		_, growing := ctx.(growingContext)
-		pooled := c.single && opened.Load() && (growing || ctx == context.Background()) // Dedicate uses that context
-		if _, detached := ctx.(dialingContext); detached {
-			ctx = context.WithoutCancel(ctx)
-		}
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(c.ctx, cancel)()
-		dialed, err := dial(ctx, target(base, address, dialer, secure))
-		return c.add(dialed, pooled, err)
-	}
 	var err error
-	if c.Client, err = rueidis.NewClient(option); c.Client == nil {
+	c.Client, err = rueidis.NewClient(WrapDials(option, c.dial))
+	if c.Client == nil {
 		c.cancel()
 		c.abort()
 		return nil, err
 	}
-	opened.Store(true)
+	c.started.Store(true)
 	return c, err
 }
 
-func (c *connector) refusesDial(ctx context.Context) bool {
-	switch ctx.(type) {
-	case sharedContext, pooledContext:
-		return c.single
+// dial makes or refuses every connection that rueidis asks for.
+func (c *connector) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
+	why := purposeOf(ctx)
+	tooEarly := !c.eager && !c.started.Load()
+	if tooEarly || c.single && why.refusesDial() {
+		return nil, errUnconnected
 	}
-	return false
+	pooled := c.single && c.pool.counts(why)
+	if why == openShared {
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(c.ctx, cancel)
+	defer stop()
+	dialed, err := c.connect(ctx, to)
+	return c.add(dialed, pooled, err)
 }
+
+func (c *connector) isClosed() bool { return c.ctx.Err() != nil }
 
 // add registers the result of a dial.
 func (c *connector) add(dialed *conn, pooled bool, err error) (net.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
+	if c.isClosed() {
 		if err == nil {
 			dialed.abort()
 		}
@@ -121,12 +125,12 @@ func (c *connector) add(dialed *conn, pooled bool, err error) (net.Conn, error) 
 	if pooled {
 		c.pool.opened()
 	}
-	dialed.closed = sync.OnceFunc(func() {
+	dialed.onClose(func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.conns, dialed)
 		if pooled {
-			c.pool.open.Add(-1)
+			c.pool.closed()
 		}
 	})
 	return dialed, nil
@@ -139,7 +143,8 @@ func (c *connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 	}
 	tried := c.mayTryShared(ctx)
 	if tried {
-		if result := c.Client.Do(sharedContext{ctx, c.never}, command); !isUnconnected(result.NonRedisError()) {
+		result := c.Client.Do(c.withPurpose(ctx, useShared), command)
+		if !isUnconnected(result.NonRedisError()) {
 			return result
 		}
 	}
@@ -156,7 +161,8 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	}
 	tried := c.mayTryShared(ctx)
 	if tried {
-		if results := c.Client.DoMulti(sharedContext{ctx, c.never}, commands...); !unconnected(results) {
+		results := c.Client.DoMulti(c.withPurpose(ctx, useShared), commands...)
+		if !unconnected(results) {
 			return results
 		}
 	}
@@ -168,7 +174,8 @@ func (c *connector) usesPool(commands []rueidis.Completed) bool {
 	for i := range commands {
 		if commands[i].IsPipe() {
 			return false
-		} else if commands[i].IsBlock() {
+		}
+		if commands[i].IsBlock() {
 			return true
 		}
 	}
@@ -209,7 +216,8 @@ func (c *connector) Receive(ctx context.Context, subscribe rueidis.Completed, fn
 		return c.Client.Receive(ctx, subscribe, fn)
 	}
 	if c.connecting.Load() == 0 {
-		if err := c.Client.Receive(sharedContext{ctx, c.never}, subscribe, fn); !isUnconnected(err) {
+		err := c.Client.Receive(c.withPurpose(ctx, useShared), subscribe, fn)
+		if !isUnconnected(err) {
 			return err
 		}
 	}
@@ -217,23 +225,21 @@ func (c *connector) Receive(ctx context.Context, subscribe rueidis.Completed, fn
 		if err := c.Do(ctx, c.B().Ping().Build().ToPipe()).NonRedisError(); err != nil {
 			return err
 		}
-		if err := c.Client.Receive(ownContext{ctx}, subscribe, fn); !isUnconnected(err) { // RESP2 needs a second connection
+		err := c.Client.Receive(c.withPurpose(ctx, openUnpooled), subscribe, fn) // RESP2 needs a second connection
+		if !isUnconnected(err) {
 			return err
 		}
 	}
 }
 
-// An ownContext is for a call that dials on the caller's goroutine, outside the pool.
-type ownContext struct{ context.Context }
-
 // DoStream sends a command whose reply is streamed to a writer.
 func (c *connector) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
-	return c.Client.DoStream(ownContext{ctx}, command)
+	return c.Client.DoStream(c.withPurpose(ctx, openUnpooled), command)
 }
 
 // DoMultiStream is DoStream for several commands.
 func (c *connector) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
-	return c.Client.DoMultiStream(ownContext{ctx}, commands...)
+	return c.Client.DoMultiStream(c.withPurpose(ctx, openUnpooled), commands...)
 }
 
 // Dedicated calls fn with a dedicated connection.
@@ -261,7 +267,8 @@ func (c *connector) Close() {
 	c.mu.Lock()
 	c.cancel()
 	c.mu.Unlock()
-	handshaking := c.pool.close() || c.connecting.Load() > 0
+	growing := c.pool.close()
+	handshaking := growing || c.connecting.Load() > 0
 	c.Client.Close()
 	if handshaking { // rueidis would keep a connection whose handshake ends after Close
 		c.abort()
@@ -275,7 +282,7 @@ const closeGrace = time.Second
 // abortLeftovers closes what a closed client of a cluster or of sentinels has left open. Such a client also dials on its own goroutines,
 // and Close misses those connections during their handshake. An exclusive connection that is in use stays until it is released.
 func (c *connector) abortLeftovers() {
-	if !c.single && c.ctx.Err() != nil && c.pool.busy.Load() == 0 {
+	if !c.single && c.isClosed() && c.pool.isIdle() {
 		time.AfterFunc(closeGrace, c.abort)
 	}
 }

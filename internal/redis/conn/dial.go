@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,9 @@ func (c *conn) Read(b []byte) (int, error) {
 
 // NetConn returns the underlying connection, below TLS if there is TLS.
 func (c *conn) NetConn() net.Conn { return belowTLS(c.Conn) }
+
+// onClose makes the first Close call do. It must precede the connection's use.
+func (c *conn) onClose(do func()) { c.closed = sync.OnceFunc(do) }
 
 func belowTLS(c net.Conn) net.Conn {
 	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
@@ -79,45 +83,55 @@ func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err err
 	return c, err
 }
 
-// target returns the option for Dial that the arguments of a DialCtxFn describe.
-func target(option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) rueidis.ClientOption {
-	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
-	return option
+// WrapDials returns an option whose connections come from dial. Its argument is the original option with the address,
+// the dialer and the TLS configuration of one connection, ready for Dial.
+func WrapDials(
+	option rueidis.ClientOption, dial func(ctx context.Context, to rueidis.ClientOption) (net.Conn, error),
+) rueidis.ClientOption {
+	wrapped := option
+	wrapped.DialFn = nil
+	wrapped.DialCtxFn = func(ctx context.Context, address string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		to := option
+		to.InitAddress, to.Dialer, to.TLSConfig = []string{address}, *d, secure
+		return dial(ctx, to)
+	}
+	return wrapped
 }
 
 // withDialTimeout returns a context for one dial, whose cause names the option.
 func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	timeout = cmp.Or(timeout, rueidis.DefaultDialTimeout)
-	return background.WithTimeoutCause(ctx, timeout, fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded))
+	cause := fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded)
+	return background.WithTimeoutCause(ctx, timeout, cause)
 }
 
 // BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout. That holds even if the user's
 // code hangs or panics: a dial function, or a callback of the dialer or the TLS configuration. A connection that arrives late is closed.
 func BoundDials(option rueidis.ClientOption) rueidis.ClientOption {
+	return WrapDials(option, dialBounded)
+}
+
+func dialBounded(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
 		err  error
 	}
-	base := option
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		ctx, cancel := withDialTimeout(ctx, dialer.Timeout)
-		defer cancel()
-		dialed := usercode.Go(func() (r result) {
-			r.conn, r.err = Dial(ctx, target(base, address, dialer, secure))
-			return r
-		}, func(ending *usercode.Ending) result { return result{err: ending} })
-		select {
-		case r := <-dialed:
-			return r.conn, r.err
-		case <-ctx.Done():
-		}
-		go func() {
-			if late := <-dialed; late.err == nil {
-				_ = late.conn.Close()
-			}
-		}()
-		return nil, fmt.Errorf("dial %s: %w", address, background.Cause(ctx))
+	ctx, cancel := withDialTimeout(ctx, to.Dialer.Timeout)
+	defer cancel()
+	dialed := usercode.Go(func() (r result) {
+		r.conn, r.err = Dial(ctx, to)
+		return r
+	}, func(ending *usercode.Ending) result { return result{err: ending} })
+	select {
+	case r := <-dialed:
+		return r.conn, r.err
+	case <-ctx.Done():
 	}
-	return option
+	go func() {
+		late := <-dialed
+		if late.err == nil {
+			_ = late.conn.Close()
+		}
+	}()
+	return nil, fmt.Errorf("dial %s: %w", to.InitAddress[0], background.Cause(ctx))
 }

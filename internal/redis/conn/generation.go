@@ -3,13 +3,13 @@ package conn
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
 // A generation is the set of connections to one server.
@@ -19,7 +19,8 @@ type generation struct {
 	server ID   // if it has a run ID, no other server is admitted; guarded by Pinned.mu
 	fresh  bool // no connection has been admitted; guarded by Pinned.mu
 
-	cluster bool // redis is a cluster client
+	cluster bool   // redis is a cluster client
+	keyless uint16 // in a cluster: what Slot returns for a command without keys
 
 	calls     atomic.Int64 // in flight
 	isRetired atomic.Bool
@@ -29,7 +30,7 @@ type generation struct {
 func (p *Pinned) newGeneration(server ID) (*generation, error) {
 	gen := &generation{server: server, fresh: true, idle: background.NewSignal()}
 	option := p.options.Redis
-	option.AlwaysPipelining = false // connections with one caller are faster without it; for the others, see sharedContext
+	option.AlwaysPipelining = false // connections with one caller are faster without it; for the others, see callContext
 	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) { return p.dial(ctx, gen) })
 	if redis == nil {
 		return nil, err
@@ -71,11 +72,17 @@ func (gen *generation) abort() {
 	}
 }
 
-// checkSlots returns an error for a command that was built before the client became a cluster client. Such a command has no slot.
+// checkSlots returns an error for a command that was built before the client became a cluster client. Such a command
+// has neither a slot, nor the cluster client's mark for a command without keys.
 func (gen *generation) checkSlots(commands ...rueidis.Completed) error {
-	const noSlot = 1 << 15
-	if gen.cluster && slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.Slot() >= noSlot }) {
-		return &DialError{fmt.Errorf("%.0wthe command was built before the cluster was known: build it anew", rueidis.ErrNoSlot)}
+	if !gen.cluster {
+		return nil
+	}
+	for i := range commands {
+		if slot := commands[i].Slot(); slot >= keyslot.Count && slot != gen.keyless {
+			const format = "%.0wthe command was built before the cluster was known: build it anew"
+			return &DialError{fmt.Errorf(format, rueidis.ErrNoSlot)}
+		}
 	}
 	return nil
 }

@@ -139,7 +139,7 @@ func (p *Pinned) Saturated() bool {
 		return false
 	}
 	redis, ok := p.current.Load().redis.(*connector)
-	return ok && len(redis.pool.slots) == maxExclusive
+	return ok && redis.pool.isSaturated()
 }
 
 // Close closes all connections of the client. As with rueidis, commands in flight may still get their replies.

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -27,13 +28,15 @@ const (
 // trip per closed connection, and would also close connections that steady traffic needs.
 type pool struct {
 	owner       *connector
-	base        int32
+	base        int32 // connections that stay open without traffic
 	dialTimeout time.Duration
 	slots       chan struct{} // one for each running command with a LimitedKey
 
 	open atomic.Int32 // connections
 	busy atomic.Int32 // callers that hold a connection or wait for one
 	peak atomic.Int32 // of busy, since the last trim
+
+	dedicating atomic.Int32 // running calls of rueidis's Dedicate
 
 	mu      sync.Mutex
 	dials   int            // in the background; never fewer than waiting
@@ -45,15 +48,30 @@ type pool struct {
 // unlike those of a user's blocking commands. The commands must not really block, because they may have to share a connection.
 type LimitedKey struct{}
 
-// A pooledContext is for commands on an exclusive connection, which must exist.
-type pooledContext struct{ context.Context }
+func (p *pool) init(owner *connector, option *rueidis.ClientOption) {
+	p.owner = owner
+	p.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections
+	p.dialTimeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
+	p.slots = make(chan struct{}, maxExclusive)
+}
 
-// A growingContext is for the command that adds a connection to the pool.
-type growingContext struct{ context.Context }
+// counts reports whether a dial adds a connection to the pool. Dedicate takes no context, and so states no purpose.
+func (p *pool) counts(dial purpose) bool {
+	return dial == growPool || dial == unstated && p.dedicating.Load() > 0
+}
 
+func (p *pool) isIdle() bool { return p.busy.Load() == 0 }
+
+func (p *pool) isSaturated() bool { return len(p.slots) == maxExclusive }
+
+// enter counts a caller until it calls leave.
 func (p *pool) enter() {
-	for busy, peak := p.busy.Add(1), p.peak.Load(); busy > peak && !p.peak.CompareAndSwap(peak, busy); {
-		peak = p.peak.Load()
+	busy := p.busy.Add(1)
+	for {
+		peak := p.peak.Load()
+		if busy <= peak || p.peak.CompareAndSwap(peak, busy) {
+			return
+		}
 	}
 }
 
@@ -77,14 +95,16 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	p.enter()
 	defer p.leave()
 	for {
-		results := sendOn(pooledContext{ctx}, c.Client, commands...)
+		results := sendOn(c.withPurpose(ctx, useExclusive), c.Client, commands...)
 		switch {
 		case !unconnected(results):
 			return results
-		case c.ctx.Err() != nil:
+		case c.isClosed():
 			return FailAll(rueidis.ErrClosing, len(commands))
 		}
-		if err := p.await(ctx); err != nil && (c.ctx.Err() == nil || ctx.Err() != nil) {
+		err := p.await(ctx)
+		endedByClose := c.isClosed() && ctx.Err() == nil // the next attempt returns ErrClosing
+		if err != nil && !endedByClose {
 			return FailAll(err, len(commands))
 		}
 	}
@@ -150,9 +170,9 @@ func (p *pool) dial() {
 	defer cancel()
 	var err error
 	if c.pipelining {
-		err = c.Client.Do(growingContext{ctx}, c.B().Arbitrary("PING").Blocking()).NonRedisError()
+		err = c.Client.Do(c.withPurpose(ctx, growPool), c.B().Arbitrary("PING").Blocking()).NonRedisError()
 	} else { // commands then use a second pool, which trim does not reach
-		err = c.Client.Do(ownContext{ctx}, c.B().Ping().Build()).NonRedisError()
+		err = c.Client.Do(c.withPurpose(ctx, openUnpooled), c.B().Ping().Build()).NonRedisError()
 	}
 	if isUnconnected(err) { // rueidis keeps only the latest error of all dials
 		err = nil
@@ -168,12 +188,19 @@ func (p *pool) dial() {
 // dedicate takes a connection for the caller, who passes no context and so waits for the dial.
 func (p *pool) dedicate() (rueidis.DedicatedClient, func()) {
 	p.enter()
-	redis, release := p.owner.Client.Dedicate()
+	redis, release := p.take()
 	d := &dedicated{redis, sync.OnceFunc(p.leave)}
 	return d, func() {
 		release()
 		d.leave()
 	}
+}
+
+// take removes a connection from rueidis's pool, which dials one if it is empty.
+func (p *pool) take() (_ rueidis.DedicatedClient, release func()) {
+	p.dedicating.Add(1)
+	defer p.dedicating.Add(-1)
+	return p.owner.Client.Dedicate()
 }
 
 // A dedicated connection stops counting as busy when it is released or closed.
@@ -195,9 +222,11 @@ func (p *pool) opened() {
 	p.scheduleTrim()
 }
 
+func (p *pool) closed() { p.open.Add(-1) }
+
 // scheduleTrim starts the timer if there may be something to close. The caller holds mu.
 func (p *pool) scheduleTrim() {
-	if p.timer == nil && p.open.Load() > p.base && p.owner.ctx.Err() == nil {
+	if p.timer == nil && p.open.Load() > p.base && !p.owner.isClosed() {
 		p.timer = time.AfterFunc(trimInterval, p.trim)
 	}
 }
@@ -205,8 +234,10 @@ func (p *pool) scheduleTrim() {
 // trim closes the connections beyond the base that the last interval has not needed.
 func (p *pool) trim() {
 	var closing sync.WaitGroup
-	for surplus := p.open.Load() - max(p.base, p.peak.Swap(p.busy.Load())); surplus > 0; surplus-- {
-		idle, _ := p.owner.Client.Dedicate()
+	peak := p.peak.Swap(p.busy.Load())
+	surplus := p.open.Load() - max(p.base, peak)
+	for range surplus {
+		idle, _ := p.take()
 		closing.Go(idle.Close)
 	}
 	closing.Wait()

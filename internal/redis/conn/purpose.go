@@ -1,18 +1,90 @@
 package conn
 
 import (
+	"context"
 	"errors"
-	"slices"
+	"time"
 
 	"github.com/redis/rueidis"
 )
 
+// A purpose says what a call of rueidis is for, and so what happens if rueidis dials during that call. It travels as
+// a value of the call's context, which rueidis passes to ClientOption.DialCtxFn.
+//
+// A purpose decides only which goroutine waits for a dial, and whether the pool counts the connection. It has no say
+// in which server a connection reaches. A dial that has lost its purpose works as it does in plain rueidis.
+type purpose uint8
+
+const (
+	unstated     purpose = iota // the call takes no context, or rueidis dials for itself
+	useShared                   // send on a shared connection that exists; a dial is refused
+	useExclusive                // send on an exclusive connection that exists; a dial is refused
+	openShared                  // dial a shared connection, which is completed even if the caller leaves
+	growPool                    // dial an exclusive connection that the pool counts
+	openUnpooled                // dial a connection that the pool does not count, such as that of a stream
+)
+
+func (p purpose) refusesDial() bool { return p == useShared || p == useExclusive }
+
+type purposeKey struct{}
+
+func purposeOf(ctx context.Context) purpose {
+	p, _ := ctx.Value(purposeKey{}).(purpose)
+	return p
+}
+
+// A callContext carries a purpose. It also keeps one caller's deadline from closing a shared connection.
+type callContext struct {
+	context.Context
+	purpose purpose
+	never   <-chan struct{} // the connector's: a package-level channel would stop the clock of a synctest bubble
+}
+
+// withPurpose returns the context for one call of rueidis.
+func (c *connector) withPurpose(ctx context.Context, p purpose) context.Context {
+	return &callContext{ctx, p, c.never}
+}
+
+func (c *callContext) Value(key any) any {
+	if _, ok := key.(purposeKey); ok {
+		return c.purpose
+	}
+	return c.Context.Value(key)
+}
+
+// Deadline is hidden on a shared connection. With a deadline, rueidis runs a lone command synchronously and closes the
+// connection on timeout, which fails the later commands.
+func (c *callContext) Deadline() (deadline time.Time, ok bool) {
+	if c.purpose == useShared || c.purpose == openShared {
+		return time.Time{}, false
+	}
+	return c.Context.Deadline()
+}
+
+func (c *callContext) Done() <-chan struct{} {
+	if c.purpose == openShared {
+		// Only Err reports that the caller has left. The handshake watches Done, and a command first checks Err.
+		// So the connection is completed, and the command is not sent late.
+		return c.never
+	}
+	done := c.Context.Done()
+	if done == nil && c.purpose == useShared {
+		return c.never // with nil, rueidis would use ClientOption.ConnWriteTimeout as the deadline
+	}
+	return done
+}
+
 // errUnconnected refuses a dial on a caller's goroutine.
 var errUnconnected error = &DialError{errors.New("there is no connection yet")}
 
-func isUnconnected(err error) bool { return err == errUnconnected } //nolint:errorlint // rueidis returns that very error
+func isUnconnected(err error) bool { return err != nil && errors.Is(err, errUnconnected) }
 
 // unconnected reports whether no command was sent, because there was no connection and no dial was allowed.
 func unconnected(results []rueidis.RedisResult) bool {
-	return !slices.ContainsFunc(results, func(result rueidis.RedisResult) bool { return !isUnconnected(result.NonRedisError()) })
+	for i := range results {
+		if !isUnconnected(results[i].NonRedisError()) {
+			return false
+		}
+	}
+	return true
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -40,29 +39,14 @@ func ShareCredentials(option rueidis.ClientOption, renewal Renewal) rueidis.Clie
 	if option.AuthCredentialsFn == nil {
 		return option
 	}
-	base := usercode.Redis(option)
-	all := &issuers{renewal: renewal, ask: base.AuthCredentialsFn, byAddress: make(map[string]*issuer)}
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		raw, err := Dial(ctx, target(base, address, dialer, secure))
-		if err != nil || sessionOf(raw.RemoteAddr()) != nil {
-			return raw, err
-		}
-		s := &session{Addr: raw.RemoteAddr(), issuer: all.join(address, raw.RemoteAddr(), dialer.Timeout)}
-		s.ctx, s.cancel = context.WithCancel(context.Background())
-		c := &sessionConn{raw, s}
-		if s.first, s.err = s.issuer.forDial(ctx); errors.Is(s.err, ErrSlowCredentials) {
-			_ = c.Close()
-			return nil, s.err
-		}
-		s.current.Store(s.first)
-		return c, nil // the handshake gets any other error from AuthCredentialsFn
-	}
+	guarded := usercode.Redis(option)
+	all := &issuers{renewal: renewal, ask: guarded.AuthCredentialsFn, byAddress: make(map[string]*issuer)}
+	option.DialFn, option.DialCtxFn = nil, WrapDials(guarded, all.dial).DialCtxFn
 	option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 		if s := sessionOf(about.Address); s != nil {
 			return s.credentials()
 		}
-		return base.AuthCredentialsFn(about) // the dial function was replaced
+		return all.ask(about) // the dial function was replaced
 	}
 	return option
 }
@@ -74,6 +58,21 @@ type issuers struct {
 
 	mu        sync.Mutex
 	byAddress map[string]*issuer
+}
+
+// dial opens a connection, and gives it a session unless it has one.
+func (all *issuers) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
+	raw, err := Dial(ctx, to)
+	if err != nil || sessionOf(raw.RemoteAddr()) != nil {
+		return raw, err
+	}
+	s := newSession(ctx, raw.RemoteAddr(), all.join(to.InitAddress[0], raw.RemoteAddr(), to.Dialer.Timeout))
+	c := &sessionConn{raw, s}
+	if errors.Is(s.err, ErrSlowCredentials) {
+		_ = c.Close()
+		return nil, s.err
+	}
+	return c, nil // the handshake gets any other error from AuthCredentialsFn
 }
 
 // join returns the issuer for a new connection. AuthCredentialsFn receives the remote address, so each server behind a name has its own.
@@ -108,6 +107,15 @@ type session struct {
 	err     error  // why first is not valid
 	greeted atomic.Bool
 	current atomic.Pointer[grant] // the last that the connection was given
+}
+
+// newSession waits for the credentials of the handshake, until ctx ends.
+func newSession(ctx context.Context, remote net.Addr, from *issuer) *session {
+	s := &session{Addr: remote, issuer: from}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.first, s.err = from.forDial(ctx)
+	s.current.Store(s.first)
+	return s
 }
 
 func sessionOf(address net.Addr) *session {

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"time"
 
 	"github.com/redis/rueidis"
 
@@ -17,31 +16,6 @@ func WithPromptCancel(ctx context.Context) context.Context {
 	return context.WithValue(ctx, promptCancelKey{}, true)
 }
 
-// A sharedContext is for commands on a shared connection, which must exist. It hides the caller's deadline, but still ends at that
-// deadline. With a visible deadline, rueidis runs a lone command synchronously and closes the connection on timeout, which fails the
-// later commands.
-type sharedContext struct {
-	context.Context
-	// never belongs to the client. A package-level channel would stop the clock of a testing/synctest bubble while a command waits for it.
-	never <-chan struct{}
-}
-
-func (sharedContext) Deadline() (deadline time.Time, ok bool) { return time.Time{}, false }
-
-// Done is never nil. With a nil channel, rueidis would close the connection in the same way after ClientOption.ConnWriteTimeout.
-func (s sharedContext) Done() <-chan struct{} {
-	if done := s.Context.Done(); done != nil {
-		return done
-	}
-	return s.never
-}
-
-// A dialingContext is for a command that may dial its shared connection. Only Err reports that the caller has left. The handshake of
-// rueidis watches Done, and a command first checks Err. So the connection is completed, and the command is not sent late.
-type dialingContext struct{ sharedContext }
-
-func (d dialingContext) Done() <-chan struct{} { return d.never }
-
 // A sender sends n commands with a context.
 type sender func(context.Context) []rueidis.RedisResult
 
@@ -54,25 +28,27 @@ func (c *connector) mayTryShared(ctx context.Context) bool {
 	return c.connecting.Load() == 0 && ctx.Value(promptCancelKey{}) == nil
 }
 
-// sendShared sends n commands on another goroutine, which dials their shared connection if necessary. It waits until ctx ends.
-// missing means that the caller has just found no connection.
+// sendShared sends n commands on another goroutine, which dials their shared connection if necessary. It waits until
+// ctx ends. missing means that the caller has just found no connection.
 func (c *connector) sendShared(ctx context.Context, n int, missing bool, send sender) []rueidis.RedisResult {
-	shared, done := sharedContext{ctx, c.never}, make(chan []rueidis.RedisResult, 1)
-	if missing = missing || !c.single; missing {
+	done := make(chan []rueidis.RedisResult, 1)
+	dialsAtOnce := missing || !c.single
+	if dialsAtOnce {
 		c.connecting.Add(1)
 	}
 	background.Go(func() {
-		var results []rueidis.RedisResult
-		if !missing {
-			if results = send(shared); !unconnected(results) {
+		if !dialsAtOnce {
+			results := send(c.withPurpose(ctx, useShared))
+			if !unconnected(results) {
 				done <- results
 				return
 			}
 			c.connecting.Add(1)
 		}
-		// The command may have waited for the refused dial of another caller.
-		for results = send(dialingContext{shared}); unconnected(results) && c.ctx.Err() == nil; {
-			results = send(dialingContext{shared})
+		opening := c.withPurpose(ctx, openShared)
+		results := send(opening)
+		for unconnected(results) && !c.isClosed() { // the command has waited for the refused dial of another caller
+			results = send(opening)
 		}
 		c.connecting.Add(-1)
 		done <- results
