@@ -16,10 +16,13 @@ func CheckAddress(address string, option rueidis.ClientOption) error {
 	const example = `host:port, such as "127.0.0.1:6379"`
 	custom := option.DialCtxFn != nil || option.DialFn != nil // a custom dialer may accept a path or any other name
 	userinfo := address[:max(strings.LastIndex(address, "@"), 0)]
+	hasCredentials := strings.Contains(userinfo, ":") ||
+		strings.Contains(strings.ToLower(address), "password=") ||
+		!custom && strings.Contains(address, "@")
 	switch {
 	case strings.Contains(address, "://"):
 		return errors.New("an address is a URL: pass it to nearcache.ParseURL or rueidis.ParseURL, or write " + example)
-	case strings.Contains(userinfo, ":"), strings.Contains(strings.ToLower(address), "password="), !custom && strings.Contains(address, "@"):
+	case hasCredentials:
 		return errors.New("an address contains credentials: put them into Username and Password, and write " + example)
 	case custom:
 		return nil

@@ -29,7 +29,8 @@ var infoServer = []string{"INFO", "server"}
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	id, err := identify(ctx, conn, username, password)
-	if !stop() && err == nil {
+	interrupted := !stop()
+	if interrupted && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil && ctx.Err() != nil {

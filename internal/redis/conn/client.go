@@ -34,61 +34,26 @@ func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 // Replace makes a client from Retrying send new commands through redis. The previous client is closed.
 func (c *Client) Replace(redis rueidis.Client) {
 	ping := redis.B().Ping().Build()
-	next := &generation{redis: redis, cluster: redis.Mode() == rueidis.ClientModeCluster, keyless: ping.Slot()}
-	before := c.pinned.current.Swap(next)
-	before.isRetired.Store(true)
-	c.pinned.retired.Go(func() { before.drain(c.retryTimeout) })
-}
-
-// acquire returns the current generation. The caller must call release.
-func (c *Client) acquire() *generation {
-	for {
-		if gen := c.pinned.current.Load(); gen.acquire() {
-			return gen
-		}
-	}
+	cluster := redis.Mode() == rueidis.ClientModeCluster
+	c.pinned.replace(&generation{redis: redis, cluster: cluster, keyless: ping.Slot()})
 }
 
 // B returns a command builder.
-func (c *Client) B() rueidis.Builder { return c.pinned.current.Load().redis.B() }
-
-// copyOf copies a command that must survive being sent. rueidis recycles an answered command unless it is pinned, and pinning would
-// write to a command that other goroutines may be sending.
-func (gen *generation) copyOf(command rueidis.Completed) rueidis.Completed {
-	parts := command.Commands()
-	same := gen.redis.B().Arbitrary(parts[0]).Args(parts[1:]...)
-	switch {
-	case command.IsUnblockOnCancel():
-		return same.Blocking().UnblockOnCancel()
-	case command.IsBlock():
-		return same.Blocking()
-	case command.IsReadOnly():
-		return same.ReadOnly()
-	}
-	return same.Build()
-}
+func (c *Client) B() rueidis.Builder { return c.pinned.redis().B() }
 
 // FailAll returns n results with the same error.
 func FailAll(err error, n int) []rueidis.RedisResult {
 	return slices.Repeat([]rueidis.RedisResult{rueidis.NewErrorResult(err)}, n)
 }
 
-func (c *Client) build(parts []string, blocks bool) rueidis.Completed {
-	command := c.B().Arbitrary(parts[0]).Args(parts[1:]...)
-	if blocks {
-		return command.Blocking()
-	}
-	return command.Build()
-}
-
 // send sends commands once, on the current generation. demoted is true if the server refused one of them with READONLY.
 func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replies []rueidis.RedisResult, demoted bool) {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	switch err := gen.checkSlots(commands...); {
 	case err != nil:
 		replies = FailAll(err, len(commands))
 	case c.needsRoleCheck(ctx, gen, commands):
-		replies = c.sendWithRoleCheck(ctx, gen, commands...)
+		replies = c.pinned.sendWithRoleCheck(ctx, gen, commands)
 	default:
 		replies = sendOn(ctx, gen.redis, commands...)
 	}
@@ -112,49 +77,49 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 
 // DoCache reads through rueidis's own cache, if that is enabled.
 func (c *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.DoCache(ctx, command, ttl)
 }
 
 // DoMultiCache is DoCache for several commands.
 func (c *Client) DoMultiCache(ctx context.Context, commands ...rueidis.CacheableTTL) []rueidis.RedisResult {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.DoMultiCache(ctx, commands...)
 }
 
 // DoStream sends a command whose reply is streamed to a writer.
 func (c *Client) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.DoStream(ctx, command)
 }
 
 // DoMultiStream is DoStream for several commands.
 func (c *Client) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.DoMultiStream(ctx, commands...)
 }
 
 // Dedicated calls fn with a dedicated connection.
 func (c *Client) Dedicated(fn func(rueidis.DedicatedClient) error) error {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.Dedicated(fn)
 }
 
 // Dedicate returns a dedicated connection.
 func (c *Client) Dedicate() (rueidis.DedicatedClient, func()) {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	return gen.redis.Dedicate()
 }
 
 // Receive subscribes. It returns an error when the server is replaced. rueidis.ErrClosing means that the client was closed.
 func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	gen := c.acquire()
+	gen := c.pinned.acquire()
 	defer gen.release()
 	err := gen.redis.Receive(ctx, subscribe, fn)
 	if errors.Is(err, rueidis.ErrClosing) && gen.isRetired.Load() {
@@ -165,14 +130,14 @@ func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn fu
 
 // Nodes returns the client under its address or, for a client from Retrying, the nodes that the wrapped client has discovered.
 func (c *Client) Nodes() map[string]rueidis.Client {
-	if addresses := c.pinned.options.Redis.InitAddress; addresses != nil {
-		return map[string]rueidis.Client{addresses[0]: c}
+	if c.pinned.hasAddress() {
+		return map[string]rueidis.Client{c.pinned.address(): c}
 	}
-	return c.pinned.current.Load().redis.Nodes()
+	return c.pinned.redis().Nodes()
 }
 
 // Mode returns the mode of the underlying client.
-func (c *Client) Mode() rueidis.ClientMode { return c.pinned.current.Load().redis.Mode() }
+func (c *Client) Mode() rueidis.ClientMode { return c.pinned.redis().Mode() }
 
 // Close closes the Pinned.
 func (c *Client) Close() { c.pinned.Close() }

@@ -29,6 +29,9 @@ type grant struct {
 // shareable reports whether a new connection may use the grant without calling AuthCredentialsFn.
 func (g *grant) shareable() bool { return g != nil && !g.RefreshAfter.IsZero() && !g.rejected.Load() }
 
+// reject marks the grant as refused by Redis, and reports whether that is news.
+func (g *grant) reject() (first bool) { return !g.rejected.Swap(true) }
+
 // A request is one call of AuthCredentialsFn.
 type request struct {
 	number int
@@ -36,6 +39,16 @@ type request struct {
 	done   chan struct{} // closed when the call returns or times out
 	grant  *grant
 	err    error
+}
+
+// complete wakes the request's waiters. Only the first call counts. The caller holds the issuer's lock.
+func (r *request) complete(g *grant, err error) {
+	select {
+	case <-r.done:
+	default:
+		r.grant, r.err = g, err
+		close(r.done)
+	}
 }
 
 // An issuer holds the credentials for one address. It has no goroutine: dials and the timers of the connections drive it.
@@ -152,22 +165,19 @@ func (s *issuer) finish(r *request, g *grant, err error) {
 		s.hold(g)
 		s.heldFrom = r.number
 	}
-	select {
-	case <-r.done:
-	default:
-		r.grant, r.err = g, err
-		close(r.done)
-	}
+	r.complete(g, err)
 }
 
 // hold replaces the credentials and schedules their renewal. The caller holds mu.
 func (s *issuer) hold(g *grant) {
-	now, accepted := time.Now(), s.held == nil || !s.held.rejected.Load()
-	s.held, s.failure, s.next = g, nil, s.notTooSoon(g.RefreshAfter)
+	accepted := s.held == nil || !s.held.rejected.Load()
+	overdue := !g.RefreshAfter.IsZero() && !g.RefreshAfter.After(time.Now())
+	s.held, s.failure = g, nil
+	s.next = s.notTooSoon(g.RefreshAfter)
 	if accepted {
 		s.logged.Reset()
 	}
-	if !g.RefreshAfter.IsZero() && !g.RefreshAfter.After(now) { // the token service has nothing newer yet
+	if overdue { // the token service has nothing newer yet
 		s.postpone()
 	} else if accepted {
 		s.backoff.Reset()
@@ -189,10 +199,15 @@ func (s *issuer) notTooSoon(at time.Time) time.Time {
 func (s *issuer) reject(g *grant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !g.rejected.Swap(true) && g == s.held {
+	first := g.reject()
+	if first && g == s.held {
 		s.postpone()
 	}
 }
+
+func (s *issuer) sessionStarted() { s.sessions.Add(1) }
+
+func (s *issuer) sessionEnded() { s.sessions.Add(-1) }
 
 // unused reports whether the issuer has no connection and nothing to share.
 func (s *issuer) unused() bool {
@@ -208,7 +223,9 @@ func (s *issuer) warn(ctx context.Context, failure error) {
 	logs := s.logged.Logs(text)
 	s.mu.Unlock()
 	if logs {
-		s.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again", slog.String("server", s.address),
-			slog.String("error", text+": correct what AuthCredentialsFn returns: the connections last only while the server accepts the old credentials"))
+		const advice = ": correct what AuthCredentialsFn returns: " +
+			"the connections last only while the server accepts the old credentials"
+		s.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again",
+			slog.String("server", s.address), slog.String("error", text+advice))
 	}
 }

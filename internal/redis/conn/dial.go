@@ -41,6 +41,8 @@ func (c *conn) NetConn() net.Conn { return belowTLS(c.Conn) }
 // onClose makes the first Close call do. It must precede the connection's use.
 func (c *conn) onClose(do func()) { c.closed = sync.OnceFunc(do) }
 
+func (c *conn) forgetRunID() { c.server.Run = "" }
+
 func belowTLS(c net.Conn) net.Conn {
 	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn()

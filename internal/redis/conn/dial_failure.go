@@ -7,29 +7,57 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// recordFailure records a failed dial. After a refusal all dials back off, because they would get the same result.
-func (p *Pinned) recordFailure(dialErr error, refused bool) {
+const (
+	minDialBackoff = 10 * time.Millisecond
+	maxDialBackoff = 200 * time.Millisecond
+
+	// maxRefusedBackoff applies after a refusal that needs an operator, such as a wrong password or too many clients.
+	maxRefusedBackoff = time.Second
+)
+
+// A dialFailure says why the dials of a Pinned fail, and when the next may start. Pinned.mu guards it.
+type dialFailure struct {
+	err     error              // of the last dial, or nil
+	since   time.Time          // when err stopped being nil
+	backoff background.Backoff // counts consecutive refusals
+	retryAt time.Time          // no dial starts before this time
+}
+
+// record takes a failed dial. After a refusal all dials back off, because they would get the same result.
+func (f *dialFailure) record(err error, refused bool) {
+	if f.err == nil {
+		f.since = time.Now()
+	}
+	f.err = err
+	if !refused {
+		return
+	}
+	f.backoff.Min, f.backoff.Max = minDialBackoff, maxDialBackoff
+	if isRefusal(err) {
+		f.backoff.Max = maxRefusedBackoff
+	}
+	f.retryAt = time.Now().Add(background.Jitter(f.backoff.Next()))
+}
+
+func (f *dialFailure) clearError() { f.err = nil }
+
+func (f *dialFailure) endBackoff() {
+	f.retryAt = time.Time{}
+	f.backoff.Reset()
+}
+
+func (p *Pinned) recordFailure(err error, refused bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.dialErr == nil {
-		p.failingSince = time.Now()
-	}
-	p.dialErr = dialErr
-	if refused {
-		p.backoff.Max = maxDialBackoff
-		if isRefusal(dialErr) {
-			p.backoff.Max = maxRefusedBackoff
-		}
-		p.retryAt = time.Now().Add(background.Jitter(p.backoff.Next()))
-	}
+	p.failure.record(err, refused)
 }
 
 // backoffError returns the last refusal while dials are backing off.
 func (p *Pinned) backoffError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Now().Before(p.retryAt) {
-		return p.dialErr
+	if time.Now().Before(p.failure.retryAt) {
+		return p.failure.err
 	}
 	return nil
 }
@@ -41,14 +69,14 @@ func (p *Pinned) DialFailure() error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.dialErr
+	return p.failure.err
 }
 
 // FailingSince returns when dials began to fail. It is meaningful only while DialFailure is not nil.
 func (p *Pinned) FailingSince() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.failingSince
+	return p.failure.since
 }
 
 // Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new one instead,
@@ -65,8 +93,8 @@ func (p *Pinned) Check(ctx context.Context) error {
 	err := p.client.Do(ctx, p.client.B().Ping().Build()).NonRedisError()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && p.dialErr == before { //nolint:errorlint // that very error
-		p.dialErr = nil
+	if err == nil && p.failure.err == before { //nolint:errorlint // that very error
+		p.failure.clearError()
 	}
 	return err
 }

@@ -4,6 +4,10 @@
 // server lives on as a replica, and existing connections stay on it. A client could then receive pushes from one server, read from a
 // second and write to a third, without any error.
 //
+// A command passes through three types. A [Client] retries it (retry.go). The client's [Pinned] supplies the current
+// generation: the connections to one server. That generation's connector wraps rueidis, and uses a shared connection
+// (shared.go) or, for a command with the flag [Blocking], an exclusive one (pool.go).
+//
 // # Guarantees
 //
 //   - A [Client] uses a connection only after the server has reported its run ID and its role.

@@ -39,6 +39,15 @@ func (p *Pinned) newGeneration(server ID) (*generation, error) {
 	return gen, nil
 }
 
+// pinTo sets the generation's server. The caller holds Pinned.mu.
+func (gen *generation) pinTo(server ID) { gen.server = server }
+
+// admitted records that the generation has a connection. The caller holds Pinned.mu.
+func (gen *generation) admitted() { gen.fresh = false }
+
+// retire makes acquire fail from now on.
+func (gen *generation) retire() { gen.isRetired.Store(true) }
+
 // acquire counts a call. It reports false if the generation is retired.
 func (gen *generation) acquire() bool {
 	gen.calls.Add(1)
@@ -59,7 +68,10 @@ func (gen *generation) release() {
 func (gen *generation) drain(timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	for gen.calls.Load() > 0 && background.Wait(ctx, gen.idle) == nil {
+	for gen.calls.Load() > 0 {
+		if background.Wait(ctx, gen.idle) != nil {
+			break
+		}
 	}
 	gen.abort()
 	gen.redis.Close()

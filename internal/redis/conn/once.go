@@ -15,7 +15,7 @@ var ErrNoRunID = errors.New("the server does not tell its run ID")
 // Once builds a command for the current server's run ID, and sends it at most once, to that server only. A READONLY reply rotates the
 // connections, as it does for the commands of the Client.
 func (p *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed) rueidis.RedisResult {
-	gen := p.client.acquire()
+	gen := p.acquire()
 	defer gen.release()
 	run := p.runOf(gen)
 	if run == "" { // there may be no connection yet

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // Options configure a Pinned. Redis and Timeout are required.
@@ -58,13 +56,9 @@ type Pinned struct {
 	dialed       ID          // the server that the tracking connection reached last
 	live         atomic.Bool // the tracking connection is live; set under mu
 	primaryAt    time.Time   // when the current generation's server was last known to be a primary
-	dialErr      error
-	failingSince time.Time          // when dialErr stopped being nil
-	ignoreRunIDs bool               // see disableRunIDs
-	backoff      background.Backoff // counts consecutive refusals
-	retryAt      time.Time          // no dial before this time, after a refusal
-
-	closed atomic.Bool // set under mu
+	failure      dialFailure
+	ignoreRunIDs bool        // see disableRunIDs
+	closed       atomic.Bool // set under mu
 }
 
 // New returns a Pinned without connecting. An error means that Options.Redis is invalid.
@@ -75,7 +69,7 @@ func New(options Options) (*Pinned, error) {
 	if options.Doubt == nil {
 		options.Doubt = func(error) {}
 	}
-	p := &Pinned{options: options, backoff: background.Backoff{Min: minDialBackoff}}
+	p := &Pinned{options: options}
 	p.client = Client{pinned: p, retryTimeout: options.Timeout}
 	p.failFast = Client{pinned: p, retryTimeout: min(options.Timeout, failFastTimeout)}
 	first, err := p.newGeneration(ID{})
@@ -95,6 +89,24 @@ func (p *Pinned) FailFast() *Client { return &p.failFast }
 // failFastTimeout is longer than it takes to open a new tracking connection to an available server.
 const failFastTimeout = 50 * time.Millisecond
 
+// hasAddress is false behind a client from Retrying, which finds its servers by itself.
+func (p *Pinned) hasAddress() bool { return p.options.Redis.InitAddress != nil }
+
+func (p *Pinned) address() string { return p.options.Redis.InitAddress[0] }
+
+// redis returns the client of the current generation. Commands use acquire instead.
+func (p *Pinned) redis() rueidis.Client { return p.current.Load().redis }
+
+// acquire returns the current generation. The caller must call its release.
+func (p *Pinned) acquire() *generation {
+	for {
+		gen := p.current.Load()
+		if gen.acquire() {
+			return gen
+		}
+	}
+}
+
 // RunID returns the run ID of the pinned server, or "" if it is unknown.
 func (p *Pinned) RunID() string {
 	p.mu.Lock()
@@ -105,31 +117,38 @@ func (p *Pinned) RunID() string {
 // rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches. The caller holds mu.
 func (p *Pinned) rotate(server ID) {
 	before := p.current.Load()
-	if p.closed.Load() || p.options.Redis.InitAddress == nil || before.fresh && server == before.server {
+	unchanged := before.fresh && server == before.server
+	if p.closed.Load() || !p.hasAddress() || unchanged {
 		return
 	}
 	next, err := p.newGeneration(server)
 	if err != nil {
 		return // cannot happen: New has accepted the same options
 	}
-	p.current.Store(next)
-	before.isRetired.Store(true)
-	p.retired.Go(func() { before.drain(p.options.Timeout) })
+	p.replace(next)
 	if p.options.Moved != nil {
 		p.options.Moved()
 	}
 }
 
+// replace sends new commands to the next generation, and drains the current one in the background.
+func (p *Pinned) replace(next *generation) {
+	before := p.current.Swap(next)
+	before.retire()
+	p.retired.Go(func() { before.drain(p.options.Timeout) })
+}
+
 // onReadOnly handles a write that the server of a generation has refused.
 func (p *Pinned) onReadOnly(gen *generation, refusal error) {
 	p.mu.Lock()
-	current, live := p.current.Load() == gen && !p.options.Replica, p.live.Load()
-	if current {
+	demoted := p.current.Load() == gen && !p.options.Replica
+	live := p.live.Load()
+	if demoted {
 		p.rotate(ID{})
 	}
 	p.mu.Unlock()
-	if current && live {
-		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.options.Redis.InitAddress[0], ErrNotPrimary, refusal))
+	if demoted && live {
+		p.options.Doubt(fmt.Errorf("%s: %w: %w", p.address(), ErrNotPrimary, refusal))
 	}
 }
 
@@ -151,7 +170,7 @@ func (p *Pinned) Close() {
 	closed := p.closed.Swap(true)
 	p.mu.Unlock()
 	if !closed {
-		p.current.Load().redis.Close()
+		p.redis().Close()
 	}
 	p.retired.Wait()
 }

@@ -15,11 +15,6 @@ const (
 	dialsToConfirm = 3
 	// maxDials bounds the attempts while the servers differ.
 	maxDials = 8
-
-	minDialBackoff, maxDialBackoff = 10 * time.Millisecond, 200 * time.Millisecond
-
-	// maxRefusedBackoff replaces maxDialBackoff after a refusal that needs an operator, such as a wrong password or too many clients.
-	maxRefusedBackoff = time.Second
 )
 
 // Dial opens a connection to the pinned server, for a caller that speaks the protocol itself. The connection is aborted when the server
@@ -30,7 +25,7 @@ func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	return gen.redis.(*connector).add(c, false, err)
 }
 
-// dial opens a connection to the server of a generation.
+// dial opens a connection to the server of a generation. It dials again while the address leads to varying servers.
 func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
 	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
@@ -40,18 +35,13 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
 	if err := p.backoffError(); err != nil {
 		return nil, &DialError{err}
 	}
-	seen := make(map[string]int)
-	for tries := 1; ; tries++ {
-		c, err := dialAndIdentify(ctx, &p.options.Redis)
-		if err == nil && p.options.Verify != nil && !p.live.Load() && !c.server.Same(ID{Run: p.RunID()}) {
-			err = p.options.Verify(ctx)
-		}
+	rejected := make(map[string]int) // connections, by run ID
+	for dials := 1; ; dials++ {
+		c, err := p.dialAndVerify(ctx)
 		if err != nil {
-			if c != nil {
-				_ = c.Close()
-			}
-			if caller.Err() == nil && !gen.isRetired.Load() { // otherwise the failure says nothing about the current server
-				p.recordFailure(fmt.Errorf("connect to %s: %w", p.options.Redis.InitAddress[0], err), isRefusal(err))
+			concernsServer := caller.Err() == nil && !gen.isRetired.Load()
+			if concernsServer {
+				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), isRefusal(err))
 			}
 			return nil, &DialError{err}
 		}
@@ -60,16 +50,38 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
 			return c, nil
 		}
 		_ = c.Close()
-		seen[c.server.Run]++
-		if seen[c.server.Run] < dialsToConfirm && tries < maxDials && !gen.isRetired.Load() {
+		rejected[c.server.Run]++
+		confirmed := rejected[c.server.Run] >= dialsToConfirm
+		if !confirmed && dials < maxDials && !gen.isRetired.Load() {
 			continue
 		}
-		if tries == maxDials && len(seen) == maxDials && !p.options.Replica && p.disableRunIDs(gen) {
-			continue
+		runIDsInvented := dials == maxDials && len(rejected) == maxDials && !p.options.Replica
+		if runIDsInvented {
+			changed := p.disableRunIDs(gen)
+			if changed {
+				continue
+			}
 		}
 		p.onWrongServer(c.server, gen, refusal)
 		return nil, &DialError{refusal}
 	}
+}
+
+// dialAndVerify opens one connection, identifies its server, and applies Options.Verify.
+func (p *Pinned) dialAndVerify(ctx context.Context) (*conn, error) {
+	c, err := dialAndIdentify(ctx, &p.options.Redis)
+	if c == nil {
+		return nil, err
+	}
+	unknownServer := !p.live.Load() && !c.server.Same(ID{Run: p.RunID()})
+	if err == nil && unknownServer && p.options.Verify != nil {
+		err = p.options.Verify(ctx)
+	}
+	if err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents them. From then
@@ -80,7 +92,10 @@ func (p *Pinned) disableRunIDs(gen *generation) bool {
 	if p.ignoreRunIDs {
 		return false
 	}
-	p.ignoreRunIDs, gen.server.Run = true, ""
+	p.ignoreRunIDs = true
+	server := gen.server
+	server.Run = ""
+	gen.pinTo(server)
 	return true
 }
 
@@ -89,41 +104,43 @@ func (p *Pinned) admit(c *conn, gen *generation) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
-		c.server.Run = ""
+		c.forgetRunID()
 	}
 	switch {
 	case gen.isRetired.Load():
 		return ErrWrongServer
 	case c.server.Replica && !p.options.Replica:
-		return fmt.Errorf("%s: %w", p.options.Redis.InitAddress[0], ErrNotPrimary)
+		return fmt.Errorf("%s: %w", p.address(), ErrNotPrimary)
 	case gen.server.Run != "" && !gen.server.Same(c.server):
 		tracked := ID{Run: gen.server.Run, Replica: p.options.Replica}
-		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v", p.options.Redis.InitAddress[0], ErrWrongServer, c.server, tracked)
+		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v",
+			p.address(), ErrWrongServer, c.server, tracked)
 	case !p.live.Load() && gen.server.Run == "":
-		gen.server = c.server
+		gen.pinTo(c.server)
 	}
-	gen.fresh = false
-	p.dialErr, p.retryAt = nil, time.Time{}
-	p.backoff.Reset()
+	gen.admitted()
+	p.failure.clearError()
+	p.failure.endBackoff()
 	return nil
 }
 
 // onWrongServer handles an address that has repeatedly led to a server other than the generation's.
 func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
 	p.mu.Lock()
-	current, live := !gen.isRetired.Load(), p.live.Load()
+	if gen.isRetired.Load() {
+		p.mu.Unlock()
+		return
+	}
+	live := p.live.Load()
 	demoted := server.Replica && server.Same(gen.server)
 	switch {
-	case !current:
 	case demoted:
 		p.rotate(ID{})
 	case !server.Replica && !live: // no tracking connection vouches for the pinned server
 		p.rotate(server)
 	}
 	p.mu.Unlock()
-	if !current {
-		return
-	}
+
 	p.recordFailure(refusal, live || server.Replica)
 	moved := demoted || !server.Replica
 	if p.options.Replica { // a reader endpoint often leads elsewhere, so only a lasting failure counts

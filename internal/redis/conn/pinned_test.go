@@ -293,7 +293,7 @@ func TestAnotherReplicaIsEvidenceOnlyIfItLasts(t *testing.T) {
 	if _, err := g.dial(t.Context(), g.current.Load()); !errors.Is(err, ErrWrongServer) || evidence != nil {
 		t.Fatalf("the first dial: %v, with the evidence %v", err, evidence)
 	}
-	g.failingSince, g.retryAt = time.Now().Add(-2*patience), time.Time{}
+	g.failure.since, g.failure.retryAt = time.Now().Add(-2*patience), time.Time{}
 	_, _ = g.dial(t.Context(), g.current.Load())
 	if want := fmt.Sprintf("the tracking connection leads to the replica %.8s", g.RunID()); !strings.HasSuffix(fmt.Sprint(evidence), want) {
 		t.Errorf("the evidence is %v, and should end in %q", evidence, want)

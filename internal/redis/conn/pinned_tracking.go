@@ -25,6 +25,7 @@ func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.C
 	})
 }
 
+// identifying returns an option that identifies the server of each connection, and passes the result to reached.
 func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
 	option := redis
 	option.DialFn = nil
@@ -43,27 +44,28 @@ func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis
 	return option
 }
 
+// onTrackingDial records which server a new tracking connection has reached. c is nil if no server has answered.
 func (p *Pinned) onTrackingDial(c *conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now, current := time.Now(), p.current.Load()
 	if err != nil {
 		p.dialed = ID{}
-		if c == nil && !p.live.Load() && now.Sub(p.primaryAt) > p.options.Timeout {
+		trustExpired := !p.live.Load() && time.Since(p.primaryAt) > p.options.Timeout
+		if c == nil && trustExpired {
 			p.rotate(ID{}) // the state of the pinned server is unknown
 		}
 		return
 	}
 	if p.ignoreRunIDs {
-		c.server.Run = ""
+		c.forgetRunID()
 	}
 	p.dialed = c.server
 	switch {
-	case !p.dialed.Same(current.server):
-	case p.dialed.Replica && !p.options.Replica:
+	case !p.dialed.Same(p.current.Load().server): // Live moves the connections
+	case p.dialed.Replica && !p.options.Replica: // the pinned server was demoted
 		p.rotate(ID{})
 	default:
-		p.primaryAt = now
+		p.primaryAt = time.Now()
 	}
 }
 
@@ -77,10 +79,10 @@ func (p *Pinned) Live() {
 	defer p.mu.Unlock()
 	server := ID{Run: p.dialed.Run}
 	p.live.Store(true)
-	p.primaryAt, p.retryAt = time.Now(), time.Time{}
-	p.backoff.Reset()
+	p.primaryAt = time.Now()
+	p.failure.endBackoff()
 	if current := p.current.Load(); current.fresh {
-		current.server = server
+		current.pinTo(server)
 	} else if !server.Same(current.server) {
 		p.rotate(server)
 	}

@@ -133,8 +133,8 @@ func (p *pool) acquireSlot(ctx context.Context, n int) bool {
 // forSharing returns the commands without the flag that asks for an exclusive connection.
 func (p *pool) forSharing(commands []rueidis.Completed) []rueidis.Completed {
 	return lists.Map(commands, func(command rueidis.Completed) rueidis.Completed {
-		if parts := command.Commands(); command.IsBlock() {
-			return p.owner.B().Arbitrary(parts[0]).Args(parts[1:]...).Build()
+		if command.IsBlock() {
+			return Rebuild(p.owner.B(), command.Commands(), NoFlags)
 		}
 		return command
 	})

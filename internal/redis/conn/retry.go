@@ -18,10 +18,9 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 	if len(commands) == 0 {
 		return nil
 	}
-	parts, reads := c.partsOf(commands) // rueidis recycles a command's arguments as soon as it is answered
-	blocks := slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.IsBlock() })
-	retry := retrier{client: c, backoff: background.Backoff{Min: time.Millisecond, Max: minDialBackoff}}
-	var positions []int // index in results of each command; nil in the first attempt
+	saved := c.save(commands)
+	retry := retrier{timeout: c.retryTimeout, backoff: background.Backoff{Min: time.Millisecond, Max: minDialBackoff}}
+	var positions []int // the index in results of each command; nil until a refusal
 	for {
 		replies, demoted := c.send(ctx, commands)
 		if positions == nil {
@@ -32,38 +31,37 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		}
 		first := replies[0].Error()
 		unsent := first != nil && Misdirected(first) && c.retryable(commands) // then none of the commands was sent
-		if !unsent && (!demoted || parts == nil) || !retry.wait(ctx) {
+		refused := demoted && saved.parts != nil
+		if !unsent && !refused {
 			return results
 		}
-		if unsent {
-			continue
+		if !retry.wait(ctx) {
+			return results
 		}
-		commands, positions = nil, nil
-		whole := isTransaction(parts)
-		for at := range results {
-			if whole || reads[at] || reply.IsFromReplica(results[at].Error()) {
-				commands, positions = append(commands, c.build(slices.Clone(parts[at]), blocks)), append(positions, at)
-			}
+		if !unsent {
+			commands, positions = saved.rebuild(c.B(), results)
 		}
 	}
 }
 
 // retryable reports whether the commands may be retried if no server has executed them.
 func (c *Client) retryable(commands []rueidis.Completed) bool {
-	return !c.pinned.options.Fixed && !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.NoReply() || command.IsUnsub() })
+	isPubSub := func(command rueidis.Completed) bool { return command.NoReply() || command.IsUnsub() }
+	return !c.pinned.options.Fixed && !slices.ContainsFunc(commands, isPubSub)
 }
 
 // A retrier paces the retries of one call. The first retry is immediate.
 type retrier struct {
-	client  *Client
+	timeout time.Duration
 	until   time.Time
 	backoff background.Backoff
 }
 
+// wait pauses before a retry. It reports false if no time is left for one.
 func (r *retrier) wait(ctx context.Context) bool {
 	now, pause := time.Now(), time.Duration(0)
 	if r.until.IsZero() {
-		r.until = now.Add(r.client.retryTimeout)
+		r.until = now.Add(r.timeout)
 	} else {
 		pause = r.backoff.Next()
 	}
@@ -73,28 +71,51 @@ func (r *retrier) wait(ctx context.Context) bool {
 	return !now.Add(pause).After(r.until) && background.Pause(ctx, pause) == nil
 }
 
-// partsOf copies the commands' arguments and marks the reads. It returns nil if the commands cannot be retried once they were sent.
-func (c *Client) partsOf(commands []rueidis.Completed) (parts [][]string, reads []bool) {
+// savedCommands can be sent again after rueidis has recycled the originals.
+type savedCommands struct {
+	parts [][]string // nil if the commands cannot be retried once they were sent
+	reads []bool
+	flags Flags // of all commands
+}
+
+// save copies the arguments of commands that a demoted server may refuse.
+func (c *Client) save(commands []rueidis.Completed) savedCommands {
 	size, writes := 0, false
 	for i := range commands {
 		size += len(commands[i].Commands())
 		writes = writes || mayWrite(&commands[i])
 	}
 	if !writes || !c.retryable(commands) {
-		return nil, nil
+		return savedCommands{}
 	}
 	all := make([]string, 0, size)
-	parts, reads = make([][]string, len(commands)), make([]bool, len(commands))
+	saved := savedCommands{parts: make([][]string, len(commands)), reads: make([]bool, len(commands))}
 	for i := range commands {
-		reads[i] = commands[i].IsReadOnly()
 		from := len(all)
 		all = append(all, commands[i].Commands()...)
-		parts[i] = all[from:len(all):len(all)]
+		saved.parts[i] = all[from:]
+		saved.reads[i] = commands[i].IsReadOnly()
+		if commands[i].IsBlock() {
+			saved.flags = Blocking
+		}
 	}
-	if !isTransaction(parts) && slices.ContainsFunc(parts, func(p []string) bool { return isCommand(p, "MULTI") }) {
-		return nil, nil // a retry would repeat only part of a transaction
+	hasMulti := slices.ContainsFunc(saved.parts, func(parts []string) bool { return isCommand(parts, "MULTI") })
+	if hasMulti && !isTransaction(saved.parts) {
+		return savedCommands{} // a retry would repeat only part of a transaction
 	}
-	return parts, reads
+	return saved
+}
+
+// rebuild returns the commands to retry after a refusal, and their indexes in results.
+func (s *savedCommands) rebuild(b rueidis.Builder, results []rueidis.RedisResult) (commands []rueidis.Completed, positions []int) {
+	whole := isTransaction(s.parts)
+	for at := range results {
+		if whole || s.reads[at] || reply.IsFromReplica(results[at].Error()) {
+			commands = append(commands, Rebuild(b, s.parts[at], s.flags))
+			positions = append(positions, at)
+		}
+	}
+	return commands, positions
 }
 
 // mayWrite reports whether a command may be a write. rueidis does not mark a read as read-only if it has its own connection.
@@ -105,8 +126,10 @@ func mayWrite(command *rueidis.Completed) bool {
 // isTransaction reports whether the commands are exactly one transaction.
 func isTransaction(parts [][]string) bool {
 	last := len(parts) - 1
-	return last > 0 && isCommand(parts[0], "MULTI") && isCommand(parts[last], "EXEC") &&
-		!slices.ContainsFunc(parts[1:last], func(p []string) bool { return isCommand(p, "MULTI") || isCommand(p, "EXEC") || isCommand(p, "DISCARD") })
+	enclosed := last > 0 && isCommand(parts[0], "MULTI") && isCommand(parts[last], "EXEC")
+	return enclosed && !slices.ContainsFunc(parts[1:last], func(p []string) bool {
+		return isCommand(p, "MULTI") || isCommand(p, "EXEC") || isCommand(p, "DISCARD")
+	})
 }
 
 func isCommand(parts []string, name string) bool {

@@ -21,31 +21,36 @@ func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}
 // needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking connection knows the
 // role. A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
 func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) bool {
-	untracked := c.pinned.options.Redis.InitAddress != nil && !c.pinned.live.Load()
-	return !gen.cluster && !c.pinned.options.Replica && (IsFromPrimary(ctx) || untracked && c.retryable(commands))
+	p := c.pinned
+	if gen.cluster || p.options.Replica {
+		return false
+	}
+	roleUnknown := p.hasAddress() && !p.live.Load()
+	return IsFromPrimary(ctx) || roleUnknown && c.retryable(commands)
 }
 
-// sendWithRoleCheck sends ROLE and then the commands. A demoted server still answers reads, with outdated data. Its replies are
-// dropped, so that the commands can be retried.
-func (c *Client) sendWithRoleCheck(ctx context.Context, gen *generation, commands ...rueidis.Completed) []rueidis.RedisResult {
-	b, roleRefused := gen.redis.B, c.pinned.roleRefused.Load()
+// sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
+// data. Its replies are dropped, so that the commands can be retried.
+func (p *Pinned) sendWithRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) []rueidis.RedisResult {
+	b, roleRefused := gen.redis.B(), p.roleRefused.Load()
 	all := make([]rueidis.Completed, 1, 1+len(commands))
 	if roleRefused {
-		all[0] = b().Hello().Build()
+		all[0] = b.Hello().Build()
 	} else {
-		all[0] = b().Role().Build()
+		all[0] = b.Role().Build()
 	}
 	for _, command := range commands {
-		all = append(all, gen.copyOf(command))
+		all = append(all, Rebuild(b, command.Commands(), FlagsOf(command)&(Blocking|UnblockOnCancel|ReadOnly)))
 	}
 	replies := gen.redis.DoMulti(ctx, all...)
 	if reply.IsError(replies[0].Error()) && !roleRefused {
-		c.pinned.roleRefused.Store(true)
-		replies[0] = gen.redis.Do(ctx, b().Hello().Build())
+		p.roleRefused.Store(true)
+		replies[0] = gen.redis.Do(ctx, b.Hello().Build())
 	}
-	if role, _ := replies[0].ToAny(); !reply.ParseRole(role).NotPrimary() { // a server that reports no role counts as a primary
-		return replies[1:]
+	role, _ := replies[0].ToAny()
+	if reply.ParseRole(role).NotPrimary() { // a server that reports no role counts as a primary
+		p.onReadOnly(gen, ErrNotPrimary)
+		return FailAll(&DialError{ErrNotPrimary}, len(commands))
 	}
-	c.pinned.onReadOnly(gen, ErrNotPrimary)
-	return FailAll(&DialError{ErrNotPrimary}, len(commands))
+	return replies[1:]
 }

@@ -85,12 +85,15 @@ func (all *issuers) join(address string, remote net.Addr, timeout time.Duration)
 		maps.DeleteFunc(all.byAddress, func(_ string, other *issuer) bool { return other.unused() })
 		s = &issuer{
 			ask: all.ask, address: address, remote: remote, timeout: cmp.Or(timeout, rueidis.DefaultDialTimeout),
-			logger:  cmp.Or(all.renewal.Logger, slog.New(slog.DiscardHandler)),
-			backoff: background.Backoff{Min: cmp.Or(all.renewal.MinBackoff, 100*time.Millisecond), Max: cmp.Or(all.renewal.MaxBackoff, 2*time.Second)},
+			logger: cmp.Or(all.renewal.Logger, slog.New(slog.DiscardHandler)),
+			backoff: background.Backoff{
+				Min: cmp.Or(all.renewal.MinBackoff, 100*time.Millisecond),
+				Max: cmp.Or(all.renewal.MaxBackoff, 2*time.Second),
+			},
 		}
 		all.byAddress[key] = s
 	}
-	s.sessions.Add(1)
+	s.sessionStarted()
 	return s
 }
 
@@ -123,26 +126,47 @@ func sessionOf(address net.Addr) *session {
 	return s
 }
 
-// credentials is the connection's AuthCredentialsFn. The first call is for the handshake, and the others are renewals. A renewal never
-// fails, because rueidis would close the connection. If there is nothing new, it returns empty credentials, for which no AUTH is sent.
-func (s *session) credentials() (rueidis.AuthCredentials, error) {
-	var credentials rueidis.AuthCredentials
-	if !s.greeted.Swap(true) {
-		if s.err != nil {
-			return credentials, s.err
-		}
+// credentials is the connection's AuthCredentialsFn. The first call is for the handshake, and the others are renewals.
+func (s *session) credentials() (credentials rueidis.AuthCredentials, err error) {
+	isRenewal := s.greeted.Swap(true)
+	switch {
+	case isRenewal:
+		credentials = s.renew()
+	case s.err != nil:
+		return credentials, s.err
+	default:
 		credentials = s.first.AuthCredentials
-	} else if latest, next := s.issuer.renew(s.ctx); latest == nil || latest.rejected.Load() || s.current.Swap(latest) == latest {
-		credentials.RefreshAfter = next
-	} else {
-		// rueidis ignores the reply to AUTH. So the connection asks again soon, in case the credentials were rejected.
-		credentials = latest.AuthCredentials
-		if credentials.RefreshAfter = time.Now().Add(s.issuer.backoff.Max); !next.IsZero() && next.Before(credentials.RefreshAfter) {
-			credentials.RefreshAfter = next
-		}
 	}
 	credentials.RefreshAfter = s.issuer.notTooSoon(credentials.RefreshAfter)
 	return credentials, nil
+}
+
+// renew never fails, because rueidis would close the connection. If there is nothing new, it returns empty
+// credentials, for which no AUTH is sent.
+func (s *session) renew() rueidis.AuthCredentials {
+	latest, next := s.issuer.renew(s.ctx)
+	nothingNew := rueidis.AuthCredentials{RefreshAfter: next}
+	if latest == nil || latest.rejected.Load() {
+		return nothingNew
+	}
+	previous := s.current.Swap(latest)
+	if previous == latest {
+		return nothingNew
+	}
+	// rueidis ignores the reply to AUTH. So the connection asks again soon, in case the credentials were rejected.
+	credentials := latest.AuthCredentials
+	credentials.RefreshAfter = time.Now().Add(s.issuer.backoff.Max)
+	if !next.IsZero() && next.Before(credentials.RefreshAfter) {
+		credentials.RefreshAfter = next
+	}
+	return credentials
+}
+
+func (s *session) end() {
+	s.ended.Do(func() {
+		s.cancel()
+		s.issuer.sessionEnded()
+	})
 }
 
 // Rejected reports that Redis has refused the credentials that AuthCredentialsFn last returned for a connection's remote address.
@@ -182,9 +206,6 @@ func (c *sessionConn) Read(b []byte) (int, error) {
 func (c *sessionConn) NetConn() net.Conn { return &sessionConn{belowTLS(c.Conn), c.session} }
 
 func (c *sessionConn) Close() error {
-	c.session.ended.Do(func() {
-		c.session.cancel()
-		c.session.issuer.sessions.Add(-1)
-	})
+	c.session.end()
 	return c.Conn.Close()
 }

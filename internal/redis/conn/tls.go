@@ -47,7 +47,9 @@ func dialTLS(ctx context.Context, dialer *net.Dialer, config *tls.Config, addres
 		first, second = second, first
 	}
 	c, err := dial(first)
-	if wrong, ok := errors.AsType[x509.HostnameError](err); !ok || wrong.Certificate.VerifyHostname(second.ServerName) != nil {
+	wrong, ok := errors.AsType[x509.HostnameError](err)
+	fitsOtherName := ok && wrong.Certificate.VerifyHostname(second.ServerName) == nil
+	if !fitsOtherName {
 		return c, err
 	}
 	if own {
