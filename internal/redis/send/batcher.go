@@ -5,14 +5,12 @@ import (
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 const (
@@ -28,7 +26,7 @@ const (
 // A command is sent even if its caller has left. So only reads, deletions, and writes that outlast their caller anyway may use it.
 type batcher struct {
 	rueidis.Client // nil for a server that never batches
-	activeUntil    atomic.Int64
+	busy           period
 
 	mu   sync.Mutex
 	next *batch // nil while nobody waits
@@ -47,6 +45,13 @@ func newBatch() *batch {
 	b := &batch{commands: make(rueidis.Commands, 0, 16), done: make(chan struct{})}
 	b.prompt, b.endPrompt = context.WithTimeout(context.Background(), promptTime)
 	return b
+}
+
+// add appends commands, and returns the index of the first. The caller holds the batcher's lock.
+func (b *batch) add(commands []rueidis.Completed) (first int) {
+	first = len(b.commands)
+	b.commands = append(b.commands, commands...)
+	return first
 }
 
 func (b *batch) finish(results []rueidis.RedisResult) {
@@ -77,18 +82,11 @@ func (b *batch) await(ctx context.Context) error {
 // so that reads do not queue behind the writes of a server that has paused them.
 func (b *batcher) startIfBusy(roundTrips int32) {
 	if roundTrips >= maxRoundTrips && b.Client != nil {
-		b.activeUntil.Store(int64(localcache.Now().Add(batchingTime)))
+		b.busy.start(batchingTime)
 	}
 }
 
-func (b *batcher) active() bool {
-	until := b.activeUntil.Load()
-	if until != 0 && int64(localcache.Now()) >= until {
-		b.activeUntil.CompareAndSwap(until, 0) // later callers need no clock
-		return false
-	}
-	return until != 0
-}
+func (b *batcher) active() bool { return b.busy.active() }
 
 func (b *batcher) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	return b.DoMulti(ctx, command)[0]
@@ -98,19 +96,14 @@ func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 	if err := ctx.Err(); err != nil {
 		return conn.FailAll(err, len(commands))
 	}
-	if slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return bytesOf(c) > exclusiveBytes }) { // the others would wait for it
+	delaysOthers := func(c rueidis.Completed) bool { return bytesOf(c) > exclusiveBytes }
+	if slices.ContainsFunc(commands, delaysOthers) {
 		return b.Client.DoMulti(ctx, commands...)
 	}
-	b.mu.Lock()
-	if b.next == nil || len(b.next.commands) >= maxBatch {
-		b.next = newBatch()
-	}
-	joined, first := b.next, len(b.next.commands)
-	joined.commands = append(joined.commands, commands...)
-	b.mu.Unlock()
+	joined, first := b.join(commands)
 	switch _, limited := ctx.Deadline(); {
-	case first > 0:
-	case !limited && ctx.Done() == nil:
+	case first > 0: // the batch's first caller sends it
+	case !limited && ctx.Done() == nil: // this caller cannot leave
 		b.send(joined)
 	default:
 		background.Go(func() { b.send(joined) })
@@ -121,8 +114,18 @@ func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 	return joined.results[first : first+len(commands)]
 }
 
+// join adds commands to the next batch, and returns the index of the first.
+func (b *batcher) join(commands []rueidis.Completed) (joined *batch, first int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next == nil || len(b.next.commands) >= maxBatch {
+		b.next = newBatch()
+	}
+	return b.next, b.next.add(commands)
+}
+
 func (b *batcher) send(full *batch) {
-	runtime.Gosched()
+	runtime.Gosched() // other callers join meanwhile
 	b.mu.Lock()
 	if b.next == full {
 		b.next = nil

@@ -1,5 +1,6 @@
 // Package send sends commands to one Redis server. It applies the timeout, follows redirections, batches commands, and records which requests the server refuses.
 //
+// route.go and large.go choose between a shared and an exclusive connection, and retry.go has the retries.
 // A read is retried after a network error. A deletion is repeated on a broken connection.
 // Any other write is sent again only if no server has executed it: a second attempt might undo another node's later write.
 package send
@@ -52,26 +53,31 @@ type Client struct {
 	Refusals Refusals
 	Batches  Sizer
 
-	batcher    batcher
-	fetches    fetchQueue
-	inFlight   atomic.Int32  // round trips
-	exclusive  atomic.Int32  // see AcquireExclusive
-	usual      atomic.Int64  // see UsualRoundTrip
-	slowUntil  atomic.Int64  // a write has timed out less than one Timeout ago
-	largeUntil atomic.Int64  // see expectsLarge
-	retries    chan struct{} // a semaphore: see retryExclusive
+	batcher   batcher
+	fetches   fetchQueue
+	inFlight  atomic.Int32  // round trips
+	exclusive atomic.Int32  // see AcquireExclusive
+	usual     atomic.Int64  // see UsualRoundTrip
+	slow      period        // a write has timed out less than RemoteTimeout ago
+	large     period        // see expectsLarge
+	retries   chan struct{} // a semaphore: see retryExclusive
 }
 
 // New returns a client. It does not connect.
 func New(config Config) *Client {
 	c := &Client{Config: config, Name: telemetry.ParseServer(config.Address), retries: make(chan struct{}, maxRetries)}
-	c.Circuit.timeout, c.Batches.timeout, c.Refusals.config = c.RemoteTimeout, c.RemoteTimeout, &c.Config
-	c.fetches.send, c.Circuit.probe = c.fetchQueued, c.probeCircuit
+	c.Circuit = Circuit{timeout: c.RemoteTimeout, probe: c.probeCircuit}
+	c.Refusals = Refusals{config: &c.Config}
+	c.Batches = Sizer{timeout: c.RemoteTimeout}
+	c.fetches = fetchQueue{send: c.fetchQueued}
 	if c.Pinned != nil {
-		c.batcher.Client = c.Redis
+		c.batcher = batcher{Client: c.Redis}
 	}
 	return c
 }
+
+// SetRedis gives connections to a client that was made without them. It must precede the first command.
+func (c *Client) SetRedis(redis rueidis.Client) { c.Redis = redis }
 
 // Close closes the connections, and fails the fetches that still wait.
 func (c *Client) Close() {
@@ -84,11 +90,11 @@ func (c *Client) Close() {
 // Healthy reports whether the server has lately answered, refused nothing and had no large value.
 // Unlike Refusals.Allow, it uses up no attempt.
 func (c *Client) Healthy() bool {
-	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.active.Load() && !c.isSlow() && !c.expectsLarge()
+	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.exist() && !c.isSlow() && !c.expectsLarge()
 }
 
-func (c *Client) isSlow() bool { return int64(localcache.Now()) < c.slowUntil.Load() }
-func (c *Client) markSlow()    { c.slowUntil.Store(int64(localcache.Now().Add(c.RemoteTimeout))) }
+func (c *Client) isSlow() bool { return c.slow.active() }
+func (c *Client) markSlow()    { c.slow.start(c.RemoteTimeout) }
 
 // RoundTrip calls do with the timeout and a span, and redacts its error. A nil reply is no error.
 func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
@@ -107,7 +113,7 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 	case !reply.IsNetworkError(err):
 		c.Circuit.Close()
 		c.noteRoundTrip(localcache.Now().Sub(began))
-	case !Expired(ctx) && (c.Unreachable() || c.Pinned.DialFailure() != nil || c.Silent != nil && c.Silent()):
+	case !Expired(ctx) && c.seemsDown():
 		if !ConnectionBroke(err) {
 			c.Circuit.open()
 		}
@@ -120,6 +126,11 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 		return errs.ErrClosed
 	}
 	return err
+}
+
+// seemsDown reports whether there is evidence of an outage beyond one failed command.
+func (c *Client) seemsDown() bool {
+	return c.Unreachable() || c.Pinned.DialFailure() != nil || c.Silent != nil && c.Silent()
 }
 
 // UsualRoundTrip estimates how long the server takes to answer. It is 0 before the first reply.

@@ -15,7 +15,8 @@ import (
 // Set writes a value. direct is false if the key has moved to another server.
 func (c *Client) Set(ctx context.Context, key string, data []byte, ttl time.Duration) (direct bool, err error) {
 	return c.Once(ctx, "SET", func(ctx context.Context, redis rueidis.Client) error {
-		return c.WaitForPrimary(redis).Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
+		set := redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()
+		return c.WaitForPrimary(redis).Do(ctx, set).Error()
 	})
 }
 
@@ -36,8 +37,9 @@ func (c *Client) del(ctx context.Context, redis rueidis.Client, exclusive bool, 
 		return c.WaitForPrimary(redis).Do(ctx, redis.B().Arbitrary("DEL").Args(keys...).Blocking()).Error()
 	}
 	if batcher := c.Batched(redis); batcher != redis {
-		// The batcher does not wait for a new primary. After these errors nothing was executed.
-		if err := batcher.Do(ctx, redis.B().Del().Key(keys...).Build()).Error(); !conn.Misdirected(err) && !reply.IsFromReplica(err) {
+		err := batcher.Do(ctx, redis.B().Del().Key(keys...).Build()).Error()
+		needsNewPrimary := conn.Misdirected(err) || reply.IsFromReplica(err) // the batcher does not wait for one
+		if !needsNewPrimary {
 			return err
 		}
 	}
@@ -49,7 +51,11 @@ const inlineTimeout = 10 * time.Millisecond
 
 // DeleteInline deletes a key on the caller's goroutine, which saves a third of the time on a near server. After false the key may still exist.
 func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
-	if c.isSlow() || c.batcher.active() || !c.AcquireExclusive(ctx) { // a batched DEL outlasts its caller, and could remove the caller's next write
+	// A batched DEL outlasts its caller, and could remove the caller's next write.
+	if c.isSlow() || c.batcher.active() {
+		return false
+	}
+	if !c.AcquireExclusive(ctx) {
 		return false
 	}
 	defer c.ReleaseExclusive()

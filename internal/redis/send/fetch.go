@@ -47,8 +47,7 @@ func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 		fetched := f.Fetched
 		fetched.Err = c.Secrets.Redact(fetched.Err)
 		span.End(fetched.Err)
-		*f = fetch{done: f.done}
-		c.fetches.spare.Put(f)
+		c.fetches.recycle(f)
 		return fetched
 	case <-ctx.Done():
 		span.End(ctx.Err())
@@ -56,6 +55,7 @@ func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 	}
 }
 
+// fetchOne makes a round trip for one key, on the caller's goroutine.
 func (c *Client) fetchOne(ctx context.Context, f fetch) Fetched {
 	if err := c.fetchAll(ctx, []*fetch{&f}); err != nil {
 		f.Err = err
@@ -64,13 +64,15 @@ func (c *Client) fetchOne(ctx context.Context, f fetch) Fetched {
 	return f.Fetched
 }
 
+// fetchQueued makes the round trip for a batch from the queue, and wakes its readers.
 func (c *Client) fetchQueued(batch []*fetch) {
 	ctx := context.Background()
 	if slices.ContainsFunc(batch, func(f *fetch) bool { return f.fromPrimary }) {
 		ctx = conn.FromPrimary(ctx)
 	}
 	err := c.fetchAll(ctx, batch)
-	if len(batch) == 1 || !ConnectionBroke(err) || !c.expectsLarge() {
+	tooLarge := len(batch) > 1 && ConnectionBroke(err) && c.expectsLarge()
+	if !tooLarge {
 		deliver(batch, err)
 		return
 	}
@@ -83,7 +85,8 @@ func (c *Client) fetchQueued(batch []*fetch) {
 
 // fetchAll makes one round trip, and another for redirected keys. Its error applies to all fetches.
 func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
-	return c.readValues(ctx, "PIPELINE", 2*len(batch), batch[0].exclusive, func(ctx context.Context, exclusive bool) error {
+	commands := 2 * len(batch)
+	return c.readValues(ctx, "PIPELINE", commands, batch[0].exclusive, func(ctx context.Context, exclusive bool) error {
 		if err := c.fetchHere(ctx, batch, exclusive); err != nil {
 			return err
 		}
@@ -108,35 +111,50 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 
 // fetchHere makes one attempt at this server. It returns only errors that a retry might cure.
 func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) error {
-	redis, first := c.Redis, batch[0]
 	switch {
-	case exclusive && len(batch) == 1: // the usual miss of a lone reader
-		began, b := localcache.Now(), redis.B()
-		// Args saves the hashing that Keys does for the slot.
-		return first.take(redis.DoMulti(ctx, b.Arbitrary("GET").Args(first.key).Blocking(), b.Arbitrary("PTTL").Args(first.key).Build()), began)
-	case first.batched:
+	case exclusive && len(batch) == 1:
+		return c.fetchAlone(ctx, batch[0])
+	case batch[0].batched:
 		return c.fetchEach(ctx, &c.batcher, batch, false)
 	case len(batch) == 1 || c.Router.Slotted():
-		return c.fetchEach(ctx, redis, batch, exclusive)
+		return c.fetchEach(ctx, c.Redis, batch, exclusive)
 	}
-	began, keys, commands := localcache.Now(), make([]string, len(batch)), make(rueidis.Commands, 1+len(batch))
+	return c.fetchMerged(ctx, batch, exclusive)
+}
+
+// fetchAlone sends GET and PTTL on an exclusive connection. That is the usual miss of a lone reader.
+func (c *Client) fetchAlone(ctx context.Context, f *fetch) error {
+	began, b := localcache.Now(), c.Redis.B()
+	get := b.Arbitrary("GET").Args(f.key).Blocking() // Args saves the hashing that Keys does for the slot
+	pttl := b.Arbitrary("PTTL").Args(f.key).Build()
+	return f.take(c.Redis.DoMulti(ctx, get, pttl), began)
+}
+
+// fetchMerged sends one MGET, and PTTL for each key.
+func (c *Client) fetchMerged(ctx context.Context, batch []*fetch, exclusive bool) error {
+	began, b := localcache.Now(), c.Redis.B()
+	keys := make([]string, len(batch))
+	commands := make(rueidis.Commands, 1+len(batch))
 	for i, f := range batch {
-		keys[i], commands[1+i] = f.key, redis.B().Arbitrary("PTTL").Args(f.key).Build()
+		keys[i] = f.key
+		commands[1+i] = b.Arbitrary("PTTL").Args(f.key).Build()
 	}
-	if commands[0] = redis.B().Mget().Key(keys...).Build(); exclusive {
+	commands[0] = b.Mget().Key(keys...).Build()
+	if exclusive {
 		commands[0] = c.blocking(commands[0])
 	}
-	results := redis.DoMulti(ctx, commands...)
+	results := c.Redis.DoMulti(ctx, commands...)
 	values, err := results[0].ToArray()
 	switch {
 	case reply.IsNetworkError(err):
 		return err
 	case err != nil || len(values) != len(batch): // the ACL may deny a single key
-		return c.fetchEach(ctx, redis, batch, exclusive)
+		return c.fetchEach(ctx, c.Redis, batch, exclusive)
 	}
 	for i, f := range batch {
 		f.Value, f.Began = values[i], began
-		if f.PTTL, f.Err = results[1+i].AsInt64(); reply.IsNetworkError(f.Err) {
+		f.PTTL, f.Err = results[1+i].AsInt64()
+		if reply.IsNetworkError(f.Err) {
 			return f.Err
 		}
 	}

@@ -13,7 +13,7 @@ const (
 )
 
 // A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers' goroutines. Later ones share the next
-// round trip. Only fetches can be merged, which is why this exists beside the batcher: that one gives a fifth fewer misses per second (`bench -only miss`).
+// round trip. Only fetches can be merged, so the queue exists beside the batcher. The batcher alone gives a fifth fewer misses per second (`bench -only miss`).
 type fetchQueue struct {
 	send  func([]*fetch) // calls deliver
 	spare sync.Pool      // of *fetch
@@ -45,11 +45,18 @@ func (q *fetchQueue) enter(key string, fromPrimary bool) *fetch {
 	return f
 }
 
+// recycle takes back a queued fetch whose reader has its result.
+func (q *fetchQueue) recycle(f *fetch) {
+	*f = fetch{done: f.done}
+	q.spare.Put(f)
+}
+
 // leave ends a round trip, and starts the next if fetches wait.
 func (q *fetchQueue) leave() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if batch := q.next(); batch != nil {
+	batch := q.next()
+	if batch != nil {
 		q.run(batch)
 	}
 }
@@ -72,7 +79,8 @@ func (q *fetchQueue) next() []*fetch {
 		q.running--
 		return nil
 	}
-	n := min(len(q.waiting), max(minFetchBatch, min(len(q.waiting)/maxRoundTrips, maxBatch)))
+	share := min(len(q.waiting)/maxRoundTrips, maxBatch)
+	n := min(len(q.waiting), max(minFetchBatch, share))
 	batch := q.waiting[:n:n]
 	if q.waiting = q.waiting[n:]; len(q.waiting) > 0 {
 		q.startTimer()

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply exceeds the server's
@@ -15,23 +13,14 @@ import (
 const (
 	largeValueBytes = maxBatchBytes
 	largeValueTime  = time.Minute // how long reads keep to exclusive connections after a large value
-	maxRetries      = 8           // on exclusive connections at a time: one broken connection fails many reads
-	maxBroken       = 128         // idle connections that one retry discards
 )
 
-func (c *Client) markLarge() { c.largeUntil.Store(int64(localcache.Now().Add(largeValueTime))) }
+func (c *Client) markLarge() { c.large.start(largeValueTime) }
 
 // expectsLarge reports whether the server has lately had a large value. The size of a reply is not known in advance.
-func (c *Client) expectsLarge() bool {
-	until := c.largeUntil.Load()
-	if until != 0 && int64(localcache.Now()) >= until {
-		c.largeUntil.CompareAndSwap(until, 0) // later callers need no clock
-		return false
-	}
-	return until != 0
-}
+func (c *Client) expectsLarge() bool { return c.large.active() }
 
-// noteReply takes a value that a read has returned.
+// noteReply records whether a read has returned a large value.
 func (c *Client) noteReply(value *rueidis.RedisMessage) {
 	if value.IsString() && value.CacheSize() > largeValueBytes {
 		c.markLarge()
@@ -56,7 +45,8 @@ func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 	if bytes > largeValueBytes {
 		c.markLarge()
 	}
-	if bytes <= max(exclusiveBytes, c.Batches.limit()) || !c.hasExclusive() {
+	isLarge := bytes > max(exclusiveBytes, c.Batches.limit())
+	if !isLarge || !c.hasExclusive() {
 		return w.Client.Do(ctx, command)
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check an exclusive connection while it is in use

@@ -24,28 +24,40 @@ func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
 // Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys. direct says which replies came from this server.
 func (c *Client) Each(ctx context.Context, redis rueidis.Client, operation string, n int, build Builder) (results []rueidis.RedisResult, direct []bool) {
 	results, direct = make([]rueidis.RedisResult, n), make([]bool, n)
-	var size ItemSize
-	size.record(KeyBytes, 1)
-	c.Batches.Run(ctx, n, &size, false, func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
-		commands := make(rueidis.Commands, 0, last-first)
-		for limit := c.Batches.limit(); sent < last-first && (sent == 0 || bytes < limit); sent++ {
-			commands = append(commands, build(c.Redis, first+sent))
-			bytes += bytesOf(commands[sent]) + KeyBytes
-		}
-		part, own, err := c.pipeline(ctx, redis, operation, commands, exclusive || bytes > exclusiveBytes, func(redis rueidis.Client, i int) rueidis.Completed {
-			return build(redis, first+i)
-		})
+	sendBatch := func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
+		buildInBatch := func(redis rueidis.Client, i int) rueidis.Completed { return build(redis, first+i) }
+		commands, bytes := c.buildBatch(last-first, buildInBatch)
+		part, own, err := c.pipeline(ctx, redis, operation, commands, exclusive || bytes > exclusiveBytes, buildInBatch)
 		copy(results[first:], part)
 		copy(direct[first:], own)
-		return sent, bytes, err
-	}, func(first, last int, err error) { copy(results[first:], conn.FailAll(err, last-first)) })
+		return len(commands), bytes, err
+	}
+	fail := func(first, last int, err error) { copy(results[first:], conn.FailAll(err, last-first)) }
+	var size ItemSize
+	size.record(KeyBytes, 1)
+	c.Batches.Run(ctx, n, &size, false, sendBatch, fail)
 	return results, direct
 }
 
+// buildBatch builds up to n commands. It stops after the one that fills the batch.
+func (c *Client) buildBatch(n int, build Builder) (commands rueidis.Commands, bytes int64) {
+	commands = make(rueidis.Commands, 0, n)
+	limit := c.Batches.limit()
+	for i := 0; i < n && bytes < limit; i++ {
+		commands = append(commands, build(c.Redis, i))
+		bytes += bytesOf(commands[i]) + KeyBytes
+	}
+	return commands, bytes
+}
+
 // pipeline sends commands in one round trip, and redirected ones in a second. It retries if all commands are reads.
-func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation string, commands rueidis.Commands, exclusive bool, build Builder) (results []rueidis.RedisResult, direct []bool, err error) {
+func (c *Client) pipeline(
+	ctx context.Context, redis rueidis.Client, operation string,
+	commands rueidis.Commands, exclusive bool, build Builder,
+) (results []rueidis.RedisResult, direct []bool, err error) {
 	direct = slices.Repeat([]bool{true}, len(commands))
-	if !exclusive && redis == c.Redis && commands[0].IsReadOnly() && c.AcquireExclusive(ctx) {
+	sharedRead := !exclusive && redis == c.Redis && commands[0].IsReadOnly()
+	if sharedRead && c.AcquireExclusive(ctx) {
 		defer c.ReleaseExclusive()
 		exclusive = true
 	}
@@ -54,36 +66,50 @@ func (c *Client) pipeline(ctx context.Context, redis rueidis.Client, operation s
 		if isRetry { // it needs a new slice: a cancelled call may still read the old one
 			commands = c.buildAll(len(commands), build)
 		}
-		if isRetry = true; exclusive {
+		isRetry = true
+		if exclusive {
 			commands[0] = c.blocking(commands[0])
 		}
 		results = c.redact(redis.DoMulti(ctx, commands...))
-		var moved []int
-		var again rueidis.Commands
-		for i, result := range results {
-			if err := result.Error(); reply.IsNetworkError(err) {
-				return err
-			} else if c.Redirects(err) {
-				moved, again = append(moved, i), append(again, build(c.Router.Redirector(), i))
-			}
-		}
-		if len(moved) == 0 {
-			return nil
-		}
-		for n, result := range c.redact(c.Router.Redirector().DoMulti(ctx, again...)) {
-			if err := result.Error(); reply.IsNetworkError(err) {
-				return err
-			}
-			results[moved[n]], direct[moved[n]] = result, false
-		}
-		return nil
+		return c.redirect(ctx, results, direct, build)
 	}
-	if slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() }) {
-		err = c.RoundTrip(ctx, operation, len(commands), func(ctx context.Context) error { return attempt(ctx, exclusive && !c.SharedOnly) })
+	writes := slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() })
+	if writes {
+		err = c.RoundTrip(ctx, operation, len(commands), func(ctx context.Context) error {
+			return attempt(ctx, exclusive && !c.SharedOnly)
+		})
 	} else {
 		err = c.readValues(ctx, operation, len(commands), exclusive, attempt)
 	}
 	return results, direct, err
+}
+
+// redirect sends the redirected commands of a pipeline again, and updates results and direct.
+// It returns the first network error of either round trip.
+func (c *Client) redirect(ctx context.Context, results []rueidis.RedisResult, direct []bool, build Builder) error {
+	var moved []int
+	var again rueidis.Commands
+	for i, result := range results {
+		err := result.Error()
+		if reply.IsNetworkError(err) {
+			return err
+		}
+		if c.Redirects(err) {
+			moved = append(moved, i)
+			again = append(again, build(c.Router.Redirector(), i))
+		}
+	}
+	if len(moved) == 0 {
+		return nil
+	}
+	replies := c.redact(c.Router.Redirector().DoMulti(ctx, again...))
+	for n, result := range replies {
+		if err := result.Error(); reply.IsNetworkError(err) {
+			return err
+		}
+		results[moved[n]], direct[moved[n]] = result, false
+	}
+	return nil
 }
 
 func (c *Client) redact(results []rueidis.RedisResult) []rueidis.RedisResult {

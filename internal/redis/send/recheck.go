@@ -16,7 +16,7 @@ import (
 // An attempt that meets a state of the server, such as OOM, renews the refusal. A denial is renewed only by the program's own requests:
 // a command that the program no longer sends must not keep the node unready.
 func (c *Client) RecheckRefusals(ctx context.Context) {
-	if !c.Refusals.active.Load() {
+	if !c.Refusals.exist() {
 		return
 	}
 	for _, a := range c.Refusals.takeDue(ctx) {
@@ -28,12 +28,7 @@ func (c *Client) RecheckRefusals(ctx context.Context) {
 			continue
 		}
 		if reasonOf(err) != a.kind.reason {
-			c.Refusals.end(ctx, func(kind refusalKind, _ *refusal) Operation {
-				if kind == a.kind {
-					return a.operation
-				}
-				return 0
-			})
+			c.Refusals.endAttempted(ctx, a)
 		}
 		c.Refusals.Record(ctx, a.operation, a.key, err)
 	}
@@ -54,7 +49,7 @@ func (r *Refusals) takeDue(ctx context.Context) (due []attempt) {
 			return found.operations
 		}
 		if !now.Before(found.nextAttempt) {
-			found.nextAttempt = now.Add(found.backoff.Next())
+			found.postpone(now)
 			for _, operation := range [...]Operation{Reads, Writes, Deletions, Scripts} {
 				if found.operations&operation != 0 {
 					due = append(due, attempt{kind, operation, found.key})
@@ -64,6 +59,16 @@ func (r *Refusals) takeDue(ctx context.Context) (due []attempt) {
 		return 0
 	})
 	return due
+}
+
+// endAttempted records that the operation of an attempt is no longer refused for the same reason.
+func (r *Refusals) endAttempted(ctx context.Context, a attempt) {
+	r.end(ctx, func(kind refusalKind, _ *refusal) Operation {
+		if kind == a.kind {
+			return a.operation
+		}
+		return 0
+	})
 }
 
 var replaceScript = rueidis.NewLuaScript(lua.Replace)

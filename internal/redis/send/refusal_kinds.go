@@ -65,9 +65,12 @@ const reasonRights, reasonBusy, reasonCluster, reasonOther = "rights", "busy", "
 
 // reasons gives Refusal.Reason for a class. An empty reason means no refusal: the error concerns one key or one moment, or other code handles it.
 var reasons = map[reply.Class]string{
-	reply.CommandDenied: reasonRights, reply.KeyDenied: reasonRights, reply.ScriptDenied: reasonRights, reply.BadCredentials: "credentials",
-	reply.Busy: reasonBusy, reply.Loading: reasonBusy, reply.ClusterDown: reasonCluster, reply.MasterDown: reasonCluster,
-	reply.OutOfMemory: "memory", reply.DiskFailure: "disk", reply.NoReplicas: "replicas", reply.MaxClients: "clients",
+	reply.CommandDenied: reasonRights, reply.KeyDenied: reasonRights, reply.ScriptDenied: reasonRights,
+	reply.BadCredentials: "credentials",
+	reply.Busy:           reasonBusy, reply.Loading: reasonBusy,
+	reply.ClusterDown: reasonCluster, reply.MasterDown: reasonCluster,
+	reply.OutOfMemory: "memory", reply.DiskFailure: "disk",
+	reply.NoReplicas: "replicas", reply.MaxClients: "clients",
 	reply.None: "", reply.WrongType: "", reply.NoScript: "", reply.ExecAbort: "", reply.Unblocked: "",
 	reply.Moved: "", reply.Ask: "", reply.TryAgain: "", reply.CrossSlot: "", reply.ReadOnly: "",
 }

@@ -56,6 +56,32 @@ type refusal struct {
 	logged      bool
 }
 
+func newRefusal(kind refusalKind, now time.Time) *refusal {
+	f := &refusal{since: now}
+	if kind.group == Reads && kind.reason == reasonCluster {
+		f.backoff = background.Backoff{Min: clusterRetry, Max: clusterRetry}
+	}
+	f.postpone(now)
+	return f
+}
+
+// postpone uses up the attempt that is due.
+func (f *refusal) postpone(now time.Time) { f.nextAttempt = now.Add(f.backoff.Next()) }
+
+// renew records one more error.
+func (f *refusal) renew(operation Operation, key, answer string, now time.Time, logged bool) {
+	f.operations |= operation
+	f.key, f.answer, f.last = key, answer, now
+	f.count++
+	f.logged = f.logged || logged
+}
+
+// lift removes operations that are no longer refused.
+func (f *refusal) lift(operations Operation) { f.operations &^= operations }
+
+// exist reports whether the server refuses anything. It takes no lock.
+func (r *Refusals) exist() bool { return r.active.Load() }
+
 // Record takes the result of a request for a key. A nil reply must be passed as nil.
 func (r *Refusals) Record(ctx context.Context, operation Operation, key string, err error) {
 	if err == nil {
@@ -74,38 +100,34 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 	}
 	answer, _ := reply.Text(err)
 	answer, _, _ = strings.Cut(r.config.Secrets.Hide(answer), "\n")
-	if answer = answer[:min(len(answer), maxAnswer)]; r.add(kind, operation, key, answer) {
+	answer = answer[:min(len(answer), maxAnswer)]
+	log := r.add(kind, operation, key, answer)
+	if log {
 		r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.group],
-			slog.String("server", r.config.Address), slog.String("reason", kind.reason), slog.String("prefix", kind.prefix), slog.String("error", answer))
+			slog.String("server", r.config.Address), slog.String("reason", kind.reason),
+			slog.String("prefix", kind.prefix), slog.String("error", answer))
 	}
 }
 
+// add records an error, and reports whether to log it.
 func (r *Refusals) add(kind refusalKind, operation Operation, key, answer string) (log bool) {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	found := r.byKind[kind]
-	if found == nil {
-		found = &refusal{since: now}
-		if kind.group == Reads && kind.reason == reasonCluster {
-			found.backoff = background.Backoff{Min: clusterRetry, Max: clusterRetry}
-		}
-		found.nextAttempt = now.Add(found.backoff.Next())
-		lists.Put(&r.byKind, kind, found)
+	if r.byKind[kind] == nil {
+		lists.Put(&r.byKind, kind, newRefusal(kind, now))
 		r.active.Store(true)
 	}
-	if log = now.Sub(r.logged[kind]) > refusalLogGap; log {
-		found.logged = true
+	log = now.Sub(r.logged[kind]) > refusalLogGap
+	if log {
 		lists.Put(&r.logged, kind, now)
 	}
-	found.operations |= operation
-	found.key, found.answer, found.last = key, answer, now
-	found.count++
+	r.byKind[kind].renew(operation, key, answer, now, log)
 	return log
 }
 
 func (r *Refusals) recordSuccess(ctx context.Context, operation Operation, key string) {
-	if !r.active.Load() {
+	if !r.exist() {
 		return
 	}
 	prefix := r.config.CacheOf(key)
@@ -125,10 +147,12 @@ func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Op
 	var over []refusalKind
 	r.mu.Lock()
 	for kind, found := range r.byKind {
-		if found.operations &^= ended(kind, found); found.operations != 0 {
+		found.lift(ended(kind, found))
+		if found.operations != 0 {
 			continue
 		}
-		if delete(r.byKind, kind); found.logged {
+		delete(r.byKind, kind)
+		if found.logged {
 			over = append(over, kind)
 		}
 	}
@@ -136,13 +160,14 @@ func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Op
 	r.mu.Unlock()
 	for _, kind := range over {
 		r.config.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: Redis no longer refuses the operation",
-			slog.String("server", r.config.Address), slog.String("reason", kind.reason), slog.String("what", kind.group.String()))
+			slog.String("server", r.config.Address), slog.String("reason", kind.reason),
+			slog.String("what", kind.group.String()))
 	}
 }
 
 // Allow returns an error while Reads, or the Writes of loads, should skip the server. It lets one request pass after each delay.
 func (r *Refusals) Allow(group Operation) error {
-	if !r.active.Load() {
+	if !r.exist() {
 		return nil
 	}
 	now := time.Now()
@@ -151,7 +176,9 @@ func (r *Refusals) Allow(group Operation) error {
 	var due []*refusal
 	for kind, found := range r.byKind {
 		switch {
-		case kind.group != group || kind.prefix != "" || found.operations == Deletions: // the ACL may allow other keys, and a load deletes nothing
+		case kind.group != group:
+		case kind.prefix != "": // the ACL may allow other keys
+		case found.operations == Deletions: // a load deletes nothing
 		case now.Before(found.nextAttempt):
 			return &refusedError{r.describe(kind, found)}
 		default:
@@ -159,18 +186,26 @@ func (r *Refusals) Allow(group Operation) error {
 		}
 	}
 	for _, found := range due {
-		found.nextAttempt = now.Add(found.backoff.Next())
+		found.postpone(now)
 	}
 	return nil
 }
 
 func (r *Refusals) describe(kind refusalKind, found *refusal) Refusal {
-	return Refusal{Server: r.config.Address, Reason: kind.reason, What: kind.group.String(), Prefix: kind.prefix, Answer: found.answer, Since: found.since, Count: found.count}
+	return Refusal{
+		Server: r.config.Address, Reason: kind.reason, What: kind.group.String(), Prefix: kind.prefix,
+		Answer: found.answer, Since: found.since, Count: found.count,
+	}
+}
+
+// Refuses reports whether there is a refusal of Reads, Writes or Connections. Unlike Allow, it uses up no attempt.
+func (r *Refusals) Refuses(group Operation) bool {
+	return slices.ContainsFunc(r.Active(), func(active Refusal) bool { return active.What == group.String() })
 }
 
 // Active returns the refusals that have not ended, the oldest first.
 func (r *Refusals) Active() (all []Refusal) {
-	if !r.active.Load() {
+	if !r.exist() {
 		return nil
 	}
 	r.mu.Lock()

@@ -42,22 +42,34 @@ func Retry(ctx context.Context, do func() error, retryable func(error) bool) err
 	return err
 }
 
-// readValues is Read for replies of any size. It tells do whether to use an exclusive connection. The argument exclusive asks for one in the first attempt.
+// A readAttempt reads once, on an exclusive or a shared connection.
+type readAttempt func(ctx context.Context, exclusive bool) error
+
+// readValues is Read for replies of any size. exclusive asks for an exclusive connection in the first attempt.
 //
-// The reply itself may be what breaks a connection. So a read that has met a broken connection is retried on an exclusive one.
-func (c *Client) readValues(ctx context.Context, operation string, commands int, exclusive bool, do func(ctx context.Context, exclusive bool) error) error {
+// The reply itself may be what breaks a connection. So a read that has met a broken connection is retried on an
+// exclusive one.
+func (c *Client) readValues(ctx context.Context, operation string, commands int, exclusive bool, do readAttempt) error {
 	broke := false
-	return c.Read(ctx, operation, commands, func(ctx context.Context) (err error) {
+	return c.Read(ctx, operation, commands, func(ctx context.Context) error {
 		if broke && c.hasExclusive() {
 			return c.retryExclusive(ctx, do)
 		}
-		err = do(ctx, exclusive && !c.SharedOnly || c.expectsLarge() && c.hasExclusive())
-		broke, exclusive = broke || ConnectionBroke(err), false
+		requested := exclusive && !c.SharedOnly
+		err := do(ctx, requested || c.expectsLarge() && c.hasExclusive())
+		broke = broke || ConnectionBroke(err)
+		exclusive = false
 		return err
 	})
 }
 
-func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context, exclusive bool) error) error {
+const (
+	maxRetries = 8   // on exclusive connections at a time: one broken connection fails many reads
+	maxBroken  = 128 // idle connections that one retry discards
+)
+
+// retryExclusive reads on an exclusive connection that has just answered a PING.
+func (c *Client) retryExclusive(ctx context.Context, do readAttempt) error {
 	select {
 	case c.retries <- struct{}{}:
 		defer func() { <-c.retries }()
@@ -76,7 +88,8 @@ func (c *Client) retryExclusive(ctx context.Context, do func(ctx context.Context
 	}
 	if err = do(ctx, true); ConnectionBroke(err) {
 		c.markLarge()
-		return fmt.Errorf("a working connection was closed during the read: the reply may exceed client-output-buffer-limit of the server: %w", err)
+		return fmt.Errorf("a working connection was closed during the read: "+
+			"the reply may exceed client-output-buffer-limit of the server: %w", err)
 	}
 	return err
 }
@@ -87,7 +100,8 @@ const maxIdle = 64
 // RepeatIfBroken calls do again while it meets a broken connection, and starts no attempt after the timeout. A server
 // or a proxy may have closed all idle connections, and each attempt discards one. It must be safe to execute do twice.
 func RepeatIfBroken(ctx context.Context, timeout time.Duration, do func() error) error {
-	began, err := localcache.Now(), do()
+	began := localcache.Now()
+	err := do()
 	for attempt := 0; err != nil && attempt < maxIdle && ConnectionBroke(err); attempt++ {
 		// The pause gives rueidis time to drop the connection.
 		if localcache.Now().Sub(began) >= timeout || background.Pause(ctx, time.Millisecond) != nil {
@@ -100,8 +114,12 @@ func RepeatIfBroken(ctx context.Context, timeout time.Duration, do func() error)
 
 // ConnectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
 func ConnectionBroke(err error) bool {
+	if conn.NotSent(err) {
+		return false
+	}
 	op, ok := secret.AsType[*net.OpError](err)
-	return !conn.NotSent(err) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != "dial" && !op.Timeout())
+	socketFailed := ok && op.Op != "dial" && !op.Timeout()
+	return socketFailed || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // Once sends one command. After a redirection it sends the command to the right server, and direct is false.

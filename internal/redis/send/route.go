@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // WaitForPrimary returns the client for a write that has no alternative. It waits while the server's name leads to no primary.
@@ -29,7 +31,8 @@ func (c *Client) AcquireExclusive(ctx context.Context) bool {
 	if !c.allowsExclusive(ctx) {
 		return false
 	}
-	if c.exclusive.Add(1) > maxRoundTrips {
+	users := c.exclusive.Add(1)
+	if users > maxRoundTrips {
 		c.ReleaseExclusive()
 		return false
 	}
@@ -54,6 +57,5 @@ func (c *Client) hasExclusive() bool {
 
 // blocking returns a command that gives its round trip an exclusive connection.
 func (c *Client) blocking(command rueidis.Completed) rueidis.Completed {
-	parts := command.Commands()
-	return c.Redis.B().Arbitrary(parts[0]).Args(parts[1:]...).Blocking()
+	return conn.Rebuild(c.Redis.B(), command.Commands(), conn.Blocking)
 }

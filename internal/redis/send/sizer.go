@@ -31,6 +31,7 @@ type Sizer struct {
 	bytes   atomic.Int64 // of request and reply; 0 before the first batch
 }
 
+// limit returns the bytes of a full batch.
 func (s *Sizer) limit() int64 { return cmp.Or(s.bytes.Load(), firstBatchBytes) }
 
 // adapt at most doubles or halves the limit.
@@ -69,16 +70,19 @@ func (s *Sizer) Run(ctx context.Context, n int, size *ItemSize, retry bool,
 	failures := 0
 	for first := 0; first < n; {
 		last, began := min(n, first+s.Keys(size)), localcache.Now()
-		sent, bytes, err := send(first, last, int64(last-first)*max(size.bytes.Load(), KeyBytes) > exclusiveBytes)
+		expectedBytes := int64(last-first) * max(size.bytes.Load(), KeyBytes)
+		sent, bytes, err := send(first, last, expectedBytes > exclusiveBytes)
 		if !reply.IsNetworkError(err) {
 			s.Record(size, sent, bytes, began)
-			first, failures = first+sent, 0
+			first += sent
+			failures = 0
 			continue
 		}
 		failures++
 		if errors.Is(err, context.DeadlineExceeded) && !Expired(ctx) {
 			s.timedOut()
-			if retry && failures == 1 && (first > 0 || sent > firstBatchKeys) {
+			mayBeTooLarge := first > 0 || sent > firstBatchKeys // otherwise the server is probably down
+			if retry && failures == 1 && mayBeTooLarge {
 				continue
 			}
 		}
