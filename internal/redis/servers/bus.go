@@ -35,7 +35,7 @@ func (onBus) capabilities() Capabilities { return Capabilities{} }
 func (onBus) shownMode(*Server) Mode     { return ByMessages }
 
 func (onBus) outage(s *Server) (time.Time, error) {
-	since, why := unanswered(s)
+	since, why := s.Tracking.unanswered()
 	if why != nil {
 		why = fmt.Errorf("Redis does not answer: %w", why) //nolint:staticcheck // Redis is a name
 	}
@@ -45,12 +45,14 @@ func (onBus) outage(s *Server) (time.Time, error) {
 func (onBus) connect(ctx context.Context, p *Pool) error { return p.discover().connect(ctx) }
 
 func (b onBus) open(ctx context.Context, s *Server) error {
-	if err := s.pool.outlastStall(ctx, func() error { return s.pinned.Reach(ctx) }); err != nil {
-		failure := &tracking.LinkError{Address: s.Node.Address, Step: "connect", Kind: tracking.ErrLinkDown, Cause: s.pool.Secrets.Redact(err)}
-		return s.Tracking.fail(fmt.Errorf("nearcache: %w", failure))
+	err := s.reach(ctx)
+	if err != nil {
+		return s.Tracking.fail(fmt.Errorf("nearcache: %w", &tracking.LinkError{
+			Address: s.Node.Address, Step: "connect", Kind: tracking.ErrLinkDown, Cause: s.pool.Secrets.Redact(err),
+		}))
 	}
 	s.Tracking.SetSource(b.Attach(&s.Tracking))
-	return s.Tracking.fail(nil)
+	return s.Tracking.fail(nil) // clears the failure of an earlier attempt
 }
 
 func (onBus) verify(context.Context, *Server) error { return nil }
@@ -60,7 +62,7 @@ func (onBus) claims(*Server, string, string) bool   { return true }
 func (onBus) moved(s *Server) { s.Tracking.flushShards(FlushTopology) }
 
 func (onBus) unreachable(s *Server) bool {
-	_, why := unanswered(s)
+	_, why := s.Tracking.unanswered()
 	return why != nil || s.Tracking.source() == nil
 }
 
@@ -70,27 +72,8 @@ func (onBus) check(ctx context.Context, s *Server) {
 	defer cancel()
 	sent := time.Now()
 	err := s.pool.Secrets.Redact(s.pinned.Check(ctx))
-	since, before := unanswered(s)
-	if before == nil {
-		since = time.Now()
-	}
+	s.Tracking.recordCheck(sent, err)
 	if err != nil {
 		s.pool.Refresh()
-	} else {
-		s.checked.Store(&sent)
 	}
-	s.Tracking.mu.Lock()
-	defer s.Tracking.mu.Unlock()
-	s.Tracking.since, s.Tracking.failure = since, err
-}
-
-// unanswered returns why and since when a server fails its checks or its dials.
-func unanswered(s *Server) (since time.Time, why error) {
-	s.Tracking.mu.Lock()
-	since, why = s.Tracking.since, s.Tracking.failure
-	s.Tracking.mu.Unlock()
-	if dial := s.pinned.DialFailure(); why == nil && dial != nil {
-		return s.pinned.FailingSince(), dial
-	}
-	return since, why
 }

@@ -18,6 +18,7 @@ const canaryTTL = time.Minute
 
 // A canary writes a key at intervals and waits for its push: see Options.Canary. A flush or a disconnect ends the wait.
 type canary struct {
+	pool      *Pool
 	server    *Server
 	writes    testWrites
 	restarted background.Signal
@@ -32,8 +33,14 @@ func (c *canary) restart() {
 	c.restarted.Give()
 }
 
+// pushed reports whether a push is that of the canary's latest write.
+func (c *canary) pushed(key string) bool { return c.writes.pushed(key) }
+
+// stopWaiting ends the wait for a push, without a verdict.
+func (c *canary) stopWaiting() { c.writes.end() }
+
 func (c *canary) run(ctx context.Context) {
-	tick := time.NewTicker(c.server.pool.Canary)
+	tick := time.NewTicker(c.pool.Canary)
 	defer tick.Stop()
 	for {
 		select {
@@ -48,12 +55,13 @@ func (c *canary) run(ctx context.Context) {
 	}
 }
 
-var errCanaryUnheard = errors.New("nearcache: the server acknowledged the canary's write but sent no invalidation (Options.Canary)")
+var errCanaryUnheard = errors.New(
+	"nearcache: the server acknowledged the canary's write but sent no invalidation (Options.Canary)")
 
 // test writes once. A fence tells a late push from a lost one. The verdict concerns only the connection of that epoch, whose loss ends the wait.
 func (c *canary) test(ctx context.Context, source doubtable) {
-	s, p, status := c.server, c.server.pool, source.Status()
-	if !lists.UnderOneOf(c.key, p.prefixes.wanted()) || !s.mayOwn(keyslot.Of(c.key)) {
+	s, p, status := c.server, c.pool, source.Status()
+	if !lists.UnderOneOf(c.key, p.wantedPrefixes()) || !s.mayOwn(keyslot.Of(c.key)) {
 		c.key = s.newTestKey("canary")
 	}
 	if !status.Live || c.key == "" {
@@ -67,7 +75,8 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	if err != nil || !direct { // the key's slot has moved
 		return
 	}
-	overdue := background.Pause(write, p.MaxStaleness) == nil && Fenced(p.Of("", c.key).FenceForRead(ctx))
+	waited := background.Pause(write, p.MaxStaleness) == nil
+	overdue := waited && Fenced(p.Of("", c.key).FenceForRead(ctx))
 	if lag := write.lag.Load(); lag > 0 {
 		c.lag.Store(lag)
 		p.Telemetry.InvalidationLag(ctx, s.Send.Name, time.Duration(lag))

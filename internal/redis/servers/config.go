@@ -42,6 +42,8 @@ type Config struct {
 
 func (c *Config) readsReplicas() bool { return c.Redis.ReadNodeSelector != nil }
 
+func (c *Config) usesSentinels() bool { return c.Redis.Sentinel.MasterSet != "" }
+
 // trackingTimeout limits a round trip on a tracking connection.
 func (c *Config) trackingTimeout() time.Duration {
 	return max(tracking.DefaultDeadline, c.RemoteTimeout)
@@ -60,12 +62,13 @@ func (c *Config) serverOption(address string) rueidis.ClientOption {
 	return topology.ServerOption(c.Redis, address)
 }
 
-// checkSingleServer returns an error if the options need what a server without sentinels or a cluster cannot tell.
+// checkSingleServer returns an error if FollowReplicas has no way to find the replicas of a single server.
 func (c *Config) checkSingleServer() error {
 	if !c.FollowReplicas || len(c.Redis.Standalone.ReplicaAddress) > 0 {
 		return nil
 	}
-	return errs.Option("FollowReplicas", true, "needs to know the replicas: name them in Redis.Standalone.ReplicaAddress, or name sentinels or a node of a cluster")
+	return errs.Option("FollowReplicas", true, "needs to know the replicas: "+
+		"name them in Redis.Standalone.ReplicaAddress, or name sentinels or a node of a cluster")
 }
 
 // warnOnce logs the error of a repeated operation, unless it repeats earlier ones. A success resets repeats.

@@ -13,36 +13,49 @@ import (
 const recoveryInterval = 5 * time.Second
 
 // ModeSince returns when the mode last changed, or zero, and why the mode is not ByTracking.
-func (t *Tracking) ModeSince() (since time.Time, reason error) {
-	m := &t.server.mode
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.since, m.reason
+func (t *Tracking) ModeSince() (since time.Time, reason error) { return t.mode.lastChange() }
+
+// degrade leaves tracking, for a reason that the connection with this number has given.
+func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error) {
+	s, p := t.server, t.pool
+	changed := t.mode.degrade(connection, reason, p.DegradedMode)
+	if !changed {
+		return
+	}
+	p.Listener.Wake()
+	p.Logger.LogAttrs(ctx, slog.LevelWarn,
+		"nearcache: L1 is degraded: the server sends no invalidations; will try again",
+		slog.String("server", s.Node.Address), slog.String("mode", s.Mode().String()),
+		slog.String("error", reason.Error()))
 }
 
-func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error) {
-	if s := t.server; s.mode.degrade(connection, reason, s.pool.DegradedMode) {
-		s.pool.Listener.Wake()
-		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: L1 is degraded: the server sends no invalidations; will try again",
-			slog.String("server", s.Node.Address), slog.String("mode", s.Mode().String()), slog.String("error", reason.Error()))
+// promote returns to tracking, after the connection with this number has passed its probe.
+func (t *Tracking) promote(ctx context.Context, connection uint64) {
+	s, p := t.server, t.pool
+	changed := t.mode.promote(connection)
+	if !changed {
+		return
 	}
+	p.Listener.Wake()
+	p.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: L1 is kept coherent by tracking again",
+		slog.String("server", s.Node.Address))
 }
 
 // verify probes the live connection, and promotes or degrades the server. Without Degrade, a missing push is an error.
 func (t *Tracking) verify(ctx context.Context) error {
-	s := t.server
-	connection, up := s.mode.connection()
-	if s.Degraded() && !up {
+	connection, up := t.mode.connection()
+	if t.mode.degraded() && !up {
 		return nil
 	}
 	err := t.probe(ctx)
-	switch latest, _ := s.mode.connection(); {
-	case errors.Is(err, tracking.ErrNoTracking) && latest != connection:
+	noPush := errors.Is(err, tracking.ErrNoTracking)
+	latest, _ := t.mode.connection()
+	switch {
+	case err == nil:
+		t.promote(ctx, connection)
+	case noPush && latest != connection:
 		return t.verify(ctx) // the push was lost with its connection, which says nothing about the next one
-	case err == nil && s.mode.promote(connection):
-		s.pool.Listener.Wake()
-		s.pool.Logger.LogAttrs(ctx, slog.LevelInfo, "nearcache: L1 is kept coherent by tracking again", slog.String("server", s.Node.Address))
-	case s.pool.Degrade && errors.Is(err, tracking.ErrNoTracking):
+	case noPush && t.pool.Degrade:
 		t.degrade(ctx, connection, err)
 		return nil
 	}
@@ -53,17 +66,19 @@ func (t *Tracking) verify(ctx context.Context) error {
 func (t *Tracking) recoveryLoop(ctx context.Context) {
 	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
-	for next := time.Now().Add(recoveryInterval); ; {
+	next := time.Now().Add(recoveryInterval)
+	for {
 		changed := false
 		select {
-		case <-t.server.mode.changed:
+		case <-t.mode.changed:
 			changed = true
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		connection, up := t.server.mode.connection()
-		switch due := changed || !time.Now().Before(next); {
+		connection, up := t.mode.connection()
+		due := changed || !time.Now().Before(next)
+		switch {
 		case t.source() == nil && (due || t.server.Unreachable()): // only an answer ends the outage
 			next = time.Now().Add(recoveryInterval)
 			_ = t.reopen(ctx) // Status has the error
@@ -81,14 +96,15 @@ func (t *Tracking) recoveryLoop(ctx context.Context) {
 // UpdateDegraded moves degraded servers between ByMessages and ByTTL. L1 keeps its entries: DegradedTTL bounds them in both modes.
 func (p *Pool) UpdateDegraded() {
 	for _, s := range p.All() {
-		s.mode.ifDegraded(func() { s.mode.set(p.DegradedMode()) })
+		s.mode.updateDegraded(p.DegradedMode)
 	}
 }
 
 // FlushDegraded flushes the shards of degraded servers.
 func (p *Pool) FlushDegraded() {
 	for _, s := range p.All() {
-		if s.mode.ifDegraded(s.Shard.Flush) {
+		flushed := s.mode.ifDegraded(s.Shard.Flush)
+		if flushed {
 			p.Listener.Flushed(FlushGap)
 		}
 	}

@@ -4,6 +4,14 @@
 // The pool's protocol decides whether invalidations come from tracking connections or from a bus.
 // The package knows nothing of what a key holds. It calls upward only through [Listener].
 //
+// These loops run in the background:
+//
+//   - primaries.run follows the topology, and opens and retires servers (primaries.go).
+//   - reconnectLoop notices the end of an outage or a refusal without traffic (health.go).
+//   - recoveryLoop degrades and promotes a server (degrade.go), and a canary tests its pushes (canary.go).
+//   - selectLoop keeps a replica open (selection.go).
+//   - fallbackLoop keeps a tracking connection to the primary while no replica is followed (fallback.go).
+//
 // The code relies on these rules:
 //
 //   - L1 keeps a reply only under the shard of the server that sent it: see [Server.ShardFor].

@@ -13,46 +13,103 @@ const (
 	fallbackRetry = 100 * time.Millisecond // the first backoff of connections to the primary
 )
 
+// A fallbackState says where the invalidations of a primary come from, with FollowReplicas.
+type fallbackState string
+
+const (
+	onPrimary       fallbackState = "on the primary"      // the primary's own tracking connection is the source
+	leavingPrimary  fallbackState = "leaving the primary" // a replica has taken over: close the own connection
+	onReplica       fallbackState = "on a replica"
+	awaitingReplica fallbackState = "awaiting a replica"   // there is no source, and another replica may take over
+	connecting      fallbackState = "connecting"           // there is no source: open the own connection
+	backingOff      fallbackState = "backing off"          // there is no source, and the last attempt was recent
+	replacingOwn    fallbackState = "replacing the source" // L1 keeps ignoring the own connection: close it
+)
+
+// sourceFacts are what fallbackLoop observes. Other goroutines change them.
+type sourceFacts struct {
+	followed        bool // a replica is the source
+	hasOwn          bool // the primary has its own tracking connection
+	ownIgnored      bool // that connection is live, but the shard is not: it went live or down during a switch
+	needPrimary     bool // see replicaSelector.requirePrimary
+	severalReplicas bool
+}
+
+// A fallback holds the timers from which, together with the facts, the state follows.
+type fallback struct {
+	ignoredSince  time.Time // zero unless ownIgnored
+	awaitingSince time.Time // zero unless a replica has been awaited since the last source
+	nextAttempt   time.Time
+	backoff       background.Backoff
+}
+
+// next returns the state, and how long it lasts if the facts stay the same. A state with an action lasts no time.
+func (f *fallback) next(facts sourceFacts, now time.Time) (fallbackState, time.Duration) {
+	if !facts.ownIgnored {
+		f.ignoredSince = time.Time{}
+	} else if f.ignoredSince.IsZero() {
+		f.ignoredSince = now
+	}
+	switch {
+	case facts.followed && facts.hasOwn:
+		return leavingPrimary, 0
+	case facts.ownIgnored && now.Sub(f.ignoredSince) >= retryInterval:
+		return replacingOwn, 0
+	case facts.followed:
+		f.awaitingSince = time.Time{}
+		return onReplica, retryInterval
+	case facts.hasOwn:
+		f.awaitingSince = time.Time{}
+		return onPrimary, retryInterval
+	}
+	return f.withoutSource(facts, now)
+}
+
+func (f *fallback) withoutSource(facts sourceFacts, now time.Time) (fallbackState, time.Duration) {
+	hasAwaited := !f.awaitingSince.IsZero()
+	switch {
+	case !hasAwaited && !facts.needPrimary && facts.severalReplicas:
+		f.awaitingSince = now
+		return awaitingReplica, fallbackRetry
+	case now.Before(f.nextAttempt):
+		return backingOff, f.nextAttempt.Sub(now)
+	case hasAwaited && !facts.needPrimary && now.Sub(f.awaitingSince) <= fallbackDelay:
+		return awaitingReplica, fallbackRetry
+	}
+	return connecting, 0
+}
+
+// attempted takes the result of connecting, and returns the delay before the next attempt.
+func (f *fallback) attempted(err error, now time.Time) time.Duration {
+	if err == nil {
+		f.backoff.Reset()
+	}
+	delay := rand.N(f.backoff.Next())
+	f.nextAttempt = now.Add(delay)
+	return delay
+}
+
 // fallbackLoop opens a tracking connection to the primary while no replica is followed, and closes it when one is.
 func (rs *replicaSelector) fallbackLoop(ctx context.Context) {
-	s, t := rs.primary, &rs.primary.Tracking
-	backoff := background.Backoff{Min: fallbackRetry, Max: s.pool.maxBackoff()}
-	var nextAttempt time.Time
-	var noSourceSince time.Time
-	var ignoredSince time.Time // the own connection went live or down during a switch, so L1 has not heard of it
+	t := &rs.primary.Tracking
+	f := fallback{backoff: background.Backoff{Min: fallbackRetry, Max: rs.pool.maxBackoff()}}
 	for ctx.Err() == nil {
-		wait, own, followed := retryInterval, t.own.Load(), rs.followed.Load() != nil
-		if own == nil || followed || s.Degraded() || s.Shard.Live() || !(*own).Status().Live {
-			ignoredSince = time.Time{}
-		} else if ignoredSince.IsZero() {
-			ignoredSince = time.Now()
-		}
-		switch {
-		case own != nil && (followed || !ignoredSince.IsZero() && time.Since(ignoredSince) >= retryInterval):
-			t.own.Store(nil)
-			closing, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout) // the user's dialer may hang
-			_ = (*own).Close(closing)
-			cancel()
-			if wait = 0; !followed {
-				rs.needPrimary.Store(true)
-			}
-		case followed, own != nil:
-			noSourceSince = time.Time{}
-		case noSourceSince.IsZero() && !rs.needPrimary.Load() && len(rs.known()) > 1:
-			noSourceSince, wait = time.Now(), fallbackRetry
-		case time.Now().Before(nextAttempt):
-			wait = time.Until(nextAttempt)
-		case rs.needPrimary.Load() || time.Since(noSourceSince) > fallbackDelay:
-			if t.reopen(ctx) == nil {
+		state, wait := f.next(rs.sourceFacts(), time.Now())
+		switch state {
+		case leavingPrimary:
+			t.dropOwnSource(ctx)
+		case replacingOwn:
+			t.dropOwnSource(ctx)
+			rs.requirePrimary()
+		case connecting:
+			err := t.reopen(ctx)
+			if err == nil {
 				rs.needPrimary.Store(false)
-				backoff.Reset()
 			}
-			wait = rand.N(backoff.Next())
-			nextAttempt = time.Now().Add(wait)
-		default:
-			wait = fallbackRetry
+			wait = f.attempted(err, time.Now())
 		}
-		if !rs.learnSlots(ctx) {
+		slotsKnown := rs.learnSlots(ctx)
+		if !slotsKnown {
 			wait = min(wait, fallbackRetry)
 		}
 		select {
@@ -60,5 +117,18 @@ func (rs *replicaSelector) fallbackLoop(ctx context.Context) {
 		case <-rs.moved:
 		case <-ctx.Done():
 		}
+	}
+}
+
+func (rs *replicaSelector) sourceFacts() sourceFacts {
+	s := rs.primary
+	own, followed := s.Tracking.ownSource(), rs.follows()
+	unprotected := !followed && !s.Degraded() && !s.Shard.Live()
+	return sourceFacts{
+		followed:        followed,
+		hasOwn:          own != nil,
+		ownIgnored:      own != nil && unprotected && own.Status().Live,
+		needPrimary:     rs.needPrimary.Load(),
+		severalReplicas: len(rs.known()) > 1,
 	}
 }

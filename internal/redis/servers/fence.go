@@ -16,20 +16,24 @@ import (
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
 	return p.timeFence(ctx, func() error {
-		return InParallel(p.All(), func(s *Server) error {
-			s.replicas.floor.Raise(since) // also for a replica that opens later
-			r, err := s.fence(ctx, since)
-			if err != nil && Fenced(err) {
-				r.server.Shard.Suspend()
-				return nil
-			}
-			// A session's request goes on. The loss has suspended only the primary's shard, and the replica's may be behind.
-			if r = s.replicas.reading.Load(); r != nil && errors.Is(err, tracking.ErrLinkDown) && !p.Freeze {
-				r.server.Shard.Suspend()
-			}
-			return err
-		})
+		return InParallel(p.All(), func(s *Server) error { return s.fenceOrSuspendReplica(ctx, since) })
 	})
+}
+
+// fenceOrSuspendReplica is Pool.Fence for one primary.
+func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Instant) error {
+	s.replicas.raiseFloor(since)
+	fenced, err := s.fence(ctx, since)
+	replicaIsBehind := err != nil && Fenced(err)
+	if replicaIsBehind {
+		fenced.server.Shard.Suspend()
+		return nil
+	}
+	// A session's request goes on. The loss has suspended only the primary's shard, and the replica's may be behind.
+	if r := s.Replica(); r != nil && errors.Is(err, tracking.ErrLinkDown) && !s.pool.Freeze {
+		r.Shard.Suspend()
+	}
+	return err
 }
 
 // FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas. It also renews their Placement.
@@ -43,6 +47,7 @@ func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
 	})
 }
 
+// timeFence runs a fence, and records its duration.
 func (p *Pool) timeFence(ctx context.Context, fence func() error) error {
 	if p.closed.Load() {
 		return errs.ErrClosed
@@ -93,12 +98,14 @@ func Fenced(err error) bool {
 	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
 }
 
+// fence fences the source. It fails for a degraded server.
 func (t *Tracking) fence(ctx context.Context) error {
 	if !t.server.Degraded() {
 		return t.fenceSource(ctx)
 	}
 	_, reason := t.ModeSince()
-	err := fmt.Errorf("nearcache: L1 is degraded to %q, and there is no fence without tracking: %w", t.server.Mode(), reason)
+	err := fmt.Errorf("nearcache: L1 is degraded to %q, and there is no fence without tracking: %w",
+		t.server.Mode(), reason)
 	if !errors.Is(err, tracking.ErrNoTracking) {
 		err = fmt.Errorf("%w: %w", tracking.ErrNoTracking, err)
 	}
@@ -112,7 +119,8 @@ func (t *Tracking) fenceSource(ctx context.Context) error {
 		if source == nil {
 			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, t.Status().LastError)
 		}
-		if err := source.Fence(ctx); err == nil || ctx.Err() != nil || t.source() == source {
+		err := source.Fence(ctx)
+		if err == nil || ctx.Err() != nil || t.source() == source {
 			return err
 		}
 	}

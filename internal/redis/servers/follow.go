@@ -3,12 +3,9 @@ package servers
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A server pushes each write to each node, which slows down a primary with many nodes. With FollowReplicas, a replica pushes in its place.
@@ -20,53 +17,84 @@ import (
 // errDropped is why a replica that is gone or unusable is left.
 var errDropped = errors.New("nearcache: the replica is no longer followed")
 
+// follows reports whether a replica pushes in place of the primary.
+func (rs *replicaSelector) follows() bool { return rs.followed.Load() != nil }
+
+// requirePrimary keeps replicas from becoming the source until a connection to the primary has opened.
+func (rs *replicaSelector) requirePrimary() { rs.needPrimary.Store(true) }
+
+func (rs *replicaSelector) wakeFallback() { rs.moved.Give() }
+
 // switchToReplica follows the candidate, if its pushes began before asOf, the watermark of the present source.
 func (rs *replicaSelector) switchToReplica(asOf localcache.Instant) {
 	s, r := rs.primary, rs.candidate.Load()
-	if r == nil || !s.MayFollowReplica() || s.Degraded() {
-		return
+	if r != nil && s.MayFollowReplica() && !s.Degraded() {
+		r.takeOver(asOf)
 	}
+}
+
+// takeOver implements switchToReplica under the replica's lock.
+func (r *replicaState) takeOver(asOf localcache.Instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.up || localcache.Instant(r.since.Load()) > asOf || !r.usable() || r.clock.Primary() != s.RunID() {
+	overlaps := r.up && localcache.Instant(r.since.Load()) <= asOf
+	if !overlaps || !r.usable() || r.clock.Primary() != r.primary.RunID() {
 		return
 	}
-	if s.Node.ID != "" {
-		slots := s.slots()
+	if r.primary.inCluster() {
+		slots := r.primary.slots()
 		if !r.clock.Confirms(slots) {
 			return
 		}
 		r.slots.Store(slots)
 	}
+	r.selector.follow(r)
+}
+
+// follow makes a replica the source in place of a live one. The caller holds the replica's lock.
+func (rs *replicaSelector) follow(r *replicaState) {
 	rs.followed.Store(r)
-	rs.moved.Give()
+	rs.wakeFallback()
 }
 
 // onReplicaWatermark advances the primary's watermark, or makes the replica the source if there is none. The caller holds the replica's lock.
 func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.Instant) {
-	switch s, followed := rs.primary, rs.followed.Load(); {
-	case s.pool.closed.Load() || s.Degraded():
+	s, followed := rs.primary, rs.followed.Load()
+	if rs.pool.IsClosed() || s.Degraded() {
+		return
+	}
+	isCandidate := rs.candidate.Load() == r
+	vacant := followed == nil && s.Tracking.ownSource() == nil && !rs.needPrimary.Load()
+	switch {
 	case followed == r && s.Shard.Live():
 		s.mode.confirm(asOf.Time())
-		if rs.candidate.Load() != r {
+		if !isCandidate {
 			rs.switchToReplica(asOf)
 		}
-	case followed == r, followed == nil && s.Tracking.own.Load() == nil && !rs.needPrimary.Load() && rs.candidate.Load() == r && r.keepsUp(asOf):
-		if s.pinned.Vouch(r.clock.Primary()) {
-			rs.followed.Store(r)
-			s.Tracking.connected(asOf.Time(), false)
-			rs.moved.Give()
-		}
+	case followed == r, vacant && isCandidate && r.keepsUp(asOf):
+		rs.restartOn(r, asOf)
 	}
 }
 
-// fallBackToPrimary leaves a replica until it keeps up again.
-func (rs *replicaSelector) fallBackToPrimary(r *replicaState, why error) {
+// restartOn starts a new epoch with a replica as the source. The caller holds the replica's lock.
+func (rs *replicaSelector) restartOn(r *replicaState, asOf localcache.Instant) {
+	s := rs.primary
+	samePrimary := s.pinned.Vouch(r.clock.Primary())
+	if !samePrimary {
+		return
+	}
+	rs.followed.Store(r)
+	s.Tracking.connected(asOf.Time(), false)
+	rs.wakeFallback()
+}
+
+// yieldToPrimary makes the primary the source until the replica keeps up again.
+func (r *replicaState) yieldToPrimary(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isFollowed() {
-		rs.needPrimary.Store(true)
-		rs.unfollow(r, why)
+		r.selector.requirePrimary()
+		r.selector.unfollow(r, why)
 	}
 }
 
@@ -78,26 +106,33 @@ func (rs *replicaSelector) unfollow(r *replicaState, why error) {
 	t := &rs.primary.Tracking
 	t.disconnected(why)
 	rs.followed.Store(nil)
-	t.mu.Lock()
-	t.failure, t.since = fmt.Errorf("%w: %w", tracking.ErrLinkDown, why), time.Now()
-	t.mu.Unlock()
-	rs.moved.Give()
+	t.replicaLeft(why)
+	rs.wakeFallback()
 }
 
 // learnSlots asks the primary for its slots after a heartbeat has shown a change. Until they are known, L1 keeps none of the primary's replies.
 func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	s, r := rs.primary, rs.followed.Load()
-	if r == nil || s.Node.ID == "" || r.slots.Load() != nil {
+	if r == nil || !s.inCluster() || r.slots.Load() != nil {
 		return true
 	}
 	s.pool.Refresh()
 	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 	defer cancel()
 	slots, err := topology.AskSlots(ctx, s.Send.Redis, s.Node)
+	if err != nil {
+		return false
+	}
+	return r.adoptSlots(slots)
+}
+
+// adoptSlots takes the primary's slots, if the replication heartbeats confirm them.
+func (r *replicaState) adoptSlots(slots *topology.SlotSet) (confirmed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if known = err == nil && r.clock.Confirms(slots); known {
-		r.slots.Store(slots)
+	if !r.clock.Confirms(slots) {
+		return false
 	}
-	return known
+	r.slots.Store(slots)
+	return true
 }

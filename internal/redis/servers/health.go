@@ -3,7 +3,6 @@ package servers
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -19,6 +18,9 @@ func (s *Server) Mode() Mode { return s.mode.load() }
 // ShownMode returns the mode that users see.
 func (s *Server) ShownMode() Mode { return s.pool.protocol.shownMode(s) }
 
+// Status returns the state of the server's source of invalidations, or why there is none.
+func (s *Server) Status() tracking.Status { return s.Tracking.Status() }
+
 // Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
 func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
 
@@ -30,7 +32,7 @@ func (s *Server) Pushes() bool {
 
 // TrackedSince reports whether every write since an instant has been pushed, except those within the bound.
 func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) bool {
-	status := s.Tracking.Status()
+	status := s.Status()
 	uptime := time.Since(status.Since)
 	now := localcache.Now()
 	return status.Live && s.Pushes() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
@@ -53,7 +55,7 @@ func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
 		if s.Degraded() {
 			return fmt.Errorf("%w: the server %s is degraded to %q", tracking.ErrNoTracking, s.Node.Address, s.Mode())
 		}
-		if !s.Shard.Live() && !s.Tracking.Switching() && s.Tracking.Status().LastError != nil {
+		if !s.Shard.Live() && !s.Tracking.Switching() && s.Status().LastError != nil {
 			down = fmt.Errorf("%w: the server is %s", tracking.ErrLinkDown, s.Node.Address)
 		}
 	}
@@ -66,14 +68,15 @@ func (s *Server) Outage() (since time.Time, why error) { return s.pool.protocol.
 // Unreachable reports whether the server is known not to answer.
 func (s *Server) Unreachable() bool { return s.pool.protocol.unreachable(s) }
 
+// markReachable lets reads go to the server again.
+func (s *Server) markReachable() { s.Send.Circuit.Close() }
+
 // silent reports whether the server has answered no heartbeat or check that was sent within RemoteTimeout.
 // A command that has timed out has then not merely been slow.
 func (s *Server) silent() bool {
-	answered, interval := s.Tracking.Status().Answered, s.pool.Heartbeat
-	if checked := s.checked.Load(); checked != nil {
-		answered, interval = *checked, retryInterval
-	}
-	return !answered.IsZero() && interval < s.pool.RemoteTimeout && time.Since(answered) >= s.pool.RemoteTimeout
+	answered, interval := s.Tracking.lastAnswered()
+	timeout := s.pool.RemoteTimeout
+	return !answered.IsZero() && interval < timeout && time.Since(answered) >= timeout
 }
 
 // Healthy reports whether the server is a tracked primary that has lately answered and refused nothing.
@@ -83,8 +86,8 @@ func (s *Server) Healthy() bool {
 
 // AnswersReads reports whether the server answered the last reads. A live tracking connection outweighs an open circuit.
 func (s *Server) AnswersReads() bool {
-	return s.pinned.DialFailure() == nil && (!s.Send.Circuit.IsOpen() || !s.Unreachable()) &&
-		!slices.ContainsFunc(s.Send.Refusals.Active(), func(r send.Refusal) bool { return r.What == send.Reads.String() })
+	down := s.pinned.DialFailure() != nil || s.Send.Circuit.IsOpen() && s.Unreachable()
+	return !down && !s.Send.Refusals.Refuses(send.Reads)
 }
 
 // reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name has moved.
@@ -95,26 +98,31 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 			r.Send.RecheckRefusals(ctx)
 		}
 		s.pool.protocol.check(ctx, s)
-		failure := s.pinned.DialFailure()
-		if failure == nil && !s.Unreachable() {
-			s.Send.Refusals.Record(ctx, send.Connections, "", nil)
-			s.Send.Circuit.Close() // any dial may have ended the failure, even that of a refused tracking connection
-			if !s.redialsName() {
-				continue
-			}
-		} else {
-			s.Send.Refusals.Record(ctx, send.Connections, "", failure)
-		}
-		attempt, cancel := context.WithTimeout(ctx, max(s.pool.RemoteTimeout, s.pool.dialTimeout()))
-		if s.pinned.Check(attempt) == nil && s.pinned.DialFailure() == nil {
-			s.Send.Circuit.Close()
-		}
-		cancel()
+		s.checkDataConnections(ctx)
+	}
+}
+
+// checkDataConnections closes the circuit if the server is reachable. It sends a command only if that is in doubt.
+func (s *Server) checkDataConnections(ctx context.Context) {
+	failure := s.pinned.DialFailure()
+	reachable := failure == nil && !s.Unreachable()
+	s.Send.Refusals.Record(ctx, send.Connections, "", failure)
+	if reachable {
+		s.markReachable() // any dial may have ended the failure, even that of a refused tracking connection
+	}
+	if reachable && !s.redialsName() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(s.pool.RemoteTimeout, s.pool.dialTimeout()))
+	defer cancel()
+	err := s.pinned.Check(ctx)
+	if err == nil && s.pinned.DialFailure() == nil {
+		s.markReachable()
 	}
 }
 
 // redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name. Only a command replaces an expired
 // connection, so a node that only hits must send one.
 func (s *Server) redialsName() bool {
-	return s.pool.Redis.ConnLifetime > 0 && s.Node.ID == "" && s.pool.Redis.Sentinel.MasterSet == ""
+	return s.pool.Redis.ConnLifetime > 0 && !s.inCluster() && !s.pool.usesSentinels()
 }

@@ -2,7 +2,6 @@ package servers
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -22,20 +21,21 @@ func (p *Pool) OpenLater(ctx context.Context, cause error) error {
 		return errors.Join(cause, err)
 	}
 	p.routing.Store(new(routing)) // the closed servers may have been those of a cluster
-	p.discover().late = true
-	option := p.serverOption(p.Redis.InitAddress[0])
-	option.DialFn = nil
-	option.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
-		return nil, &conn.DialError{Cause: fmt.Errorf("%w: %w", ErrNotReached, p.unowned.Tracking.Status().LastError)}
+	p.discover().markLate()
+	refuse := func(context.Context, rueidis.ClientOption) (net.Conn, error) {
+		return nil, &conn.DialError{Cause: fmt.Errorf("%w: %w", ErrNotReached, p.unowned.Status().LastError)}
 	}
-	_ = p.unowned.Tracking.fail(cause)
+	option := conn.WrapDials(p.serverOption(p.Redis.InitAddress[0]), refuse)
+	p.discoveryFailed(cause)
 	placeholder, _ := rueidis.NewClient(option) // it returns a client despite the dial error
-	p.Client = conn.Retrying(placeholder, p.RemoteTimeout)
-	p.unowned.Send.Redis = p.Client
+	p.setRedirector(conn.Retrying(placeholder, p.RemoteTimeout))
 	p.Warn(ctx, "nearcache: Redis is unavailable, and every read goes to its loader; will try again", cause)
 	p.Background.Start(p.primaries.run)
 	return nil
 }
+
+// markLate leaves all keys without an owner until finishLateOpen. It must precede run.
+func (p *primaries) markLate() { p.late = true }
 
 // finishLateOpen replaces the placeholder of OpenLater, once a server is ready.
 func (p *primaries) finishLateOpen(ctx context.Context) {
@@ -55,11 +55,11 @@ func (p *primaries) finishLateOpen(ctx context.Context) {
 }
 
 // verifyLate closes a tracking connection that fails its probe, as Open would.
-func verifyLate(ctx context.Context, t *Tracking) error {
-	err := t.server.pool.protocol.verify(ctx, t.server)
+func (s *Server) verifyLate(ctx context.Context) error {
+	err := s.verify(ctx)
 	if err == nil {
 		return nil
 	}
-	_ = t.close(ctx)
-	return t.fail(err)
+	_ = s.Tracking.close(ctx)
+	return s.Tracking.fail(err)
 }

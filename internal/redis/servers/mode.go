@@ -60,6 +60,15 @@ func (m *modeState) connection() (number uint64, up bool) {
 	return m.connections, m.up
 }
 
+// lastChange implements Tracking.ModeSince.
+func (m *modeState) lastChange() (since time.Time, reason error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.since, m.reason
+}
+
+func (m *modeState) countGap() { m.gaps.Add(1) }
+
 // connected reports whether a new connection protects L1. That of a degraded server must first be verified. unchanged means that the server
 // has changed nothing since the previous watermark. L1 then serves its old entries again, and resumed is true.
 func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed bool) {
@@ -72,7 +81,7 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 		return false, false
 	}
 	if resumed = unchanged && !m.distrusted && m.shard.Resume(localcache.At(asOf)); !resumed {
-		m.gaps.Add(1)
+		m.countGap()
 		m.shard.Restart(localcache.At(asOf))
 	}
 	m.suspendIfClosed()
@@ -85,7 +94,8 @@ func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	defer m.mu.Unlock()
 	// A closed connection or a timeout says nothing against earlier pushes. Any other reason does.
 	step := failedStep(why)
-	m.up, m.distrusted = false, step != conn.StepConnection && step != conn.StepHeartbeat
+	m.up = false
+	m.distrusted = step != conn.StepConnection && step != conn.StepHeartbeat
 	m.changed.Give()
 	switch {
 	case m.degraded():
@@ -108,6 +118,7 @@ func failedStep(why error) string {
 	return ""
 }
 
+// confirm advances the watermark of the connection, and that of the shard unless the server is degraded.
 func (m *modeState) confirm(asOf time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -126,7 +137,8 @@ func (m *modeState) degrade(connection uint64, reason error, best func() Mode) (
 	if m.reason = reason; m.degraded() {
 		return false
 	}
-	if m.set(best()); m.load() == ByNothing {
+	m.set(best())
+	if m.load() == ByNothing {
 		m.shard.Suspend()
 	} else {
 		m.shard.RenewUnconfirmed()
@@ -142,7 +154,7 @@ func (m *modeState) promote(connection uint64) (changed bool) {
 	if !m.up || m.connections != connection || !m.degraded() {
 		return false
 	}
-	m.gaps.Add(1)
+	m.countGap()
 	m.shard.Renew(localcache.At(m.watermark))
 	m.set(ByTracking)
 	m.reason = nil
@@ -150,6 +162,10 @@ func (m *modeState) promote(connection uint64) (changed bool) {
 	return true
 }
 
+// updateDegraded moves a degraded server to the best mode that is available now.
+func (m *modeState) updateDegraded(best func() Mode) { m.ifDegraded(func() { m.set(best()) }) }
+
+// set changes the mode. The caller holds mu.
 func (m *modeState) set(mode Mode) {
 	m.mode.Store(int32(mode))
 	m.since = time.Now()

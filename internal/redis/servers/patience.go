@@ -35,10 +35,10 @@ func (s *Server) FenceIsOverdue() bool {
 // FenceIsPrompt reports whether a fence is expected to end within a read's patience, and within its bound if that is
 // positive.
 func (s *Server) FenceIsPrompt(bound time.Duration) bool {
-	if s.FenceIsOverdue() || s.replicas.followed.Load() != nil { // that fence would wait for a replication heartbeat
+	if s.FenceIsOverdue() || s.replicas.follows() { // that fence would wait for a replication heartbeat
 		return false
 	}
-	roundTrip := s.Tracking.Status().RoundTrip
+	roundTrip := s.Status().RoundTrip
 	if bound > 0 && 2*roundTrip > bound {
 		s.adviseLongerBound(roundTrip, bound)
 		return false
@@ -75,7 +75,9 @@ func (s *Server) adviseLongerBound(roundTrip, bound time.Duration) {
 			ctx = usercode.Advice(ctx)
 		}
 		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn,
-			"nearcache: reads go to Redis: two round trips to the server take longer than the staleness that they accept: raise Options.MaxStaleness",
-			slog.String("server", s.Node.Address), slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
+			"nearcache: reads go to Redis: two round trips to the server take longer than "+
+				"the staleness that they accept: raise Options.MaxStaleness",
+			slog.String("server", s.Node.Address),
+			slog.Duration("round_trip", roundTrip), slog.Duration("max_staleness", bound))
 	})
 }

@@ -26,6 +26,22 @@ type placementCheck struct {
 	running chan struct{} // holds a token during a check, so that those who wait share the next one
 }
 
+func (c *placementCheck) record(p *Placement) { c.latest.Store(p) }
+
+func (c *placementCheck) recordFlush() { c.flushed.Raise(localcache.Now()) }
+
+// begin waits until no other check runs. Unless it fails, the caller must call end.
+func (c *placementCheck) begin(ctx context.Context) error {
+	select {
+	case c.running <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return background.Cause(ctx)
+	}
+}
+
+func (c *placementCheck) end() { <-c.running }
+
 // Placement returns the result of the last CheckPlacement, or nil.
 func (s *Server) Placement() *Placement { return s.placement.latest.Load() }
 
@@ -40,27 +56,27 @@ func (s *Server) placedAfter(notBefore localcache.Instant) bool {
 func (s *Server) checkPlacement(ctx context.Context, notBefore localcache.Instant) error {
 	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 	defer cancel()
-	select {
-	case s.placement.running <- struct{}{}:
-		defer func() { <-s.placement.running }()
-	case <-ctx.Done():
-		return background.Cause(ctx)
+	if err := s.placement.begin(ctx); err != nil {
+		return err
 	}
+	defer s.placement.end()
 	if s.placedAfter(notBefore) {
 		return nil
 	}
 	next := &Placement{AsOf: localcache.Now()}
-	if err := s.Send.Read(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
+	err := s.Send.Read(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
 		next.Report, err = topology.AskNodes(ctx, s.Send.Redis, s.Node)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
-	all := s.pool.All()
-	if last := s.Placement(); !next.within(all) && (last == nil || last.within(all)) { // the server's absences may be wrong
+	all, last := s.pool.All(), s.Placement()
+	wasContained := last == nil || last.within(all)
+	if wasContained && !next.within(all) { // the server's absences may be wrong
 		s.Tracking.flushShards(FlushTopology)
 	}
-	s.placement.latest.Store(next)
+	s.placement.record(next)
 	return nil
 }
 

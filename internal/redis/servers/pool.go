@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"sync"
 	"sync/atomic"
 
 	"github.com/redis/rueidis"
@@ -14,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/startup"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A Pool is the Redis servers of a client.
@@ -27,10 +29,14 @@ type Pool struct {
 	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
 	primaries *primaries // nil for a single server that answered Open
 	watch     watch
-	seed      maphash.Seed // of this node's ranking of replicas
-	prefixes  prefixes
+	seed      maphash.Seed  // of this node's ranking of replicas
 	contained replica.Floor // see Contained
 	closed    atomic.Bool
+
+	// Both lists are Settings.Prefixes, without those that Client.SetUntracked has turned off.
+	wanted     atomic.Pointer[[]string] // see wantedPrefixes
+	usable     atomic.Pointer[[]string] // see Tracked
+	retracking sync.Mutex               // held while the connections change their prefixes
 }
 
 // New returns a pool. It does not connect.
@@ -38,8 +44,8 @@ func New(config Config) *Pool {
 	config.customDial = config.Redis.DialCtxFn != nil || config.Redis.DialFn != nil
 	config.Redis = conn.ShareCredentials(conn.BoundDials(config.Redis), conn.Renewal{Logger: config.Logger})
 	p := &Pool{Config: config, protocol: tracked{}, seed: maphash.MakeSeed()}
-	p.prefixes.requested.Store(&config.Prefixes)
-	p.prefixes.usable.Store(&config.Prefixes)
+	p.wanted.Store(&config.Prefixes)
+	p.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {
 		p.floors = replica.NewFloors()
 	}
@@ -53,7 +59,8 @@ func (p *Pool) Open(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	err = startup.Diagnose(ctx, &startup.Options{Redis: p.Redis, RemoteTimeout: p.RemoteTimeout, CustomDial: p.customDial}, err)
+	options := &startup.Options{Redis: p.Redis, RemoteTimeout: p.RemoteTimeout, CustomDial: p.customDial}
+	err = startup.Diagnose(ctx, options, err)
 	if startup.WorthWaiting(ctx, err) {
 		return fmt.Errorf("%.0w%w", errs.ErrUnavailable, err) // it matches ErrUnavailable without its text
 	}
@@ -63,13 +70,28 @@ func (p *Pool) Open(ctx context.Context) error {
 // discover prepares the pool to ask for its primaries.
 func (p *Pool) discover() *primaries {
 	switch {
-	case p.Redis.Sentinel.MasterSet != "":
-		return newPrimaries(p, topology.NewSentinel)
+	case p.usesSentinels():
+		return p.discoverWith(topology.NewSentinel)
 	case len(p.Redis.InitAddress) > 1:
-		return newPrimaries(p, topology.NewCluster)
+		return p.discoverWith(topology.NewCluster)
 	}
-	return newPrimaries(p, topology.NewUnknown)
+	return p.discoverWith(topology.NewUnknown)
 }
+
+// discoverWith is discover for one kind of deployment.
+func (p *Pool) discoverWith(newSource func(topology.Options) topology.Source) *primaries {
+	p.watch.start()
+	p.unowned = p.newServer(tracking.Node{Address: p.Redis.InitAddress[0]}, func(_ *Server, config *send.Config) {
+		// The stand-in uses the redirector, which routes by slot. A command for an exclusive connection names no slot.
+		config.SharedOnly = true
+	})
+	p.primaries = newPrimaries(p, newSource(p.topologyOptions()))
+	p.primaries.route()
+	return p.primaries
+}
+
+// discoveryFailed records why some keys may have no owner.
+func (p *Pool) discoveryFailed(err error) { _ = p.unowned.Tracking.fail(err) }
 
 // Suspend is the first step of closing. L1 serves nothing afterwards.
 func (p *Pool) Suspend() {

@@ -2,7 +2,6 @@ package servers
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -41,7 +40,8 @@ func TestFenceFailsAfterLeavingALaggingReplica(t *testing.T) {
 	}
 	p := New(Config{Settings: settings.Settings{RemoteTimeout: time.Minute, Telemetry: instruments}})
 	s := &Server{pool: p}
-	s.Tracking.server, s.Tracking.failure = s, fmt.Errorf("%w: %w", tracking.ErrLinkDown, replica.ErrBehind) // as fallBackToPrimary leaves it
+	s.initParts()
+	s.Tracking.replicaLeft(replica.ErrBehind)
 	p.routing.Store(&routing{only: s, servers: []*Server{s}})
 	if err := s.FenceForRead(t.Context()); Fenced(err) {
 		t.Errorf("FenceForRead = %v, which counts as fenced", err)

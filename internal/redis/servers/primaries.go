@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -26,6 +25,8 @@ type watch struct {
 	latest   atomic.Pointer[tracking.Topology]
 }
 
+func (w *watch) start() { w.refresh, w.reported = background.NewSignal(), background.NewSignal() }
+
 // report replaces an unread report, and does not block.
 func (w *watch) report(view tracking.Topology) {
 	w.latest.Store(&view)
@@ -39,29 +40,35 @@ func (w *watch) report(view tracking.Topology) {
 type primaries struct {
 	pool    *Pool
 	source  topology.Source
-	mu      sync.Mutex // guards changes of the fields below against close and Retrack; only run makes them
-	servers map[tracking.Node]*Server
-	ready   map[*Server]bool
-	opening map[*Server]context.CancelFunc
-	view    tracking.Topology
+	watch   *watch
 	members atomic.Pointer[[]tracking.Node] // of the latest view
-	opened  chan *Server
-	working sync.WaitGroup // opens and closes servers
-	late    bool           // Redis has not been reached yet: see OpenLater
+	opened  chan *Server                    // from openInBackground to run
+	working sync.WaitGroup                  // opens and closes servers
+
+	// Only connect, and later run, change the fields below. mu guards run's changes against close and Retrack.
+	// A server is first opening, then ready. It retires when a view no longer names it.
+	mu      sync.Mutex
+	servers map[tracking.Node]*Server
+	opening map[*Server]context.CancelFunc
+	ready   map[*Server]bool
+	view    tracking.Topology
+	late    bool // Redis has not been reached yet: see OpenLater
 }
 
-// newPrimaries prepares a pool for discovered servers, of which none is known yet.
-func newPrimaries(pool *Pool, newSource func(topology.Options) topology.Source) *primaries {
-	pool.watch.refresh, pool.watch.reported = background.NewSignal(), background.NewSignal()
-	// The stand-in uses the redirector, which routes by slot. A command for an exclusive connection names no slot.
-	pool.unowned = pool.newServer(tracking.Node{Address: pool.Redis.InitAddress[0]}, func(_ *Server, config *send.Config) { config.SharedOnly = true })
-	pool.primaries = &primaries{
-		pool: pool, servers: make(map[tracking.Node]*Server), ready: make(map[*Server]bool),
-		opening: make(map[*Server]context.CancelFunc), opened: make(chan *Server),
-		source: newSource(pool.topologyOptions()),
+// newPrimaries returns primaries of which none is known yet.
+func newPrimaries(pool *Pool, source topology.Source) *primaries {
+	return &primaries{
+		pool: pool, source: source, watch: &pool.watch, opened: make(chan *Server),
+		servers: make(map[tracking.Node]*Server),
+		opening: make(map[*Server]context.CancelFunc),
+		ready:   make(map[*Server]bool),
 	}
-	pool.primaries.route()
-	return pool.primaries
+}
+
+// holdRouting keeps the routing as it is, until release is called.
+func (p *primaries) holdRouting() (release func()) {
+	p.mu.Lock()
+	return p.mu.Unlock
 }
 
 func (p *Pool) topologyOptions() topology.Options {
@@ -89,16 +96,17 @@ func (p *primaries) run(ctx context.Context) {
 	p.mu.Unlock()
 	timer := time.NewTimer(retryInterval)
 	defer timer.Stop()
-	for refreshed := time.Now(); ; {
+	refreshed := time.Now()
+	for {
 		select {
-		case <-p.pool.watch.reported:
-			p.adopt(ctx, *p.pool.watch.latest.Load())
+		case <-p.watch.reported:
+			p.adopt(ctx, *p.watch.latest.Load())
 		case s := <-p.opened:
 			p.activate(ctx, s)
 		case <-timer.C:
 			p.refresh(ctx)
 			refreshed = time.Now()
-		case <-p.pool.watch.refresh:
+		case <-p.watch.refresh:
 			if wait := minRefreshInterval - time.Since(refreshed); wait > 0 {
 				timer.Reset(wait)
 				continue
@@ -120,6 +128,7 @@ func (p *primaries) run(ctx context.Context) {
 	}
 }
 
+// refresh asks for the topology, and adopts it.
 func (p *primaries) refresh(ctx context.Context) {
 	var known []tracking.Node // the live ones first
 	for node, s := range p.servers {
@@ -135,7 +144,7 @@ func (p *primaries) refresh(ctx context.Context) {
 	if err == nil {
 		p.adopt(ctx, view)
 	} else if ctx.Err() == nil {
-		_ = p.pool.unowned.Tracking.fail(p.pool.Secrets.Redact(err))
+		p.pool.discoveryFailed(p.pool.Secrets.Redact(err))
 	}
 }
 
@@ -194,7 +203,11 @@ func (p *primaries) openInBackground(ctx context.Context, s *Server) {
 	p.working.Go(func() {
 		defer cancel()
 		for wait := time.Duration(0); background.Pause(ctx, wait) == nil; wait = retryInterval {
-			if s.open(ctx) != nil || late && verifyLate(ctx, &s.Tracking) != nil {
+			err := s.open(ctx)
+			if err == nil && late {
+				err = s.verifyLate(ctx)
+			}
+			if err != nil {
 				continue
 			}
 			select {
@@ -234,16 +247,9 @@ func (p *primaries) closeServer(ctx context.Context, s *Server) {
 	_ = s.close(ctx)
 }
 
-// route publishes the routing, and then flushes each server that has lost a slot. In this order, a reader who takes a token after the flush
-// finds the new routing in ShardFor.
+// route publishes the routing for the current view, and tells each server its replicas.
 func (p *primaries) route() {
-	next := &routing{only: p.pool.unowned}
-	if p.source.Kind() == topology.Cluster {
-		next.only, next.slots = nil, new([tracking.Slots]*Server)
-		for slot := range next.slots {
-			next.slots[slot] = p.pool.unowned
-		}
-	}
+	next := unownedRouting(p.pool.unowned, p.source.Kind() == topology.Cluster)
 	replicas := make(map[*Server][]tracking.Node)
 	for _, r := range p.view.Slots {
 		s := p.servers[r.Primary]
@@ -252,25 +258,15 @@ func (p *primaries) route() {
 				replicas[s] = append(replicas[s], node)
 			}
 		}
-		switch {
-		case !p.ready[s] || p.late:
-		case next.slots == nil:
-			next.only = s
-		default:
-			for slot := r.First; slot <= r.Last; slot++ {
-				next.slots[slot] = s
-			}
+		if p.ready[s] && !p.late {
+			next.assign(r.First, r.Last, s)
 		}
 	}
 	for _, s := range p.servers {
 		s.replicas.set(replicas[s])
 	}
-	next.servers = slices.SortedFunc(maps.Values(p.servers), func(a, b *Server) int { return topology.CompareAddress(a.Node, b.Node) })
-	for s := range p.pool.routing.Swap(next).losers(next) {
-		if s != p.pool.unowned {
-			s.Tracking.flushShards(FlushTopology)
-		}
-	}
+	next.setServers(maps.Values(p.servers))
+	p.pool.publish(next)
 }
 
 // close closes all servers, after run was stopped.

@@ -35,6 +35,11 @@ var errTestEnded = errors.New("the test write has ended")
 
 func (w *testWrite) ended() bool { return errors.Is(background.Cause(w), errTestEnded) }
 
+func (w *testWrite) onPush() {
+	w.lag.CompareAndSwap(0, int64(max(localcache.Now().Sub(w.sent), 1)))
+	w.cancel(errTestEnded)
+}
+
 // testWrites keeps the latest test write even after its end, so that a late push is not taken for an invalidation.
 type testWrites struct{ latest atomic.Pointer[testWrite] }
 
@@ -52,8 +57,7 @@ func (ws *testWrites) pushed(key string) bool {
 	if w == nil || w.key != key {
 		return false
 	}
-	w.lag.CompareAndSwap(0, int64(max(localcache.Now().Sub(w.sent), 1)))
-	w.cancel(errTestEnded)
+	w.onPush()
 	return true
 }
 
@@ -66,13 +70,15 @@ func (ws *testWrites) end() {
 
 // IsOwnKey reports whether a key is a probe, a canary, a replication heartbeat or a test key of the command doctor.
 func IsOwnKey(key string) bool {
-	return strings.Contains(key, "nearcache:probe:") || strings.Contains(key, "nearcache:canary:") || strings.Contains(key, "nearcache:doctor:") ||
+	return strings.Contains(key, "nearcache:probe:") ||
+		strings.Contains(key, "nearcache:canary:") ||
+		strings.Contains(key, "nearcache:doctor:") ||
 		strings.HasPrefix(key, replica.KeyPrefix)
 }
 
 // newTestKey returns a unique key under the first prefix in a slot of the server, or "" if there is none.
 func (s *Server) newTestKey(purpose string) string {
-	return keyslot.OwnedKey(s.pool.prefixes.wanted()[0]+"nearcache:"+purpose+":"+rand.Text(), s.mayOwn)
+	return keyslot.OwnedKey(s.pool.wantedPrefixes()[0]+"nearcache:"+purpose+":"+rand.Text(), s.mayOwn)
 }
 
 // mayOwn reports whether the server owns a slot, or its slots are unknown.
@@ -84,7 +90,7 @@ func (s *Server) mayOwn(slot int) bool {
 // probe proves that the server pushes. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
 // There is only a warning if the user may not write, or if the server pauses writes for longer than the probe waits.
 func (t *Tracking) probe(ctx context.Context) error {
-	s, p := t.server, t.server.pool
+	s, p := t.server, t.pool
 	timeout := p.dialTimeout() // a late proof is better than none
 	if s.Primary != nil || p.PromptStart {
 		timeout = p.trackingTimeout()
@@ -95,7 +101,9 @@ func (t *Tracking) probe(ctx context.Context) error {
 		return t.probeOnce(limited, cmp.Or(s.Primary, s))
 	}
 	err := p.outlastStall(limited, func() error { return t.probeOnce(limited, s) })
-	if failed, ok := errors.AsType[*tracking.LinkError](err); ok && strings.HasPrefix(failed.Step, "SET ") && timedOut(err) && t.answersReads(ctx) {
+	failed, ok := errors.AsType[*tracking.LinkError](err)
+	writeTimedOut := ok && strings.HasPrefix(failed.Step, "SET ") && timedOut(err)
+	if writeTimedOut && t.answersReads(ctx) {
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis pauses the test write", err)
 		return nil
 	}
@@ -108,39 +116,39 @@ func (t *Tracking) probe(ctx context.Context) error {
 
 // answersReads reports whether a new data connection and the tracking connection both get replies.
 func (t *Tracking) answersReads(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, t.server.pool.dialTimeout())
+	ctx, cancel := context.WithTimeout(ctx, t.pool.dialTimeout())
 	defer cancel()
 	if t.fenceSource(ctx) != nil {
 		return false
 	}
-	_, err := conn.Identify(ctx, t.server.pool.serverOption(t.server.Node.Address))
+	_, err := conn.Identify(ctx, t.pool.serverOption(t.server.Node.Address))
 	return err == nil
 }
 
 // probeOnce writes a key at the primary and waits for its push.
 func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
-	s, p := t.server, t.server.pool
-	key, prefix, redis := primary.newTestKey("probe"), p.prefixes.wanted()[0], primary.Send.Redis
+	s, p := t.server, t.pool
+	key, prefix := primary.newTestKey("probe"), p.wantedPrefixes()[0]
 	if key == "" {
-		p.Warn(ctx, "nearcache: tracking is not verified", errors.New("the server owns the slot of no key under the first prefix"))
+		p.Warn(ctx, "nearcache: tracking is not verified",
+			errors.New("the server owns the slot of no key under the first prefix"))
 		return nil
 	}
 	write := t.probes.begin(ctx, key)
 	defer t.probes.end()
-	err := p.Secrets.Redact(probe.Write(key, func(commands ...[]string) []error {
-		// rueidis sends commands without declared keys over its first connection, which Open has made. Another one would take three more round trips.
-		build := func(command []string) rueidis.Completed { return redis.B().Arbitrary(command...).Build() }
-		return lists.Map(redis.DoMulti(ctx, lists.Map(commands, build)...), rueidis.RedisResult.Error)
-	}))
+	err := p.Secrets.Redact(writeProbe(ctx, primary.Send.Redis, key))
 	switch {
 	case reply.IsError(err) && !reply.IsBusy(err):
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)
 		return nil
 	case err != nil:
-		return fmt.Errorf("nearcache: %w", &tracking.LinkError{Address: primary.Node.Address, Step: "SET " + key, Kind: tracking.ErrLinkDown, Cause: err})
+		return fmt.Errorf("nearcache: %w", &tracking.LinkError{
+			Address: primary.Node.Address, Step: "SET " + key, Kind: tracking.ErrLinkDown, Cause: err,
+		})
 	case s.Primary != nil:
 		<-write.Done() // a fence does not cover a replica's lag
-		err = fmt.Errorf("%w: the invalidation of a write under %q did not come from the replica %s in time", tracking.ErrNoTracking, prefix, s.Node.Address)
+		err = fmt.Errorf("%w: the invalidation of a write under %q did not come from the replica %s in time",
+			tracking.ErrNoTracking, prefix, s.Node.Address)
 	default:
 		err = t.fenceSource(write) // after a fence no push is in flight
 	}
@@ -150,9 +158,19 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 	if err == nil {
 		err = &tracking.LinkError{
 			Address: s.Node.Address, Step: "probe", Kind: tracking.ErrNoTracking,
-			Cause:  fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
-			Advice: "connect to the server itself: the proxy before it does not pass pushes on, or leads to several servers",
+			Cause: fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
+			Advice: "connect to the server itself: " +
+				"the proxy before it does not pass pushes on, or leads to several servers",
 		}
 	}
 	return fmt.Errorf("nearcache: %w", err)
+}
+
+func writeProbe(ctx context.Context, redis rueidis.Client, key string) error {
+	// rueidis sends commands without declared keys over its first connection, which Open has made.
+	// Another connection would take three more round trips.
+	build := func(command []string) rueidis.Completed { return redis.B().Arbitrary(command...).Build() }
+	return probe.Write(key, func(commands ...[]string) []error {
+		return lists.Map(redis.DoMulti(ctx, lists.Map(commands, build)...), rueidis.RedisResult.Error)
+	})
 }

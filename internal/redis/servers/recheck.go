@@ -35,7 +35,8 @@ func (s *Server) Recheck(ctx context.Context) (settled bool) {
 		if run != "" {
 			reached = id.Run
 		}
-		if id.Replica || reached == tracked || dial > 0 && reached != other {
+		varies := dial > 0 && reached != other
+		if id.Replica || reached == tracked || varies {
 			return true
 		}
 		other = reached
@@ -50,15 +51,16 @@ func (s *Server) Recheck(ctx context.Context) (settled bool) {
 func (s *Server) identify(ctx context.Context) (id conn.ID, peer string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.pool.dialTimeout())
 	defer cancel()
-	id, err = conn.Identify(ctx, reportingPeer(s.pool.serverOption(s.Node.Address), func(address string) { peer = address }))
+	option := reportingPeer(s.pool.serverOption(s.Node.Address), func(address string) { peer = address })
+	id, err = conn.Identify(ctx, option)
 	return id, peer, err
 }
 
 // reportingPeer returns an option that reports the peer address of each connection. The option must have DialCtxFn.
 func reportingPeer(option rueidis.ClientOption, report func(address string)) rueidis.ClientOption {
 	dial := option.DialCtxFn
-	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		c, err := dial(ctx, address, dialer, secure)
+	option.DialCtxFn = func(ctx context.Context, address string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
+		c, err := dial(ctx, address, d, secure)
 		if err == nil {
 			report(fmt.Sprint(c.RemoteAddr()))
 		}

@@ -19,6 +19,12 @@ func (p *Pool) Redirector() rueidis.Client {
 	return p.Client
 }
 
+// setRedirector must precede the first command.
+func (p *Pool) setRedirector(redis rueidis.Client) {
+	p.Client = redis
+	p.unowned.Send.SetRedis(redis)
+}
+
 // newRedirector makes the client for keys whose owner the routing lacks or has wrong.
 func (p *primaries) newRedirector() (rueidis.Client, error) {
 	var reachable []string
@@ -39,7 +45,8 @@ func (p *primaries) newRedirector() (rueidis.Client, error) {
 	}
 	redis, err := conn.NewClient(option)
 	if err != nil {
-		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", option.InitAddress, p.pool.Secrets.Redact(err))
+		return nil, fmt.Errorf("nearcache: cannot connect to Redis at %q: %w",
+			option.InitAddress, p.pool.Secrets.Redact(err))
 	}
 	if p.source.Kind() == topology.Cluster {
 		return redis, nil // a demoted node says MOVED, not READONLY

@@ -25,6 +25,8 @@ import (
 // from offsets. A read goes to the replica only if the watermark satisfies it beforehand. Later changes end the reader's token.
 // All other reads, and all writes and loads, go to the primary.
 type replicaState struct {
+	pool            *Pool
+	selector        *replicaSelector // the primary's
 	server, primary *Server
 	tracker         *tracking.Tracker // set before the replica is a candidate
 	pinned          *conn.Pinned      // if it is read: keeps the data connections on the replica that pushes
@@ -39,7 +41,7 @@ type replicaState struct {
 	skipPosition bool       // the next position may be from before a flush
 }
 
-func (r *replicaState) isFollowed() bool { return r.primary.replicas.followed.Load() == r }
+func (r *replicaState) isFollowed() bool { return r.selector.followed.Load() == r }
 
 func (r *replicaState) DeadlineOption() string { return r.server.Tracking.DeadlineOption() }
 
@@ -47,7 +49,7 @@ func (r *replicaState) Live(time.Time) {
 	r.pinned.Live()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.server.Send.Circuit.Close()
+	r.server.markReachable()
 	r.up, r.skipPosition = true, false
 	r.since.Store(int64(localcache.Now()))
 	r.delivered.Store(nil)
@@ -57,25 +59,28 @@ func (r *replicaState) Invalidate(key string) {
 	switch {
 	case r.primary.MayFollowReplica() && strings.HasPrefix(key, replica.HeartbeatPrefix):
 		r.onHeartbeat(key)
-	case r.server.Tracking.probes.pushed(key):
+	case r.server.Tracking.probePushed(key):
 	case r.isFollowed():
 		r.primary.Tracking.Invalidate(key)
 	default:
-		r.server.pool.Listener.Invalidate(key)
+		r.pool.Listener.Invalidate(key)
 	}
 }
 
 // onHeartbeat flushes after a promotion, because the primary may have been read while it was behind. It also flushes if the primary's slots have changed.
 func (r *replicaState) onHeartbeat(key string) {
 	name, ours := strings.CutPrefix(key, replica.HeartbeatsOf(r.server.Node.Address))
-	if heartbeat, ok := replica.ParseHeartbeat(name); ours && ok {
-		answered := localcache.Instant(0)
-		if status := r.Status(); !status.Answered.IsZero() {
-			answered = localcache.At(status.Answered)
-		}
-		if r.clock.OnHeartbeat(heartbeat, r.primary.RunID(), answered, localcache.Now()) {
-			r.flush(FlushTopology)
-		}
+	heartbeat, valid := replica.ParseHeartbeat(name)
+	if !ours || !valid {
+		return
+	}
+	answered := localcache.Instant(0)
+	if status := r.Status(); !status.Answered.IsZero() {
+		answered = localcache.At(status.Answered)
+	}
+	changed := r.clock.OnHeartbeat(heartbeat, r.primary.RunID(), answered, localcache.Now())
+	if changed {
+		r.flush(FlushTopology)
 	}
 }
 
@@ -94,7 +99,7 @@ func (r *replicaState) flush(why FlushReason) {
 	r.forgetProgress()
 	if r.isFollowed() {
 		r.primary.Tracking.flush(why)
-		r.primary.replicas.moved.Give()
+		r.selector.wakeFallback()
 	}
 }
 
@@ -108,7 +113,7 @@ func (r *replicaState) suspend(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.up = false
-	r.primary.replicas.unfollow(r, why)
+	r.selector.unfollow(r, why)
 	r.forgetProgress()
 }
 
@@ -117,7 +122,7 @@ func (r *replicaState) forgetProgress() {
 	r.clock.Forget()
 	r.delivered.Store(nil)
 	r.server.Shard.Suspend()
-	r.primary.replicas.floor.Raise(localcache.Now())
+	r.selector.raiseFloor(localcache.Now())
 }
 
 // Confirm advances the watermark only through replication heartbeats.
@@ -126,7 +131,7 @@ func (r *replicaState) Confirm(asOf time.Time) {
 	defer r.mu.Unlock()
 	if watermark, ok := r.clock.Watermark(localcache.At(asOf)); ok && r.up {
 		r.advanceTo(watermark)
-		r.primary.replicas.onReplicaWatermark(r, watermark)
+		r.selector.onReplicaWatermark(r, watermark)
 	}
 }
 
@@ -141,13 +146,19 @@ func (r *replicaState) onPosition(_ time.Time, at tracking.Position) {
 	r.advanceByOffset()
 }
 
+func (r *replicaState) onPrimaryPosition() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.advanceByOffset()
+}
+
 // advanceByOffset compares the replica's position with the primary's. The caller holds the lock.
 func (r *replicaState) advanceByOffset() {
 	at := r.delivered.Load()
 	if at == nil || r.primary.MayFollowReplica() {
 		return
 	}
-	if asOf, ok, diverged := r.primary.replicas.positions.Watermark(*at); diverged {
+	if asOf, ok, diverged := r.selector.positions.Watermark(*at); diverged {
 		r.server.Shard.Suspend()
 	} else if ok && r.up {
 		r.advanceTo(asOf)
@@ -157,7 +168,7 @@ func (r *replicaState) advanceByOffset() {
 func (r *replicaState) advanceTo(asOf localcache.Instant) {
 	shard := r.server.Shard
 	if !shard.Live() {
-		if r.server.pool.closed.Load() {
+		if r.pool.IsClosed() {
 			return
 		}
 		shard.RenewUnconfirmed() // a restarted replica may be behind its old watermark
@@ -167,7 +178,7 @@ func (r *replicaState) advanceTo(asOf localcache.Instant) {
 
 // CheckReplica sees INFO with every round trip, before the reply confirms anything. An error closes the connection.
 func (r *replicaState) CheckReplica(info string) error {
-	return r.primary.replicas.checks.Check(r.server.Node.Address, reply.Info(info))
+	return r.selector.checks.Check(r.server.Node.Address, reply.Info(info))
 }
 
 // fence returns once the watermark is since or later. The primary must have been fenced. The error wraps ErrBehind, or is the cause of ctx.
@@ -177,10 +188,13 @@ func (r *replicaState) fence(ctx context.Context, since localcache.Instant) erro
 		if fences == maxFences {
 			return replica.ErrBehind
 		}
-		if err := r.tracker.Fence(ctx); ctx.Err() != nil {
+		err := r.tracker.Fence(ctx)
+		if ctx.Err() != nil {
 			return background.Cause(ctx)
-		} else if err != nil {
-			return fmt.Errorf("%w: %v", replica.ErrBehind, err) //nolint:errorlint // it must not match ErrLinkDown, because the primary's connection is live
+		}
+		if err != nil {
+			//nolint:errorlint // it must not match ErrLinkDown, because the primary's connection is live
+			return fmt.Errorf("%w: %v", replica.ErrBehind, err)
 		}
 	}
 	return nil
@@ -188,7 +202,7 @@ func (r *replicaState) fence(ctx context.Context, since localcache.Instant) erro
 
 // keepsUp reports whether a watermark is so recent that reads within the bound need not ask the primary.
 func (r *replicaState) keepsUp(asOf localcache.Instant) bool {
-	return localcache.Now().Sub(asOf) < r.server.pool.MaxStaleness*3/4
+	return localcache.Now().Sub(asOf) < r.pool.MaxStaleness*3/4
 }
 
 // usable reports whether the replica has a watermark. One that may be followed must also keep up.
@@ -196,7 +210,7 @@ func (r *replicaState) usable() bool {
 	return r.server.Shard.Live() && (!r.primary.MayFollowReplica() || r.keepsUp(r.server.Shard.AsOf()))
 }
 
-func (r *replicaState) Status() tracking.Status { return r.server.Tracking.Status() }
+func (r *replicaState) Status() tracking.Status { return r.server.Status() }
 
 func (r *replicaState) Connected() bool {
 	r.mu.Lock()
@@ -205,14 +219,17 @@ func (r *replicaState) Connected() bool {
 }
 
 func (r *replicaState) HeartbeatRefused(ctx context.Context, err error) {
-	const message = "nearcache: replication heartbeats cannot be written, so no replica can be followed; the user needs +eval, +info and ~" + replica.KeyPrefix + "*"
-	if p := r.server.pool; r.primary.Shard.Live() || !errors.Is(err, conn.ErrNoRunID) { // otherwise the connections are about to move
-		p.warnOnce(ctx, &r.logged, message, r.primary.Node.Address, err)
+	const message = "nearcache: replication heartbeats cannot be written, so no replica can be followed; " +
+		"the user needs +eval, +info and ~" + replica.KeyPrefix + "*"
+	aboutToMove := !r.primary.Shard.Live() && errors.Is(err, conn.ErrNoRunID) // the primary's data connections
+	if !aboutToMove {
+		r.pool.warnOnce(ctx, &r.logged, message, r.primary.Node.Address, err)
 	}
 }
 
 func (r *replicaState) PrimaryUnreachable(err error) {
 	if r.isFollowed() {
-		r.primary.Tracking.doubt(fmt.Errorf("the primary accepts no replication heartbeats: %w", r.server.pool.Secrets.Redact(err)))
+		evidence := fmt.Errorf("the primary accepts no replication heartbeats: %w", r.pool.Secrets.Redact(err))
+		r.primary.Tracking.doubt(evidence)
 	}
 }

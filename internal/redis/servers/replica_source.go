@@ -21,12 +21,13 @@ func (s replicaSource) Close(context.Context) error { return nil }
 
 // Status is that of the replica's connection, since it last skipped a push.
 func (s replicaSource) Status() tracking.Status {
-	status := s.replica.tracker.Status()
-	if since := localcache.Instant(s.replica.since.Load()).Time(); status.Since.Before(since) {
+	r := s.replica
+	status := r.tracker.Status()
+	if since := localcache.Instant(r.since.Load()).Time(); status.Since.Before(since) {
 		status.Since = since
 	}
 	if status.Live {
-		status.AsOf = s.replica.primary.Shard.AsOf().Time()
+		status.AsOf = r.primary.Shard.AsOf().Time()
 	}
 	return status
 }
@@ -34,16 +35,17 @@ func (s replicaSource) Status() tracking.Status {
 // Fence waits for a heartbeat that was written after the call. If none comes in time, it flushes the shard instead.
 func (s replicaSource) Fence(ctx context.Context) error {
 	r, called := s.replica, localcache.Now()
-	limited, cancel := context.WithTimeout(ctx, max(r.primary.pool.RemoteTimeout, 2*replica.LeaseTTL))
+	limited, cancel := context.WithTimeout(ctx, max(r.pool.RemoteTimeout, 2*replica.LeaseTTL))
 	defer cancel()
 	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
-		switch err := r.tracker.Fence(limited); {
+		err := r.tracker.Fence(limited)
+		switch {
 		case ctx.Err() != nil:
 			return background.Cause(ctx)
 		case err != nil && limited.Err() == nil:
 			return err
 		case err != nil:
-			return s.fenceByFlush(ctx, called)
+			return r.fenceByFlush(ctx, called)
 		}
 		_ = background.Pause(limited, replica.Interval/5)
 	}
@@ -53,13 +55,14 @@ func (s replicaSource) Fence(ctx context.Context) error {
 	return nil
 }
 
-// fenceByFlush first checks that the server is still a primary. Only then do later reads see every write from before called.
-func (s replicaSource) fenceByFlush(ctx context.Context, called localcache.Instant) error {
-	r, primary, redis := s.replica, s.replica.primary, s.replica.primary.Send.Redis
-	ctx, cancel := context.WithTimeout(ctx, primary.pool.RemoteTimeout)
+// fenceByFlush first checks that the server is still a primary. Only then do later reads see every earlier write.
+func (r *replicaState) fenceByFlush(ctx context.Context, called localcache.Instant) error {
+	primary := r.primary
+	ctx, cancel := context.WithTimeout(ctx, r.pool.RemoteTimeout)
 	defer cancel()
+	redis := primary.Send.Redis
 	if err := redis.Do(conn.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
-		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, primary.pool.Secrets.Redact(err))
+		return fmt.Errorf("%w: %w", tracking.ErrLinkDown, r.pool.Secrets.Redact(err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -2,11 +2,13 @@ package servers
 
 import (
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -19,6 +21,31 @@ type routing struct {
 }
 
 func routeAllTo(s *Server) *routing { return &routing{only: s, servers: []*Server{s}} }
+
+// unownedRouting returns a routing in which the stand-in has all keys.
+func unownedRouting(unowned *Server, cluster bool) *routing {
+	if !cluster {
+		return &routing{only: unowned}
+	}
+	r := &routing{slots: new([tracking.Slots]*Server)}
+	r.assign(0, tracking.Slots-1, unowned)
+	return r
+}
+
+// assign gives a server the slots from first to last. Outside a cluster, the server gets all keys.
+func (r *routing) assign(first, last int, s *Server) {
+	if r.slots == nil {
+		r.only = s
+		return
+	}
+	for slot := first; slot <= last; slot++ {
+		r.slots[slot] = s
+	}
+}
+
+func (r *routing) setServers(all iter.Seq[*Server]) {
+	r.servers = slices.SortedFunc(all, func(a, b *Server) int { return topology.CompareAddress(a.Node, b.Node) })
+}
 
 // losers returns the servers that lose keys in the next routing.
 func (r *routing) losers(next *routing) map[*Server]bool {
@@ -33,6 +60,26 @@ func (r *routing) losers(next *routing) map[*Server]bool {
 		lost[r.only] = true
 	}
 	return lost
+}
+
+// publish replaces the routing, and then flushes each server that has lost a slot. In this order, a reader who takes a
+// token after the flush finds the new routing in ShardFor.
+func (p *Pool) publish(next *routing) {
+	before := p.routing.Swap(next)
+	for s := range before.losers(next) {
+		if s != p.unowned {
+			s.Tracking.flushShards(FlushTopology)
+		}
+	}
+}
+
+// firstSlotOf returns the lowest slot of a server, or 0 if it has none.
+func (p *Pool) firstSlotOf(s *Server) uint16 {
+	slots := p.routing.Load().slots
+	if slots == nil {
+		return 0
+	}
+	return uint16(max(0, slices.Index(slots[:], s)))
 }
 
 // Of returns the owner of the key prefix+key. The two parts spare a concatenation.
@@ -54,7 +101,11 @@ func (p *Pool) Owners(keys []string) []*Server {
 func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Server {
 	owner := p.Of(prefix, key)
 	r := owner.Replica()
-	if r == nil || owner.Degraded() || !owner.claims(prefix, key) || !r.Shard.Live() || r.Shard.AsOf() < max(notBefore, owner.replicas.floor.Load(), p.floors.Of(prefix, key)) {
+	if r == nil || owner.Degraded() || !owner.claims(prefix, key) {
+		return owner
+	}
+	recentEnough := r.Shard.Live() && r.Shard.AsOf() >= max(notBefore, owner.LastFence(), p.floors.Of(prefix, key))
+	if !recentEnough {
 		return owner
 	}
 	return r
@@ -102,7 +153,8 @@ func (p *Pool) Refresh() { p.watch.refresh.Give() }
 
 // Split calls do in parallel for each server, with its keys and their indexes. It skips keys whose server is nil, and joins the errors.
 func Split(keys []string, servers []*Server, do func(s *Server, indexes []int, keys []string) error) error {
-	if len(servers) > 0 && servers[0] != nil && !slices.ContainsFunc(servers, func(s *Server) bool { return s != servers[0] }) { // the usual case
+	oneServer := len(servers) > 0 && !slices.ContainsFunc(servers, func(s *Server) bool { return s != servers[0] })
+	if oneServer && servers[0] != nil { // the usual case
 		all := make([]int, len(servers))
 		for i := range all {
 			all[i] = i

@@ -32,36 +32,43 @@ type Server struct {
 	canary     canary
 	placement  placementCheck
 	loops      background.Group
-	checked    atomic.Pointer[time.Time] // on a bus: when the last answered check was sent
-	lateFence  atomic.Int64              // when the last fence began that a read gave up on: see FenceBriefly
+	lateFence  atomic.Int64 // when the last fence began that a read gave up on: see FenceBriefly
 	warnTooFar sync.Once
 }
 
 // newServer makes a server. configure sets the fields of its send.Config that depend on its kind.
 func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Config)) *Server {
 	s := &Server{pool: p, Node: node, Shard: p.Local.NewShard()}
-	s.Tracking.server, s.Tracking.since = s, time.Now()
-	s.mode.shard, s.mode.closed, s.mode.changed = s.Shard, &p.closed, background.NewSignal()
-	s.replicas.primary, s.replicas.changed, s.replicas.moved = s, background.NewSignal(), background.NewSignal()
-	s.canary.server, s.canary.restarted = s, background.NewSignal()
-	s.placement.running = make(chan struct{}, 1)
+	s.initParts()
 	config := send.Config{
 		Settings: p.Settings, Address: node.Address, Unreachable: s.Unreachable, Silent: s.silent,
 		CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		LongestWrite: 2 * p.Redis.ConnWriteTimeout,  // about as long as rueidis takes to give up a shared connection
-		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may take all connections of a bounded pool
+		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may use up a bounded pool
 	}
 	configure(s, &config)
 	s.Send = send.New(config)
 	return s
 }
 
+func (s *Server) initParts() {
+	p := s.pool
+	s.mode = modeState{shard: s.Shard, closed: &p.closed, changed: background.NewSignal()}
+	s.replicas = replicaSelector{pool: p, primary: s, changed: background.NewSignal(), moved: background.NewSignal()}
+	s.canary = canary{pool: p, server: s, restarted: background.NewSignal()}
+	s.placement = placementCheck{running: make(chan struct{}, 1)}
+	s.Tracking = Tracking{
+		pool: p, server: s, mode: &s.mode, replicas: &s.replicas, canary: &s.canary, since: time.Now(),
+	}
+}
+
 // newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it. Otherwise it is a name that may move.
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	return p.newServer(node, func(s *Server, config *send.Config) {
-		options := conn.Options{Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: fixed, Verify: s.verifyAddress}
-		options.Moved = func() { p.protocol.moved(s) }
-		s.pinned, s.invalid = conn.New(options)
+		s.pinned, s.invalid = conn.New(conn.Options{
+			Redis: p.serverOption(node.Address), Timeout: p.RemoteTimeout, Fixed: fixed,
+			Doubt: s.Tracking.doubt, Verify: s.verifyAddress, Moved: func() { p.protocol.moved(s) },
+		})
 		if s.invalid == nil {
 			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
 		}
@@ -70,11 +77,14 @@ func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 
 // verifyAddress returns an error if another deployment has got the address of a cluster node that is in use.
 func (s *Server) verifyAddress(ctx context.Context) error {
-	if s.Node.ID == "" || s.Tracking.source() == nil && !s.Degraded() {
-		return nil // outside a cluster, or not open: opening verifies the node's ID
+	isOpen := s.Tracking.source() != nil || s.Degraded()
+	if !s.inCluster() || !isOpen { // opening verifies the node's ID
+		return nil
 	}
 	return s.pool.primaries.checkMember(ctx, s.Node.Address)
 }
+
+func (s *Server) inCluster() bool { return s.Node.ID != "" }
 
 // open makes a data connection and the source of invalidations. A failure leaves only the shard.
 func (s *Server) open(ctx context.Context) error {
@@ -136,14 +146,16 @@ func (s *Server) Process() Process {
 	if id := s.RunID(); id != "" {
 		return Process{runID: id}
 	}
-	return Process{connection: s.Tracking.Status().Server}
+	return Process{connection: s.Status().Server}
 }
 
 // ShardFor returns the shard under which L1 may keep a reply about a key, or nil. direct means that the reply was not redirected.
 //
-// The server must still own the key. After a move, an older token has ended with its epoch, and a newer one is refused here: see primaries.route.
+// The server must still own the key. After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.
 func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
-	if owner := s.pool.Of("", key); !direct || owner != s && owner.Replica() != s || !owner.claims("", key) {
+	owner := s.pool.Of("", key)
+	answersForKey := owner == s || owner.Replica() == s
+	if !direct || !answersForKey || !owner.claims("", key) {
 		return nil
 	}
 	return s.Shard
@@ -151,7 +163,7 @@ func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
 
 // claims reports whether L1 may keep a primary's reply about the key prefix+key.
 func (s *Server) claims(prefix, key string) bool {
-	return s.Node.ID == "" || s.pool.protocol.claims(s, prefix, key)
+	return !s.inCluster() || s.pool.protocol.claims(s, prefix, key)
 }
 
 // slots returns the slots that the server's source of invalidations has reported, or nil.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -25,13 +27,19 @@ const stallRetryDelay = 50 * time.Millisecond
 // a shorter timeout than a dial, so a stall would otherwise fail Open only because it began after the handshake.
 func (c *Config) outlastStall(ctx context.Context, step func() error) error {
 	timeout := c.dialTimeout()
-	if c.Redis.Sentinel.MasterSet != "" {
+	if c.usesSentinels() {
 		timeout = max(timeout, c.Redis.Sentinel.Dialer.Timeout)
 	}
 	until := time.Now().Add(timeout)
 	err := step()
 	stalled := timedOut(err) || failedStep(err) == conn.StepHeartbeat
-	for stalled && err != nil && startup.WorthWaiting(ctx, err) && time.Until(until) > stallRetryDelay && background.Pause(ctx, stallRetryDelay) == nil {
+	if !stalled {
+		return err
+	}
+	for err != nil && startup.WorthWaiting(ctx, err) && time.Until(until) > stallRetryDelay {
+		if background.Pause(ctx, stallRetryDelay) != nil {
+			break
+		}
 		err = step()
 	}
 	return err
@@ -41,41 +49,71 @@ func timedOut(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// connect opens every primary. It fails if one refuses tracking, or none is reachable. An unreachable primary is retried in the background.
+// reach makes the server's first data connection.
+func (s *Server) reach(ctx context.Context) error {
+	return s.pool.outlastStall(ctx, func() error { return s.pinned.Reach(ctx) })
+}
+
+// verify tests that the source of an open server works.
+func (s *Server) verify(ctx context.Context) error { return s.pool.protocol.verify(ctx, s) }
+
+// connect finds, opens and verifies the primaries, and then follows the topology in the background.
 func (p *primaries) connect(ctx context.Context) error {
 	pool := p.pool
 	var view tracking.Topology
-	if err := pool.outlastStall(ctx, func() (err error) { view, err = p.source.Discover(ctx, nil); return err }); err != nil {
+	err := pool.outlastStall(ctx, func() (err error) {
+		view, err = p.source.Discover(ctx, nil)
+		return err
+	})
+	if err != nil {
 		return fmt.Errorf("nearcache: %w", pool.Secrets.Redact(err))
 	}
 	p.members.Store(new(topology.Nodes(view)))
-	all := lists.Map(topology.Primaries(view), p.add)
-	results := p.openAll(ctx, all)
-	failures := lists.Filter(results, func(err error) bool { return err != nil })
-	for i, err := range results {
-		switch {
-		case err == nil:
-			p.ready[all[i]] = true
-		case !errors.Is(err, tracking.ErrLinkDown) && !errors.Is(err, tracking.ErrNotPrimary) || len(failures) == len(all):
-			return errors.Join(failures...)
-		default:
-			pool.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
-		}
-	}
-	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
-	if err := pool.outlastStall(ctx, func() (err error) { pool.Client, err = p.newRedirector(); return err }); err != nil {
+	if err := p.openFirst(ctx, topology.Primaries(view)); err != nil {
 		return err
 	}
-	pool.unowned.Send.Redis = pool.Client
-	for s := range p.ready {
+
+	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
+	var redirector rueidis.Client
+	err = pool.outlastStall(ctx, func() (err error) {
+		redirector, err = p.newRedirector()
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	pool.setRedirector(redirector)
+
+	ready := slices.Collect(maps.Keys(p.ready))
+	for _, s := range ready {
 		s.start()
 	}
-	if err := InParallel(slices.Collect(maps.Keys(p.ready)), func(s *Server) error { return p.pool.protocol.verify(ctx, s) }); err != nil {
+	if err := InParallel(ready, func(s *Server) error { return s.verify(ctx) }); err != nil {
 		return err
 	}
 	p.view = view
 	p.route()
 	pool.Background.Start(p.run)
+	return nil
+}
+
+// openFirst opens the primaries of the first view. It fails if one refuses tracking, or none is reachable.
+// run retries an unreachable primary.
+func (p *primaries) openFirst(ctx context.Context, nodes []tracking.Node) error {
+	all := lists.Map(nodes, p.add)
+	results := p.openAll(ctx, all)
+	anyOpen := slices.Contains(results, nil)
+	for i, err := range results {
+		temporary := errors.Is(err, tracking.ErrLinkDown) || errors.Is(err, tracking.ErrNotPrimary)
+		switch {
+		case err == nil:
+			p.ready[all[i]] = true
+		case temporary && anyOpen:
+			p.pool.Warn(ctx, "nearcache: a primary cannot be reached; will try again", err)
+		default:
+			return errors.Join(results...)
+		}
+	}
 	return nil
 }
 
@@ -87,9 +125,10 @@ func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
 	results := make([]error, len(all))
 	_ = InParallel(all, func(s *Server) error {
 		err := s.open(opening)
+		tooSlow := opening.Err() != nil && ctx.Err() == nil
 		if err == nil && p.pool.PromptStart && len(all) > 1 {
 			hurry()
-		} else if err != nil && opening.Err() != nil && ctx.Err() == nil {
+		} else if err != nil && tooSlow {
 			err = fmt.Errorf("%w: %w", tracking.ErrLinkDown, err)
 		}
 		results[slices.Index(all, s)] = err

@@ -32,26 +32,34 @@ var errNoHolder = errors.New("nearcache: no known primary owns slots")
 // Survey asks every primary that may hold keys. unused is a key prefix that the user may delete, and that no key has.
 // The survey has a holder or an error. The caller must close it.
 func (p *Pool) Survey(ctx context.Context, unused string) *Survey {
-	v := &Survey{pool: p, reports: make(map[*Server]*topology.Report)}
-	var next []*Server
-	for next, v.Err = p.Every(); len(next) > 0; next = v.visitOthers() {
-		var mu sync.Mutex
-		v.asked = append(v.asked, next...)
-		v.Err = errs.Join(v.Err, InParallel(next, func(s *Server) error {
-			report, err := s.report(ctx, unused)
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				v.reports[s] = report
-			}
-			return err
-		}))
+	next, err := p.Every()
+	v := &Survey{Err: err, pool: p, reports: make(map[*Server]*topology.Report)}
+	for len(next) > 0 {
+		v.ask(ctx, next, unused)
+		next = v.visitOthers()
 	}
 	v.summarize()
 	if len(v.visited) > 0 || !v.Unknown.Empty() {
 		p.Refresh()
 	}
 	return v
+}
+
+// ask collects the reports of some servers, in parallel.
+func (v *Survey) ask(ctx context.Context, some []*Server, unused string) {
+	v.asked = append(v.asked, some...)
+	var mu sync.Mutex
+	err := InParallel(some, func(s *Server) error {
+		report, err := s.report(ctx, unused)
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		v.reports[s] = report
+		return nil
+	})
+	v.Err = errs.Join(v.Err, err)
 }
 
 // find returns the server that was asked as a node, or nil.
@@ -79,7 +87,8 @@ func (v *Survey) unclaimed() *topology.SlotSet {
 // visitOthers returns servers for the targets of migrations and the owners of unclaimed slots that were not asked yet.
 func (v *Survey) visitOthers() (added []*Server) {
 	visit := func(node tracking.Node) {
-		if node.Address != "" && v.find(node) == nil && !slices.ContainsFunc(added, func(s *Server) bool { return s.Node == node }) {
+		known := v.find(node) != nil || slices.ContainsFunc(added, func(s *Server) bool { return s.Node == node })
+		if node.Address != "" && !known {
 			added = append(added, v.pool.newPrimary(node, true))
 		}
 	}
@@ -112,7 +121,8 @@ func (v *Survey) summarize() {
 	}
 	for _, s := range v.asked {
 		if report := v.reports[s]; report != nil && (!report.Owned.Empty() || !report.Imported.Empty()) {
-			v.Holders, v.Servers = append(v.Holders, report.Holder), append(v.Servers, s)
+			v.Holders = append(v.Holders, report.Holder)
+			v.Servers = append(v.Servers, s)
 		}
 	}
 	if len(v.Holders) == 0 && v.Err == nil {
@@ -139,10 +149,10 @@ func (s *Server) report(ctx context.Context, unused string) (report *topology.Re
 		})
 	} else {
 		err = s.Send.Read(ctx, "CLUSTER NODES", 1, func(ctx context.Context) (err error) {
-			if s.Node.ID != "" {
+			if s.inCluster() {
 				report, err = topology.AskNodes(ctx, redis, s.Node)
 			}
-			if s.Node.ID == "" || reply.IsRefusal(err) {
+			if !s.inCluster() || reply.IsRefusal(err) {
 				report, err = topology.ProbeSlots(ctx, redis, s.Node, unused)
 			}
 			return err
@@ -152,7 +162,7 @@ func (s *Server) report(ctx context.Context, unused string) (report *topology.Re
 		return nil, err
 	}
 	if report.Process = s.RunID(); report.Process == "" { // valid only in this process, and until the next reconnect
-		report.Process = fmt.Sprint(processID, " ", s.Node.Address, " ", s.Tracking.Status().Reconnects)
+		report.Process = fmt.Sprint(processID, " ", s.Node.Address, " ", s.Status().Reconnects)
 	}
 	return report, nil
 }

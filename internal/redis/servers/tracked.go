@@ -23,10 +23,12 @@ func (tracked) capabilities() Capabilities {
 }
 
 func (tracked) outage(s *Server) (time.Time, error) {
-	if err := s.Send.Pinned.DialFailure(); err != nil && s.Degraded() {
-		return s.Send.Pinned.FailingSince(), fmt.Errorf("no connection can be made for reads and writes: %w", err)
-	} else if err != nil && s.Shard.Live() {
-		return s.Send.Pinned.FailingSince(), fmt.Errorf("the tracking connection is live, but no connection can be made for reads and writes: %w", err)
+	const noConnection = "no connection can be made for reads and writes"
+	switch err := s.pinned.DialFailure(); {
+	case err != nil && s.Degraded():
+		return s.pinned.FailingSince(), fmt.Errorf("%s: %w", noConnection, err)
+	case err != nil && s.Shard.Live():
+		return s.pinned.FailingSince(), fmt.Errorf("the tracking connection is live, but %s: %w", noConnection, err)
 	}
 	return time.Time{}, nil
 }
@@ -34,8 +36,10 @@ func (tracked) outage(s *Server) (time.Time, error) {
 func (tracked) connect(ctx context.Context, p *Pool) error {
 	err := p.connectTracked(ctx)
 	if errors.Is(err, tracking.ErrNoTracking) && !p.Degrade {
-		return fmt.Errorf("%w; or set Options.Bus, and Options.Tracking to RequireBus, to keep the bound without tracking; "+
-			"or set Options.Tracking to Degrade, to run without tracking: with a test server such as miniredis, also set DegradedTTL to NoLocal; "+
+		return fmt.Errorf("%w; "+
+			"or set Options.Bus, and Options.Tracking to RequireBus, to keep the bound without tracking; "+
+			"or set Options.Tracking to Degrade, to run without tracking: "+
+			"with a test server such as miniredis, also set DegradedTTL to NoLocal; "+
 			"for a drop-in client, pass these options to goredis.AttachWithOptions or NewRueidisWithOptions", err)
 	}
 	return err
@@ -43,7 +47,7 @@ func (tracked) connect(ctx context.Context, p *Pool) error {
 
 // connectTracked lets the tracking connection tell a cluster from a single server.
 func (p *Pool) connectTracked(ctx context.Context) error {
-	if p.Redis.Sentinel.MasterSet != "" {
+	if p.usesSentinels() {
 		return p.discover().connect(ctx)
 	}
 	addresses := p.Redis.InitAddress
@@ -56,18 +60,23 @@ func (p *Pool) connectTracked(ctx context.Context) error {
 		first, cancel = context.WithTimeout(ctx, p.RemoteTimeout/4)
 		defer cancel()
 	}
-	switch err := s.open(first); {
-	case errors.Is(err, tracking.ErrClusterNode), (errors.Is(err, tracking.ErrLinkDown) || err != nil && first.Err() != nil) && len(addresses) > 1 && ctx.Err() == nil:
+	err := s.open(first)
+	unanswered := errors.Is(err, tracking.ErrLinkDown) || err != nil && first.Err() != nil
+	othersMayAnswer := len(addresses) > 1 && ctx.Err() == nil
+	switch {
+	case errors.Is(err, tracking.ErrClusterNode), unanswered && othersMayAnswer:
 		s.pinned.Close()
 		s.Shard.Close()
 		if p.Redis.ForceSingleClient {
-			return errs.Option("Redis.ForceSingleClient", true, "must be false for a node of a cluster, which owns a part of the keys only")
+			return errs.Option("Redis.ForceSingleClient", true,
+				"must be false for a node of a cluster, which owns a part of the keys only")
 		}
-		return newPrimaries(p, topology.NewCluster).connect(ctx)
+		return p.discoverWith(topology.NewCluster).connect(ctx)
 	case err != nil:
 		return err
 	case len(addresses) > 1:
-		return errs.Option("Redis.InitAddress", fmt.Sprintf("%q", addresses), "must name one server, or nodes of a cluster: the first is a server on its own")
+		return errs.Option("Redis.InitAddress", fmt.Sprintf("%q", addresses),
+			"must name one server, or nodes of a cluster: the first is a server on its own")
 	}
 	if err := p.checkSingleServer(); err != nil {
 		return err
@@ -85,7 +94,7 @@ func (tracked) open(ctx context.Context, s *Server) error {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialed := make(chan error, 1)
-	go func() { dialed <- s.pool.outlastStall(dialing, func() error { return s.pinned.Reach(dialing) }) }()
+	go func() { dialed <- s.reach(dialing) }()
 	err := s.Tracking.open(ctx)
 	if errors.Is(err, tracking.ErrNotPrimary) { // the server may just have been demoted, and its name may now lead to the new primary
 		err = s.Tracking.open(ctx)
@@ -95,7 +104,8 @@ func (tracked) open(ctx context.Context, s *Server) error {
 		<-dialed //nolint:errcheck // the error of the tracking connection says more
 		return err
 	}
-	if err := <-dialed; err != nil {
+	err = <-dialed
+	if err != nil {
 		err = fmt.Errorf("nearcache: cannot connect to Redis at %q: %w", s.Node.Address, s.pool.Secrets.Redact(err))
 		return s.Tracking.fail(errors.Join(err, s.Tracking.close(ctx)))
 	}
@@ -111,7 +121,7 @@ func (tracked) unreachable(s *Server) bool {
 	if !s.Degraded() {
 		return !s.Shard.Live()
 	}
-	status := s.Tracking.Status()
+	status := s.Status()
 	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
 }
 

@@ -20,16 +20,17 @@ func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
 func (t *Tracking) Resumed(asOf time.Time) { t.onLive(asOf, true) }
 
 func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
-	if s := t.server; !s.pool.closed.Load() && s.replicas.followed.Load() == nil {
-		s.pinned.Live()
-		unchanged = unchanged && s.LastFence() <= localcache.At(asOf) // a later fence has failed, and its pushes may be on their way
-		t.connected(asOf, unchanged)
+	if t.pool.IsClosed() || t.replicas.follows() {
+		return
 	}
+	t.server.pinned.Live()
+	fenceFailedSince := t.server.LastFence() > localcache.At(asOf) // its pushes may be on their way
+	t.connected(asOf, unchanged && !fenceFailedSince)
 }
 
 // Subscribed is Live or Resumed for a bus, which says nothing about the server's role.
 func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
-	if !t.server.pool.closed.Load() {
+	if !t.pool.IsClosed() {
 		t.connected(asOf, resumed)
 	}
 }
@@ -37,8 +38,9 @@ func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
 // connected lets L1 rely on a new source, unless the server is degraded.
 func (t *Tracking) connected(asOf time.Time, unchanged bool) {
 	s := t.server
-	s.Send.Circuit.Close()
-	if protects, resumed := s.mode.connected(asOf, unchanged); protects {
+	s.markReachable()
+	protects, resumed := s.mode.connected(asOf, unchanged)
+	if protects {
 		s.canary.restart()
 		s.pool.Listener.Wake()
 		s.pool.Listener.Connected(s, resumed)
@@ -47,10 +49,14 @@ func (t *Tracking) connected(asOf time.Time, unchanged bool) {
 
 // Invalidate implements tracking.Handler.
 func (t *Tracking) Invalidate(key string) {
-	if !t.server.canary.writes.pushed(key) && !t.probes.pushed(key) {
-		t.server.pool.Listener.Invalidate(key)
+	isTest := t.canary.pushed(key) || t.probePushed(key)
+	if !isTest {
+		t.pool.Listener.Invalidate(key)
 	}
 }
+
+// probePushed reports whether a push is that of the latest probe, which then ends.
+func (t *Tracking) probePushed(key string) bool { return t.probes.pushed(key) }
 
 // Flush implements tracking.Handler. It also proves that pushes arrive.
 func (t *Tracking) Flush() {
@@ -69,57 +75,60 @@ func (t *Tracking) Gap() { t.flush(FlushGap) }
 
 // flush handles a gap: any key of the server may have changed without a push.
 func (t *Tracking) flush(why FlushReason) {
-	t.server.mode.gaps.Add(1)
+	t.mode.countGap()
 	t.flushShards(why)
 }
 
 // flushShards empties the shards of the server and of its replica.
 func (t *Tracking) flushShards(why FlushReason) {
 	s := t.server
-	s.placement.flushed.Raise(localcache.Now())
+	s.placement.recordFlush()
 	s.Shard.Flush()
 	if r := s.Replica(); r != nil {
 		r.Shard.Flush()
 	}
 	s.pool.Listener.Flushed(why)
-	s.canary.writes.end()
+	t.canary.stopWaiting()
 	s.pool.Listener.Wake()
 }
 
 // Lost implements tracking.Handler.
 func (t *Tracking) Lost(err error) {
-	if t.server.replicas.followed.Load() == nil {
+	if !t.replicas.follows() {
 		t.disconnected(err)
 	}
 }
 
+// disconnected stops L1 from relying on the source.
 func (t *Tracking) disconnected(err error) {
-	s, closed := t.server, t.server.pool.closed.Load()
+	s, closed := t.server, t.pool.IsClosed()
 	if failedStep(err) != conn.StepPrefixes {
 		t.switchUntil.Store(0)
 	}
-	if protected := s.mode.disconnected(err, s.pool.Freeze && !closed); protected && !closed {
+	protected := s.mode.disconnected(err, s.pool.Freeze && !closed)
+	if protected && !closed {
 		s.pool.Listener.Flushed(FlushReconnect)
 	}
 	s.pinned.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
-	s.canary.writes.end()
+	t.canary.stopWaiting()
 	s.pool.Listener.Wake()
 	s.pool.Refresh()
 }
 
 // Confirm implements tracking.Handler.
 func (t *Tracking) Confirm(asOf time.Time) {
-	if s := t.server; s.replicas.followed.Load() == nil {
-		s.mode.confirm(asOf)
-		s.replicas.switchToReplica(localcache.At(asOf))
+	if !t.replicas.follows() {
+		t.mode.confirm(asOf)
+		t.replicas.switchToReplica(localcache.At(asOf))
 	}
 }
 
 // onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push. A gained slot does no harm.
 func (t *Tracking) onTopology(view tracking.Topology) {
 	slots := topology.OwnSlots(view)
-	if before := t.slots.Swap(slots); before != nil && !slots.Contains(before) {
+	before := t.slots.Swap(slots)
+	if before != nil && !slots.Contains(before) {
 		t.flushShards(FlushTopology)
 	}
-	t.server.pool.watch.report(view)
+	t.pool.watch.report(view)
 }

@@ -1,0 +1,67 @@
+package servers
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// connect opens the replica's tracking connection. A replica that is read also gets a client, and a replica that may be
+// followed gets a writer of replication heartbeats.
+func (r *replicaState) connect(ctx context.Context) (err error) {
+	s, primary, p := r.server, r.primary, r.pool
+	options := s.Tracking.options(p.serverOption(s.Node.Address), r)
+	if p.readsReplicas() {
+		r.pinned, err = conn.New(conn.Options{
+			Redis: options.Redis, Timeout: p.RemoteTimeout, Doubt: s.Tracking.doubt, Fixed: true, Replica: true,
+		})
+		if err != nil {
+			return err
+		}
+		s.Send.SetRedis(&replica.Client{Client: r.pinned.Client(), Delivered: &r.delivered, Cluster: p.Slotted()})
+		options.Redis, options.Position = r.pinned.TrackingOption(), r.onPosition
+	}
+	if primary.MayFollowReplica() {
+		options.Redis = conn.ReportRunID(options.Redis, r.clock.Reset)
+	}
+	r.tracker, err = tracking.Open(ctx, options)
+	if err != nil {
+		r.pinned.Close()
+		return err
+	}
+	s.Tracking.SetSource(r.tracker)
+	if primary.MayFollowReplica() {
+		writer := &replica.Writer{
+			Follower: r, Clock: &r.clock, Replica: s.Node.Address,
+			Primary: primary.Node, Conn: primary.pinned, Timeout: p.trackingTimeout(),
+		}
+		s.loops.Start(writer.Run)
+	}
+	return nil
+}
+
+// verify tests that the replica answers on a data connection, and pushes a write to the primary.
+func (r *replicaState) verify(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, r.pool.dialTimeout()+r.pool.RemoteTimeout)
+	defer cancel()
+	if err := r.pinned.Reach(limited); err != nil {
+		return err
+	}
+	return r.server.Tracking.probe(ctx)
+}
+
+func (r *replicaState) retrack() { r.server.Tracking.retrack() }
+
+// disconnect closes the connections and the shard of a suspended replica.
+func (r *replicaState) disconnect() {
+	s := r.server
+	ctx, cancel := context.WithTimeout(context.Background(), r.pool.RemoteTimeout)
+	defer cancel()
+	_ = s.loops.Stop(ctx)
+	_ = r.tracker.Close(ctx)
+	s.Send.Close()
+	r.suspend(errDropped) // the tracker may have reconnected meanwhile
+	s.Shard.Close()
+}
