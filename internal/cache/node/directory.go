@@ -21,7 +21,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Member receives the invalidations under one prefix. Its methods run on the goroutine that reads pushes and must not block.
+// A Member receives the invalidations under one prefix.
+// Its methods run on the goroutine that reads pushes and must not block.
 type Member interface {
 	Invalidate(full string, cause localcache.Cause)
 	Flushed(why servers.FlushReason)
@@ -52,8 +53,9 @@ type Cache struct {
 	Reported Reported
 }
 
-// Reported keeps the request counts of one cache from decreasing between collections of metrics. These counts are differences of
-// counters that are not read at one instant. Prometheus takes any decrease for a restart, and counts the whole value again.
+// Reported keeps the request counts of one cache from decreasing between collections of metrics.
+// These counts are differences of counters that are not read at one instant.
+// Prometheus takes any decrease for a restart, and counts the whole value again.
 type Reported struct{ hits, misses, loads int64 }
 
 // Raise returns the snapshot with no count below an earlier one. Calls must not overlap.

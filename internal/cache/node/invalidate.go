@@ -29,8 +29,8 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 	n.Inputs.Invalidate(full)
 }
 
-// Overwritten evicts keys that this node writes or deletes, together with their fail-safe values. A writer calls it before the
-// command and again after the reply, because the reply can overtake the push.
+// Overwritten evicts keys that this node writes or deletes, together with their fail-safe values.
+// A writer calls it before the command and again after the reply, because the reply can overtake the push.
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
 		n.Mirrors.changed(key, true)
@@ -45,7 +45,8 @@ func (n *Node) Overwritten(full ...string) {
 	}
 }
 
-// Announce tells the caller's session, and the nodes that get no pushes, about keys that this node has written. The error wraps ErrPending.
+// Announce tells the caller's session, and the nodes that get no pushes, about keys that this node has written.
+// The error wraps ErrPending.
 func (n *Node) Announce(ctx context.Context, full []string) error {
 	wrote.Note(ctx)
 	return n.Remote.Announce(ctx, full)
@@ -83,10 +84,11 @@ func (n *Node) Fence(ctx context.Context) error {
 		}
 	}
 	if errors.Is(err, tracking.ErrLinkDown) {
-		for _, m := range n.Mirrors.all() { // a session's request goes on, and a copy would answer it until the bound has passed
+		for _, m := range n.Mirrors.all() {
+			// A session's request goes on, and a copy would answer it until the bound has passed.
 			m.Fenced(began)
 		}
-		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // it matches them without their texts
+		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // %.0w omits their texts
 	}
 	return err
 }

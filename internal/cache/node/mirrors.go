@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Mirror is a complete copy of the keys under a prefix. It may share that prefix with a cache and with other mirrors, so it is
-// not in the directory. Only Close may block.
+// A Mirror is a complete copy of the keys under a prefix.
+// It may share that prefix with a cache and with other mirrors, so it is not in the directory. Only Close may block.
 type Mirror struct {
 	Name, Prefix string
 

@@ -168,7 +168,8 @@ func (n *Node) connect(ctx context.Context, config Config) error {
 func (n *Node) newPool(c servers.Config) *servers.Pool {
 	n.Secrets.Watch(&c.Redis)
 	n.Invalidations = rueidisclient.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
-	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands too.
+	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands
+	// too.
 	c.Redis.AlwaysPipelining = true
 	c.Settings, c.Local, c.Background = n.Settings, n.Local, &n.Background
 	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
@@ -216,8 +217,8 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	return n.Peers.Subscribe(ctx)
 }
 
-// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends: rueidis waits a second for
-// each one to a silent server, and a dial may run the user's code.
+// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends: rueidis waits
+// a second for each one to a silent server, and a dial may run the user's code.
 func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
 	n.Servers.Suspend() // nothing is stored without protection
 	closed := make(chan error, 1)
@@ -244,7 +245,8 @@ func outlast(ctx context.Context, by time.Duration) (context.Context, context.Ca
 	}
 }
 
-// Close implements Client.Close. After ctx has ended, all steps share one RemoteTimeout. Its last quarter is kept for the connections.
+// Close implements Client.Close. After ctx has ended, all steps share one RemoteTimeout.
+// Its last quarter is kept for the connections.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, n.done)

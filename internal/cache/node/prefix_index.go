@@ -20,7 +20,9 @@ func newPrefixIndex(caches []*Cache) *prefixIndex {
 }
 
 func (x *prefixIndex) search(prefix string) (i int, found bool) {
-	return slices.BinarySearchFunc(x.caches, prefix, func(c *Cache, prefix string) int { return strings.Compare(c.Prefix, prefix) })
+	return slices.BinarySearchFunc(x.caches, prefix, func(c *Cache, prefix string) int {
+		return strings.Compare(c.Prefix, prefix)
+	})
 }
 
 // enclosing walks outward from index i to the first prefix of key. It returns -1 if there is none.
@@ -31,8 +33,8 @@ func (x *prefixIndex) enclosing(i int, key string) int {
 	return i
 }
 
-// innermost returns the index of the longest prefix of key, or -1. A client may have thousands of caches, hence the binary search.
-// Every prefix of the key encloses the last entry that does not sort after the key.
+// innermost returns the index of the longest prefix of key, or -1. A client may have thousands of caches, hence the
+// binary search. Every prefix of the key encloses the last entry that does not sort after the key.
 func (x *prefixIndex) innermost(key string) int {
 	i, found := x.search(key)
 	if !found {

@@ -41,8 +41,8 @@ func (s *Scope) Err() error {
 	return nil
 }
 
-// Go runs do on a new goroutine that Close waits for. Its context has the values of ctx, and ends with the scope instead of
-// with ctx. Go reports false if the scope is closed.
+// Go runs do on a new goroutine that Close waits for. Its context has the values of ctx, and ends with the scope
+// instead of with ctx. Go reports false if the scope is closed.
 func (s *Scope) Go(ctx context.Context, do func(context.Context)) bool {
 	return s.node.spawn(ctx, &s.work, do)
 }
@@ -106,6 +106,7 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 func (n *Node) Survive(do func()) {
 	usercode.Catch(do, func(ending *usercode.Ending) {
 		n.Logger.ErrorContext(usercode.Advice(context.Background()),
-			"nearcache: a callback failed in the background", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
+			"nearcache: a callback failed in the background",
+			slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 	})
 }

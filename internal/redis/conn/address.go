@@ -10,8 +10,8 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// CheckAddress returns an error with the remedy if an address is not host:port. The error quotes nothing that may be a password.
-// Other errors and logs may quote an address that has passed this check.
+// CheckAddress returns an error with the remedy if an address is not host:port. The error quotes nothing that may be a
+// password. Other errors and logs may quote an address that has passed this check.
 func CheckAddress(address string, option rueidis.ClientOption) error {
 	const example = `host:port, such as "127.0.0.1:6379"`
 	custom := option.DialCtxFn != nil || option.DialFn != nil // a custom dialer may accept a path or any other name

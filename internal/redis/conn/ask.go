@@ -24,8 +24,8 @@ var errUnread = errors.New("the server sent more than the reply")
 
 var infoServer = []string{"INFO", "server"}
 
-// Ask identifies the server of a new connection, which it needs exclusively. It authenticates as the connection's user, if there are
-// credentials. After an error, the connection is unusable.
+// Ask identifies the server of a new connection, which it needs exclusively.
+// It authenticates as the connection's user, if there are credentials. After an error, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	id, err := identify(ctx, conn, username, password)
@@ -120,7 +120,8 @@ func (h handshake) do(commands ...[]string) ([]resp.Value, error) {
 	replies := make([]resp.Value, len(commands))
 	for i := range replies {
 		var err error
-		if replies[i], err = resp.Read(h.r, maxReplyBytes); err == nil && failure == nil {
+		replies[i], err = resp.Read(h.r, maxReplyBytes)
+		if err == nil && failure == nil {
 			continue
 		}
 		// A server at its client limit sends one error, whatever the command, and closes the connection.

@@ -12,9 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A Client is a rueidis.Client for the current server of its Pinned. It retries a command that no server has executed, until its retry
-// timeout or the caller's context ends. Calls that take a connection for themselves (Dedicated, streams, subscriptions, blocking
-// commands) are not retried. If the server is replaced, they fail within Options.Timeout.
+// A Client is a rueidis.Client for the current server of its Pinned.
+// It retries a command that no server has executed, until its retry timeout or the caller's context ends.
+// Calls that take a connection for themselves (Dedicated, streams, subscriptions, blocking commands) are not retried.
+// If the server is replaced, they fail within Options.Timeout.
 type Client struct {
 	pinned       *Pinned
 	retryTimeout time.Duration
@@ -22,8 +23,8 @@ type Client struct {
 
 var _ rueidis.Client = (*Client)(nil)
 
-// Retrying returns a client that retries commands refused with READONLY, for up to retryTimeout. It wraps a client that discovers the
-// primary by itself, possibly late.
+// Retrying returns a client that retries commands refused with READONLY, for up to retryTimeout.
+// It wraps a client that discovers the primary by itself, possibly late.
 func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 	p := &Pinned{options: Options{Timeout: retryTimeout}}
 	p.client = Client{pinned: p, retryTimeout: retryTimeout}
@@ -58,7 +59,8 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 		replies = sendOn(ctx, gen.redis, commands...)
 	}
 	gen.release()
-	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() { // after a failed dial, rueidis no longer reports that it is closed
+	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() {
+		// After a failed dial, rueidis no longer reports that it is closed.
 		return FailAll(rueidis.ErrClosing, len(commands)), false
 	}
 	for i := range replies {
@@ -117,7 +119,8 @@ func (c *Client) Dedicate() (rueidis.DedicatedClient, func()) {
 	return gen.redis.Dedicate()
 }
 
-// Receive subscribes. It returns an error when the server is replaced. rueidis.ErrClosing means that the client was closed.
+// Receive subscribes. It returns an error when the server is replaced.
+// rueidis.ErrClosing means that the client was closed.
 func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
 	gen := c.pinned.acquire()
 	defer gen.release()
@@ -128,7 +131,8 @@ func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn fu
 	return err
 }
 
-// Nodes returns the client under its address or, for a client from Retrying, the nodes that the wrapped client has discovered.
+// Nodes returns the client under its address or, for a client from Retrying, the nodes that the wrapped client has
+// discovered.
 func (c *Client) Nodes() map[string]rueidis.Client {
 	if c.pinned.hasAddress() {
 		return map[string]rueidis.Client{c.pinned.address(): c}

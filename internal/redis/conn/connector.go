@@ -13,14 +13,15 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A connector is a rueidis.Client that dials in the background. rueidis dials on the goroutine and under the context of the command that
-// needs a connection. A handshake that takes longer than a command may would then never finish.
+// A connector is a rueidis.Client that dials in the background. rueidis dials on the goroutine and under the context of
+// the command that needs a connection. A handshake that takes longer than a command may would then never finish.
 //
-// A command for a single server first runs on the caller's goroutine, with a purpose that refuses the dial. If it finds no
-// connection, another goroutine dials under Dialer.Timeout. The caller waits until its own context ends, and the connection stays.
+// A command for a single server first runs on the caller's goroutine, with a purpose that refuses the dial.
+// If it finds no connection, another goroutine dials under Dialer.Timeout.
+// The caller waits until its own context ends, and the connection stays.
 //
-// A client of a cluster or of sentinels takes a refused dial for a failure of the server. So its commands always run on another goroutine,
-// unless their context cannot end.
+// A client of a cluster or of sentinels takes a refused dial for a failure of the server.
+// So its commands always run on another goroutine, unless their context cannot end.
 type connector struct {
 	rueidis.Client
 	connect      connectFunc
@@ -43,7 +44,8 @@ type connector struct {
 // A connectFunc opens a connection to the first address of an option.
 type connectFunc func(context.Context, rueidis.ClientOption) (*conn, error)
 
-// NewClient is rueidis.NewClient for a client whose later connections are opened in the background. It returns no client with an error.
+// NewClient is rueidis.NewClient for a client whose later connections are opened in the background.
+// It returns no client with an error.
 func NewClient(option rueidis.ClientOption) (rueidis.Client, error) {
 	c, err := newConnector(option, true, func(ctx context.Context, to rueidis.ClientOption) (*conn, error) {
 		raw, err := Dial(ctx, to)
@@ -148,7 +150,9 @@ func (c *connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 			return result
 		}
 	}
-	return c.sendShared(ctx, 1, tried, func(ctx context.Context) []rueidis.RedisResult { return sendOn(ctx, c.Client, command) })[0]
+	return c.sendShared(ctx, 1, tried, func(ctx context.Context) []rueidis.RedisResult {
+		return sendOn(ctx, c.Client, command)
+	})[0]
 }
 
 // DoMulti sends several commands in one round trip.
@@ -166,7 +170,9 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 			return results
 		}
 	}
-	return c.sendShared(ctx, len(commands), tried, func(ctx context.Context) []rueidis.RedisResult { return c.Client.DoMulti(ctx, commands...) })
+	return c.sendShared(ctx, len(commands), tried, func(ctx context.Context) []rueidis.RedisResult {
+		return c.Client.DoMulti(ctx, commands...)
+	})
 }
 
 // usesPool reports whether rueidis gives the commands a connection of their own.
@@ -207,7 +213,9 @@ func (c *connector) DoMultiCache(ctx context.Context, commands ...rueidis.Cachea
 	if len(commands) == 0 {
 		return nil
 	}
-	return c.sendShared(ctx, len(commands), true, func(ctx context.Context) []rueidis.RedisResult { return c.Client.DoMultiCache(ctx, commands...) })
+	return c.sendShared(ctx, len(commands), true, func(ctx context.Context) []rueidis.RedisResult {
+		return c.Client.DoMultiCache(ctx, commands...)
+	})
 }
 
 // Receive subscribes. Subscriptions share the connection of commands without keys, so a PING opens it.
@@ -279,8 +287,9 @@ func (c *connector) Close() {
 // closeGrace is how long rueidis's Close waits for the last replies on a connection.
 const closeGrace = time.Second
 
-// abortLeftovers closes what a closed client of a cluster or of sentinels has left open. Such a client also dials on its own goroutines,
-// and Close misses those connections during their handshake. An exclusive connection that is in use stays until it is released.
+// abortLeftovers closes what a closed client of a cluster or of sentinels has left open.
+// Such a client also dials on its own goroutines, and Close misses those connections during their handshake.
+// An exclusive connection that is in use stays until it is released.
 func (c *connector) abortLeftovers() {
 	if !c.single && c.isClosed() && c.pool.isIdle() {
 		time.AfterFunc(closeGrace, c.abort)

@@ -51,7 +51,8 @@ func (r *request) complete(g *grant, err error) {
 	}
 }
 
-// An issuer holds the credentials for one address. It has no goroutine: dials and the timers of the connections drive it.
+// An issuer holds the credentials for one address.
+// It has no goroutine: dials and the timers of the connections drive it.
 type issuer struct {
 	ask      func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error)
 	address  string
@@ -72,8 +73,9 @@ type issuer struct {
 	logged   errs.Repeats
 }
 
-// forDial returns the credentials for a new connection. It waits for a shared request for at most a quarter of the timeout. It then uses
-// the old credentials, which Redis may still accept. If there are none to share, it makes its own request.
+// forDial returns the credentials for a new connection.
+// It waits for a shared request for at most a quarter of the timeout.
+// It then uses the old credentials, which Redis may still accept. If there are none to share, it makes its own request.
 func (s *issuer) forDial(ctx context.Context) (*grant, error) {
 	s.mu.Lock()
 	var shared *request

@@ -57,7 +57,8 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// abort closes the connection while it may be in use. It bypasses TLS, whose Close would wait for a peer that may be gone.
+// abort closes the connection while it may be in use.
+// It bypasses TLS, whose Close would wait for a peer that may be gone.
 func (c *conn) abort() {
 	c.aborted.Store(true)
 	_ = c.NetConn().Close()
@@ -107,8 +108,9 @@ func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Contex
 	return background.WithTimeoutCause(ctx, timeout, cause)
 }
 
-// BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout. That holds even if the user's
-// code hangs or panics: a dial function, or a callback of the dialer or the TLS configuration. A connection that arrives late is closed.
+// BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout.
+// That holds even if the user's code hangs or panics: a dial function, or a callback of the dialer or the TLS
+// configuration. A connection that arrives late is closed.
 func BoundDials(option rueidis.ClientOption) rueidis.ClientOption {
 	return WrapDials(option, dialBounded)
 }

@@ -79,8 +79,8 @@ func (p *Pinned) FailingSince() time.Time {
 	return p.failure.since
 }
 
-// Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new one instead,
-// because the existing connections prove nothing.
+// Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new
+// one instead, because the existing connections prove nothing.
 func (p *Pinned) Check(ctx context.Context) error {
 	before := p.DialFailure()
 	if isRefusal(before) {
@@ -99,7 +99,8 @@ func (p *Pinned) Check(ctx context.Context) error {
 	return err
 }
 
-// Reach is Check for connections without other users. The end of ctx closes them, so Reach does not wait for a silent server.
+// Reach is Check for connections without other users.
+// The end of ctx closes them, so Reach does not wait for a silent server.
 func (p *Pinned) Reach(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
 	defer stop()

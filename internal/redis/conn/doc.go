@@ -1,8 +1,8 @@
 // Package conn pins all connections of a client to one server, even if their address comes to resolve to another.
 //
-// After a failover, an address (a DNS record, a Kubernetes Service, a managed endpoint, a proxy) leads to another server. The old
-// server lives on as a replica, and existing connections stay on it. A client could then receive pushes from one server, read from a
-// second and write to a third, without any error.
+// After a failover, an address (a DNS record, a Kubernetes Service, a managed endpoint, a proxy) leads to another
+// server. The old server lives on as a replica, and existing connections stay on it.
+// A client could then receive pushes from one server, read from a second and write to a third, without any error.
 //
 // A command passes through three types. A [Client] retries it (retry.go). The client's [Pinned] supplies the current
 // generation: the connections to one server. That generation's connector wraps rueidis, and uses a shared connection
@@ -14,16 +14,18 @@
 //   - While the tracking connection is live ([Pinned.Live]), a new command runs on that connection's server, or fails.
 //   - Otherwise a command runs on a server that was a primary when the connection was opened.
 //   - A command is retried only if no server has executed it: it was never sent, or it was refused with READONLY.
-//   - When the tracking connection reaches another server, or the server reports that it is not a primary, new commands use new
-//     connections immediately. Commands in flight have [Options.Timeout] to finish before their connections are closed.
+//   - When the tracking connection reaches another server, or the server reports that it is not a primary, new commands
+//     use new connections immediately.
+//     Commands in flight have [Options.Timeout] to finish before their connections are closed.
 //
-// A server is identified by its run ID, never by its address. A user whose ACL denies INFO cannot read the run ID. Only the role is
-// known then, and all connections are replaced whenever a tracking connection becomes live.
+// A server is identified by its run ID, never by its address. A user whose ACL denies INFO cannot read the run ID.
+// Only the role is known then, and all connections are replaced whenever a tracking connection becomes live.
 //
 // # Dials and credentials
 //
-// A connection is opened in the background under Dialer.Timeout, and serves later commands if its caller has left. [NewClient] does the
-// same for a client that is not pinned. [BoundDials] and [ShareCredentials] wrap an option, and so apply to all clients made from it.
+// A connection is opened in the background under Dialer.Timeout, and serves later commands if its caller has left.
+// [NewClient] does the same for a client that is not pinned.
+// [BoundDials] and [ShareCredentials] wrap an option, and so apply to all clients made from it.
 //
 // # Cost
 //

@@ -30,8 +30,10 @@ type generation struct {
 func (p *Pinned) newGeneration(server ID) (*generation, error) {
 	gen := &generation{server: server, fresh: true, idle: background.NewSignal()}
 	option := p.options.Redis
-	option.AlwaysPipelining = false // connections with one caller are faster without it; for the others, see callContext
-	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) { return p.dial(ctx, gen) })
+	option.AlwaysPipelining = false // exclusive connections are faster without it; for shared ones, see callContext
+	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) {
+		return p.dial(ctx, gen)
+	})
 	if redis == nil {
 		return nil, err
 	}

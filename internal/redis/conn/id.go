@@ -29,7 +29,8 @@ func (id ID) String() string {
 }
 
 var (
-	// ErrWrongServer means that the address leads to another server than the tracking connection's. The command was not sent.
+	// ErrWrongServer means that the address leads to another server than the tracking connection's.
+	// The command was not sent.
 	ErrWrongServer = errors.New("the address leads to another server than the tracking connection")
 
 	// ErrNotPrimary means that the address leads only to a replica. The command was not sent.
@@ -50,7 +51,8 @@ func NotSent(err error) bool {
 	return ok
 }
 
-// Misdirected reports whether a command was not sent because the address leads to the wrong server. That may be temporary.
+// Misdirected reports whether a command was not sent because the address leads to the wrong server.
+// That may be temporary.
 func Misdirected(err error) bool {
 	return NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
 }

@@ -12,9 +12,11 @@ import (
 // ErrNoRunID means that this user cannot read the server's run ID.
 var ErrNoRunID = errors.New("the server does not tell its run ID")
 
-// Once builds a command for the current server's run ID, and sends it at most once, to that server only. A READONLY reply rotates the
-// connections, as it does for the commands of the Client.
-func (p *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed) rueidis.RedisResult {
+// Once builds a command for the current server's run ID, and sends it at most once, to that server only.
+// A READONLY reply rotates the connections, as it does for the commands of the Client.
+func (p *Pinned) Once(
+	ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed,
+) rueidis.RedisResult {
 	gen := p.acquire()
 	defer gen.release()
 	run := p.runOf(gen)
@@ -22,7 +24,8 @@ func (p *Pinned) Once(ctx context.Context, command func(b rueidis.Builder, run s
 		if err := gen.redis.Do(ctx, gen.redis.B().Ping().Build()).Error(); err != nil {
 			return rueidis.NewErrorResult(err)
 		}
-		if run = p.runOf(gen); run == "" {
+		run = p.runOf(gen)
+		if run == "" {
 			return rueidis.NewErrorResult(ErrNoRunID)
 		}
 	}

@@ -16,33 +16,36 @@ type Options struct {
 	// Redis configures the connections to Redis.InitAddress[0]. It should come from BoundDials.
 	Redis rueidis.ClientOption
 
-	// Timeout bounds three things: the retries of a command that no server has executed, the commands in flight on a replaced server,
-	// and the time for which a server is trusted without a tracking connection.
+	// Timeout bounds three things: the retries of a command that no server has executed, the commands in flight on a
+	// replaced server, and the time for which a server is trusted without a tracking connection.
 	Timeout time.Duration
 
-	// Doubt receives evidence against a live tracking connection: its server has refused a write, or the address now leads to another
-	// primary. It runs on the goroutine of a command, possibly several times, and should replace the tracking connection. Default: none.
+	// Doubt receives evidence against a live tracking connection: its server has refused a write, or the address now
+	// leads to another primary. It runs on the goroutine of a command, possibly several times, and should replace the
+	// tracking connection. Default: none.
 	Doubt func(evidence error)
 
-	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel. Refused commands are then not
-	// retried here, because the caller knows where to send them. Default: the address may come to lead to another server.
+	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel.
+	// Refused commands are then not retried here, because the caller knows where to send them.
+	// Default: the address may come to lead to another server.
 	Fixed bool
 
-	// Replica means that the server is a replica, whose role the caller checks. Its address may lead to many replicas, as a reader
-	// endpoint does. Doubt is called once it has led only to other servers for Timeout. Replica needs Fixed. Default: the server must
-	// be a primary.
+	// Replica means that the server is a replica, whose role the caller checks. Its address may lead to many replicas,
+	// as a reader endpoint does. Doubt is called once it has led only to other servers for Timeout. Replica needs
+	// Fixed. Default: the server must be a primary.
 	Replica bool
 
-	// Verify may reject a new connection to an unknown server while no tracking connection is live. Default: any primary is accepted.
+	// Verify may reject a new connection to an unknown server while no tracking connection is live.
+	// Default: any primary is accepted.
 	Verify func(context.Context) error
 
-	// Moved is called when the connections have been replaced, because their server may no longer be the primary. It must not block
-	// or call the Pinned. Default: none.
+	// Moved is called when the connections have been replaced, because their server may no longer be the primary.
+	// It must not block or call the Pinned. Default: none.
 	Moved func()
 }
 
-// A Pinned keeps a client's connections on the server that its tracking connection has reached. It is safe for concurrent use.
-// A nil Pinned has no connections: Live, Lost, DialFailure, Saturated and Close do nothing.
+// A Pinned keeps a client's connections on the server that its tracking connection has reached. It is safe for
+// concurrent use. A nil Pinned has no connections: Live, Lost, DialFailure, Saturated and Close do nothing.
 type Pinned struct {
 	options  Options
 	client   Client
@@ -80,7 +83,8 @@ func New(options Options) (*Pinned, error) {
 	return p, nil
 }
 
-// Client returns the client whose connections are pinned. It always returns the same client, which is valid until Close.
+// Client returns the client whose connections are pinned.
+// It always returns the same client, which is valid until Close.
 func (p *Pinned) Client() *Client { return &p.client }
 
 // FailFast is Client for commands that have a fallback. They wait only briefly for the address to lead to a primary.
@@ -114,7 +118,8 @@ func (p *Pinned) RunID() string {
 	return p.current.Load().server.Run
 }
 
-// rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches. The caller holds mu.
+// rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches.
+// The caller holds mu.
 func (p *Pinned) rotate(server ID) {
 	before := p.current.Load()
 	unchanged := before.fresh && server == before.server
@@ -175,7 +180,8 @@ func (p *Pinned) Close() {
 	p.retired.Wait()
 }
 
-// CloseWithin is Close, except that the end of ctx or of closeGrace aborts the connections. rueidis waits that long on each, one after the other.
+// CloseWithin is Close, except that the end of ctx or of closeGrace aborts the connections.
+// rueidis waits that long on each, one after the other.
 func (p *Pinned) CloseWithin(ctx context.Context) {
 	if p == nil {
 		return

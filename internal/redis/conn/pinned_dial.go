@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// dialsToConfirm is how often an address must lead to the same wrong server before that counts. A load balancer or a name with
-	// several addresses leads to a different server each time.
+	// dialsToConfirm is how often an address must lead to the same wrong server before that counts.
+	// A load balancer or a name with several addresses leads to a different server each time.
 	dialsToConfirm = 3
 	// maxDials bounds the attempts while the servers differ.
 	maxDials = 8
 )
 
-// Dial opens a connection to the pinned server, for a caller that speaks the protocol itself. The connection is aborted when the server
-// is replaced. The caller authenticates it, and closes it.
+// Dial opens a connection to the pinned server, for a caller that speaks the protocol itself.
+// The connection is aborted when the server is replaced. The caller authenticates it, and closes it.
 func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	gen := p.current.Load()
 	c, err := p.dial(ctx, gen)
@@ -84,8 +84,8 @@ func (p *Pinned) dialAndVerify(ctx context.Context) (*conn, error) {
 	return c, nil
 }
 
-// disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents them. From then
-// on only the role is known. It reports false if run IDs were already disabled.
+// disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents
+// them. From then on only the role is known. It reports false if run IDs were already disabled.
 func (p *Pinned) disableRunIDs(gen *generation) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

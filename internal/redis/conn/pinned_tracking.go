@@ -14,7 +14,8 @@ func (p *Pinned) TrackingOption() rueidis.ClientOption {
 	return identifying(p.options.Redis, p.onTrackingDial)
 }
 
-// ReportRunID is TrackingOption without a Pinned. Before each connection is used, reached receives the run ID, or "" if it is unknown.
+// ReportRunID is TrackingOption without a Pinned.
+// Before each connection is used, reached receives the run ID, or "" if it is unknown.
 func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
 	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
 		if err != nil {
@@ -69,8 +70,8 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	}
 }
 
-// Live records that the latest tracking connection is live, and that its server is a primary. Call it before anything relies on that.
-// After it returns, no command starts on another server.
+// Live records that the latest tracking connection is live, and that its server is a primary.
+// Call it before anything relies on that. After it returns, no command starts on another server.
 func (p *Pinned) Live() {
 	if p == nil {
 		return
@@ -88,7 +89,8 @@ func (p *Pinned) Live() {
 	}
 }
 
-// Lost records that the tracking connection is no longer live. demoted means that its server has reported that it is not a primary.
+// Lost records that the tracking connection is no longer live.
+// demoted means that its server has reported that it is not a primary.
 func (p *Pinned) Lost(demoted bool) {
 	if p == nil {
 		return
@@ -102,8 +104,8 @@ func (p *Pinned) Lost(demoted bool) {
 	}
 }
 
-// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary. If that is not
-// the pinned server, Vouch does nothing and reports false.
+// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary.
+// If that is not the pinned server, Vouch does nothing and reports false.
 func (p *Pinned) Vouch(run string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,15 +17,17 @@ const (
 	// maxExclusive is how many exclusive connections the commands with a LimitedKey use at once.
 	maxExclusive = 32
 
-	// idleConnections is how many exclusive connections stay open without traffic, unless ClientOption.BlockingPoolMinSize is set.
+	// idleConnections is how many exclusive connections stay open without traffic, unless
+	// ClientOption.BlockingPoolMinSize is set.
 	idleConnections = 4
 
-	// trimInterval is how long an exclusive connection must be unneeded before it is closed. It closes within two intervals.
+	// trimInterval is how long an exclusive connection must be unneeded before it is closed.
+	// It closes within two intervals.
 	trimInterval = 20 * time.Second
 )
 
-// A pool grows and shrinks rueidis's pool of exclusive connections. rueidis's own cleanup would block all users of its pool for one round
-// trip per closed connection, and would also close connections that steady traffic needs.
+// A pool grows and shrinks rueidis's pool of exclusive connections. rueidis's own cleanup would block all users of its
+// pool for one round trip per closed connection, and would also close connections that steady traffic needs.
 type pool struct {
 	owner       *connector
 	base        int32 // connections that stay open without traffic
@@ -44,8 +46,9 @@ type pool struct {
 	timer   *time.Timer    // runs while open exceeds base
 }
 
-// LimitedKey is the context key that marks the library's own commands, with any value but nil. Their exclusive connections are limited,
-// unlike those of a user's blocking commands. The commands must not really block, because they may have to share a connection.
+// LimitedKey is the context key that marks the library's own commands, with any value but nil.
+// Their exclusive connections are limited, unlike those of a user's blocking commands.
+// The commands must not really block, because they may have to share a connection.
 type LimitedKey struct{}
 
 func (p *pool) init(owner *connector, option *rueidis.ClientOption) {
@@ -110,7 +113,8 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	}
 }
 
-// acquireSlot waits until n commands may have an exclusive connection. Commands that can share one wait for a quarter of their time.
+// acquireSlot waits until n commands may have an exclusive connection.
+// Commands that can share one wait for a quarter of their time.
 func (p *pool) acquireSlot(ctx context.Context, n int) bool {
 	select {
 	case p.slots <- struct{}{}:
@@ -140,11 +144,13 @@ func (p *pool) forSharing(commands []rueidis.Completed) []rueidis.Completed {
 	})
 }
 
-// await waits until a dial has ended. A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
+// await waits until a dial has ended.
+// A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
 func (p *pool) await(ctx context.Context) error {
 	turn := make(chan error, 1)
 	p.mu.Lock()
-	if p.waiting = append(p.waiting, turn); p.dials < len(p.waiting) {
+	p.waiting = append(p.waiting, turn)
+	if p.dials < len(p.waiting) {
 		p.dials++
 		go p.dial()
 	}
@@ -162,11 +168,12 @@ func (p *pool) await(ctx context.Context) error {
 	return &DialError{ctx.Err()}
 }
 
-// dial puts a connection into rueidis's pool, and wakes the caller that has waited longest. It sends a PING instead of calling Dedicate,
-// because releasing a dedicated connection can send UNSUBSCRIBE, and rueidis panics if Redis answers that with BUSY.
+// dial puts a connection into rueidis's pool, and wakes the caller that has waited longest.
+// It sends a PING instead of calling Dedicate, because releasing a dedicated connection can send UNSUBSCRIBE, and
+// rueidis panics if Redis answers that with BUSY.
 func (p *pool) dial() {
 	c := p.owner
-	ctx, cancel := context.WithTimeout(context.Background(), 3*p.dialTimeout) // for the dial, the handshake and the PING
+	ctx, cancel := context.WithTimeout(context.Background(), 3*p.dialTimeout) // for dial, handshake and PING
 	defer cancel()
 	var err error
 	if c.pipelining {
@@ -179,7 +186,8 @@ func (p *pool) dial() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.dials--; len(p.waiting) > 0 {
+	p.dials--
+	if len(p.waiting) > 0 {
 		p.waiting[0] <- err
 		p.waiting = p.waiting[1:]
 	}

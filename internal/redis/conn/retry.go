@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// DoMulti sends commands in one round trip. Commands refused with READONLY are retried together with all reads. The reads may
-// depend on the refused writes, and a demoted server may be empty until it has resynchronized. A transaction is retried as a whole.
+// DoMulti sends commands in one round trip. Commands refused with READONLY are retried together with all reads.
+// The reads may depend on the refused writes, and a demoted server may be empty until it has resynchronized.
+// A transaction is retried as a whole.
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (results []rueidis.RedisResult) {
 	if len(commands) == 0 {
 		return nil
@@ -107,7 +108,9 @@ func (c *Client) save(commands []rueidis.Completed) savedCommands {
 }
 
 // rebuild returns the commands to retry after a refusal, and their indexes in results.
-func (s *savedCommands) rebuild(b rueidis.Builder, results []rueidis.RedisResult) (commands []rueidis.Completed, positions []int) {
+func (s *savedCommands) rebuild(
+	b rueidis.Builder, results []rueidis.RedisResult,
+) (commands []rueidis.Completed, positions []int) {
 	whole := isTransaction(s.parts)
 	for at := range results {
 		if whole || s.reads[at] || reply.IsFromReplica(results[at].Error()) {
@@ -118,7 +121,8 @@ func (s *savedCommands) rebuild(b rueidis.Builder, results []rueidis.RedisResult
 	return commands, positions
 }
 
-// mayWrite reports whether a command may be a write. rueidis does not mark a read as read-only if it has its own connection.
+// mayWrite reports whether a command may be a write.
+// rueidis does not mark a read as read-only if it has its own connection.
 func mayWrite(command *rueidis.Completed) bool {
 	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
 }

@@ -10,7 +10,8 @@ import (
 
 type fromPrimaryKey struct{}
 
-// FromPrimary returns a context for reads whose replies count only if the server reports, in the same round trip, that it is a primary.
+// FromPrimary returns a context for reads whose replies count only if the server reports, in the same round trip, that
+// it is a primary.
 func FromPrimary(ctx context.Context) context.Context {
 	return context.WithValue(ctx, fromPrimaryKey{}, true)
 }
@@ -18,8 +19,9 @@ func FromPrimary(ctx context.Context) context.Context {
 // IsFromPrimary reports whether ctx comes from FromPrimary.
 func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}) != nil }
 
-// needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking connection knows the
-// role. A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
+// needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking
+// connection knows the role.
+// A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
 func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) bool {
 	p := c.pinned
 	if gen.cluster || p.options.Replica {
@@ -31,7 +33,9 @@ func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands [
 
 // sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
 // data. Its replies are dropped, so that the commands can be retried.
-func (p *Pinned) sendWithRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) []rueidis.RedisResult {
+func (p *Pinned) sendWithRoleCheck(
+	ctx context.Context, gen *generation, commands []rueidis.Completed,
+) []rueidis.RedisResult {
 	b, roleRefused := gen.redis.B(), p.roleRefused.Load()
 	all := make([]rueidis.Completed, 1, 1+len(commands))
 	if roleRefused {

@@ -26,11 +26,13 @@ type Renewal struct {
 	Logger                 *slog.Logger  // receives failed renewals; default none
 }
 
-// ShareCredentials returns an option whose connections share the results of AuthCredentialsFn, across all clients made from it.
+// ShareCredentials returns an option whose connections share the results of AuthCredentialsFn, across all clients made
+// from it.
 //
-//   - Connections to one address share credentials until their RefreshAfter. One call then renews them for all connections.
-//   - A renewal that fails, hangs or returns a RefreshAfter in the past is repeated with backoff. Meanwhile the old credentials remain
-//     in use, also for new connections. No renewal closes a connection.
+//   - Connections to one address share credentials until their RefreshAfter.
+//     One call then renews them for all connections.
+//   - A renewal that fails, hangs or returns a RefreshAfter in the past is repeated with backoff.
+//     Meanwhile the old credentials remain in use, also for new connections. No renewal closes a connection.
 //   - Without a RefreshAfter, or after Redis has rejected the credentials, each dial calls the function.
 //   - A dial waits for the function only until its context ends, and at most for Dialer.Timeout.
 //
@@ -75,7 +77,8 @@ func (all *issuers) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn
 	return c, nil // the handshake gets any other error from AuthCredentialsFn
 }
 
-// join returns the issuer for a new connection. AuthCredentialsFn receives the remote address, so each server behind a name has its own.
+// join returns the issuer for a new connection.
+// AuthCredentialsFn receives the remote address, so each server behind a name has its own.
 func (all *issuers) join(address string, remote net.Addr, timeout time.Duration) *issuer {
 	key := fmt.Sprint(address, " ", remote)
 	all.mu.Lock()
@@ -97,8 +100,8 @@ func (all *issuers) join(address string, remote net.Addr, timeout time.Duration)
 	return s
 }
 
-// A session is the credentials of one connection. It is also the connection's remote address, because rueidis tells AuthCredentialsFn
-// nothing else about a connection.
+// A session is the credentials of one connection.
+// It is also the connection's remote address, because rueidis tells AuthCredentialsFn nothing else about a connection.
 type session struct {
 	net.Addr
 	issuer *issuer
@@ -169,7 +172,8 @@ func (s *session) end() {
 	})
 }
 
-// Rejected reports that Redis has refused the credentials that AuthCredentialsFn last returned for a connection's remote address.
+// Rejected reports that Redis has refused the credentials that AuthCredentialsFn last returned for a connection's
+// remote address.
 func Rejected(remote net.Addr, refusal error) {
 	s := sessionOf(remote)
 	if s == nil || s.err != nil {

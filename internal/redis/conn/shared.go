@@ -10,8 +10,8 @@ import (
 
 type promptCancelKey struct{}
 
-// WithPromptCancel returns a context whose commands never wait for a shared connection on the caller's goroutine. Other commands do so
-// in one case: their connection has broken, and another caller begins to dial it at the same instant.
+// WithPromptCancel returns a context whose commands never wait for a shared connection on the caller's goroutine. Other
+// commands do so in one case: their connection has broken, and another caller begins to dial it at the same instant.
 func WithPromptCancel(ctx context.Context) context.Context {
 	return context.WithValue(ctx, promptCancelKey{}, true)
 }
@@ -19,8 +19,8 @@ func WithPromptCancel(ctx context.Context) context.Context {
 // A sender sends n commands with a context.
 type sender func(context.Context) []rueidis.RedisResult
 
-// mayTryShared reports whether a command may use a shared connection on the caller's goroutine. rueidis makes a command wait, regardless
-// of its context, for a connection that another command is dialing.
+// mayTryShared reports whether a command may use a shared connection on the caller's goroutine.
+// rueidis makes a command wait, regardless of its context, for a connection that another command is dialing.
 func (c *connector) mayTryShared(ctx context.Context) bool {
 	if !c.single {
 		return ctx.Done() == nil

@@ -6,14 +6,15 @@ import (
 	"sync"
 )
 
-// HasHashTag reports whether a part of a key in braces decides its slot. Appending to such a key never changes the slot.
+// HasHashTag reports whether a part of a key in braces decides its slot.
+// Appending to such a key never changes the slot.
 func HasHashTag(key string) bool {
 	_, rest, _ := strings.Cut(key, "{")
 	return strings.IndexByte(rest, '}') > 0
 }
 
-// KeyInSlot appends four digits of base 36 to a key without a hash tag: the lowest that put it into a slot. Keys in Redis have
-// these names, so the result must never change.
+// KeyInSlot appends four digits of base 36 to a key without a hash tag: the lowest that put it into a slot.
+// Keys in Redis have these names, so the result must never change.
 func KeyInSlot(key string, slot int) string {
 	// The checksum is linear: the slot of the key with an ending is that of the key with zeros, XOR that of the ending.
 	return key + string(endings()[slot^Of(key, "\x00\x00\x00\x00")][:])

@@ -6,8 +6,8 @@ import "strings"
 // Count is the number of slots.
 const Count = 16384
 
-// Of returns the cluster slot of a key, which may be given in parts. It uses the CRC16 of the hash tag, or of the whole key if there
-// is no tag (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/).
+// Of returns the cluster slot of a key, which may be given in parts. It uses the CRC16 of the hash tag, or of the whole
+// key if there is no tag (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/).
 func Of(parts ...string) int {
 	for _, part := range parts {
 		if strings.IndexByte(part, '{') >= 0 {
@@ -24,7 +24,8 @@ func Of(parts ...string) int {
 	return int(crc % Count)
 }
 
-// hashedPart returns the text between the first "{" and the next "}", or the whole key if that text is missing or empty.
+// hashedPart returns the text between the first "{" and the next "}", or the whole key if that text is missing or
+// empty.
 func hashedPart(key string) string {
 	if _, after, ok := strings.Cut(key, "{"); ok {
 		if tag, _, ok := strings.Cut(after, "}"); ok && tag != "" {

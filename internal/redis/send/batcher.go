@@ -20,10 +20,12 @@ const (
 	promptTime    = 20 * time.Millisecond // how long the callers of a batch share one timer
 )
 
-// A batcher sends the commands of concurrent callers in one pipeline. rueidis flushes as soon as it has one command, so under load
-// most of the CPU time goes to system calls. The batcher first lets the other runnable goroutines run. It never waits for a timer or a reply.
+// A batcher sends the commands of concurrent callers in one pipeline.
+// rueidis flushes as soon as it has one command, so under load most of the CPU time goes to system calls.
+// The batcher first lets the other runnable goroutines run. It never waits for a timer or a reply.
 //
-// A command is sent even if its caller has left. So only reads, deletions, and writes that outlast their caller anyway may use it.
+// A command is sent even if its caller has left.
+// So only reads, deletions, and writes that outlast their caller anyway may use it.
 type batcher struct {
 	rueidis.Client // nil for a server that never batches
 	busy           period
@@ -78,8 +80,8 @@ func (b *batch) await(ctx context.Context) error {
 	}
 }
 
-// startIfBusy is called after an answered write. A lone command is faster on its own connection. Unanswered writes do not count,
-// so that reads do not queue behind the writes of a server that has paused them.
+// startIfBusy is called after an answered write. A lone command is faster on its own connection.
+// Unanswered writes do not count, so that reads do not queue behind the writes of a server that has paused them.
 func (b *batcher) startIfBusy(roundTrips int32) {
 	if roundTrips >= maxRoundTrips && b.Client != nil {
 		b.busy.start(batchingTime)

@@ -12,7 +12,8 @@ import (
 // ErrCircuitOpen is the error of a read that was not sent, because the server has just failed to reply.
 var ErrCircuitOpen = errors.New("nearcache: Redis did not reply a moment ago")
 
-// A Circuit is a circuit breaker for reads. Without it, every read in an outage would wait for its own timeout before it calls its loader.
+// A Circuit is a circuit breaker for reads.
+// Without it, every read in an outage would wait for its own timeout before it calls its loader.
 type Circuit struct {
 	timeout   time.Duration
 	probe     func(key string) // must not block

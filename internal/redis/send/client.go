@@ -1,8 +1,9 @@
-// Package send sends commands to one Redis server. It applies the timeout, follows redirections, batches commands, and records which requests the server refuses.
+// Package send sends commands to one Redis server.
+// It applies the timeout, follows redirections, batches commands, and records which requests the server refuses.
 //
-// route.go and large.go choose between a shared and an exclusive connection, and retry.go has the retries.
-// A read is retried after a network error. A deletion is repeated on a broken connection.
-// Any other write is sent again only if no server has executed it: a second attempt might undo another node's later write.
+// route.go and large.go choose between a shared and an exclusive connection, and retry.go has the retries. A read is
+// retried after a network error. A deletion is repeated on a broken connection. Any other write is sent again only if
+// no server has executed it: a second attempt might undo another node's later write.
 package send
 
 import (

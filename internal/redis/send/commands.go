@@ -49,7 +49,8 @@ func (c *Client) del(ctx context.Context, redis rueidis.Client, exclusive bool, 
 // inlineTimeout is how long DeleteInline may keep a caller whose context has ended.
 const inlineTimeout = 10 * time.Millisecond
 
-// DeleteInline deletes a key on the caller's goroutine, which saves a third of the time on a near server. After false the key may still exist.
+// DeleteInline deletes a key on the caller's goroutine, which saves a third of the time on a near server.
+// After false the key may still exist.
 func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 	// A batched DEL outlasts its caller, and could remove the caller's next write.
 	if c.isSlow() || c.batcher.active() {
@@ -70,8 +71,11 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 	return err == nil
 }
 
-// Values reads keys in one round trip. A value is nil if its key holds no string. direct says which replies came from this server.
-func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) (values []*rueidis.RedisMessage, direct []bool, err error) {
+// Values reads keys in one round trip. A value is nil if its key holds no string.
+// direct says which replies came from this server.
+func (c *Client) Values(
+	ctx context.Context, keys []string, exclusive bool,
+) (values []*rueidis.RedisMessage, direct []bool, err error) {
 	if !exclusive && c.AcquireExclusive(ctx) {
 		defer c.ReleaseExclusive()
 		exclusive = true
@@ -107,7 +111,9 @@ func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) (val
 }
 
 // getEach is Values for a cluster, where one command cannot span slots.
-func (c *Client) getEach(ctx context.Context, keys []string, exclusive bool) (values []*rueidis.RedisMessage, direct []bool, err error) {
+func (c *Client) getEach(
+	ctx context.Context, keys []string, exclusive bool,
+) (values []*rueidis.RedisMessage, direct []bool, err error) {
 	get := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Get().Key(keys[i]).Build() }
 	results, direct, err := c.pipeline(ctx, c.Redis, "PIPELINE GET", c.buildAll(len(keys), get), exclusive, get)
 	if err != nil {

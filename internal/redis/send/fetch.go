@@ -30,7 +30,8 @@ type fetch struct {
 	fromPrimary bool          // see conn.FromPrimary
 }
 
-// Fetch reads a value and its TTL in one round trip. The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
+// Fetch reads a value and its TTL in one round trip.
+// The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 	fromPrimary := conn.IsFromPrimary(ctx)
 	if !fromPrimary && c.batcher.active() && !c.expectsLarge() {
@@ -93,7 +94,8 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 		var moved []*fetch
 		for _, f := range batch {
 			c.noteReply(&f.Value)
-			if f.Redirected = c.Redirects(f.Err); f.Redirected {
+			f.Redirected = c.Redirects(f.Err)
+			if f.Redirected {
 				moved = append(moved, f)
 			}
 		}
@@ -184,7 +186,8 @@ func (f *fetch) take(results []rueidis.RedisResult, began localcache.Instant) er
 	var getErr, pttlErr error
 	f.Value, getErr = results[0].ToMessage()
 	f.PTTL, pttlErr = results[1].AsInt64()
-	if f.Began, f.Err = began, reply.FirstError(getErr, pttlErr); unanswered(f.Err) {
+	f.Began, f.Err = began, reply.FirstError(getErr, pttlErr)
+	if unanswered(f.Err) {
 		return f.Err
 	}
 	return nil

@@ -8,12 +8,16 @@ import (
 )
 
 const (
-	minFetchBatch = 32                   // a round trip takes only its share of the queue, so the next batch forms while the server answers
-	maxQueueWait  = 5 * time.Millisecond // one connection may hang while others work; this is longer than a round trip in a data center
+	// A round trip takes only its share of the queue, so the next batch forms while the server answers.
+	minFetchBatch = 32
+
+	// One connection may hang while others work. This wait is longer than a round trip in a data center.
+	maxQueueWait = 5 * time.Millisecond
 )
 
-// A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers' goroutines. Later ones share the next
-// round trip. Only fetches can be merged, so the queue exists beside the batcher. The batcher alone gives a fifth fewer misses per second (`bench -only miss`).
+// A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers'
+// goroutines. Later ones share the next round trip. Only fetches can be merged, so the queue exists beside the batcher.
+// The batcher alone gives a fifth fewer misses per second (`bench -only miss`).
 type fetchQueue struct {
 	send  func([]*fetch) // calls deliver
 	spare sync.Pool      // of *fetch
@@ -39,7 +43,8 @@ func (q *fetchQueue) enter(key string, fromPrimary bool) *fetch {
 		f = &fetch{done: make(chan struct{}, 1)}
 	}
 	f.key, f.fromPrimary = key, fromPrimary
-	if q.waiting = append(q.waiting, f); len(q.waiting) == 1 {
+	q.waiting = append(q.waiting, f)
+	if len(q.waiting) == 1 {
 		q.startTimer()
 	}
 	return f
@@ -82,7 +87,8 @@ func (q *fetchQueue) next() []*fetch {
 	share := min(len(q.waiting)/maxRoundTrips, maxBatch)
 	n := min(len(q.waiting), max(minFetchBatch, share))
 	batch := q.waiting[:n:n]
-	if q.waiting = q.waiting[n:]; len(q.waiting) > 0 {
+	q.waiting = q.waiting[n:]
+	if len(q.waiting) > 0 {
 		q.startTimer()
 	}
 	return batch

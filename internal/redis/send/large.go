@@ -7,8 +7,8 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply exceeds the server's
-// output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
+// A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply
+// exceeds the server's output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
 
 const (
 	largeValueBytes = maxBatchBytes
@@ -27,7 +27,8 @@ func (c *Client) noteReply(value *rueidis.RedisMessage) {
 	}
 }
 
-// Isolating returns a client whose Do sends a large command on an exclusive connection. It does not wrap the redirector.
+// Isolating returns a client whose Do sends a large command on an exclusive connection.
+// It does not wrap the redirector.
 func (c *Client) Isolating(redis rueidis.Client) rueidis.Client {
 	if redis != c.Redis && redis != &c.batcher {
 		return redis
@@ -49,7 +50,7 @@ func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 	if !isLarge || !c.hasExclusive() {
 		return w.Client.Do(ctx, command)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check an exclusive connection while it is in use
+	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check a busy exclusive connection
 	defer cancel()
 	return c.Redis.Do(ctx, c.blocking(command))
 }

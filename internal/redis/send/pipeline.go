@@ -21,8 +21,11 @@ func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
 	return commands
 }
 
-// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys. direct says which replies came from this server.
-func (c *Client) Each(ctx context.Context, redis rueidis.Client, operation string, n int, build Builder) (results []rueidis.RedisResult, direct []bool) {
+// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys.
+// direct says which replies came from this server.
+func (c *Client) Each(
+	ctx context.Context, redis rueidis.Client, operation string, n int, build Builder,
+) (results []rueidis.RedisResult, direct []bool) {
 	results, direct = make([]rueidis.RedisResult, n), make([]bool, n)
 	sendBatch := func(first, last int, exclusive bool) (sent int, bytes int64, err error) {
 		buildInBatch := func(redis rueidis.Client, i int) rueidis.Completed { return build(redis, first+i) }

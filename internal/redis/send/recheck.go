@@ -10,17 +10,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// RecheckRefusals makes the attempts that are due and that no request has made. A node that is not ready gets no traffic, so it
-// would never learn that a refusal has ended.
+// RecheckRefusals makes the attempts that are due and that no request has made.
+// A node that is not ready gets no traffic, so it would never learn that a refusal has ended.
 //
-// An attempt that meets a state of the server, such as OOM, renews the refusal. A denial is renewed only by the program's own requests:
-// a command that the program no longer sends must not keep the node unready.
+// An attempt that meets a state of the server, such as OOM, renews the refusal. A denial is renewed only by the
+// program's own requests: a command that the program no longer sends must not keep the node unready.
 func (c *Client) RecheckRefusals(ctx context.Context) {
 	if !c.Refusals.exist() {
 		return
 	}
 	for _, a := range c.Refusals.takeDue(ctx) {
-		err := c.RoundTrip(ctx, "PROBE", 1, func(ctx context.Context) error { return probe(ctx, c.Redis, a.operation, c.AbsentKey(a.key)) })
+		err := c.RoundTrip(ctx, "PROBE", 1, func(ctx context.Context) error {
+			return probe(ctx, c.Redis, a.operation, c.AbsentKey(a.key))
+		})
 		if reply.IsNetworkError(err) {
 			return
 		}
@@ -73,7 +75,8 @@ func (r *Refusals) endAttempted(ctx context.Context, a attempt) {
 
 var replaceScript = rueidis.NewLuaScript(lua.Replace)
 
-// probe sends the commands of an operation for a key that does not exist. Redis refuses them like any other, but they change and push nothing.
+// probe sends the commands of an operation for a key that does not exist.
+// Redis refuses them like any other, but they change and push nothing.
 func probe(ctx context.Context, redis rueidis.Client, operation Operation, absent string) error {
 	switch operation {
 	case Reads:

@@ -9,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A Refusal is a kind of request that Redis rejects until the server's state or configuration changes. The root package documents the fields.
+// A Refusal is a kind of request that Redis rejects until the server's state or configuration changes.
+// The root package documents the fields.
 type Refusal struct {
 	Server, Reason, What, Prefix, Answer string
 	Since                                time.Time
@@ -28,7 +29,8 @@ func (r Refusal) String() string {
 // An Operation is what Redis refuses. Operations can be combined into a set.
 type Operation uint8
 
-// The operations. Deletions and Scripts are reported as writes. They are kept apart because their success does not show that Redis stores values.
+// The operations. Deletions and Scripts are reported as writes.
+// They are kept apart because their success does not show that Redis stores values.
 const (
 	Reads Operation = 1 << iota
 	Writes
@@ -63,7 +65,8 @@ func (o Operation) String() string {
 
 const reasonRights, reasonBusy, reasonCluster, reasonOther = "rights", "busy", "cluster", "other"
 
-// reasons gives Refusal.Reason for a class. An empty reason means no refusal: the error concerns one key or one moment, or other code handles it.
+// reasons gives Refusal.Reason for a class.
+// An empty reason means no refusal: the error concerns one key or one moment, or other code handles it.
 var reasons = map[reply.Class]string{
 	reply.CommandDenied: reasonRights, reply.KeyDenied: reasonRights, reply.ScriptDenied: reasonRights,
 	reply.BadCredentials: "credentials",
@@ -90,7 +93,8 @@ func IsUnsupported(err error) bool {
 	return reasonOf(err) == reasonRights || reasonOf(err) == reasonOther
 }
 
-// NeedsOperator reports whether err is a refusal that waiting does not end. A server that is busy or has no primary counts as unavailable instead.
+// NeedsOperator reports whether err is a refusal that waiting does not end.
+// A server that is busy or has no primary counts as unavailable instead.
 func NeedsOperator(err error) bool {
 	reason := reasonOf(err)
 	if skipped, ok := errors.AsType[*refusedError](err); ok {

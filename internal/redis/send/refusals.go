@@ -30,8 +30,8 @@ const (
 // recovered server burdens the source.
 const clusterRetry = 25 * time.Millisecond
 
-// Refusals records what one server refuses, and spaces out further attempts. A refusal ends with the first success of the refused operation.
-// Client.RecheckRefusals brings that about on a node without traffic.
+// Refusals records what one server refuses, and spaces out further attempts. A refusal ends with the first success of
+// the refused operation. Client.RecheckRefusals brings that about on a node without traffic.
 type Refusals struct {
 	config *Config
 	active atomic.Bool // there is a refusal; otherwise callers take no lock
@@ -165,7 +165,8 @@ func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Op
 	}
 }
 
-// Allow returns an error while Reads, or the Writes of loads, should skip the server. It lets one request pass after each delay.
+// Allow returns an error while Reads, or the Writes of loads, should skip the server.
+// It lets one request pass after each delay.
 func (r *Refusals) Allow(group Operation) error {
 	if !r.exist() {
 		return nil

@@ -30,7 +30,8 @@ func (c *Client) Read(ctx context.Context, operation string, commands int, do fu
 // unanswered reports whether another connection might answer a read that has failed.
 func unanswered(err error) bool { return reply.IsNetworkError(err) || reply.IsFromReplica(err) }
 
-// Retry calls do, and up to three more times while its error is retryable. The delays give rueidis time to drop a broken connection.
+// Retry calls do, and up to three more times while its error is retryable.
+// The delays give rueidis time to drop a broken connection.
 func Retry(ctx context.Context, do func() error, retryable func(error) bool) error {
 	err := do()
 	for _, delay := range [...]time.Duration{0, time.Millisecond, 10 * time.Millisecond} {
@@ -76,17 +77,20 @@ func (c *Client) retryExclusive(ctx context.Context, do readAttempt) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// A restart breaks all idle connections. The pool drops each when it fails, and hands out the one that answers next.
+	// A restart breaks all idle connections.
+	// The pool drops each when it fails, and hands out the one that answers next.
 	var err error
 	for range maxBroken {
-		if err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error(); !ConnectionBroke(err) {
+		err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error()
+		if !ConnectionBroke(err) {
 			break
 		}
 	}
 	if reply.IsNetworkError(err) {
 		return err
 	}
-	if err = do(ctx, true); ConnectionBroke(err) {
+	err = do(ctx, true)
+	if ConnectionBroke(err) {
 		c.markLarge()
 		return fmt.Errorf("a working connection was closed during the read: "+
 			"the reply may exceed client-output-buffer-limit of the server: %w", err)
@@ -112,7 +116,8 @@ func RepeatIfBroken(ctx context.Context, timeout time.Duration, do func() error)
 	return err
 }
 
-// ConnectionBroke reports whether an open connection has ended. Unlike a timeout or a failed dial, that says nothing about the next connection.
+// ConnectionBroke reports whether an open connection has ended.
+// Unlike a timeout or a failed dial, that says nothing about the next connection.
 func ConnectionBroke(err error) bool {
 	if conn.NotSent(err) {
 		return false
@@ -123,7 +128,9 @@ func ConnectionBroke(err error) bool {
 }
 
 // Once sends one command. After a redirection it sends the command to the right server, and direct is false.
-func (c *Client) Once(ctx context.Context, operation string, do func(context.Context, rueidis.Client) error) (direct bool, err error) {
+func (c *Client) Once(
+	ctx context.Context, operation string, do func(context.Context, rueidis.Client) error,
+) (direct bool, err error) {
 	direct = true
 	err = c.RoundTrip(ctx, operation, 1, func(ctx context.Context) error {
 		err := do(ctx, c.Redis)
@@ -141,7 +148,8 @@ func (c *Client) Once(ctx context.Context, operation string, do func(context.Con
 	return direct, err
 }
 
-// Redirects reports whether a command was not executed and must go to another server. It refreshes the topology if that may have changed.
+// Redirects reports whether a command was not executed and must go to another server.
+// It refreshes the topology if that may have changed.
 func (c *Client) Redirects(err error) bool {
 	if err == nil || c.Router.Redirector() == nil {
 		return false

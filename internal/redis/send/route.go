@@ -9,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// WaitForPrimary returns the client for a write that has no alternative. It waits while the server's name leads to no primary.
+// WaitForPrimary returns the client for a write that has no alternative.
+// It waits while the server's name leads to no primary.
 func (c *Client) WaitForPrimary(redis rueidis.Client) rueidis.Client {
 	if redis == c.Redis && c.Pinned != nil {
 		return c.Pinned.Client()
@@ -25,8 +26,8 @@ func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
 	return redis
 }
 
-// AcquireExclusive reports whether a command may use an exclusive connection. Few may at a time, because these connections stay open.
-// After true, the caller must call ReleaseExclusive.
+// AcquireExclusive reports whether a command may use an exclusive connection.
+// Few may at a time, because these connections stay open. After true, the caller must call ReleaseExclusive.
 func (c *Client) AcquireExclusive(ctx context.Context) bool {
 	if !c.allowsExclusive(ctx) {
 		return false
@@ -42,8 +43,9 @@ func (c *Client) AcquireExclusive(ctx context.Context) bool {
 // ReleaseExclusive undoes AcquireExclusive.
 func (c *Client) ReleaseExclusive() { c.exclusive.Add(-1) }
 
-// allowsExclusive reports whether a command may have a connection to itself. rueidis then uses the caller's goroutine, which takes half the time.
-// The caller's deadline closes that connection, so a caller with little time must share: otherwise each read of a slow server would dial.
+// allowsExclusive reports whether a command may have a connection to itself. rueidis then uses the caller's goroutine,
+// which takes half the time. The caller's deadline closes that connection, so a caller with little time must share:
+// otherwise each read of a slow server would dial.
 func (c *Client) allowsExclusive(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	hurried := limited && time.Until(deadline) <= c.RemoteTimeout/10

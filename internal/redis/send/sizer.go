@@ -63,10 +63,14 @@ func (s *Sizer) Record(size *ItemSize, items int, bytes int64, began localcache.
 
 // Run sends n items, one batch after the other, each with its own timeout.
 //
-// send makes the round trip for the items [first, last), or for fewer, and returns their number and bytes. fail gets the items of a failed batch,
-// or all remaining items after two failures in a row. With retry, a batch that timed out is sent again in smaller parts. Writes must not retry.
-func (s *Sizer) Run(ctx context.Context, n int, size *ItemSize, retry bool,
-	send func(first, last int, exclusive bool) (sent int, bytes int64, err error), fail func(first, last int, err error)) {
+// send makes the round trip for the items [first, last), or for fewer, and returns their number and bytes.
+// fail gets the items of a failed batch, or all remaining items after two failures in a row.
+// With retry, a batch that timed out is sent again in smaller parts. Writes must not retry.
+func (s *Sizer) Run(
+	ctx context.Context, n int, size *ItemSize, retry bool,
+	send func(first, last int, exclusive bool) (sent int, bytes int64, err error),
+	fail func(first, last int, err error),
+) {
 	failures := 0
 	for first := 0; first < n; {
 		last, began := min(n, first+s.Keys(size)), localcache.Now()

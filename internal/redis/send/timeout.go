@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A lazyTimeout is context.WithTimeout whose timer starts at the first call of Done. An exclusive connection only needs the deadline.
+// A lazyTimeout is context.WithTimeout whose timer starts at the first call of Done.
+// An exclusive connection only needs the deadline.
 type lazyTimeout struct {
 	context.Context // the caller's
 	deadline        time.Time
@@ -49,7 +50,8 @@ func (l *lazyTimeout) Done() <-chan struct{} {
 	return l.timed.Load().Done()
 }
 
-// awaitEarlier waits until other or the caller's context ends, and starts no timer. It returns at once unless other has an earlier deadline.
+// awaitEarlier waits until other or the caller's context ends, and starts no timer.
+// It returns at once unless other has an earlier deadline.
 func (l *lazyTimeout) awaitEarlier(other context.Context) {
 	if deadline, ok := other.Deadline(); ok && deadline.Before(l.deadline) {
 		select {
@@ -95,7 +97,8 @@ func (c *Client) timeoutFor(ctx context.Context) time.Duration {
 	return c.RemoteTimeout - min(spent, c.RemoteTimeout/2)
 }
 
-// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does. The failure then concerns only that caller.
+// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does.
+// The failure then concerns only that caller.
 func Expired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && !time.Now().Before(deadline)

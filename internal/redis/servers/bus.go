@@ -16,8 +16,9 @@ type Bus interface {
 	Attach(*Tracking) InvalidationSource
 }
 
-// onBus is the protocol in which a bus takes the place of the tracking connections. Nothing then vouches for a server. So each read
-// asks for the server's role, and L1 drops the server's entries when the data connections move to another one.
+// onBus is the protocol in which a bus takes the place of the tracking connections. Nothing then vouches for a server.
+// So each read asks for the server's role, and L1 drops the server's entries when the data connections move to another
+// one.
 type onBus struct{ Bus }
 
 // UseBus makes a bus the source of invalidations. It must precede Open.

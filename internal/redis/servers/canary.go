@@ -13,7 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// canaryTTL, plus two intervals, is the TTL of a canary's key. The key must not expire while the canary runs: that push could pass for a write's.
+// canaryTTL, plus two intervals, is the TTL of a canary's key.
+// The key must not expire while the canary runs: that push could pass for a write's.
 const canaryTTL = time.Minute
 
 // A canary writes a key at intervals and waits for its push: see Options.Canary. A flush or a disconnect ends the wait.
@@ -58,7 +59,8 @@ func (c *canary) run(ctx context.Context) {
 var errCanaryUnheard = errors.New(
 	"nearcache: the server acknowledged the canary's write but sent no invalidation (Options.Canary)")
 
-// test writes once. A fence tells a late push from a lost one. The verdict concerns only the connection of that epoch, whose loss ends the wait.
+// test writes once. A fence tells a late push from a lost one.
+// The verdict concerns only the connection of that epoch, whose loss ends the wait.
 func (c *canary) test(ctx context.Context, source doubtable) {
 	s, p, status := c.server, c.pool, source.Status()
 	if !lists.UnderOneOf(c.key, p.wantedPrefixes()) || !s.mayOwn(keyslot.Of(c.key)) {

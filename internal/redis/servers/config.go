@@ -76,6 +76,7 @@ func (c *Config) warnOnce(ctx context.Context, repeats *errs.Repeats, message, a
 	if err == nil {
 		repeats.Reset()
 	} else if ctx.Err() == nil && repeats.Logs(err.Error()) {
-		c.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", address), slog.String("error", err.Error()))
+		c.Logger.LogAttrs(ctx, slog.LevelWarn, message,
+			slog.String("server", address), slog.String("error", err.Error()))
 	}
 }

@@ -93,7 +93,8 @@ func (t *Tracking) recoveryLoop(ctx context.Context) {
 	}
 }
 
-// UpdateDegraded moves degraded servers between ByMessages and ByTTL. L1 keeps its entries: DegradedTTL bounds them in both modes.
+// UpdateDegraded moves degraded servers between ByMessages and ByTTL.
+// L1 keeps its entries: DegradedTTL bounds them in both modes.
 func (p *Pool) UpdateDegraded() {
 	for _, s := range p.All() {
 		s.mode.updateDegraded(p.DegradedMode)

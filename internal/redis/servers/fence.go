@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Fence returns once L1 has applied every write that was acknowledged before the call. A replica that does not catch up in time is suspended until it does.
+// Fence returns once L1 has applied every write that was acknowledged before the call.
+// A replica that does not catch up in time is suspended until it does.
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
 	return p.timeFence(ctx, func() error {
@@ -36,7 +37,8 @@ func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Ins
 	return err
 }
 
-// FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas. It also renews their Placement.
+// FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas.
+// It also renews their Placement.
 func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
 	began := localcache.Now()
 	return p.timeFence(ctx, func() error {
@@ -78,18 +80,22 @@ func (s *Server) fenceWithin(ctx context.Context, timeout time.Duration) error {
 	})
 }
 
-// fence returns once L1 has applied every write acknowledged before since, and so has the replica that is read. It returns that replica.
+// fence returns once L1 has applied every write acknowledged before since, and so has the replica that is read.
+// It returns that replica.
 func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replicaState, err error) {
-	if err = s.Tracking.fence(ctx); err != nil {
+	err = s.Tracking.fence(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if r = s.replicas.reading.Load(); r != nil {
+	r = s.replicas.reading.Load()
+	if r != nil {
 		err = r.fence(ctx, since)
 	}
 	return r, err
 }
 
-// LastFence returns an instant that is not before the start of the last Pool.Fence. A session's request goes on if that fails.
+// LastFence returns an instant that is not before the start of the last Pool.Fence.
+// A session's request goes on if that fails.
 func (s *Server) LastFence() localcache.Instant { return s.replicas.floor.Load() }
 
 // Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.

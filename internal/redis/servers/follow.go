@@ -8,11 +8,12 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A server pushes each write to each node, which slows down a primary with many nodes. With FollowReplicas, a replica pushes in its place.
+// A server pushes each write to each node, which slows down a primary with many nodes.
+// With FollowReplicas, a replica pushes in its place.
 // The replica's connection then protects the primary's shard, and replication heartbeats give the watermark.
 //
-// A node starts on the primary, and switches once a replica keeps up. The switch keeps L1, because the two connections overlap.
-// If the replica is lost, another one may take over. Otherwise the node falls back to the primary.
+// A node starts on the primary, and switches once a replica keeps up. The switch keeps L1, because the two connections
+// overlap. If the replica is lost, another one may take over. Otherwise the node falls back to the primary.
 
 // errDropped is why a replica that is gone or unusable is left.
 var errDropped = errors.New("nearcache: the replica is no longer followed")
@@ -57,7 +58,8 @@ func (rs *replicaSelector) follow(r *replicaState) {
 	rs.wakeFallback()
 }
 
-// onReplicaWatermark advances the primary's watermark, or makes the replica the source if there is none. The caller holds the replica's lock.
+// onReplicaWatermark advances the primary's watermark, or makes the replica the source if there is none.
+// The caller holds the replica's lock.
 func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.Instant) {
 	s, followed := rs.primary, rs.followed.Load()
 	if rs.pool.IsClosed() || s.Degraded() {
@@ -110,7 +112,8 @@ func (rs *replicaSelector) unfollow(r *replicaState, why error) {
 	rs.wakeFallback()
 }
 
-// learnSlots asks the primary for its slots after a heartbeat has shown a change. Until they are known, L1 keeps none of the primary's replies.
+// learnSlots asks the primary for its slots after a heartbeat has shown a change.
+// Until they are known, L1 keeps none of the primary's replies.
 func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	s, r := rs.primary, rs.followed.Load()
 	if r == nil || !s.inCluster() || r.slots.Load() != nil {

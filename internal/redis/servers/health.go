@@ -38,12 +38,12 @@ func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) boo
 	return status.Live && s.Pushes() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
 }
 
-// Gaps counts the times when the server's keys may have changed without a push. It grows before the watermark passes such a change.
-// Unlike the shard's epoch, it ignores local flushes and slot moves.
+// Gaps counts the times when the server's keys may have changed without a push. It grows before the watermark passes
+// such a change. Unlike the shard's epoch, it ignores local flushes and slot moves.
 func (s *Server) Gaps() uint64 { return s.mode.gaps.Load() }
 
-// CheckTracked returns why one of the primaries pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or ErrLinkDown of
-// package tracking. It ignores connections that are only being replaced.
+// CheckTracked returns why one of the primaries pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or
+// ErrLinkDown of package tracking. It ignores connections that are only being replaced.
 func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
 	if !lists.UnderOneOf(prefix, p.Tracked()) {
 		return fmt.Errorf("%w: Client.SetUntracked has turned it off for %q", tracking.ErrNoTracking, prefix)
@@ -84,13 +84,15 @@ func (s *Server) Healthy() bool {
 	return s.Primary == nil && !s.Degraded() && !s.Unreachable() && s.Send.Healthy()
 }
 
-// AnswersReads reports whether the server answered the last reads. A live tracking connection outweighs an open circuit.
+// AnswersReads reports whether the server answered the last reads.
+// A live tracking connection outweighs an open circuit.
 func (s *Server) AnswersReads() bool {
 	down := s.pinned.DialFailure() != nil || s.Send.Circuit.IsOpen() && s.Unreachable()
 	return !down && !s.Send.Refusals.Refuses(send.Reads)
 }
 
-// reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name has moved.
+// reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name
+// has moved.
 func (s *Server) reconnectLoop(ctx context.Context) {
 	for background.Pause(ctx, retryInterval) == nil {
 		s.Send.RecheckRefusals(ctx)
@@ -121,8 +123,8 @@ func (s *Server) checkDataConnections(ctx context.Context) {
 	}
 }
 
-// redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name. Only a command replaces an expired
-// connection, so a node that only hits must send one.
+// redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name.
+// Only a command replaces an expired connection, so a node that only hits must send one.
 func (s *Server) redialsName() bool {
 	return s.pool.Redis.ConnLifetime > 0 && !s.inCluster() && !s.pool.usesSentinels()
 }

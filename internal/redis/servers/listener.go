@@ -6,7 +6,8 @@ type Listener interface {
 	Invalidate(key string)
 	// Flushed reports that L1 has stopped serving a server's entries.
 	Flushed(FlushReason)
-	// Connected reports a new tracking connection. If resumed, L1 serves its old entries again. Otherwise the listener may refill them.
+	// Connected reports a new tracking connection. If resumed, L1 serves its old entries again.
+	// Otherwise the listener may refill them.
 	Connected(s *Server, resumed bool)
 	// Wake reports that awaited pushes may never come, so waiters must ask Redis again.
 	Wake()

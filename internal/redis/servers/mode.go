@@ -31,9 +31,11 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", int(m))
 }
 
-// modeState changes a server's mode and the state of its shard together. Without Degrade, the mode is always ByTracking.
+// modeState changes a server's mode and the state of its shard together.
+// Without Degrade, the mode is always ByTracking.
 //
-// A mode gets worse before the new epoch starts, and better after it. So a reader whose token is still valid has seen the worse of the two modes.
+// A mode gets worse before the new epoch starts, and better after it.
+// So a reader whose token is still valid has seen the worse of the two modes.
 type modeState struct {
 	shard   *localcache.Shard
 	closed  *atomic.Bool      // the pool's
@@ -69,8 +71,9 @@ func (m *modeState) lastChange() (since time.Time, reason error) {
 
 func (m *modeState) countGap() { m.gaps.Add(1) }
 
-// connected reports whether a new connection protects L1. That of a degraded server must first be verified. unchanged means that the server
-// has changed nothing since the previous watermark. L1 then serves its old entries again, and resumed is true.
+// connected reports whether a new connection protects L1. That of a degraded server must first be verified.
+// unchanged means that the server has changed nothing since the previous watermark.
+// L1 then serves its old entries again, and resumed is true.
 func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +83,8 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 		m.changed.Give()
 		return false, false
 	}
-	if resumed = unchanged && !m.distrusted && m.shard.Resume(localcache.At(asOf)); !resumed {
+	resumed = unchanged && !m.distrusted && m.shard.Resume(localcache.At(asOf))
+	if !resumed {
 		m.countGap()
 		m.shard.Restart(localcache.At(asOf))
 	}
@@ -88,7 +92,8 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 	return true, resumed
 }
 
-// disconnected stops L1 from serving the shard, and reports whether the connection had protected it. With freeze, ServeStale may still use the entries.
+// disconnected stops L1 from serving the shard, and reports whether the connection had protected it.
+// With freeze, ServeStale may still use the entries.
 func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,7 +115,8 @@ func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	return true
 }
 
-// failedStep returns the step at which a tracking connection went down. It is "" for other errors, such as a wrong role.
+// failedStep returns the step at which a tracking connection went down.
+// It is "" for other errors, such as a wrong role.
 func failedStep(why error) string {
 	if failure, ok := errors.AsType[*tracking.LinkError](why); ok && errors.Is(failure.Kind, tracking.ErrLinkDown) {
 		return failure.Step
@@ -122,19 +128,22 @@ func failedStep(why error) string {
 func (m *modeState) confirm(asOf time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.watermark = asOf; !m.degraded() {
+	m.watermark = asOf
+	if !m.degraded() {
 		m.shard.Confirm(localcache.At(asOf))
 	}
 }
 
-// degrade leaves ByTracking and flushes the shard, unless there is a newer connection than the one that gave the reason.
+// degrade leaves ByTracking and flushes the shard, unless there is a newer connection than the one that gave the
+// reason.
 func (m *modeState) degrade(connection uint64, reason error, best func() Mode) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.connections != connection {
 		return false
 	}
-	if m.reason = reason; m.degraded() {
+	m.reason = reason
+	if m.degraded() {
 		return false
 	}
 	m.set(best())

@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Placement is what a cluster node's CLUSTER NODES has shown. A primary without slots is not tracked, yet it holds the keys of a slot
-// that it is importing, and accepts writes to them. No push and no CLUSTER SLOTS reveals that.
+// A Placement is what a cluster node's CLUSTER NODES has shown. A primary without slots is not tracked, yet it holds
+// the keys of a slot that it is importing, and accepts writes to them. No push and no CLUSTER SLOTS reveals that.
 type Placement struct {
 	*topology.Report
 	AsOf localcache.Instant
@@ -45,7 +45,8 @@ func (c *placementCheck) end() { <-c.running }
 // Placement returns the result of the last CheckPlacement, or nil.
 func (s *Server) Placement() *Placement { return s.placement.latest.Load() }
 
-// Flushed returns when news from Redis has last ended the shard's epoch. An earlier Placement may lack the slot move that caused it.
+// Flushed returns when news from Redis has last ended the shard's epoch.
+// An earlier Placement may lack the slot move that caused it.
 func (s *Server) Flushed() localcache.Instant { return s.placement.flushed.Load() }
 
 func (s *Server) placedAfter(notBefore localcache.Instant) bool {
@@ -100,7 +101,8 @@ func WithID(servers []*Server, id string) *Server {
 	return nil
 }
 
-// CheckPlacement renews the Placement of each of the primaries, unless it is later than notBefore. Outside a cluster it does nothing.
+// CheckPlacement renews the Placement of each of the primaries, unless it is later than notBefore.
+// Outside a cluster it does nothing.
 func (p *Pool) CheckPlacement(ctx context.Context, primaries []*Server, notBefore localcache.Instant) error {
 	due := lists.Filter(primaries, func(s *Server) bool { return p.Slotted() && !s.placedAfter(notBefore) })
 	if len(due) == 0 {

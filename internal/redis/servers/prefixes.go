@@ -19,7 +19,8 @@ func (p *Pool) Tracked() []string { return *p.usable.Load() }
 // SetTracked sets the result of Tracked. Every live connection must track these prefixes.
 func (p *Pool) SetTracked(prefixes []string) { p.usable.Store(&prefixes) }
 
-// Retrack changes the prefixes of all tracking connections. When it returns, none is live with other prefixes. The pool must not read replicas.
+// Retrack changes the prefixes of all tracking connections. When it returns, none is live with other prefixes.
+// The pool must not read replicas.
 func (p *Pool) Retrack(prefixes []string) {
 	if p.primaries != nil { // a server that opens meanwhile is in the routing already, or retracks by itself
 		release := p.primaries.holdRouting()

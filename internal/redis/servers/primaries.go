@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	retryInterval      = 500 * time.Millisecond // of background checks, and of discovery while a slot has no reachable owner
+	retryInterval      = 500 * time.Millisecond // of background checks, and of discovery while a slot is unreachable
 	minRefreshInterval = 50 * time.Millisecond  // a migrating slot redirects many reads, and each asks for a refresh
 )
 
@@ -35,8 +35,8 @@ func (w *watch) report(view tracking.Topology) {
 
 // primaries keeps a Server for each primary that a topology.Source names, and publishes the routing.
 //
-// The routing only spares redirections and flushes earlier. Coherence rests on the rules in the package comment, and on one more:
-// every push evicts its key, whichever server the entry came from.
+// The routing only spares redirections and flushes earlier. Coherence rests on the rules in the package comment, and on
+// one more: every push evicts its key, whichever server the entry came from.
 type primaries struct {
 	pool    *Pool
 	source  topology.Source

@@ -87,7 +87,8 @@ func (s *Server) mayOwn(slot int) bool {
 	return slots == nil || slots.Has(slot)
 }
 
-// probe proves that the server pushes. A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
+// probe proves that the server pushes.
+// A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
 // There is only a warning if the user may not write, or if the server pauses writes for longer than the probe waits.
 func (t *Tracking) probe(ctx context.Context) error {
 	s, p := t.server, t.pool

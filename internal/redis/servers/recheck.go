@@ -11,11 +11,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// dialsToFollow is how many dials in a row must reach the same other primary before tracking moves there. A load balancer leads to a different one each time.
+// dialsToFollow is how many dials in a row must reach the same other primary before tracking moves there.
+// A load balancer leads to a different one each time.
 const dialsToFollow = 3
 
-// Recheck acts on a sign that the server's address now leads elsewhere. If new connections reach another primary, it drops the tracking connection, which then follows.
-// It reports whether the tracking connection is live and has no reason to move. Without a run ID, the peer address identifies a server.
+// Recheck acts on a sign that the server's address now leads elsewhere. If new connections reach another primary, it
+// drops the tracking connection, which then follows. It reports whether the tracking connection is live and has no
+// reason to move. Without a run ID, the peer address identifies a server.
 func (s *Server) Recheck(ctx context.Context) (settled bool) {
 	s.pool.Refresh()
 	if s.pinned == nil || !s.Shard.Live() {

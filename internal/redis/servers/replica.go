@@ -19,11 +19,12 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A replicaState is an open replica. It is the tracking.Handler of the replica's connection, and the replica.Follower of its heartbeat writer.
+// A replicaState is an open replica.
+// It is the tracking.Handler of the replica's connection, and the replica.Follower of its heartbeat writer.
 //
-// The watermark of its shard refers to the primary's acknowledgements. It comes from replication heartbeats if the replica may be followed, and otherwise
-// from offsets. A read goes to the replica only if the watermark satisfies it beforehand. Later changes end the reader's token.
-// All other reads, and all writes and loads, go to the primary.
+// The watermark of its shard refers to the primary's acknowledgements. It comes from replication heartbeats if the
+// replica may be followed, and otherwise from offsets. A read goes to the replica only if the watermark satisfies it
+// beforehand. Later changes end the reader's token. All other reads, and all writes and loads, go to the primary.
 type replicaState struct {
 	pool            *Pool
 	selector        *replicaSelector // the primary's
@@ -67,7 +68,8 @@ func (r *replicaState) Invalidate(key string) {
 	}
 }
 
-// onHeartbeat flushes after a promotion, because the primary may have been read while it was behind. It also flushes if the primary's slots have changed.
+// onHeartbeat flushes after a promotion, because the primary may have been read while it was behind.
+// It also flushes if the primary's slots have changed.
 func (r *replicaState) onHeartbeat(key string) {
 	name, ours := strings.CutPrefix(key, replica.HeartbeatsOf(r.server.Node.Address))
 	heartbeat, valid := replica.ParseHeartbeat(name)
@@ -117,7 +119,8 @@ func (r *replicaState) suspend(why error) {
 	r.forgetProgress()
 }
 
-// forgetProgress also raises the floor, because this replica or the next may be further behind. The caller holds the lock.
+// forgetProgress also raises the floor, because this replica or the next may be further behind.
+// The caller holds the lock.
 func (r *replicaState) forgetProgress() {
 	r.clock.Forget()
 	r.delivered.Store(nil)
@@ -181,7 +184,8 @@ func (r *replicaState) CheckReplica(info string) error {
 	return r.selector.checks.Check(r.server.Node.Address, reply.Info(info))
 }
 
-// fence returns once the watermark is since or later. The primary must have been fenced. The error wraps ErrBehind, or is the cause of ctx.
+// fence returns once the watermark is since or later. The primary must have been fenced.
+// The error wraps ErrBehind, or is the cause of ctx.
 func (r *replicaState) fence(ctx context.Context, since localcache.Instant) error {
 	const maxFences = 2 // one is usually enough
 	for fences := 0; !r.server.Shard.Live() || r.server.Shard.AsOf() < since; fences++ {

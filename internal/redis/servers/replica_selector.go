@@ -13,7 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A replicaSelector chooses, opens and closes the replicas of one primary. follow.go switches the source of invalidations between them and the primary.
+// A replicaSelector chooses, opens and closes the replicas of one primary.
+// follow.go switches the source of invalidations between them and the primary.
 type replicaSelector struct {
 	pool    *Pool
 	primary *Server

@@ -96,8 +96,8 @@ func (p *Pool) Owners(keys []string) []*Server {
 	return lists.Map(keys, func(key string) *Server { return p.Of("", key) })
 }
 
-// ReaderOf returns the server for a read that must see every write acknowledged before notBefore. A replica still answers for slots
-// that its primary has lost, so the primary must claim the key.
+// ReaderOf returns the server for a read that must see every write acknowledged before notBefore.
+// A replica still answers for slots that its primary has lost, so the primary must claim the key.
 func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Server {
 	owner := p.Of(prefix, key)
 	r := owner.Replica()
@@ -151,7 +151,8 @@ func (p *Pool) Slotted() bool { return p.routing.Load().slots != nil }
 // Refresh implements send.Router.
 func (p *Pool) Refresh() { p.watch.refresh.Give() }
 
-// Split calls do in parallel for each server, with its keys and their indexes. It skips keys whose server is nil, and joins the errors.
+// Split calls do in parallel for each server, with its keys and their indexes.
+// It skips keys whose server is nil, and joins the errors.
 func Split(keys []string, servers []*Server, do func(s *Server, indexes []int, keys []string) error) error {
 	oneServer := len(servers) > 0 && !slices.ContainsFunc(servers, func(s *Server) bool { return s != servers[0] })
 	if oneServer && servers[0] != nil { // the usual case

@@ -33,7 +33,8 @@ type selection struct {
 	logged            map[string]errs.Repeats // by address
 }
 
-// selectLoop keeps the chosen replica open while it is in the topology and usable. It skips failed replicas while there are others.
+// selectLoop keeps the chosen replica open while it is in the topology and usable.
+// It skips failed replicas while there are others.
 func (rs *replicaSelector) selectLoop(ctx context.Context) {
 	s := selection{
 		replicaSelector: rs, lastUsable: time.Now(),
@@ -74,7 +75,8 @@ func (s *selection) closeAll() {
 	s.close(s.current)
 }
 
-// review closes replicas that are no longer wanted. One that is only followed may be missing from the topology after a failover, and stays while it is usable.
+// review closes replicas that are no longer wanted.
+// One that is only followed may be missing from the topology after a failover, and stays while it is usable.
 func (s *selection) review(nodes []tracking.Node) {
 	p, follows := s.pool, s.primary.MayFollowReplica()
 	grace := p.RemoteTimeout + 4*p.Heartbeat
@@ -90,14 +92,16 @@ func (s *selection) review(nodes []tracking.Node) {
 	case !slices.Contains(nodes, s.current.server.Node) && (p.readsReplicas() || !s.current.usable()):
 		s.closeCurrent()
 	case s.current.usable():
-		if s.lastUsable, s.unusable = time.Now(), 0; s.lastUsable.After(s.failedUntil) {
+		s.lastUsable, s.unusable = time.Now(), 0
+		if s.lastUsable.After(s.failedUntil) {
 			s.failed = nil // one of them may be the preferred one
 		}
 	case time.Since(s.lastUsable) <= grace: // it may still catch up
 	case len(nodes) > 1:
 		s.skip(s.current.server.Node)
 		s.closeCurrent()
-		if s.unusable++; follows && s.unusable >= len(nodes) {
+		s.unusable++
+		if follows && s.unusable >= len(nodes) {
 			s.restUntil = time.Now().Add(reselectInterval) // otherwise the fleet would cycle through the replicas
 			s.unusable = 0
 		}
@@ -107,7 +111,8 @@ func (s *selection) review(nodes []tracking.Node) {
 }
 
 func (s *selection) skip(node tracking.Node) {
-	if s.failedUntil = time.Now().Add(reselectInterval); !slices.Contains(s.failed, node.Address) {
+	s.failedUntil = time.Now().Add(reselectInterval)
+	if !slices.Contains(s.failed, node.Address) {
 		s.failed = append(s.failed, node.Address)
 	}
 }
@@ -154,7 +159,8 @@ func (s *selection) openNext(ctx context.Context, nodes []tracking.Node) {
 	logged := s.logged[node.Address]
 	s.pool.warnOnce(ctx, &logged, "nearcache: a replica cannot be used, and another server is; will try again",
 		node.Address, err)
-	if s.logged[node.Address] = logged; err != nil {
+	s.logged[node.Address] = logged
+	if err != nil {
 		s.skip(node)
 		return
 	}

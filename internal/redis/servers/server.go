@@ -62,7 +62,8 @@ func (s *Server) initParts() {
 	}
 }
 
-// newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it. Otherwise it is a name that may move.
+// newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it.
+// Otherwise it is a name that may move.
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	return p.newServer(node, func(s *Server, config *send.Config) {
 		s.pinned, s.invalid = conn.New(conn.Options{
@@ -111,7 +112,8 @@ func (s *Server) start() {
 	}
 }
 
-// suspend stops L1 from serving anything of the server and its replicas. A replica that opens later finds the pool closed, or the server without keys.
+// suspend stops L1 from serving anything of the server and its replicas.
+// A replica that opens later finds the pool closed, or the server without keys.
 func (s *Server) suspend() {
 	s.Shard.Suspend()
 	s.replicas.suspend()
@@ -149,9 +151,11 @@ func (s *Server) Process() Process {
 	return Process{connection: s.Status().Server}
 }
 
-// ShardFor returns the shard under which L1 may keep a reply about a key, or nil. direct means that the reply was not redirected.
+// ShardFor returns the shard under which L1 may keep a reply about a key, or nil.
+// direct means that the reply was not redirected.
 //
-// The server must still own the key. After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.
+// The server must still own the key.
+// After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.
 func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
 	owner := s.pool.Of("", key)
 	answersForKey := owner == s || owner.Replica() == s

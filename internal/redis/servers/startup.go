@@ -23,8 +23,9 @@ import (
 // stallRetryDelay is the delay before a step of Open is repeated.
 const stallRetryDelay = 50 * time.Millisecond
 
-// outlastStall repeats a step of Open that has timed out or missed a heartbeat, until Dialer.Timeout has passed. A command has
-// a shorter timeout than a dial, so a stall would otherwise fail Open only because it began after the handshake.
+// outlastStall repeats a step of Open that has timed out or missed a heartbeat, until Dialer.Timeout has passed.
+// A command has a shorter timeout than a dial, so a stall would otherwise fail Open only because it began after the
+// handshake.
 func (c *Config) outlastStall(ctx context.Context, step func() error) error {
 	timeout := c.dialTimeout()
 	if c.usesSentinels() {
@@ -117,7 +118,8 @@ func (p *primaries) openFirst(ctx context.Context, nodes []tracking.Node) error 
 	return nil
 }
 
-// openAll opens servers side by side, and returns their errors. With PromptStart, the others get RemoteTimeout after the first.
+// openAll opens servers side by side, and returns their errors.
+// With PromptStart, the others get RemoteTimeout after the first.
 func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
 	opening, stop := background.WithCancelCause(ctx)
 	defer stop(nil)

@@ -15,7 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Survey says where the keys are, according to the servers themselves. The routing may be older, and lacks a primary that imports its first slot.
+// A Survey says where the keys are, according to the servers themselves.
+// The routing may be older, and lacks a primary that imports its first slot.
 type Survey struct {
 	topology.Layout
 	Servers []*Server // one for each of Layout.Holders
@@ -161,7 +162,8 @@ func (s *Server) report(ctx context.Context, unused string) (report *topology.Re
 	if err != nil {
 		return nil, err
 	}
-	if report.Process = s.RunID(); report.Process == "" { // valid only in this process, and until the next reconnect
+	report.Process = s.RunID()
+	if report.Process == "" { // valid only in this process, and until the next reconnect
 		report.Process = fmt.Sprint(processID, " ", s.Node.Address, " ", s.Status().Reconnects)
 	}
 	return report, nil

@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// tracked is the protocol in which each primary has a tracking connection. That connection also shows whether the server answers,
-// is a primary, and owns its slots.
+// tracked is the protocol in which each primary has a tracking connection.
+// That connection also shows whether the server answers, is a primary, and owns its slots.
 type tracked struct{}
 
 func (tracked) String() string           { return "the tracking connection" }
@@ -55,7 +55,8 @@ func (p *Pool) connectTracked(ctx context.Context) error {
 	s.replicas.set(topology.NamedReplicas(p.Redis))
 	p.routing.Store(routeAllTo(s))
 	first := ctx
-	if p.PromptStart && len(addresses) > 1 { // they must be a cluster, so this attempt only improves the error if they are not
+	if p.PromptStart && len(addresses) > 1 {
+		// They must be a cluster, so this attempt only improves the error if they are not.
 		var cancel context.CancelFunc
 		first, cancel = context.WithTimeout(ctx, p.RemoteTimeout/4)
 		defer cancel()
@@ -96,7 +97,8 @@ func (tracked) open(ctx context.Context, s *Server) error {
 	dialed := make(chan error, 1)
 	go func() { dialed <- s.reach(dialing) }()
 	err := s.Tracking.open(ctx)
-	if errors.Is(err, tracking.ErrNotPrimary) { // the server may just have been demoted, and its name may now lead to the new primary
+	if errors.Is(err, tracking.ErrNotPrimary) {
+		// The server may just have been demoted, and its name may now lead to the new primary.
 		err = s.Tracking.open(ctx)
 	}
 	if err != nil && !s.Degraded() {
@@ -116,7 +118,8 @@ func (tracked) verify(ctx context.Context, s *Server) error { return s.Tracking.
 func (tracked) check(context.Context, *Server)              {}
 func (tracked) moved(*Server)                               {}
 
-// unreachable reports whether the tracking connection is lost. For a degraded server, the last attempt to track must have got no reply.
+// unreachable reports whether the tracking connection is lost.
+// For a degraded server, the last attempt to track must have got no reply.
 func (tracked) unreachable(s *Server) bool {
 	if !s.Degraded() {
 		return !s.Shard.Live()
@@ -125,7 +128,8 @@ func (tracked) unreachable(s *Server) bool {
 	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
 }
 
-// claims requires that the server has claimed the slot on its tracking connection, because only then is the loss of the slot reported.
+// claims requires that the server has claimed the slot on its tracking connection, because only then is the loss of the
+// slot reported.
 func (tracked) claims(s *Server, prefix, key string) bool {
 	slots := s.slots()
 	return s.Degraded() || slots != nil && slots.Has(tracking.Slot(prefix, key))

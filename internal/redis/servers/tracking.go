@@ -147,7 +147,8 @@ func (t *Tracking) lastAnswered() (sent time.Time, interval time.Duration) {
 	return t.Status().Answered, t.pool.Heartbeat
 }
 
-// Switching reports whether Pool.Retrack has closed a healthy connection, and the next one is still expected. That is no outage.
+// Switching reports whether Pool.Retrack has closed a healthy connection, and the next one is still expected.
+// That is no outage.
 func (t *Tracking) Switching() bool { return int64(localcache.Now()) < t.switchUntil.Load() }
 
 // options returns the options that the connections to primaries and replicas share.
@@ -167,7 +168,8 @@ func (t *Tracking) options(redis rueidis.ClientOption, handler tracking.Handler)
 func (t *Tracking) open(ctx context.Context) error {
 	s := t.server
 	options := t.options(reportingPeer(s.pinned.TrackingOption(), t.setPeer), t)
-	if options.Node = s.Node.ID; s.inCluster() {
+	options.Node = s.Node.ID
+	if s.inCluster() {
 		options.Topology = t.onTopology
 	}
 	switch {

@@ -123,7 +123,8 @@ func (t *Tracking) Confirm(asOf time.Time) {
 	}
 }
 
-// onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push. A gained slot does no harm.
+// onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push.
+// A gained slot does no harm.
 func (t *Tracking) onTopology(view tracking.Topology) {
 	slots := topology.OwnSlots(view)
 	before := t.slots.Swap(slots)
