@@ -11,13 +11,13 @@ import (
 // A Witness knows when one client has last reached the tracked server on its own connections. L1 answers that client only while this is within a read's bound.
 type Witness struct {
 	cache   Cache
-	witness *dropin.Witness
+	witness *dropin.ServerCheck
 }
 
 // NewWitness returns a witness that has confirmed nothing yet. While L1 is in use, it calls check at each heartbeat, one call at a time.
 // check identifies the client's server in one round trip. gone means that the client is closed.
 func (c Cache) NewWitness(check func(context.Context) (tracked, gone bool)) Witness {
-	return Witness{c, c.client.NewWitness(check)}
+	return Witness{c, c.client.NewServerCheck(check)}
 }
 
 // Hit is [Cache.Hit] for the witness's client.
@@ -26,7 +26,7 @@ func (w Witness) Hit(ctx context.Context, key string) any { return w.witness.Hit
 // Query is [Cache.Query] for the witness's client.
 func (w Witness) Query(ctx context.Context, bound time.Duration) Query {
 	q := w.cache.Query(ctx, bound)
-	q.query.Witness = w.witness
+	q.query.ServerCheck = w.witness
 	return q
 }
 

@@ -2,50 +2,86 @@ package dropin
 
 import (
 	"hash/maphash"
+	"math"
 	"sync"
 	"unsafe"
 
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// admission decides which misses fill L1. A fill costs extra commands, so it counts as wasted until its first hit. It then does not matter why a reply leaves L1.
+// admission decides which misses fill L1. A fill costs extra commands, so it counts as wasted until its first hit.
+// It then does not matter why a reply leaves L1.
 //
-// A reply is filled once it has been read often enough without an invalidation. That is the first read, unless waste argues against it:
+// A reply is filled once it has been read often enough without an invalidation. That is the first read, with two
+// exceptions:
 //
-//   - After two wasted fills of the reply it is the second read, and each further waste doubles the wait.
-//   - While most new replies of the client are never read again, it is the second read too.
-//
-// A reply that is always invalidated during its wait could never prove useful again. So its waste is forgiven now and then, if it is read more than once between writes.
+//   - Backoff: after two wasted fills of the reply it is the second read, and each further one doubles the wait.
+//   - Scan: while few new replies are ever read again, it is the second read too.
 //
 // The table forgets the least recently missed replies, and may confuse two. That costs one fill too many or too few.
 type admission struct {
 	mu      sync.Mutex
-	debt    int // new replies, minus two for each that was read again; from 0 to 2 × cautiousDebt
+	scan    scanDetector
 	buckets [][16]history
 }
 
+// A scanDetector tells whether new replies are read again. Its score stays between 0 and 2 × scanThreshold.
+type scanDetector struct{ score int }
+
 const (
-	cautiousDebt = 512 // so many new replies in a row are filled at once
-	provenWaste  = 32  // the debt of a new reply that is invalidated before its second read
-	maxWastes    = 7   // so a reply waits for at most 32 reads
-	forgiveEvery = 31  // invalidations; odd, because one write may cause several
+	scanThreshold = 512 // so many new replies in a row are filled at once
+
+	scoreNewReply    = 1
+	scoreReadAgain   = -2
+	scoreInvalidated = 32 // a new reply was invalidated before its second read
 )
 
-// A history is what admission knows of one reply. The first reply of a key is filed under the key, where an invalidation finds it.
+func (d *scanDetector) add(score int) { d.score = min(max(d.score+score, 0), 2*scanThreshold) }
+
+func (d *scanDetector) scanning() bool { return d.score > scanThreshold }
+
+// A history is what admission knows of one reply. The first reply of a key is filed under the key, where an
+// invalidation finds it.
 type history struct {
 	tag, command uint16 // parts of hashes; command is 0 in an unused history
 	version      uint8  // counts the invalidations of the key
-	wastes       uint8  // fills since the last hit
+	wasted       uint8  // fills since the last hit
 	reads        uint8  // misses since the last fill or invalidation
 	repeated     bool   // it has been read twice without an invalidation
 }
 
-// advance voids the reads of earlier versions.
-func (h *history) advance(version uint8) {
-	if h.reads > 1 && h.version%forgiveEvery == 0 {
-		h.wastes = min(h.wastes, 1)
+const (
+	maxWasted         = 7  // so a reply waits for at most 32 reads
+	backoffResetEvery = 31 // invalidations; odd, because one write may cause several
+)
+
+func (h *history) backsOff() bool { return h.reads < 1<<h.wasted>>2 }
+
+func (h *history) countRead() { h.reads = min(h.reads, math.MaxUint8-1) + 1 }
+
+func (h *history) countFill() {
+	h.wasted = min(h.wasted+1, maxWasted)
+	h.reads = 0
+}
+
+func (h *history) endBackoff() { h.wasted = 0 }
+
+// markRepeated tells the detector once that the reply was read again.
+func (h *history) markRepeated(scan *scanDetector) {
+	if !h.repeated {
+		h.repeated = true
+		scan.add(scoreReadAgain)
 	}
-	h.version, h.reads = version, 0
+}
+
+// setVersion forgets the reads before an invalidation. A reply that is always invalidated during its backoff would never
+// be filled again. So the backoff is reset now and then, if the reply is read more than once between writes.
+func (h *history) setVersion(version uint8) {
+	if h.reads > 1 && h.version%backoffResetEvery == 0 {
+		h.wasted = min(h.wasted, 1)
+	}
+	h.version = version
+	h.reads = 0
 }
 
 // allocate gives the table 1/32 of the budget, which is more histories than L1 can hold keys.
@@ -67,18 +103,18 @@ func (a *admission) bucket(hash uint64) (bucket []history, at int) {
 }
 
 // use returns the history of a hash, and makes it the most recent. A new one has this command.
-func (a *admission) use(hash uint64, command uint16) *history {
+func (a *admission) use(hash uint64, command uint16) (_ *history, known bool) {
 	bucket, at := a.bucket(hash)
 	h := history{tag: uint16(hash), command: command}
-	if at >= 0 {
+	known = at >= 0
+	if known {
 		h = bucket[at]
 	} else {
 		at = len(bucket) - 1
-		a.charge(1)
 	}
 	copy(bucket[1:], bucket[:at])
 	bucket[0] = h
-	return &bucket[0]
+	return &bucket[0], known
 }
 
 // lock locks mu, and returns the history of a reply. command is in the form of commandOf.
@@ -86,63 +122,74 @@ func (a *admission) lock(k localcache.Key, command string) *history {
 	keyHash, commandHash := maphash.Comparable(tableSeed, k), maphash.String(tableSeed, command)
 	short := max(uint16(commandHash>>48), 1)
 	a.mu.Lock()
-	h := a.use(keyHash, short)
-	if version := h.version; h.command != short {
-		if h = a.use(keyHash^commandHash, short); h.version != version {
-			h.advance(version)
+	h, known := a.use(keyHash, short)
+	if h.command != short { // not the first reply of the key
+		version := h.version
+		h, known = a.use(keyHash^commandHash, short)
+		if h.version != version {
+			h.setVersion(version)
 		}
+	}
+	if !known {
+		a.scan.add(scoreNewReply)
 	}
 	return h
 }
 
-func (a *admission) charge(debt int) { a.debt = min(max(a.debt+debt, 0), 2*cautiousDebt) }
-
-func (a *admission) repeat(h *history) {
-	if !h.repeated {
-		h.repeated = true
-		a.charge(-2)
-	}
-}
-
-// admit reports whether a miss should fill. It counts only the others, so a miss that fills may ask twice.
-func (a *admission) admit(k localcache.Key, command string) bool {
+// admit reports whether a miss should fill. It counts only the other misses, so a miss that fills may ask twice.
+func (a *admission) admit(k localcache.Key, command string, mayFill bool) bool {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
 	if h.reads > 0 {
-		a.repeat(h)
+		h.markRepeated(&a.scan)
 	}
-	fills := h.reads >= 1<<h.wastes>>2 && (h.repeated || a.debt <= cautiousDebt)
+	partOfScan := !h.repeated && a.scan.scanning()
+	fills := mayFill && !partOfScan && !h.backsOff()
 	if !fills {
-		h.reads++
+		h.countRead()
 	}
 	return fills
 }
 
-// filling records that Redis has answered a miss that fills. L1 must not serve the reply yet.
-func (a *admission) filling(k localcache.Key, command string) {
+// countFill records that Redis has answered a miss that fills. L1 must not serve the reply yet.
+func (a *admission) countFill(k localcache.Key, command string) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
-	h.wastes, h.reads = min(h.wastes+1, maxWastes), 0
+	h.countFill()
 }
 
-// wanted records the first hit of a reply, or another reason to fill at its next miss.
-func (a *admission) wanted(k localcache.Key, command string) {
+// markUseful records the first hit of a reply, or another reason to fill at its next miss.
+func (a *admission) markUseful(k localcache.Key, command string) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
-	h.wastes = 0
-	a.repeat(h)
+	h.endBackoff()
+	h.markRepeated(&a.scan)
 }
 
-// invalidated voids the earlier reads of all replies about a key.
+// noteKeyList records the keys of an MGET, and reports whether an earlier MGET had the same keys in any order.
+func (a *admission) noteKeyList(keys []string) (repeated bool) {
+	var hash uint64
+	for _, key := range keys {
+		hash += maphash.String(tableSeed, key)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, repeated = a.use(hash, 1)
+	return repeated
+}
+
+// invalidated forgets the earlier reads of all replies about a key.
 func (a *admission) invalidated(k localcache.Key) {
 	hash := maphash.Comparable(tableSeed, k)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if bucket, at := a.bucket(hash); at >= 0 {
-		h := &bucket[at]
-		if h.version == 0 && !h.repeated {
-			a.charge(provenWaste)
-		}
-		h.advance(h.version + 1)
+	bucket, at := a.bucket(hash)
+	if at < 0 {
+		return
 	}
+	h := &bucket[at]
+	if h.version == 0 && !h.repeated {
+		a.scan.add(scoreInvalidated)
+	}
+	h.setVersion(h.version + 1)
 }

@@ -1,14 +1,16 @@
-// Package dropin caches the replies to Redis commands for both drop-in clients. [Client] is the drop-in rueidis.Client, and package goredis reaches it through package adapter.
-// The package also has the stores for rueidis clients that do their own tracking.
+// Package dropin caches the replies to Redis commands for both drop-in clients. Package rueidisclient uses the [Cache]
+// directly, and package goredis through package adapter. docs/architecture.md follows one read.
 //
-// A read goes through the same steps in both clients: a lookup (lookup.go), then a [Miss] that the client sends on its own connections (miss.go). Every other command
-// reports its [Effects].
+// A read is a lookup (lookup.go), and then a [Miss] that the client sends on its own connections (miss.go).
+// Every other command reports its [Effects].
 //
 // The code relies on these rules:
 //
-//   - An invalidation names a key. So L1 has one entry for all replies about a key, and stores a reply only if it depends on that key alone.
-//   - L1 evicts the keys of a write before it is sent and again after its reply, because the reply can overtake the invalidation.
-//   - Every reply from Redis can show a write whose invalidation has not arrived. L1 must not answer from before that write: see order.go.
-//   - L1 answers a client with its own connections only while those reach the tracked server: see witness.go.
-//   - A caller's command is never pinned or changed, since it may be in use elsewhere.
+//   - An invalidation names a key. So L1 has one entry for all replies about a key, and stores a reply only if it
+//     depends on that key alone.
+//   - L1 evicts the keys of a write before it is sent and again after its reply, because the reply can overtake the
+//     invalidation.
+//   - Every reply from Redis can show a write whose invalidation has not arrived. L1 must not answer from before that
+//     write: see order.go.
+//   - L1 answers a client with its own connections only while those reach the tracked server: see servercheck.go.
 package dropin

@@ -30,8 +30,8 @@ const (
 	commits                        // EXEC, which is as exempt as the commands before it
 )
 
-// Add adds a command. Only the server knows the keys of every command, so each argument under a prefix counts as a key unless the command is known to have one.
-// exemptions are the prefixes of Config.Exempt.
+// Add adds a command. Only the server knows the keys of every command, so each argument under a prefix counts as a key
+// unless the command is known to have one. exemptions are the prefixes of Config.Exempt.
 func (e *Effects) Add(parts, prefixes []string, exemptions ...string) {
 	e.add(parts, prefixes, exemptions, false)
 }
@@ -40,17 +40,17 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 	if len(parts) == 0 {
 		return
 	}
-	c := cmdinfo.Describe(parts)
-	e.traits |= c.Traits
-	e.order |= orderOf(c, parts, exemptions)
-	if c.Is(cmdinfo.NoKeys) {
+	command := cmdinfo.Describe(parts)
+	e.traits |= command.Traits
+	e.order |= orderOf(command, parts, exemptions)
+	if command.Is(cmdinfo.NoKeys) {
 		return
 	}
 	keys, args := &e.written, parts[1:]
-	if knownReadOnly || c.Is(cmdinfo.ReadOnly) {
+	if knownReadOnly || command.Is(cmdinfo.ReadOnly) {
 		keys = &e.read
 	}
-	if c.Is(cmdinfo.OneKey) {
+	if command.Is(cmdinfo.OneKey) {
 		args = args[:min(1, len(args))]
 	}
 	for _, arg := range args {
@@ -61,19 +61,19 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 }
 
 // orderOf returns the ordering of a command. It is exempt only if it names keys, and all of them are exempt.
-func orderOf(c cmdinfo.Command, parts, exemptions []string) ordering {
-	switch c.Name {
+func orderOf(command cmdinfo.Command, parts, exemptions []string) ordering {
+	switch command.Name {
 	case "MULTI":
 		return 0
 	case "EXEC":
 		return commits
 	}
 	if len(exemptions) > 0 {
-		if keys := cmdinfo.Keys(c, parts); len(keys) > 0 && allUnder(keys, exemptions) {
+		if keys := cmdinfo.Keys(command, parts); len(keys) > 0 && allUnder(keys, exemptions) {
 			return exempt
 		}
 	}
-	if c.Is(cmdinfo.Synchronizes) {
+	if command.Is(cmdinfo.Synchronizes) {
 		return notExempt | orders
 	}
 	return notExempt
@@ -84,7 +84,8 @@ func allUnder(keys, prefixes []string) bool {
 }
 
 func (e *Effects) merge(other Effects) {
-	e.written, e.read = append(e.written, other.written...), append(e.read, other.read...)
+	e.written = append(e.written, other.written...)
+	e.read = append(e.read, other.read...)
 	e.traits |= other.traits
 	e.order |= other.order
 }
@@ -108,7 +109,8 @@ func (e *Effects) ReadsValues() bool { return e.ReadsCachedKeys() || e.traits&cm
 
 // Synchronizes reports whether later reads must see every write that preceded the commands.
 func (e *Effects) Synchronizes() bool {
-	return e.order&orders != 0 || e.order&commits != 0 && e.order&(exempt|notExempt) != exempt
+	allExempt := e.order&(exempt|notExempt) == exempt
+	return e.order&orders != 0 || e.order&commits != 0 && !allExempt
 }
 
 // Opaque reports whether the commands can change the reply to a later read in the same pipeline, whatever its key.
@@ -121,52 +123,56 @@ func (e *Effects) Plain() bool {
 	return e.traits&(cmdinfo.Synchronizes|cmdinfo.Stateful|cmdinfo.Flushes) == 0
 }
 
-// Before is called before commands are sent. It first delivers the pending deletions of their keys. Otherwise a read would return a deleted value, and a late deletion
-// would remove a written one. After an error, the commands should not be sent.
-func (r *Cache) Before(ctx context.Context, e *Effects) error {
+// Before is called before commands are sent. It first delivers the pending deletions of their keys. Otherwise a read
+// would return a deleted value, and a late deletion would remove a written one. After an error, the commands should not
+// be sent.
+func (c *Cache) Before(ctx context.Context, e *Effects) error {
 	inflight.InputsOf(ctx).Refuse("", Uncached)
-	return r.makeWay(ctx, e)
+	return c.prepare(ctx, e)
 }
 
-// makeWay is before for commands that may also be cached reads.
-func (r *Cache) makeWay(ctx context.Context, e *Effects) (err error) {
-	if r.config.Remote.Undelivered.Waiting.Load() > 0 {
-		if err = reply.FirstError(r.config.Remote.Pending.AwaitDeletes(ctx, e.written...)...); err == nil {
-			err = r.SendPending(ctx, e.read)
+// prepare is Before for commands that may also be cached reads.
+func (c *Cache) prepare(ctx context.Context, e *Effects) (err error) {
+	if c.remote.Undelivered.Waiting.Load() > 0 {
+		err = reply.FirstError(c.remote.Pending.AwaitDeletes(ctx, e.written...)...)
+		if err == nil {
+			err = c.SendPending(ctx, e.read)
 		}
 	}
 	if e.Writes() {
 		wrote.Note(ctx)
-		r.evict(e)
+		c.evict(e)
 	}
 	return err
 }
 
-// SendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads return what Redis holds.
-func (r *Cache) SendPending(ctx context.Context, keys []string) error {
-	if err := r.config.Remote.Pending.SendPending(ctx, keys...); reply.IsNetworkError(err) {
+// SendPending delivers the pending deletions of keys that are about to be read. If the ACL denies that, the reads
+// return what Redis holds.
+func (c *Cache) SendPending(ctx context.Context, keys []string) error {
+	err := c.remote.Pending.SendPending(ctx, keys...)
+	if reply.IsNetworkError(err) {
 		return err
 	}
 	return nil
 }
 
 // After is called when commands have returned, with or without an error, and before their caller sees the replies.
-func (r *Cache) After(e *Effects) {
-	r.evict(e)
+func (c *Cache) After(e *Effects) {
+	c.evict(e)
 	for _, key := range e.read {
-		r.observe(key)
+		c.observe(key)
 	}
 	if e.Synchronizes() {
-		r.Synchronize()
+		c.Synchronize()
 	}
 }
 
-func (r *Cache) evict(e *Effects) {
+func (c *Cache) evict(e *Effects) {
 	if e.traits&cmdinfo.Flushes != 0 {
-		r.config.FlushLocal(servers.FlushManual)
+		c.config.FlushLocal(servers.FlushManual)
 	}
 	for _, key := range e.written {
-		r.config.Remote.Caches.Forget(key)
+		c.remote.Caches.Forget(key)
 	}
 }
 
@@ -201,6 +207,6 @@ func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 func ReadOf(keys []string) *Effects { return &Effects{read: keys} }
 
 // AddEffects adds a command to e. readOnly means that the caller has marked the command as a read.
-func (r *Cache) AddEffects(e *Effects, parts []string, readOnly bool) {
-	e.add(parts, r.Prefixes(), r.config.Exempt, readOnly)
+func (c *Cache) AddEffects(e *Effects, parts []string, readOnly bool) {
+	e.add(parts, c.Prefixes(), c.config.Exempt, readOnly)
 }

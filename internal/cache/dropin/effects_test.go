@@ -15,7 +15,8 @@ func TestPublishIsNoRead(t *testing.T) {
 	}
 }
 
-// Commands are exempt from ordering only if they name keys, and all of those are exempt. A semicolon separates the commands of one connection.
+// Commands are exempt from ordering only if they name keys, and all of those are exempt. A semicolon separates the
+// commands of one connection.
 func TestExemptions(t *testing.T) {
 	for synchronizes, all := range map[bool][]string{
 		false: {

@@ -9,26 +9,19 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An entry holds all cached replies about one Redis key, because an invalidation names the key. Readers take no lock. Writers hold a lock for the key.
+// An entry holds all cached replies about one Redis key, because an invalidation names the key.
+// Readers take no lock. Writers hold the lock of the key.
 type entry struct {
-	floor     atomic.Int64 // see order.go
-	lastTouch uint32       // see touch.Reporter
-	first     CachedReply  // most keys are read by one command
+	order     keyOrder
+	lastTouch uint32 // see touch.Reporter
+	waits     waitBudget
+	first     CachedReply // most keys are read by one command
 	more      atomic.Pointer[replyTable]
-
-	// The expiry of the key, for TTL and PTTL. It has its own cover, because an unchanged reply does not prove an unchanged TTL.
-	expires, expiresCover atomic.Int64
-
-	newest *atomic.Int64 // the cover of the reply that Redis returned last; only writers use it
+	expiry    expiry
 }
 
-// The values of entry.expires besides instants.
-const (
-	neverExpires = math.MaxInt64
-	keyAbsent    = math.MinInt64
-)
-
-// A replyTable is a hash table with linear probing, at most half full. It holds the replies that were added after the first.
+// A replyTable is a hash table with linear probing, at most half full. It holds the replies that were added after the
+// first.
 type replyTable struct {
 	slots []atomic.Pointer[CachedReply]
 
@@ -76,7 +69,8 @@ func (t *replyTable) grown() *replyTable {
 	for size < 2*t.count+2 {
 		size *= 2
 	}
-	next, now := &replyTable{slots: make([]atomic.Pointer[CachedReply], size), earliest: localcache.Never}, localcache.Now()
+	next := &replyTable{slots: make([]atomic.Pointer[CachedReply], size), earliest: localcache.Never}
+	now := localcache.Now()
 	for i := range t.slots {
 		if reply := t.slots[i].Load(); reply != nil && now < reply.deadline {
 			next.put(reply)
@@ -95,14 +89,11 @@ func (e *entry) find(parts []string, at int, now localcache.Instant) *CachedRepl
 	if now < e.first.deadline && e.first.command == command {
 		return &e.first
 	}
-	if reply := e.to(command); reply != nil && now < reply.deadline {
-		return reply
-	}
-	return nil
+	return e.unexpired(command, now)
 }
 
-// to returns the latest reply to a command in the form of commandOf, or nil. It may have expired.
-func (e *entry) to(command string) *CachedReply {
+// replyTo returns the reply to a command in the form of commandOf, or nil. It may have expired.
+func (e *entry) replyTo(command string) *CachedReply {
 	if table := e.more.Load(); table != nil {
 		if _, reply := table.slot(command); reply != nil {
 			return reply
@@ -114,19 +105,41 @@ func (e *entry) to(command string) *CachedReply {
 	return nil
 }
 
-// suspendAllBut suspends the covers of the expiry and of all replies but one, which may be nil.
-func (e *entry) suspendAllBut(kept *CachedReply, until stamp) {
-	if suspend(&e.expiresCover, until); kept != &e.first {
-		suspend(&e.first.cover, until)
+// unexpired is replyTo without expired replies.
+func (e *entry) unexpired(command string, now localcache.Instant) *CachedReply {
+	if reply := e.replyTo(command); reply != nil && now < reply.deadline {
+		return reply
 	}
-	if table := e.more.Load(); table != nil {
-		for i := range table.slots {
-			if reply := table.slots[i].Load(); reply != nil && reply != kept {
-				suspend(&reply.cover, until)
-			}
-		}
+	return nil
+}
+
+// filled records the arrival of a new reply and of the key's PTTL, before the reply is published.
+func (e *entry) filled(reply *CachedReply, pttl int64, a arrival, touchRound uint32) {
+	e.order.observe(a.at)
+	e.expiry.set(pttl)
+	e.order.setLatest(&e.expiry.arrived, a)
+	e.order.setLatest(&reply.arrived, a)
+	if reply == &e.first {
+		e.lastTouch = touchRound
 	}
 }
+
+// refetched records that Redis has returned a cached reply again. That is no observation, or steady reads would stay
+// ahead of the watermark forever. MGET is the exception, because its other keys may show a later write.
+func (e *entry) refetched(reply *CachedReply, a arrival, byMGet, absent bool) {
+	if byMGet {
+		e.order.observeUnchanged(a.at)
+		e.expiry.forgetArrival()
+	}
+	if byMGet && absent { // the key may have another type by now
+		e.order.forgetLatest()
+		return
+	}
+	e.order.setLatest(&reply.arrived, a)
+}
+
+// refetchedTTL is refetched for TTL and PTTL.
+func (e *entry) refetchedTTL(a arrival) { e.order.setLatest(&e.expiry.arrived, a) }
 
 // extent returns the bytes of an entry, and the earliest and the latest deadline of its replies.
 func (e *entry) extent() (bytes int64, earliest, latest localcache.Instant) {
@@ -140,8 +153,12 @@ func (e *entry) extent() (bytes int64, earliest, latest localcache.Instant) {
 // bytesPerKey limits the replies of one key, so that one key cannot displace all others.
 func bytesPerKey(maxBytes int64) int64 { return min(maxBytes/4, math.MaxInt32) }
 
-// reserve returns a new reply and the entry for it, or nil if the replies of the key would exceed limit. The caller completes the reply and calls publish.
-func reserve(view *localcache.View[*entry], k localcache.Key, token localcache.Token, command string, size int64, deadline localcache.Instant, limit int64) (e *entry, reply *CachedReply) {
+// reserve returns a new reply and the entry for it, or nil if the replies of the key would exceed limit. The caller
+// completes the reply and calls publish.
+func reserve(
+	view *localcache.View[*entry], k localcache.Key, token localcache.Token,
+	command string, size int64, deadline localcache.Instant, limit int64,
+) (e *entry, reply *CachedReply) {
 	if size >= limit {
 		return nil, nil
 	}

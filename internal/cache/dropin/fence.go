@@ -10,15 +10,12 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// fences advance the watermark in the background, so that reads hit again before the next heartbeat.
+// fences advance the watermarks in the background, so that reads hit again before the next heartbeat.
 //
-// A fence costs Redis two commands, so it needs credit. Each hit that needed a newer watermark pays for one fence. So do fencePrice reads that lacked it,
-// which keeps a workload that never hits under 1.1 times its own commands.
-//
-// A fence that only a read has started may come too late for any hit. So the first credit is granted again after every retryAfter barriers that lacked credit.
+// A fence costs Redis two commands, so each server has a budget for them. A hit that needed a newer watermark pays for
+// one fence. So do fencePrice reads that lacked it, which keeps a workload that never hits under 1.1 times its commands.
 type fences struct {
-	credit   atomic.Int64
-	unfenced atomic.Uint64 // barriers that lacked credit
+	servers sync.Map // address → *serverFences; a pointer as the key would keep every former server in memory
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -28,32 +25,59 @@ type fences struct {
 	all    sync.WaitGroup
 }
 
-const fencePrice, firstCredit, maxCredit = 32, 8 * fencePrice, 64 * fencePrice
+const (
+	fencePrice       = 32
+	firstFenceBudget = 8 * fencePrice
+	maxFenceBudget   = 64 * fencePrice
 
-const retryAfter = 512
+	// A fence that a read has started may come too late for any hit. So after many misses, barriers get another trial.
+	missesPerTrial   = 256
+	trialFenceBudget = 4 * fencePrice
+
+	// In a cluster, a barrier cannot tell which primary the next read needs. So a hit pays for one fence per primary,
+	// up to this limit.
+	maxFencesPerHit = 4
+)
+
+// serverFences is the budget of one server.
+type serverFences struct {
+	budget
+	misses atomic.Uint32
+}
+
+func (s *serverFences) countMiss() {
+	s.add(1, maxFenceBudget)
+	misses := s.misses.Add(1)
+	if misses%missesPerTrial == 0 {
+		s.add(trialFenceBudget, maxFenceBudget)
+	}
+}
 
 func (f *fences) open() {
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.needed = make(map[*servers.Server]stamp)
-	f.credit.Store(firstCredit)
 }
 
-func (f *fences) earn(credit int64) {
-	if f.credit.Load() < maxCredit {
-		f.credit.Add(credit)
+func (f *fences) budgetOf(s *servers.Server) *serverFences {
+	found, ok := f.servers.Load(s.Node.Address)
+	if !ok {
+		first := new(serverFences)
+		first.add(firstFenceBudget, maxFenceBudget)
+		found, _ = f.servers.LoadOrStore(s.Node.Address, first)
 	}
+	return found.(*serverFences)
 }
 
-// afterBarrier fences the servers before a read asks for it. It leaves the last credit to afterMiss, whose fence is more likely to help.
+// countHit records a hit that needed a newer watermark of s.
+func (f *fences) countHit(s *servers.Server, primaries int) {
+	f.budgetOf(s).add(int32(min(primaries, maxFencesPerHit))*fencePrice, maxFenceBudget)
+}
+
+// afterBarrier fences the servers before a read asks for it. It leaves the last fence of each budget to afterMiss,
+// whose fence is more likely to help.
 func (f *fences) afterBarrier(all []*servers.Server, barrier stamp) {
-	if f.credit.Load() < int64(len(all)+1)*fencePrice {
-		if f.unfenced.Add(1)%retryAfter == 0 {
-			f.earn(firstCredit)
-		}
-		return
-	}
 	for _, s := range all {
-		if s.Shard.Live() && !s.Degraded() {
+		if f.budgetOf(s).has(2*fencePrice) && s.Shard.Live() && !s.Degraded() {
 			f.start(s, barrier)
 		}
 	}
@@ -61,7 +85,9 @@ func (f *fences) afterBarrier(all []*servers.Server, barrier stamp) {
 
 // afterMiss fences a server whose watermark was too old for a read.
 func (f *fences) afterMiss(s *servers.Server, needed stamp) {
-	if f.earn(1); f.credit.Load() >= fencePrice {
+	budget := f.budgetOf(s)
+	budget.countMiss()
+	if budget.has(fencePrice) {
 		f.start(s, needed)
 	}
 }
@@ -77,21 +103,27 @@ func (f *fences) start(s *servers.Server, needed stamp) {
 	}
 }
 
-// run fences until the watermark is as new as needed, or the credit is spent. After an error, reads keep going to Redis.
+// run fences until the watermark is as new as needed, or the budget is spent. After an error, reads keep going to Redis.
 func (f *fences) run(s *servers.Server, needed stamp) {
+	budget := f.budgetOf(s)
 	for again := true; again; {
-		f.credit.Add(-fencePrice)
-		time.Sleep(localcache.Instant(needed).Sub(localcache.Now())) // a stamp can be ahead of a coarse clock
+		budget.spend(fencePrice)
+		awaitClock(needed)
 		began := stamp(localcache.Now())
 		err := s.FenceForRead(f.ctx)
+
 		f.mu.Lock()
 		needed = f.needed[s]
-		if again = err == nil && needed > began && f.credit.Load() >= fencePrice; !again {
+		again = err == nil && needed > began && budget.has(fencePrice)
+		if !again {
 			delete(f.needed, s)
 		}
 		f.mu.Unlock()
 	}
 }
+
+// awaitClock returns once the clock has reached a stamp, which can be ahead of a coarse clock.
+func awaitClock(until stamp) { time.Sleep(localcache.Instant(until).Sub(localcache.Now())) }
 
 func (f *fences) close() {
 	f.mu.Lock()

@@ -3,236 +3,174 @@ package dropin
 import (
 	"context"
 	"errors"
-	"sync/atomic"
-	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
-	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Query is the freshness that the reads of one call ask for.
-type Query struct {
-	readpolicy.Query
-	Inputs       *deps.Set      // of the Compute that makes the call, or nil
-	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
-	unfenced     error          // why a fence of this call failed; its other reads do not wait again
+// Hit is a shortcut of Lookup for the default bound, outside a loader. If it returns nil, Lookup decides.
+func (c *Cache) Hit(parts []string, at int) *CachedReply { return c.hit(parts, at, forever) }
 
-	Witness          *Witness // nil for a client on the node's own connections
-	round            *round   // the check of the Witness that this call has asked for
-	checked, vouched bool     // the call has waited for that check; the check has succeeded
-}
-
-// Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds whatever Options.OnDisconnect says.
-// A loader's reads are fresh, so that its result is safe to store.
-func (r *Cache) Query(ctx context.Context, bound time.Duration) Query {
-	now := localcache.Now()
-	call := inflight.CallOf(ctx)
-	if call != nil && call.Inputs != nil {
-		return r.recordedQuery(now, bound, call)
+// hit repeats the start of Lookup without a Query, which would add a third to the time of a hit.
+// checked is when the client last reached the tracked server.
+func (c *Cache) hit(parts []string, at int, checked localcache.Instant) *CachedReply {
+	k, now := c.view.Key(parts[at]), localcache.Now()
+	notBefore := now.Add(-c.staleness)
+	if checked < notBefore {
+		return nil
 	}
-	if bound == 0 || call != nil {
-		bound = readpolicy.Fresh
-	} else if bound < 0 {
-		return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-r.staleness)}}
+	value, result := c.view.Get(k, now, notBefore)
+	if result != localcache.Hit {
+		return nil
 	}
-	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
+	e := *value
+	reply := e.find(parts, at, now)
+	if reply == nil || !c.inOrder(e, reply) || c.bypassesL1.Load() {
+		c.counts.refused.Add(1)
+		return nil
+	}
+	if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) {
+		c.recordHit(parts[at], k, e, reply)
+	}
+	return reply
 }
 
 // Lookup returns the reply that L1 may give to a command with the key parts[at], or nil. An error fails the read.
-func (r *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*CachedReply, error) {
+func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*CachedReply, error) {
 	key := parts[at]
-	k := r.view.Key(key)
-	found, result := r.view.Get(k, q.Began, q.NotBefore)
+	k := c.view.Key(key)
+	value, result := c.view.Get(k, q.Began, q.NotBefore)
 	if result == localcache.Hit {
-		e := *found
-		if reply := e.find(parts, at, q.Began); reply != nil && reply.cover.Load() >= r.required(e) && r.allows(ctx, reply, q) {
-			r.served(key, k, e, reply)
+		e := *value
+		if reply := e.find(parts, at, q.Began); reply != nil && c.inOrder(e, reply) && c.allows(ctx, reply, q) {
+			c.recordHit(key, k, e, reply)
 			return reply, nil
 		}
 	}
-	c, err := r.lookAgain(ctx, key, k, q, found, result)
-	if c.entry == nil {
+	found, err := c.lookAgain(ctx, key, k, q, value, result)
+	if found.entry == nil {
 		return nil, err
 	}
-	var reply *CachedReply
-	if unit := cmdinfo.TTLUnit(parts); unit != 0 {
-		if r.covered(c, &c.expiresCover) {
-			reply = c.ttlReply(unit, r.config.Messages)
-		}
-	} else if reply = c.find(parts, at, q.Began); reply != nil && !r.covered(c, &reply.cover) {
-		reply = nil
+	reply := c.lookupIn(ctx, found, parts, at, q)
+	if reply == nil {
+		c.counts.refused.Add(1)
 	}
-	if reply == nil || !r.allows(ctx, reply, q) {
-		r.counts.refused.Add(1)
-		return nil, nil
-	}
-	r.serve(c, reply)
 	return reply, nil
-}
-
-// allows applies the rules that do not depend on order.
-func (r *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
-	return !r.bypassesL1.Load() && (!q.Bounded || !reply.is(isBrief)) && q.Witness.vouches(ctx, q)
 }
 
 // A candidate is an entry within the bound of a read, or one that ServeStale allows. The view has counted it as a hit.
 type candidate struct {
-	*entry
-	key   string
-	hash  localcache.Key
-	stale bool
+	entry   *entry
+	reply   *CachedReply // to the read's command
+	key     string
+	hash    localcache.Key
+	stale   bool
+	ttlOnly bool // the read wants the key's TTL instead of the reply
 }
 
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
-// lookAgain continues after the first lookup of a key, as readpolicy.Reader says. The candidate has no entry if Redis must answer.
-func (r *Cache) lookAgain(ctx context.Context, key string, k localcache.Key, q *Query, found **entry, result localcache.Result) (c candidate, err error) {
-	c.key, c.hash = key, k
-	if result != localcache.Hit {
-		if r.config.Servers.IsClosed() {
-			return c, rueidis.ErrClosing
-		}
-		s := r.config.Servers.Of("", key)
-		if s.Degraded() || !r.Tracks(key) {
-			return c, nil
-		}
-		var asOf localcache.Instant
-		policy := q.Query
-		policy.Bounded = q.Bounded && q.acceptsStale == nil
-		found, result, asOf, err = r.reader.LookAgain(s, k, policy, found, result, func() error {
-			if !q.Bounded && r.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
-				r.fences.afterMiss(s, stamp(q.NotBefore))
-				return errNotAwaited
-			}
-			if q.unfenced == nil {
-				q.Witness.prepare(q)
-				q.unfenced = s.FenceBriefly(ctx)
-			}
-			return q.unfenced
-		})
-		if c.stale = asOf != 0; c.stale {
-			q.acceptsStale.Taint(inflight.Staleness{Age: localcache.Now().Sub(asOf), Reason: errs.ErrDisconnected})
-		}
-	}
+// lookAgain continues after View.Get, as readpolicy.Reader says. The candidate has no entry if Redis must answer.
+func (c *Cache) lookAgain(
+	ctx context.Context, key string, k localcache.Key, q *Query, value **entry, result localcache.Result,
+) (candidate, error) {
 	if result == localcache.Hit {
-		c.entry = *found
+		return candidate{entry: *value, key: key, hash: k}, nil
 	}
-	return c, err
+	if c.Closed() {
+		return candidate{}, rueidis.ErrClosing
+	}
+	s := c.servers.Of("", key)
+	if s.Degraded() || !c.Tracks(key) {
+		return candidate{}, nil
+	}
+	policy := q.Query
+	policy.Bounded = q.Bounded && q.acceptsStale == nil
+	value, result, asOf, err := c.reader.LookAgain(s, k, policy, value, result, func() error {
+		if !q.Bounded && c.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
+			c.fences.afterMiss(s, stamp(q.NotBefore))
+			return errNotAwaited
+		}
+		return q.fence(ctx, s)
+	})
+	if result != localcache.Hit {
+		return candidate{}, err
+	}
+	stale := asOf != 0
+	if stale {
+		q.acceptsStale.Taint(inflight.Staleness{Age: localcache.Now().Sub(asOf), Reason: errs.ErrDisconnected})
+	}
+	return candidate{entry: *value, key: key, hash: k, stale: stale}, nil
 }
 
-// covered reports whether a cover of a candidate satisfies order.go. ServeStale gives up the order while the tracking connection is down.
-func (r *Cache) covered(c candidate, cover *atomic.Int64) bool {
-	if cover.Load() >= r.required(c.entry) {
+// lookupIn serves a command from the entry of its key, or returns nil.
+func (c *Cache) lookupIn(ctx context.Context, found candidate, parts []string, at int, q *Query) *CachedReply {
+	if unit := cmdinfo.TTLUnit(parts); unit != 0 {
+		return c.lookupTTL(ctx, found, unit, q)
+	}
+	found.reply = found.entry.find(parts, at, q.Began)
+	if found.reply == nil || !c.mayServe(ctx, found, found.reply.arrived.Load(), q) {
+		return nil
+	}
+	return c.serve(found)
+}
+
+// mayServe applies all rules to a candidate whose reply has last arrived at a stamp. Observations during a wait are
+// concurrent with the read, so they do not raise the watermark that it needs.
+func (c *Cache) mayServe(ctx context.Context, found candidate, arrived stamp, q *Query) bool {
+	if !c.allows(ctx, found.reply, q) {
+		return false
+	}
+	e, reply := found.entry, found.reply
+	needed := e.order.neededWatermark(arrived, c.clock.barrier.Load())
+	return reply.confirmed.get() >= needed || c.catchUp(ctx, q, needed, found)
+}
+
+// allows applies the rules that do not depend on order.
+func (c *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
+	if c.bypassesL1.Load() || q.Bounded && reply.is(isBrief) {
+		return false
+	}
+	return !q.lacksCheck() || c.allowsUnchecked(ctx, q)
+}
+
+// allowsUnchecked reports whether L1 may answer a client that has not reached the tracked server within the bound.
+// Only a read with its own bound waits for a check.
+func (c *Cache) allowsUnchecked(ctx context.Context, q *Query) bool {
+	check := q.ServerCheck
+	inDoubt := check.keepRunning()
+	servesStale := !inDoubt && c.reader.OnDisconnect == readpolicy.ServeStale
+	acceptsStale := !q.Bounded || q.acceptsStale != nil
+	switch {
+	case servesStale && acceptsStale && !c.Server().Shard.Live():
 		return true
+	case !q.Bounded: // the checks may have failed a moment before the tracking connection
+		return servesStale && check.confirmedAt() >= q.Began.Add(-c.reader.StaleLimit)
 	}
-	s := r.config.Servers.Of("", c.key)
-	if r.catchUp(c.hash, c.entry, cover, s.Shard.AsOf()) && cover.Load() > 0 {
-		r.fences.earn(fencePrice)
-		return true
-	}
-	if !s.Shard.Live() {
-		return r.reader.OnDisconnect == readpolicy.ServeStale
-	}
-	r.outOfOrder(s, cover.Load(), max(r.required(c.entry), -cover.Load()))
-	return false
+	return q.awaitCheck(ctx, c.servers.RemoteTimeout) && check.confirmedAt() != unconfirmed
 }
 
-func (r *Cache) serve(c candidate, reply *CachedReply) {
-	if c.stale {
-		r.counts.stale.Add(1)
+// serve records the hit of a candidate, and returns its reply.
+func (c *Cache) serve(found candidate) *CachedReply {
+	if found.stale {
+		c.counts.stale.Add(1)
 	}
-	r.served(c.key, c.hash, c.entry, reply)
+	c.recordHit(found.key, found.hash, found.entry, found.reply)
+	return found.reply
 }
 
-// served records a hit for admission, and for Redis's eviction policy.
-func (r *Cache) served(key string, k localcache.Key, e *entry, reply *CachedReply) {
-	if !reply.is(wasHit) && reply.flags.Or(wasHit)&wasHit == 0 {
-		r.admission.wanted(k, reply.command)
+// recordHit records a hit for admission, and for Redis's eviction policy.
+func (c *Cache) recordHit(key string, k localcache.Key, e *entry, reply *CachedReply) {
+	if !reply.is(wasHit) {
+		reply.mark(wasHit)
+		c.admission.markUseful(k, reply.command)
 	}
-	if r.touch.Wants(&e.lastTouch) {
-		r.touch.Queue("", key, &e.lastTouch)
-	}
-}
-
-// remaining returns the TTL of the key as go-redis has it: rounded to unit, -1 without an expiry, and -2 without a key.
-func (e *entry) remaining(unit time.Duration) time.Duration {
-	switch expires := e.expires.Load(); expires {
-	case neverExpires:
-		return -1
-	case keyAbsent:
-		return -2
-	default:
-		return max(localcache.Instant(expires).Sub(localcache.Now()), 0).Round(unit)
+	if c.touch.Wants(&e.lastTouch) {
+		c.touch.Queue("", key, &e.lastTouch)
 	}
 }
-
-// ttlReply returns the reply to TTL or PTTL, for both client libraries.
-func (e *entry) ttlReply(unit time.Duration, messages Messages) *CachedReply {
-	left := e.remaining(unit)
-	n := int64(left)
-	if left > 0 {
-		n = int64(left / unit)
-	}
-	reply := &CachedReply{message: messages.Integer(n, e.first.deadline), value: left}
-	reply.flags.Store(e.first.flags.Load() | wasHit) // no fill was made for it
-	return reply
-}
-
-// LookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one moment. The key is at parts[1], which is ignored.
-func (r *Cache) LookupMany(ctx context.Context, parts, keys []string, q *Query) (replies []*CachedReply, err error) {
-	s := r.config.Servers.Of("", keys[0])
-	candidates, replies := make([]candidate, 0, len(keys)), make([]*CachedReply, 0, len(keys))
-	together, moment := true, stamp(0)
-	for i, key := range keys {
-		k := r.view.Key(key)
-		found, result := r.view.Get(k, q.Began, q.NotBefore)
-		var c candidate
-		if c, err = r.lookAgain(ctx, key, k, q, found, result); c.entry == nil {
-			break
-		}
-		candidates = append(candidates, c)
-		reply := c.find(parts, 1, q.Began)
-		if reply == nil || !r.allows(ctx, reply, q) {
-			break
-		}
-		if replies = append(replies, reply); i == 0 {
-			moment = reply.moment.Load()
-		}
-		together = together && reply.moment.Load() == moment && reply.cover.Load() >= r.required(c.entry)
-	}
-	if len(replies) == len(keys) && !together {
-		// Entries that were fetched before the watermark, and that are still there, were all true at the watermark.
-		watermark := s.Shard.AsOf()
-		together = true
-		for i, c := range candidates {
-			if together = together && r.catchUp(c.hash, c.entry, &replies[i].cover, watermark); together {
-				replies[i].moment.Store(stamp(watermark))
-			}
-		}
-		if together {
-			r.fences.earn(fencePrice)
-		} else if s.Shard.Live() {
-			r.outOfOrder(s, replies[0].cover.Load(), r.last.Load())
-		} else if r.reader.OnDisconnect == readpolicy.ServeStale {
-			together = true
-		}
-	}
-	if len(replies) < len(keys) || !together {
-		r.counts.refused.Add(uint64(len(candidates)))
-		return nil, err
-	}
-	for i, c := range candidates {
-		r.serve(c, replies[i])
-	}
-	return replies, nil
-}
-
-// Tracks reports whether Redis sends invalidations for a key.
-func (r *Cache) Tracks(key string) bool { return l2.UnderOneOf(key, r.config.Servers.Tracked()) }

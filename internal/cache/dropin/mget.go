@@ -1,6 +1,7 @@
 package dropin
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -8,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// SplitMany returns the keys of MGET or JSON.MGET, and the command for one of them. For other commands it returns nothing.
+// SplitMany returns the keys of MGET or JSON.MGET, and the command for one of them. For other commands it returns
+// nothing.
 func SplitMany(parts []string) (each, keys []string) {
 	switch last := len(parts) - 1; {
 	case last < 1:
@@ -21,8 +23,8 @@ func SplitMany(parts []string) (each, keys []string) {
 }
 
 // OneSlot reports whether one command can name all these keys.
-func (r *Cache) OneSlot(keys []string) bool {
-	if !r.config.Servers.Slotted() {
+func (c *Cache) OneSlot(keys []string) bool {
+	if !c.servers.Slotted() {
 		return true
 	}
 	slot := tracking.Slot(keys[0])
@@ -30,14 +32,96 @@ func (r *Cache) OneSlot(keys []string) bool {
 }
 
 // TracksAll reports whether Redis sends invalidations for all keys.
-func (r *Cache) TracksAll(keys []string) bool { return allUnder(keys, r.config.Servers.Tracked()) }
+func (c *Cache) TracksAll(keys []string) bool { return allUnder(keys, c.servers.Tracked()) }
+
+// LookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one
+// moment. each is the command for one key, which is at each[1] and is ignored.
+func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) ([]*CachedReply, error) {
+	candidates := make([]candidate, 0, len(keys))
+	for _, key := range keys {
+		k := c.view.Key(key)
+		value, result := c.view.Get(k, q.Began, q.NotBefore)
+		found, err := c.lookAgain(ctx, key, k, q, value, result)
+		if found.entry == nil {
+			c.refuse(candidates)
+			return nil, err
+		}
+		found.reply = found.entry.find(each, 1, q.Began)
+		candidates = append(candidates, found)
+		if found.reply == nil || !c.allows(ctx, found.reply, q) {
+			c.refuse(candidates)
+			return nil, nil
+		}
+	}
+	if !c.fromOneMoment(ctx, candidates, q) {
+		c.refuse(candidates)
+		return nil, nil
+	}
+	c.mgetFills.countHit(candidates)
+	return lists.Map(candidates, c.serve), nil
+}
+
+func (c *Cache) refuse(candidates []candidate) { c.counts.refused.Add(uint64(len(candidates))) }
+
+// fromOneMoment reports whether replies are in order, and were all true at the same time. That holds if they have
+// arrived together, or if L1 holds them all at a watermark after the last change.
+func (c *Cache) fromOneMoment(ctx context.Context, candidates []candidate, q *Query) bool {
+	first := candidates[0].reply
+	arrived, confirmed := first.arrived.Load(), first.confirmed.get()
+	together := arrived != 0 // overtaken replies have no arrival
+	needed := c.clock.barrier.Load()
+	for _, found := range candidates {
+		e, reply := found.entry, found.reply
+		together = together && reply.arrived.Load() == arrived && c.inOrder(e, reply)
+		needed = max(needed, e.order.changed.get())
+		confirmed = min(confirmed, reply.confirmed.get())
+	}
+	return together || confirmed >= needed || c.catchUp(ctx, q, needed, candidates...)
+}
 
 // BeginMany starts a miss for each key of an MGET. each is the command for one key.
-func (r *Cache) BeginMany(each, keys []string, ttl time.Duration) []*Miss {
-	r.counts.misses.Add(uint64(len(keys)))
-	return lists.Map(keys, func(key string) *Miss {
-		m := r.Begin(each, 1, key, ttl)
-		m.element = true
-		return m
-	})
+func (c *Cache) BeginMany(each, keys []string, ttl time.Duration) []*Miss {
+	c.counts.misses.Add(uint64(len(keys)))
+	repeated := c.admission.noteKeyList(keys)
+	mayFill := repeated || c.mgetFills.has(1)
+	misses, fills := make([]*Miss, len(keys)), 0
+	for i, key := range keys {
+		misses[i] = c.newMiss(each, 1, key, ttl, true)
+		c.start(misses[i], each, mayFill)
+		if misses[i].Fills {
+			fills++
+		}
+	}
+	if !repeated {
+		c.mgetFills.countMiss(fills)
+	}
+	return misses
+}
+
+// An mgetBudget limits the fills of MGETs with a new list of keys. Each fill adds a PTTL, but an MGET of small values
+// hits only if L1 holds every key. With a long tail of keys, that may never happen.
+type mgetBudget struct{ budget }
+
+const (
+	commandPrice  = 8 // so MGETs that never hit send 1/8 more commands
+	maxMGetBudget = 1024 * commandPrice
+)
+
+func (b *mgetBudget) open() { b.add(maxMGetBudget, maxMGetBudget) }
+
+// countHit records an MGET that L1 has served with these replies. It counts as one command, or more if they are large.
+func (b *mgetBudget) countHit(served []candidate) {
+	if !b.has(maxMGetBudget) {
+		commands := 1 + transferCost(served)/roundTripCost
+		b.add(int32(min(commands*commandPrice, maxMGetBudget)), maxMGetBudget)
+	}
+}
+
+// countMiss records an MGET that goes to Redis with a number of fills.
+func (b *mgetBudget) countMiss(fills int) {
+	b.add(1, maxMGetBudget)
+	if fills > 0 {
+		commands := fills + 1 // go-redis also identifies the server
+		b.spend(int32(commands) * commandPrice)
+	}
 }

@@ -5,153 +5,192 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A reply from Redis can show the program a write whose invalidation is still on its way. From then on, L1 must not answer from before that write. Three stamps ensure that:
+// A reply from Redis can show the program a write whose invalidation is still on its way. From then on, L1 must not
+// answer from before that write. One rule ensures that:
 //
-//   - The barrier is when the last synchronizing command returned. It applies to all keys.
-//   - The floor of an entry is when Redis last returned something new about its key.
-//   - The cover of a cached reply says that it includes every write before that stamp.
+//	L1 serves a reply once the watermark has passed the barrier and the last observation of the reply's key.
 //
-// L1 serves a reply only if its cover has reached both the barrier and the floor. A cover rises to the watermark, since the entry would have been evicted otherwise. It also
-// rises when Redis returns the same reply again. Until then, reads go to Redis. They never wait for the tracking connection.
+// The barrier is when the last synchronizing command returned. An observation is a reply from Redis that L1 did not
+// hold. The invalidation of any write that these have shown has then arrived, and has evicted the entry.
 //
-// A negative cover is suspended: it rises only to a stamp after its absolute value. That works like a floor for one reply.
+// A key's latest reply is at least as new as its observations. So it needs only the barrier, and not even that if it
+// was fetched later. That is the usual hit.
 
-// A stamp is a reading of the clock of localcache, made unique. It is later than everything that happened before it was taken, even within one tick.
+// A stamp is a reading of the clock of localcache, made unique. It is later than everything that happened before it was
+// taken, even within one tick.
 type stamp = int64
 
-// order holds the stamps that no entry holds.
-type order struct {
-	barrier atomic.Int64 // every hit reads it
+// A clock issues stamps, and holds the barrier.
+type clock struct {
+	barrier atomic.Int64 // every hit reads it, so it has its own cache line
 	_       [56]byte
 
-	stamping sync.Mutex
-	last     atomic.Int64 // the latest stamp
-	toll     toll         // guarded by stamping
-
-	stripes [64]stripe
+	mu   sync.Mutex
+	last atomic.Int64 // the latest stamp
 }
 
-// A stripe serializes the changes to the entries of its keys.
-type stripe struct {
-	sync.Mutex
-	watches map[localcache.Key]*watch
+func (c *clock) stamp() stamp {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.next()
 }
 
-// A watch is shared by the running misses of one key.
-type watch struct {
-	misses int
-	filler *Miss        // the latest miss that fills
-	floor  atomic.Int64 // as in an entry, which the key may lack
+// raiseBarrier sets the barrier to a new stamp. A caller that gets a later stamp sees this barrier.
+func (c *clock) raiseBarrier() stamp {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	barrier := c.next()
+	c.barrier.Store(barrier)
+	return barrier
 }
 
-func (o *order) lock(k localcache.Key) *stripe {
-	s := &o.stripes[k.Part(len(o.stripes))]
-	s.Lock()
-	return s
-}
-
-func (o *order) stamp() stamp {
-	o.stamping.Lock()
-	defer o.stamping.Unlock()
-	return o.next()
-}
-
-func (o *order) next() stamp {
-	next := max(stamp(localcache.Now()), o.last.Load()) + 1
-	o.last.Store(next)
+// next needs mu.
+func (c *clock) next() stamp {
+	next := max(stamp(localcache.Now()), c.last.Load()) + 1
+	c.last.Store(next)
 	return next
 }
 
-func raise(cover *atomic.Int64, to stamp) {
-	for before := cover.Load(); max(before, -before) < to && !cover.CompareAndSwap(before, to); before = cover.Load() {
+// A risingStamp never goes back.
+type risingStamp struct{ value atomic.Int64 }
+
+func (r *risingStamp) get() stamp { return r.value.Load() }
+
+func (r *risingStamp) raise(to stamp) {
+	for before := r.get(); before < to; before = r.get() {
+		r.value.CompareAndSwap(before, to)
 	}
 }
 
-// suspend needs the lock of the key's stripe. It may undo a concurrent raise, which the next read repeats.
-func suspend(cover *atomic.Int64, until stamp) { cover.Store(min(cover.Load(), -until)) }
+// A keyOrder holds the stamps of one key. Writers hold the lock of the key.
+type keyOrder struct {
+	latest   atomic.Int64 // the arrival of the key's latest reply, or noLatest
+	observed risingStamp  // the last observation
+
+	// changed leaves out the observations in which MGET has returned the cached value: see entry.refetched.
+	// All replies of the entry have been true since then.
+	changed risingStamp
+}
+
+// noLatest means that no cached reply is known to be the latest of its key.
+const noLatest stamp = -1
+
+// An arrival is when a reply came from Redis. All keys of one command have the same stamp.
+type arrival struct {
+	at        stamp
+	overtaken bool // see Cache.Overtaken
+}
+
+// neededWatermark is the rule of ordering. It returns the watermark that a reply needs, given its last arrival.
+func (o *keyOrder) neededWatermark(arrived, barrier stamp) stamp {
+	switch {
+	case !o.isLatest(arrived):
+		return max(barrier, o.observed.get())
+	case arrived < barrier:
+		return barrier
+	}
+	return 0
+}
+
+func (o *keyOrder) isLatest(arrived stamp) bool { return arrived == o.latest.Load() }
+
+// observe records that Redis has returned something about the key that L1 did not hold.
+func (o *keyOrder) observe(at stamp) {
+	o.changed.raise(at)
+	o.observeUnchanged(at)
+	o.forgetLatest()
+}
+
+func (o *keyOrder) observeUnchanged(at stamp) { o.observed.raise(at) }
+
+func (o *keyOrder) forgetLatest() { o.latest.Store(noLatest) }
+
+// setLatest records an arrival in a reply's stamp, and so makes that reply the latest.
+// An overtaken reply may be older or newer than the latest one. If they differ, neither is the latest afterwards.
+func (o *keyOrder) setLatest(arrived *atomic.Int64, a arrival) {
+	switch {
+	case !a.overtaken:
+		arrived.Store(a.at)
+		o.latest.Store(a.at)
+	case !o.isLatest(arrived.Load()):
+		o.forgetLatest()
+	}
+}
+
+// Stamp returns a new stamp for [Cache.Deliver]. Call it after the reply has arrived.
+func (c *Cache) Stamp() int64 { return c.clock.stamp() }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Config.Unordered is set.
-func (r *Cache) Synchronize() {
-	if r.config.Unordered {
+func (c *Cache) Synchronize() {
+	if c.config.Unordered {
 		return
 	}
-	r.stamping.Lock()
-	barrier := r.next()
-	r.barrier.Store(barrier)
-	warns := r.toll.takesMostHits(r)
-	r.stamping.Unlock()
-	r.fences.afterBarrier(r.config.Servers.All(), barrier)
-	if warns {
-		r.config.Servers.Logger.WarnContext(usercode.Advice(context.Background()),
-			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message go to Redis: "+
-				"if no read depends on such a command, as with a rate limiter, add the prefix of its keys or channel to Options.UnorderedPrefixes")
+	c.fences.afterBarrier(c.servers.All(), c.clock.raiseBarrier())
+	c.adviseOnBarriers()
+}
+
+// observe records a read of a key that has bypassed L1.
+func (c *Cache) observe(key string) {
+	k := c.view.Key(key)
+	stripe := c.misses.lock(k)
+	defer stripe.Unlock()
+	if e, _ := c.peek(k); e != nil {
+		e.order.observe(c.clock.stamp())
+	}
+	if running := stripe.running[k]; running != nil {
+		running.overtake(c.clock.stamp())
 	}
 }
 
-// A toll compares the hits with the reads that barriers have sent to Redis.
-type toll struct {
-	barriers      int
-	hits, ordered uint64 // at the last comparison
-	reported      bool
+// inOrder reports whether a reply is already known to satisfy the rule. Otherwise the watermark decides: see confirm.
+func (c *Cache) inOrder(e *entry, reply *CachedReply) bool {
+	return reply.confirmed.get() >= e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
 }
 
-// takesMostHits counts a barrier, and reports true at most once. A comparison spans many barriers, so that one burst of reads does not decide it.
-func (t *toll) takesMostHits(r *Cache) bool {
-	const span = 128
-	if t.barriers++; t.reported || t.barriers%span != 0 {
+// confirm reports whether L1 still holds the candidates at a watermark of s that is as new as needed.
+// Their replies remember that watermark.
+func (c *Cache) confirm(s *servers.Server, needed stamp, candidates ...candidate) bool {
+	watermark := stamp(s.Shard.AsOf()) // before the entries
+	if watermark < needed {
 		return false
 	}
-	hits, ordered := max(r.Counts().Hits, t.hits), r.counts.ordered.Load()
-	t.reported = ordered-t.ordered > max(hits-t.hits, span/2)
-	t.hits, t.ordered = hits, ordered
-	return t.reported
-}
-
-// outOfOrder records that a reply with this cover did not answer a read, because the watermark of s is older than needed.
-func (r *Cache) outOfOrder(s *servers.Server, cover, needed stamp) {
-	if cover < r.barrier.Load() && stamp(s.Shard.AsOf()) < r.barrier.Load() {
-		r.counts.ordered.Add(1)
+	for _, found := range candidates {
+		current, live := c.peek(found.hash)
+		if current != found.entry || !live {
+			return false
+		}
+		found.reply.confirm(watermark)
 	}
-	r.fences.afterMiss(s, needed)
-}
-
-// observe records that Redis has returned something about a key, which L1 does not store.
-func (r *Cache) observe(key string) {
-	k := r.view.Key(key)
-	s := r.lock(k)
-	defer s.Unlock()
-	if e, _ := r.peek(k); e != nil {
-		e.floor.Store(r.stamp())
-	}
-	if w := s.watches[k]; w != nil {
-		w.floor.Store(r.stamp())
-	}
-}
-
-// peek returns the entry of a key without counting a lookup. An entry that is not live has expired, or belongs to an earlier epoch.
-func (r *Cache) peek(k localcache.Key) (e *entry, live bool) {
-	if found, info, ok := r.view.PeekValue(k); ok {
-		return *found, info.State == localcache.Servable
-	}
-	return nil, false
-}
-
-// required returns the cover that the replies of an entry need.
-func (r *Cache) required(e *entry) stamp { return max(r.barrier.Load(), e.floor.Load()) }
-
-// catchUp raises a cover of an entry to the watermark of its server, and reports whether the entry was true at that time. The caller has read the watermark just before.
-func (r *Cache) catchUp(k localcache.Key, e *entry, cover *atomic.Int64, watermark localcache.Instant) bool {
-	if stamp(watermark) < r.required(e) {
-		return false
-	}
-	if current, live := r.peek(k); current != e || !live {
-		return false
-	}
-	raise(cover, stamp(watermark))
 	return true
+}
+
+// catchUp is confirm for a read of keys of one server. If the watermark is too old, the read waits for a fence where
+// that pays. Otherwise Redis answers it, and a background fence helps later reads.
+func (c *Cache) catchUp(ctx context.Context, q *Query, needed stamp, candidates ...candidate) bool {
+	first := candidates[0]
+	s := c.servers.Of("", first.key)
+	if c.confirm(s, needed, candidates...) {
+		c.fences.countHit(s, len(c.servers.All()))
+		first.entry.waits.countHit()
+		return true
+	}
+	if !s.Shard.Live() { // ServeStale gives up the order while the tracking connection is down
+		return c.reader.OnDisconnect == readpolicy.ServeStale
+	}
+	barrier := c.clock.barrier.Load()
+	behindBarrier := stamp(s.Shard.AsOf()) < barrier
+	if !behindBarrier && q.mayWait(s) && decideToWait(s, candidates) {
+		q.awaitWatermark(ctx, s, needed)
+		return c.confirm(s, needed, candidates...)
+	}
+	if behindBarrier && first.reply.arrived.Load() < barrier {
+		c.counts.behindBarrier.Add(1)
+	}
+	c.fences.afterMiss(s, needed)
+	return false
 }

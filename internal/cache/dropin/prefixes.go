@@ -9,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
-// LiteralPrefixes accepts the patterns that mean a prefix, such as "user:*", and returns that prefix. It fails for other patterns, which would match no key.
+// LiteralPrefixes accepts the patterns that mean a prefix, such as "user:*", and returns that prefix. It fails for
+// other patterns, which would match no key.
 func LiteralPrefixes(given []string) ([]string, error) {
 	if !slices.ContainsFunc(given, func(prefix string) bool { return strings.Contains(prefix, "*") }) {
 		return given, nil

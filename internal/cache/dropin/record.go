@@ -1,38 +1,21 @@
 package dropin
 
 import (
-	"cmp"
 	"slices"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // Uncached is why a derived value is not kept after a command that L1 does not answer.
 const Uncached = "Compute sent a command that L1 does not cache through a drop-in client"
 
-// recordedQuery is Query inside a Compute. It is always bounded, because the Compute may have readers with a tighter bound.
-// ServeStale still applies where it would for a direct read. A reply cannot say that it is stale, so the lookup tells the Compute.
-func (r *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
-	q := Query{Inputs: call.Inputs}
-	if bound < 0 {
-		if bound = r.staleness; !call.Bounded {
-			q.acceptsStale = call
-		}
-	}
-	q.Query = readpolicy.Query{Began: now, NotBefore: max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore), Bounded: true}
-	return q
-}
-
 // A Recording holds the commands of one call that a Compute makes.
 type Recording struct {
-	client *Cache
-	set    *deps.Set
-	reads  []recordedRead
+	cache *Cache
+	set   *deps.Set
+	reads []recordedRead
 }
 
 type recordedRead struct {
@@ -42,49 +25,53 @@ type recordedRead struct {
 }
 
 // Record starts a recording for a query with Inputs.
-func (r *Cache) Record(q *Query) *Recording { return &Recording{client: r, set: q.Inputs} }
+func (c *Cache) Record(q *Query) *Recording { return &Recording{cache: c, set: q.Inputs} }
 
 // Add makes the keys of a command inputs. Call it before the command is looked up or sent. parts may be nil.
-func (c *Recording) Add(parts []string) {
-	c.set.NoteDropIn()
+func (r *Recording) Add(parts []string) {
+	c := r.cache
+	r.set.NoteDropIn()
 	each, keys := SplitMany(parts)
 	if len(parts) > 1 && parts[0] == "mget" {
 		each, keys = getOfAnyKey, parts[1:]
 	}
 	at := 1
-	if len(keys) == 0 {
-		if at = cmdinfo.KeyAt(parts); at == 0 {
-			c.set.Refuse("", Uncached)
+	if len(keys) > 0 {
+		c.admission.noteKeyList(keys) // so that the MGET fills at once
+	} else {
+		at = cmdinfo.KeyAt(parts)
+		if at == 0 {
+			r.set.Refuse("", Uncached)
 			return
 		}
 		each, keys = slices.Clone(parts), parts[at:at+1] // rueidis reuses the slice
 	}
 	for _, key := range keys {
-		c.set.Add(c.client.config.Servers, key)
-		c.client.admission.wanted(c.client.view.Key(key), commandOf(each, at))
-		c.reads = append(c.reads, recordedRead{key, each, at})
+		r.set.Add(c.config.Servers, key)
+		c.admission.markUseful(c.view.Key(key), commandOf(each, at))
+		r.reads = append(r.reads, recordedRead{key, each, at})
 	}
 }
 
-// End takes the deadlines of the inputs from their replies in L1. A reply there is the one that the call has returned, unless an
-// invalidation is on its way. failed says that the call has returned an error instead of a reply.
-func (c *Recording) End(failed bool) {
-	r := c.client
-	for _, read := range c.reads {
+// End takes the deadlines of the inputs from their replies in L1. A reply there is the one that the call has returned,
+// unless an invalidation is on its way. failed says that the call has returned an error instead of a reply.
+func (r *Recording) End(failed bool) {
+	c := r.cache
+	for _, read := range r.reads {
 		var reply *CachedReply
-		found, info, ok := r.view.PeekValue(r.view.Key(read.key))
+		found, info, ok := c.view.PeekValue(c.view.Key(read.key))
 		if ok {
 			reply = (*found).find(read.parts, read.at, localcache.Now())
 		}
 		switch {
 		case failed:
-			c.set.Refuse(read.key, deps.Failed)
-		case r.bypassesL1.Load() || !r.Tracks(read.key):
-			c.set.Refuse(read.key, deps.Bypassed)
+			r.set.Refuse(read.key, deps.Failed)
+		case c.bypassesL1.Load() || !c.Tracks(read.key):
+			r.set.Refuse(read.key, deps.Bypassed)
 		case reply == nil || reply.is(isBrief):
-			c.set.Refuse(read.key, "has a reply that L1 does not keep")
+			r.set.Refuse(read.key, "has a reply that L1 does not keep")
 		default:
-			c.set.Confirm(read.key, info.Epoch, reply.deadline)
+			r.set.Confirm(read.key, info.Epoch, reply.deadline)
 		}
 	}
 }

@@ -14,16 +14,17 @@ import (
 
 // A CachedReply is the reply to one command. Only its stamps and wasHit change once it is in an entry.
 //
-// Each client library has its own replies, because they may speak different protocols. Command names are in upper case for rueidis, and in lower case for go-redis.
+// Each client library has its own replies, because they may speak different protocols. Command names are in upper case
+// for rueidis, and in lower case for go-redis.
 type CachedReply struct {
-	command  string // see commandOf
-	deadline localcache.Instant
-	cover    atomic.Int64 // see order.go
-	flags    atomic.Uint32
-	size     int32 // of message or value, in bytes, at most math.MaxInt32
-	value    any   // instead of message: the value of a go-redis command, or Absent
-	message  rueidis.RedisMessage
-	moment   atomic.Int64 // replies with the same moment were true at the same time
+	command   string // see commandOf
+	deadline  localcache.Instant
+	arrived   atomic.Int64 // when Redis last returned it without being overtaken, or 0: see order.go
+	confirmed risingStamp  // a watermark at which L1 has held it
+	flags     atomic.Uint32
+	size      int32 // of message or value, in bytes, at most math.MaxInt32
+	value     any   // instead of message: the value of a go-redis command, or Absent
+	message   rueidis.RedisMessage
 }
 
 // The flags of a reply.
@@ -33,6 +34,18 @@ const (
 )
 
 func (r *CachedReply) is(flag uint32) bool { return r.flags.Load()&flag != 0 }
+
+func (r *CachedReply) mark(flag uint32) { r.flags.Or(flag) }
+
+func (r *CachedReply) confirm(watermark stamp) { r.confirmed.raise(watermark) }
+
+// setContent completes a reply that is not published yet.
+func (r *CachedReply) setContent(from *Reply, messages Messages) {
+	r.value = from.Value
+	if from.Message != nil {
+		r.message = messages.Copy(*from.Message, r.deadline)
+	}
+}
 
 // Absent is the value of a nil reply.
 type Absent struct{}
@@ -82,8 +95,8 @@ func equalValues(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// commandOf returns a command without its key: its name, and each other argument with its length. So no two commands have the same form. The form of a command without other
-// arguments is its name, which costs no memory.
+// commandOf returns a command without its key: its name, and each other argument with its length. So no two commands
+// have the same form. The form of a command without other arguments is its name, which costs no memory.
 func commandOf(parts []string, at int) string {
 	if len(parts) == 2 {
 		return parts[0]

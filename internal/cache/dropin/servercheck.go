@@ -8,20 +8,22 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A client library with its own connections can move to another primary while the tracked one keeps running. The watermark then says nothing about that client's data.
-// So its reads need a second instant within their bound: the start of the last round trip in which the client itself reached the tracked server.
+// A client library with its own connections can move to another primary while the tracked one keeps running. The
+// watermark then says nothing about that client's data. So its reads need a second instant within their bound: the
+// start of the last round trip in which the client itself reached the tracked server.
 
-// A Witness holds that instant for one client. Fills confirm it, and a check at each heartbeat covers a client that only hits.
-type Witness struct {
+// A ServerCheck holds that instant for one client. Fills confirm it, and a check at each heartbeat covers a client that
+// only hits.
+type ServerCheck struct {
 	confirmed atomic.Int64 // a localcache.Instant; every hit reads it
 
-	client *Cache
-	check  Check
-	wake   background.Signal
+	cache    *Cache
+	check    Check
+	interval time.Duration
+	wake     background.Signal
 
 	mu      sync.Mutex
 	running bool
@@ -48,87 +50,103 @@ const (
 	checkingTime = 10 * time.Minute
 )
 
-// NewWitness returns a witness that has confirmed nothing yet.
-func (r *Cache) NewWitness(check Check) *Witness {
-	w := &Witness{client: r, check: check, wake: background.NewSignal(), until: math.MinInt64, since: math.MinInt64}
-	w.confirmed.Store(unconfirmed)
-	return w
+// NewServerCheck returns a server check that has confirmed nothing yet.
+func (c *Cache) NewServerCheck(check Check) *ServerCheck {
+	s := &ServerCheck{
+		cache:    c,
+		check:    check,
+		interval: c.servers.Heartbeat,
+		wake:     background.NewSignal(),
+		until:    math.MinInt64,
+		since:    math.MinInt64,
+	}
+	s.confirmed.Store(unconfirmed)
+	return s
 }
 
-// Exempt lets L1 answer without confirmations. It is for a cluster, whose nodes redirect a client that is at the wrong one.
-func (w *Witness) Exempt() { w.confirmed.Store(forever) }
+// Exempt lets L1 answer without confirmations. It is for a cluster, whose nodes redirect a client that is at the wrong
+// one.
+func (s *ServerCheck) Exempt() { s.confirmed.Store(forever) }
 
-// Hit is Client.Hit for the witness's client.
-func (w *Witness) Hit(ctx context.Context, key string) any {
-	return w.client.hitOfGet(ctx, key, localcache.Instant(w.confirmed.Load()))
+// Hit is Cache.HitValue for the checked client.
+func (s *ServerCheck) Hit(ctx context.Context, key string) any {
+	return s.cache.hitOfGet(ctx, key, s.confirmedAt())
 }
 
 // CheckAlways starts checks that go on without reads.
-func (w *Witness) CheckAlways() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.until = forever
-	w.start()
+func (s *ServerCheck) CheckAlways() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.until = forever
+	s.start()
 }
 
 // Checking reports whether the checks are running. Otherwise nothing is confirmed.
-func (w *Witness) Checking() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.running
+func (s *ServerCheck) Checking() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.running
 }
 
-// Confirm records that a round trip of the client, which began at this instant, has reached the tracked server. It reports false if a doubt outweighs that.
-func (w *Witness) Confirm(began localcache.Instant) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.start()
-	return w.confirm(began)
+// Confirm records that a round trip of the client, which began at this instant, has reached the tracked server. It
+// reports false if a doubt outweighs that.
+func (s *ServerCheck) Confirm(began localcache.Instant) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.start()
+	return s.confirm(began)
 }
 
 // confirm needs mu.
-func (w *Witness) confirm(began localcache.Instant) bool {
-	counts := w.doubts == 0 && began >= w.since
+func (s *ServerCheck) confirm(began localcache.Instant) bool {
+	counts := s.doubts == 0 && began >= s.since
 	if counts {
-		w.confirmed.Store(max(w.confirmed.Load(), int64(began)))
+		s.confirmed.Store(max(s.confirmed.Load(), int64(began)))
 	}
 	return counts
 }
 
-// Doubt records a sign that the client has moved. L1 stops answering it at once, and tracking follows if the address leads to another primary.
-func (w *Witness) Doubt() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.doubts++
-	w.confirmed.Store(unconfirmed)
-	w.start()
-	w.wake.Give()
+// Doubt records a sign that the client has moved. L1 stops answering it at once, and tracking follows if the address
+// leads to another primary.
+func (s *ServerCheck) Doubt() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.doubts++
+	s.confirmed.Store(unconfirmed)
+	s.start()
+	s.wake.Give()
 }
 
 // start starts or prolongs the checks. The caller holds mu.
-func (w *Witness) start() {
-	w.until = max(w.until, localcache.Now().Add(checkingTime))
-	if !w.running {
-		w.running = w.client.witnesses.start(w)
+func (s *ServerCheck) start() {
+	s.until = max(s.until, localcache.Now().Add(checkingTime))
+	if !s.running {
+		s.running = s.cache.serverChecks.start(s)
 	}
 }
 
-// ask returns a check that has not begun yet, or nil if no check can confirm anything now.
-func (w *Witness) ask() *round {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.start(); w.doubts > 0 || !w.running {
+// request returns a check that has not begun yet, or nil if no check can confirm anything now.
+func (s *ServerCheck) request() *round {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.start()
+	if s.doubts > 0 || !s.running {
 		return nil
 	}
-	if w.next == nil {
-		w.next = &round{done: make(chan struct{})}
-		w.wake.Give()
+	if s.next == nil {
+		s.next = &round{done: make(chan struct{})}
+		s.wake.Give()
 	}
-	return w.next
+	return s.next
 }
 
-// confirms waits for a check until ctx ends. r may be nil.
-func (r *round) confirms(ctx context.Context) bool {
+func (r *round) end(tracked bool) {
+	r.tracked = tracked
+	close(r.done)
+}
+
+// passes waits for a check until ctx ends. r may be nil.
+func (r *round) passes(ctx context.Context) bool {
 	if r == nil {
 		return false
 	}
@@ -141,109 +159,89 @@ func (r *round) confirms(ctx context.Context) bool {
 	}
 }
 
-// prepare asks for the check that a read with its own bound needs. The read can then fence at the same time. w may be nil.
-func (w *Witness) prepare(q *Query) {
-	if w != nil && q.Bounded && q.round == nil && !q.checked && w.confirmed.Load() < int64(q.NotBefore) {
-		q.round = w.ask()
-	}
-}
+// confirmedAt returns when the client last reached the tracked server, or unconfirmed.
+func (s *ServerCheck) confirmedAt() localcache.Instant { return localcache.Instant(s.confirmed.Load()) }
 
-// vouches reports whether L1 may answer a read of the client. Only a read with its own bound waits for a check, once and for at most RemoteTimeout. w may be nil.
-func (w *Witness) vouches(ctx context.Context, q *Query) bool {
-	return w == nil || w.confirmed.Load() >= int64(q.NotBefore) || w.vouchesLate(ctx, q)
-}
-
-func (w *Witness) vouchesLate(ctx context.Context, q *Query) bool {
-	r := w.client
-	w.mu.Lock()
-	w.start()
-	servesStale := w.doubts == 0 && r.reader.OnDisconnect == readpolicy.ServeStale
-	w.mu.Unlock()
-	switch {
-	case servesStale && (!q.Bounded || q.acceptsStale != nil) && !r.Server().Shard.Live():
-		return true
-	case !q.Bounded: // the checks may have failed a moment before the tracking connection
-		return servesStale && w.confirmed.Load() >= int64(q.Began.Add(-r.reader.StaleLimit))
-	}
-	if w.prepare(q); !q.checked {
-		ctx, cancel := context.WithTimeout(ctx, r.config.Servers.RemoteTimeout)
-		defer cancel()
-		q.checked, q.vouched = true, q.round.confirms(ctx)
-	}
-	return q.vouched && w.confirmed.Load() != unconfirmed
+// keepRunning starts or prolongs the checks, and reports whether the client may have moved.
+func (s *ServerCheck) keepRunning() (inDoubt bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.start()
+	return s.doubts > 0
 }
 
 // run makes the checks until ctx ends, the client is closed, or nobody needs them.
-func (w *Witness) run(ctx context.Context) {
-	interval := w.client.config.Servers.Heartbeat
+func (s *ServerCheck) run(ctx context.Context) {
 	var rechecks background.Backoff // a client that stays on another server causes a doubt with each check
-	tick := time.NewTicker(interval)
+	tick := time.NewTicker(s.interval)
 	defer tick.Stop()
 	for gone := false; ; {
-		doubts, waiting, ended := w.take(gone || ctx.Err() != nil)
+		doubts, waiting, ended := s.take(gone || ctx.Err() != nil)
 		began := localcache.Now()
 		switch {
 		case ended:
 			return
 		case doubts > 0:
-			if rechecks.Wait(ctx) && w.client.Server().Recheck(ctx) {
-				w.settle(doubts)
+			if rechecks.Wait(ctx) && s.cache.Server().Recheck(ctx) {
+				s.settle(doubts)
 			}
 			continue
-		case waiting != nil || w.confirmed.Load() <= int64(began.Add(-interval/2)):
+		case waiting != nil || s.confirmed.Load() <= int64(began.Add(-s.interval/2)):
 			var tracked bool
-			tracked, gone = w.check(ctx)
-			w.finish(waiting, began, tracked)
+			tracked, gone = s.check(ctx)
+			s.finish(waiting, began, tracked)
 		}
 		select {
 		case <-tick.C:
 			rechecks.Reset()
-		case <-w.wake:
+		case <-s.wake:
 		case <-ctx.Done():
 		}
 	}
 }
 
 // take returns the work for one turn of run. It fails the check that readers wait for, if there will be none.
-func (w *Witness) take(stop bool) (doubts int, waiting *round, ended bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	waiting, w.next = w.next, nil
-	if ended = stop || localcache.Now() > w.until; ended {
-		w.running = false
-		w.confirmed.Store(unconfirmed)
-		w.client.witnesses.remove(w)
+func (s *ServerCheck) take(stop bool) (doubts int, waiting *round, ended bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	waiting, s.next = s.next, nil
+	ended = stop || localcache.Now() > s.until
+	if ended {
+		s.running = false
+		s.confirmed.Store(unconfirmed)
+		s.cache.serverChecks.remove(s)
 	}
-	if waiting != nil && (ended || w.doubts > 0) {
-		close(waiting.done)
+	if waiting != nil && (ended || s.doubts > 0) {
+		waiting.end(false)
 		waiting = nil
 	}
-	return w.doubts, waiting, ended
+	return s.doubts, waiting, ended
 }
 
 // settle ends a number of doubts.
-func (w *Witness) settle(doubts int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.doubts -= doubts
-	w.since = localcache.Now()
+func (s *ServerCheck) settle(doubts int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.doubts -= doubts
+	s.since = localcache.Now()
 }
 
-// finish takes in the result of a check. waiting may be nil.
-func (w *Witness) finish(waiting *round, began localcache.Instant, tracked bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if tracked = tracked && w.confirm(began); waiting != nil {
-		waiting.tracked = tracked
-		close(waiting.done)
+// finish records the result of a check. waiting may be nil.
+func (s *ServerCheck) finish(waiting *round, began localcache.Instant, tracked bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	tracked = tracked && s.confirm(began)
+	if waiting != nil {
+		waiting.end(tracked)
 	}
 }
 
 // withdraw drops a confirmation that is not later than an instant.
-func (w *Witness) withdraw(until localcache.Instant) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.since = max(w.since, until); w.confirmed.Load() <= int64(until) {
-		w.confirmed.Store(unconfirmed)
+func (s *ServerCheck) withdraw(until localcache.Instant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.since = max(s.since, until)
+	if s.confirmed.Load() <= int64(until) {
+		s.confirmed.Store(unconfirmed)
 	}
 }

@@ -10,44 +10,44 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// witnesses are those whose checks are running.
-type witnesses struct {
+// serverChecks holds the server checks that are running.
+type serverChecks struct {
 	mu      sync.Mutex
-	running map[*Witness]context.CancelFunc
+	running map[*ServerCheck]context.CancelFunc
 	closed  bool
 }
 
 // start reports false after close.
-func (ws *witnesses) start(w *Witness) bool {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	if !ws.closed {
+func (s *serverChecks) start(check *ServerCheck) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed {
 		ctx, cancel := context.WithCancel(context.Background())
-		lists.Put(&ws.running, w, cancel)
-		go w.run(ctx)
+		lists.Put(&s.running, check, cancel)
+		go check.run(ctx)
 	}
-	return !ws.closed
+	return !s.closed
 }
 
-func (ws *witnesses) remove(w *Witness) {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	ws.running[w]()
-	delete(ws.running, w)
+func (s *serverChecks) remove(check *ServerCheck) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running[check]()
+	delete(s.running, check)
 }
 
-func (ws *witnesses) all() []*Witness {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	return slices.Collect(maps.Keys(ws.running))
+func (s *serverChecks) all() []*ServerCheck {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.running))
 }
 
 // close does not wait, because only the client library's own timeouts end a check.
-func (ws *witnesses) close() {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	ws.closed = true
-	for _, cancel := range ws.running {
+func (s *serverChecks) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for _, cancel := range s.running {
 		cancel()
 	}
 }
@@ -56,27 +56,29 @@ func (ws *witnesses) close() {
 type Fence = func(context.Context) error
 
 // WrapFence makes Client.Fence call wrap, which may call the client's own fence.
-func (r *Cache) WrapFence(wrap func(ctx context.Context, own Fence) error) { r.wrapFence.Store(&wrap) }
+func (c *Cache) WrapFence(wrap func(ctx context.Context, own Fence) error) { c.wrapFence.Store(&wrap) }
 
-// Fence extends the node's fence to the clients with a Witness: L1 answers them afterwards only if they have reached the tracked server since.
-func (r *Cache) Fence(ctx context.Context, node Fence) error {
-	if wrap := r.wrapFence.Load(); wrap != nil {
-		return (*wrap)(ctx, func(ctx context.Context) error { return r.fence(ctx, node) })
+// Fence extends the node's fence to the clients with a ServerCheck: L1 answers them afterwards only if they have
+// reached the tracked server since.
+func (c *Cache) Fence(ctx context.Context, node Fence) error {
+	if wrap := c.wrapFence.Load(); wrap != nil {
+		return (*wrap)(ctx, func(ctx context.Context) error { return c.fence(ctx, node) })
 	}
-	return r.fence(ctx, node)
+	return c.fence(ctx, node)
 }
 
-func (r *Cache) fence(ctx context.Context, node Fence) error {
-	began, all := localcache.Now(), r.witnesses.all()
-	rounds := lists.Map(all, (*Witness).ask)
-	if err := node(ctx); err != nil || len(all) == 0 {
+func (c *Cache) fence(ctx context.Context, node Fence) error {
+	began, all := localcache.Now(), c.serverChecks.all()
+	rounds := lists.Map(all, (*ServerCheck).request)
+	err := node(ctx)
+	if err != nil || len(all) == 0 {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.config.Servers.RemoteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.servers.RemoteTimeout)
 	defer cancel()
-	for i, w := range all {
-		if !rounds[i].confirms(ctx) {
-			w.withdraw(began)
+	for i, check := range all {
+		if !rounds[i].passes(ctx) {
+			check.withdraw(began)
 		}
 	}
 	return nil

@@ -29,7 +29,7 @@ func (t *Table) Get(k localcache.Key, command string) *rueidis.RedisMessage {
 	if result != localcache.Hit {
 		return nil
 	}
-	if reply := (*found).to(command); reply != nil {
+	if reply := (*found).replyTo(command); reply != nil {
 		return &reply.message
 	}
 	return nil

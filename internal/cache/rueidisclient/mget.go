@@ -3,6 +3,7 @@ package rueidisclient
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -33,6 +34,10 @@ func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, 
 		}
 		if replies != nil {
 			return rueidis.NewResult(arrayOf(lists.Map(replies, func(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }), true), nil)
+		}
+		result, answered := r.mgetPartly(ctx, parts[0], each, keys, ttl, &q)
+		if answered {
+			return result
 		}
 		misses = r.replies.BeginMany(each, keys, ttl)
 	} else {
@@ -97,4 +102,24 @@ func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl t
 		values[i], hit = element(message), hit && result.IsCacheHit()
 	}
 	return rueidis.NewResult(arrayOf(values, hit), nil)
+}
+
+// mgetPartly answers an MGET from L1 and from an MGET of the missing keys, where that pays: see dropin.Partial.
+func (r *Client) mgetPartly(
+	ctx context.Context, name string, each, keys []string, ttl time.Duration, q *dropin.Query,
+) (_ rueidis.RedisResult, answered bool) {
+	partial := r.replies.LookupPartial(ctx, each, keys, q)
+	if partial == nil {
+		return rueidis.RedisResult{}, false
+	}
+	shorter := slices.Concat([]string{name}, partial.Missing, each[2:])
+	result := r.mget(ctx, shorter, partial.Missing, r.replies.BeginMany(each, partial.Missing, ttl), q)
+	fetched, err := result.ToArray()
+	if err != nil {
+		return result, true
+	}
+	values := dropin.Complete(ctx, partial, q, fetched, func(reply *dropin.CachedReply) rueidis.RedisMessage {
+		return element(reply.Message())
+	})
+	return rueidis.NewResult(arrayOf(values, false), nil), values != nil
 }

@@ -1,0 +1,128 @@
+package dropin
+
+import (
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Deliver takes the reply to a miss, before the caller sees it. reply is nil for an error that L1 does not store.
+// arrived is from [Cache.Stamp], and is the same for all keys of one command.
+//
+// Deliver returns when the reply expires, or 0 if that is unknown, and the reply that L1 now holds, if any.
+func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcache.Instant, held *CachedReply) {
+	if reply != nil && m.ttlUnit == 0 {
+		c.CountReply(reply.absent())
+	}
+	stripe := c.misses.lock(m.hash)
+	defer stripe.Unlock()
+	a := arrival{at: arrived, overtaken: c.Overtaken(m)}
+	e, live := c.peek(m.hash)
+	comparison := notCached
+	if live && reply != nil {
+		comparison, held = c.compare(e, m, reply)
+	}
+	// A late copy of the latest reply overtakes nothing. Otherwise steady concurrent misses would all be overtaken.
+	lateCopy := comparison == sameReply && a.overtaken && !m.element && e.order.isLatest(held.arrived.Load())
+	if !lateCopy {
+		m.running.overtake(arrived)
+	}
+	switch comparison {
+	case sameTTL:
+		e.refetchedTTL(a)
+		return 0, nil
+	case sameReply:
+		e.refetched(held, a, m.element, reply.absent())
+		return held.deadline, held
+	case different: // the invalidation is on its way
+		c.Invalidate(m.Key, localcache.Local)
+	}
+	if e != nil {
+		e.order.observe(arrived)
+	}
+	if !m.Fills {
+		return 0, nil
+	}
+	c.admission.countFill(m.hash, m.command)
+	return c.fill(m, reply, a)
+}
+
+// A comparison says how a reply from Redis relates to the entry of its key.
+type comparison uint8
+
+const (
+	notCached comparison = iota
+	sameReply
+	sameTTL
+	different
+)
+
+// compare also returns the cached reply, if that is the same.
+func (c *Cache) compare(e *entry, m *Miss, reply *Reply) (comparison, *CachedReply) {
+	if m.ttlUnit != 0 {
+		if e.expiry.predicts(m, reply) {
+			return sameTTL, nil
+		}
+		return different, nil
+	}
+	held := e.unexpired(m.command, localcache.Now())
+	switch {
+	case held == nil:
+		return notCached, nil
+	case held.equal(reply, c.config.Messages):
+		return sameReply, held
+	}
+	return different, nil
+}
+
+// briefTTL limits how long L1 keeps a reply that may change without an invalidation, if MaxStaleness is longer.
+const briefTTL = time.Second
+
+// lifetime returns how long L1 may keep a reply, counted from the start of its miss. PTTL ran after that, so the reply
+// expires no later here than in Redis.
+func (c *Cache) lifetime(m *Miss, reply *Reply) (left time.Duration, brief bool) {
+	left, brief = c.fieldTTL(m, reply)
+	brief = brief || reply.Unidentified
+	if brief {
+		left = min(left, briefTTL, c.staleness)
+	}
+	if m.PTTL >= 0 {
+		left = min(left, l2.TTL(m.PTTL))
+	}
+	return left, brief
+}
+
+// fill stores a reply if it may. The caller holds the lock of the key.
+func (c *Cache) fill(m *Miss, reply *Reply, a arrival) (deadline localcache.Instant, held *CachedReply) {
+	if reply == nil || m.PTTLErr != nil {
+		return 0, nil
+	}
+	if otherType := m.element && reply.absent() && m.PTTL != l2.AbsentKey; otherType {
+		return 0, nil
+	}
+	left, brief := c.lifetime(m, reply)
+	deadline = m.began.Add(left)
+	stillTracked := m.token.Of(reply.Shard) && !m.Server.Degraded() && c.Tracks(m.Key)
+	if left <= 0 || !stillTracked {
+		return deadline, nil
+	}
+	size := reply.Size
+	if reply.Message != nil {
+		size = c.config.Messages.Size(*reply.Message)
+	}
+	e, held := reserve(c.view, m.hash, m.token, m.command, size, deadline, bytesPerKey(c.config.MaxBytes))
+	if e == nil {
+		return deadline, nil
+	}
+	held.setContent(reply, c.config.Messages)
+	if brief {
+		held.mark(isBrief)
+	}
+	e.filled(held, m.PTTL, a, c.touch.Round())
+	accepted := publish(c.view, m.hash, m.token, e, held)
+	if !accepted {
+		return deadline, nil
+	}
+	return deadline, held
+}

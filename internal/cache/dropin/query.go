@@ -1,0 +1,117 @@
+package dropin
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Query is the freshness that the reads of one call ask for, and what the call has already waited for.
+type Query struct {
+	readpolicy.Query
+	Inputs       *deps.Set      // of the Compute that makes the call, or nil
+	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
+	fenceErr     error          // why a fence of this call failed; its other reads do not wait again
+
+	ServerCheck *ServerCheck // nil for a client on the node's own connections
+	round       *round       // the check that this call has asked for
+	checked     checkResult  // of that round
+
+	waited bool // see awaitWatermark
+}
+
+// A checkResult says how a call's wait for a server check has ended.
+type checkResult uint8
+
+const (
+	checkNotAwaited checkResult = iota
+	checkPassed
+	checkFailed
+)
+
+// Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds
+// whatever Options.OnDisconnect says. A loader's reads are fresh, so that its result is safe to store.
+func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
+	now := localcache.Now()
+	call := inflight.CallOf(ctx)
+	switch {
+	case call != nil && call.Inputs != nil:
+		return c.recordedQuery(now, bound, call)
+	case call != nil || bound == 0:
+		bound = readpolicy.Fresh
+	case bound < 0:
+		return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-c.staleness)}}
+	}
+	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
+}
+
+// recordedQuery is Query inside a Compute. It is always bounded, because the Compute may have readers with a tighter
+// bound. ServeStale still applies where it would for a direct read. A reply cannot say that it is stale, so the lookup
+// tells the Compute.
+func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
+	q := Query{Inputs: call.Inputs}
+	if bound < 0 {
+		bound = c.staleness
+		if !call.Bounded {
+			q.acceptsStale = call
+		}
+	}
+	notBefore := max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore)
+	q.Query = readpolicy.Query{Began: now, NotBefore: notBefore, Bounded: true}
+	return q
+}
+
+// fence waits for a fence of s, unless an earlier fence of the call has failed.
+func (q *Query) fence(ctx context.Context, s *servers.Server) error {
+	if q.fenceErr == nil {
+		q.requestCheck() // runs at the same time
+		q.fenceErr = s.FenceBriefly(ctx)
+	}
+	return q.fenceErr
+}
+
+// mayWait reports whether the call may use awaitWatermark. A call does so once, however many reads it has.
+func (q *Query) mayWait(s *servers.Server) bool {
+	return !q.waited && q.fenceErr == nil && s.Shard.Live() && !s.Degraded() && s.FenceIsPrompt(0)
+}
+
+// awaitWatermark waits briefly for the watermark of s to reach a stamp.
+func (q *Query) awaitWatermark(ctx context.Context, s *servers.Server, needed stamp) {
+	q.waited = true
+	if stamp(s.Shard.AsOf()) < needed {
+		awaitClock(needed)
+		_ = q.fence(ctx, s) // the caller looks at the watermark
+	}
+}
+
+// lacksCheck reports whether the client has not reached the tracked server within the bound.
+func (q *Query) lacksCheck() bool {
+	return q.ServerCheck != nil && q.ServerCheck.confirmedAt() < q.NotBefore
+}
+
+// requestCheck asks for the server check that a read with its own bound needs.
+func (q *Query) requestCheck() {
+	if q.Bounded && q.round == nil && q.checked == checkNotAwaited && q.lacksCheck() {
+		q.round = q.ServerCheck.request()
+	}
+}
+
+// awaitCheck reports whether the server check of the call has passed. A call waits for it once.
+func (q *Query) awaitCheck(ctx context.Context, timeout time.Duration) bool {
+	if q.checked == checkNotAwaited {
+		q.requestCheck()
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		q.checked = checkFailed
+		if q.round.passes(ctx) {
+			q.checked = checkPassed
+		}
+	}
+	return q.checked == checkPassed
+}
