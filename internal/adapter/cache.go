@@ -47,6 +47,9 @@ func (c Cache) UnorderedPrefixes() []string { return c.client.Exempt() }
 // Database returns Options.Redis.SelectDB.
 func (c Cache) Database() int { return c.client.Database() }
 
+// Addresses returns Options.Redis.InitAddress, and the addresses of the cluster's known primaries.
+func (c Cache) Addresses() []string { return c.client.Addresses() }
+
 // Logger returns Options.Logger.
 func (c Cache) Logger() *slog.Logger { return c.client.Logger() }
 

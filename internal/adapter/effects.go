@@ -21,6 +21,9 @@ func (e *Effects) AddExempting(parts, prefixes, unordered []string) {
 // Keys returns the keys under the prefixes that the commands name. The slice may be shared.
 func (e *Effects) Keys() []string { return e.effects.Keys() }
 
+// Writes reports whether a command may change a key under the prefixes.
+func (e *Effects) Writes() bool { return e.effects.Writes() }
+
 // ReadsCachedKeys reports whether a command reads a key under the prefixes.
 func (e *Effects) ReadsCachedKeys() bool { return e.effects.ReadsCachedKeys() }
 
@@ -48,6 +51,9 @@ func (c Cache) Before(ctx context.Context, e *Effects) { c.client.BeforeBriefly(
 
 // After must be called when commands have returned, with or without an error, and before their caller sees the replies.
 func (c Cache) After(e *Effects) { c.client.After(&e.effects) }
+
+// Evict evicts the keys that commands of another cache's client have written. It does not order later reads.
+func (c Cache) Evict(e *Effects) { c.client.Evict(&e.effects) }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Options.UnorderedReads is set.
 func (c Cache) Synchronize() { c.client.Synchronize() }

@@ -141,6 +141,20 @@ func (c *Cache) Exempt() []string { return c.config.Exempt }
 // Database returns Options.Redis.SelectDB.
 func (c *Cache) Database() int { return c.servers.Redis.SelectDB }
 
+// Addresses returns Options.Redis.InitAddress, and the addresses of the cluster's known primaries.
+func (r *Cache) Addresses() []string {
+	addresses := slices.Clone(r.config.Servers.Redis.InitAddress)
+	for _, s := range r.config.Servers.All() {
+		if s.Node.Address != "" {
+			addresses = append(addresses, s.Node.Address)
+		}
+	}
+	return addresses
+}
+
+// Evict evicts the keys that commands of another cache's client have written.
+func (r *Cache) Evict(e *Effects) { r.evict(e) }
+
 // Server returns the server of a client that is not for a cluster.
 func (c *Cache) Server() *servers.Server { return c.servers.Of("", "") }
 
