@@ -195,6 +195,7 @@ func (n *Near) Clients() []*nearcache.Client {
 // hits until Close.
 func (n *Near) Close(ctx context.Context) error {
 	n.closed.Store(true)
+	defer attachedCaches.removeClosed()
 	switch {
 	case n.ring != nil:
 		return n.ring.close(ctx)

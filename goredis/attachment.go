@@ -27,9 +27,10 @@ type attachment struct {
 	cache  adapter.Cache
 	closed *atomic.Bool // of the Near
 
-	witness  adapter.Witness // knows when the client has last reached the tracked server
-	identity identity
-	role     roleCheck
+	registration *registration   // knows the siblings of the cache
+	witness      adapter.Witness // knows when the client has last reached the tracked server
+	identity     identity
+	role         roleCheck
 
 	bottom   atomic.Pointer[redis.ProcessPipelineHook] // sends a pipeline below all hooks
 	timedOut atomic.Bool                               // see noteOutcome
@@ -38,6 +39,7 @@ type attachment struct {
 
 func newAttachment(cache adapter.Cache, closed *atomic.Bool, to target, history *connectionHistory) *attachment {
 	a := &attachment{target: to, scope: scopeOf(cache), cache: cache, closed: closed, role: roleCheck{cache: cache}}
+	a.registration = attachedCaches.add(cache)
 	a.witness = cache.NewWitness(a.checkServer)
 	a.identity = identity{
 		cache: cache, witness: a.witness, role: &a.role, history: history, warn: a.warn,

@@ -21,11 +21,13 @@ type chain struct {
 
 	purpose     purpose
 	position    position
-	below       []*attachment        // of the chains of this package that follow directly
-	identifies  bool                 // it asks a new connection for its server
-	transaction *adapter.Transaction // nil unless the chain has a connection of its own
-	movesBefore int32                // hook.moves when the chain was built
-	superseded  atomic.Bool          // the same hook appears again below, and does the work
+	below       []*attachment // of the chains of this package that follow directly
+	identifies  bool          // it asks a new connection for its server
+	movesBefore int32         // hook.moves when the chain was built
+	superseded  atomic.Bool   // the same hook appears again below, and does the work
+
+	// These follow MULTI, for the cache and for its siblings. They are nil unless the chain has its own connection.
+	transaction, siblingTransaction *adapter.Transaction
 }
 
 // A position says what a chain may do.
@@ -44,6 +46,7 @@ func (c *chain) setNext(next redis.ProcessHook) {
 	switch c.purpose {
 	case forDedicated, forHandshake:
 		c.transaction = new(adapter.Transaction)
+		c.siblingTransaction = new(adapter.Transaction)
 		c.identifies = c.purpose == forHandshake && (belongsToGoRedis(next) || isChain(next))
 	case forAddHook, forClone:
 		c.findPosition(next, inquire)

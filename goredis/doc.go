@@ -12,7 +12,8 @@
 //     and [FromRedis] change that for one call, or for one command of a pipeline.
 //   - L1 answers only for the server that the client uses. After a failover or a moved name, hits end and tracking
 //     follows.
-//   - The process reads its own writes, and its reads of one key never go back in time. MGET answers from one moment.
+//   - The process reads its own writes, through all attached clients of the same address and database.
+//   - A client's reads of one key never go back in time. MGET answers from one moment.
 //   - After a lock, a pop, a stream read, a script or a transaction, reads see every write that preceded that command.
 //     See nearcache.Options.UnorderedPrefixes.
 //   - A miss is the user's own command, with the same hooks, limiter, timeouts, retries, protocol and database.

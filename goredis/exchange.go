@@ -94,7 +94,7 @@ func (x *exchange) addProof(ctx context.Context) (p proof) {
 
 // roundTrip sends the batch, and returns the error of the program's commands.
 func (x *exchange) roundTrip(callerCtx context.Context, cmds []redis.Cmder, effects *adapter.Effects) (err error) {
-	defer x.after(effects)
+	defer x.after(cmds, effects)
 	hasQuestions := x.asksRole || len(x.batch) > len(cmds)
 	becamePipeline := x.alone && hasQuestions
 	ctx := callerCtx

@@ -84,7 +84,7 @@ func (c *chain) observe(ctx context.Context, cmds []redis.Cmder, send sender) er
 				c.addEffects(&effects, cmd)
 			}
 		}
-		c.after(&effects)
+		c.after(cmds, &effects)
 	}()
 	return send(ctx)
 }
@@ -101,8 +101,9 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 }
 
 // after reports commands that have returned. A lock on one shard of a ring also orders the reads of the others.
-func (c *chain) after(e *adapter.Effects) {
+func (c *chain) after(cmds []redis.Cmder, e *adapter.Effects) {
 	c.cache.After(e)
+	c.registration.evictFromSiblings(cmds, c.siblingTransaction)
 	if c.ring != nil && e.Synchronizes() {
 		c.ring.synchronize()
 	}

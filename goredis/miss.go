@@ -28,7 +28,7 @@ func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) 
 		return c.send(ctx, q, []redis.Cmder{cmd}, effects, asCommand)
 	}
 	c.cache.Before(ctx, &effects)
-	defer c.after(&effects)
+	defer c.after([]redis.Cmder{cmd}, &effects)
 	err := c.next(ctx, cmd)
 	cmd.SetErr(err)
 	if reads && !isFailure(err) {

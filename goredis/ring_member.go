@@ -86,6 +86,7 @@ func (m *member) run() {
 	<-m.ctx.Done()
 	if c := m.cache(); c != nil && m.isRemoved() {
 		_ = closeSoon(c.client) // no caller could take the error
+		attachedCaches.removeClosed()
 	}
 }
 
@@ -154,6 +155,7 @@ func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	e.NoteWrites(ctx) // other nodes may have a cache of this server already
 	if opened != nil {
 		opened.cache.After(&e)
+		opened.registration.evictFromSiblings(cmds, nil)
 	}
 	if e.Synchronizes() {
 		m.ring.synchronize()

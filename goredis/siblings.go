@@ -1,0 +1,121 @@
+package goredis
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/internal/adapter"
+)
+
+// Two packages of a program may each attach a client of the same Redis. Their caches are siblings: they have the same
+// database and a common address. A write through one client evicts its keys from all siblings before it returns, so the
+// process reads its own writes.
+
+// attachedCaches has the caches of all attached clients in the process.
+var attachedCaches = registry{entries: make(map[adapter.Cache]*registration)}
+
+// A registry tells each cache its siblings.
+type registry struct {
+	mu      sync.Mutex
+	entries map[adapter.Cache]*registration
+}
+
+// add registers a cache until its nearcache client is closed. A cache has one registration for all its clients.
+func (r *registry) add(cache adapter.Cache) *registration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	entry := r.entries[cache]
+	if entry == nil {
+		entry = &registration{cache: cache, addresses: cache.Addresses()}
+		r.entries[cache] = entry
+		r.update()
+	}
+	return entry
+}
+
+func (r *registry) removeClosed() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.update()
+}
+
+// update needs mu.
+func (r *registry) update() {
+	for cache, entry := range r.entries {
+		if cache.Closed() {
+			delete(r.entries, cache)
+			entry.findSiblings(nil)
+		}
+	}
+	open := slices.Collect(maps.Values(r.entries))
+	for _, entry := range open {
+		entry.findSiblings(open)
+	}
+}
+
+// A registration is one cache in the registry.
+type registration struct {
+	cache     adapter.Cache
+	addresses []string
+	siblings  atomic.Pointer[siblings] // nil if there are none; every write reads it
+}
+
+type siblings struct {
+	scope  // with the prefixes of all
+	caches []adapter.Cache
+}
+
+func (r *registration) findSiblings(candidates []*registration) {
+	var found *siblings
+	isOwn := func(address string) bool { return slices.Contains(r.addresses, address) }
+	for _, other := range candidates {
+		sameData := other.cache.Database() == r.cache.Database() && slices.ContainsFunc(other.addresses, isOwn)
+		if other == r || !sameData {
+			continue
+		}
+		if found == nil {
+			found = new(siblings)
+		}
+		found.caches = append(found.caches, other.cache)
+		found.prefixes = append(found.prefixes, other.cache.Prefixes()...)
+	}
+	r.siblings.Store(found)
+}
+
+// evictFromSiblings takes commands that have returned. t follows MULTI on their connection, or is nil.
+func (r *registration) evictFromSiblings(cmds []redis.Cmder, t *adapter.Transaction) {
+	siblings := r.siblings.Load()
+	if siblings == nil {
+		return
+	}
+	var effects adapter.Effects
+	for _, cmd := range cmds {
+		mayWrite := adapter.CacheableName(nameOf(cmd)) == ""
+		if mayWrite {
+			siblings.addEffectsIn(t, &effects, cmd)
+		}
+	}
+	if !effects.Writes() {
+		return
+	}
+	for _, sibling := range siblings.caches {
+		if sibling.Closed() {
+			attachedCaches.removeClosed()
+		} else if !trackDifferentServers(r.cache, sibling) {
+			sibling.Evict(&effects)
+		}
+	}
+}
+
+// trackDifferentServers tells apart the clients whose dialers ignore the address. All failover clients have the same.
+func trackDifferentServers(a, b adapter.Cache) bool {
+	if a.IsCluster() || b.IsCluster() {
+		return false
+	}
+	runA, runB := a.RunID(), b.RunID()
+	return runA != "" && runB != "" && runA != runB
+}
