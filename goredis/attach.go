@@ -92,7 +92,7 @@ func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error
 // closed. If several clients share the hook, their clones and automatic pipelines get no hits.
 //
 // The hook cannot reach the nodes of a cluster. So it keeps their replies for at most a second, and does not see the
-// commands inside ClusterClient.Watch.
+// commands inside ClusterClient.Watch, or Pub/Sub messages.
 func NewHook(client *nearcache.Client) (redis.Hook, error) {
 	cache, err := cacheOf(client)
 	if err != nil {

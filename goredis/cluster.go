@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -22,6 +23,9 @@ type clusterNodes struct {
 	hooked map[*redis.Client]bool // nil once those nodes have their hooks
 }
 
+// listingTimeout limits how long Attach waits for the nodes of a cluster. The listing then ends in the background.
+const listingTimeout = 5 * time.Second
+
 // attachCluster adds hooks to a cluster client and its nodes.
 func attachCluster(cluster *redis.ClusterClient, cache adapter.Cache, closed *atomic.Bool) *hook {
 	nodes := &clusterNodes{cluster: cluster, cache: cache, closed: closed, hooked: make(map[*redis.Client]bool)}
@@ -30,6 +34,11 @@ func attachCluster(cluster *redis.ClusterClient, cache adapter.Cache, closed *at
 	h.identity.setVerified(true)
 	cluster.OnNewNode(nodes.hookNode)
 	cluster.AddHook(h)
+	if mayHaveNodes(cluster) { // a subscription may be dialed before the first miss
+		ctx, cancel := context.WithTimeout(context.Background(), listingTimeout)
+		defer cancel()
+		reachesRedis(ctx, nodes.hookExisting)
+	}
 	return h
 }
 
@@ -47,13 +56,13 @@ func (n *clusterNodes) hookNode(node *redis.Client) {
 
 // hookExisting hooks the nodes from before Attach. The client must have been used, because listing the nodes would
 // otherwise create them, and hide them from the program's later OnNewNode.
-func (n *clusterNodes) hookExisting(ctx context.Context) {
+func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	if n.listed.Load() {
-		return
+		return nil
 	}
 	isFirst := n.listed.CompareAndSwap(false, true)
 	if !isFirst {
-		return
+		return nil
 	}
 	err := n.cluster.ForEachShard(ctx, func(_ context.Context, node *redis.Client) error {
 		n.hookNode(node)
@@ -61,11 +70,12 @@ func (n *clusterNodes) hookExisting(ctx context.Context) {
 	})
 	if err != nil {
 		n.listed.Store(false)
-		return
+		return err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hooked = nil
+	return nil
 }
 
 // reloadSlots makes go-redis reload its slot map in the background, after a failed dial. By itself it does so only after

@@ -231,7 +231,7 @@ func (x *exchange) deliver(ctx context.Context, q *adapter.Query, p proof) {
 			return r.reply(i, err)
 		})
 		if x.nodes != nil {
-			x.nodes.hookExisting(ctx)
+			_ = x.nodes.hookExisting(ctx) // the next miss tries again
 		}
 	}
 }

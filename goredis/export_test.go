@@ -1,6 +1,7 @@
 package goredis
 
 import (
+	"slices"
 	"testing"
 )
 
@@ -10,7 +11,7 @@ func imitate[T any](t *testing.T, name *T, changed T) {
 		*name = value
 		layouts.Store(nil)
 		getOffset = checkedGetOffset()
-		testedInternals.Store(nil)
+		firstSelfTest.Store(nil)
 	}
 	known := *name
 	set(changed)
@@ -23,6 +24,8 @@ func ForgetTransactions(t *testing.T)  { imitate(t, &dedicatingMethods, nil) }
 func ForgetAutoPipelines(t *testing.T) { imitate(t, &autoPipelineTypes, nil) }
 func MistakeFullDuplex(t *testing.T)   { imitate(t, &autoPipelineTypes, []string{"("}) }
 func ForgetContexts(t *testing.T)      { imitate(t, &contextField, "renamed") }
+func ForgetSubscriptions(t *testing.T) { imitate(t, &subscriptionType, "(*Renamed).") }
+func ForgetSlotMap(t *testing.T)       { imitate(t, &slotMapPath, []string{"renamed"}) }
 
 // FailedChecks runs the self-test.
 func FailedChecks() []string {
@@ -32,3 +35,17 @@ func FailedChecks() []string {
 
 // OwnContext is the function that reads the unexported field.
 var OwnContext = ownContext
+
+type channels []string
+
+func (c *channels) noteMessage(channel string) { *c = append(*c, channel) }
+
+// ScanChannels returns the channels of the messages in a stream that arrives in pieces.
+func ScanChannels(stream string, pieceSize int) []string {
+	var found channels
+	scanner := messageScanner{subscriber: &found}
+	for piece := range slices.Chunk([]byte(stream), pieceSize) {
+		scanner.scan(piece)
+	}
+	return found
+}

@@ -29,7 +29,9 @@ type hook struct {
 }
 
 func newHook(cache adapter.Cache, closed *atomic.Bool, to target) *hook {
-	h := &hook{internals: goRedisInternals(cache.Logger())}
+	tested := selfTested()
+	tested.warn(cache.Logger())
+	h := &hook{internals: tested.internals}
 	attach := func() *attachment { return newAttachment(cache, closed, to, &h.history) }
 	h.attachment = attach()
 	if to == (target{}) {
@@ -53,6 +55,9 @@ func (h *hook) DialHook(next redis.DialHook) redis.DialHook {
 		}
 		if h.node == nil {
 			h.notePeer(fmt.Sprint(conn.RemoteAddr()))
+		}
+		if h.ring == nil && h.internals.mayDialSubscription() { // in a ring, the member watches
+			conn = watchMessages(conn, h.attachment)
 		}
 		return conn, nil
 	}

@@ -18,6 +18,8 @@ import (
 //	how a client builds its chains of hooks       all reads go to Redis
 //	which functions send automatic pipelines      the reads of an AutoPipeliner go to Redis
 //	where a command keeps its context             the reads of all pipelines go to Redis
+//	which functions dial for a subscription       all connections are scanned for messages
+//	where a cluster client keeps its slot map     Attach makes the client create its nodes
 
 const goRedisPackage = "github.com/redis/go-redis/v9."
 
@@ -26,6 +28,8 @@ var (
 	dedicatingMethods = []string{"Watch", "Conn"}
 	autoPipelineTypes = []string{"(*AutoPipeliner).", "(*apShard)."}
 	contextField      = "ctx"
+	subscriptionType  = "(*PubSub)."
+	slotMapPath       = []string{"state", "state"}
 )
 
 // internals is what the self-test has found out about go-redis. With the zero value, L1 answers nothing.
@@ -36,6 +40,7 @@ type internals struct {
 
 	singlePipeline     string // the function that sends the pipelines of a *redis.Client
 	knowsAutoPipelines bool
+	knowsSubscriptions bool
 }
 
 // A purpose says why go-redis builds a chain. Only the call stack shows it.
@@ -79,6 +84,17 @@ func (in *internals) purpose() purpose {
 func (in *internals) buildsClient() bool {
 	return in.chainBuilder != "" && goRedisCallers(1)[0] == in.chainBuilder
 }
+
+// mayDialSubscription must be called directly by the function that DialHook returns. Only a complete call stack from
+// go-redis rules out a subscription: a hook above may have moved the dial to another goroutine.
+func (in *internals) mayDialSubscription() bool {
+	callers := goRedisCallers(maxCallers)
+	isComplete := len(callers) < maxCallers && slices.ContainsFunc(callers, func(name string) bool { return name != "" })
+	return !in.knowsSubscriptions || !isComplete || hasReceiver(callers, subscriptionType)
+}
+
+// dialsSubscription is the part of mayDialSubscription that the self-test checks.
+func dialsSubscription() bool { return hasReceiver(goRedisCallers(maxCallers), subscriptionType) }
 
 // callerOfHook must be called directly by a method of redis.Hook.
 func callerOfHook() string { return goRedisCallers(1)[0] }
@@ -142,6 +158,38 @@ func belongsToGoRedis(next any) bool { return strings.HasPrefix(functionName(nex
 // The error has no type. It needs no check: only go-redis 9.23 returns it for a cached command, such as MGET.
 func refusesPipeline(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "redis: cannot pipeline command ")
+}
+
+// knowsSlotMap reports whether slotMapPath leads through pointers to an atomic.Value.
+func knowsSlotMap() bool {
+	at := reflect.TypeFor[*redis.ClusterClient]()
+	for _, name := range slotMapPath {
+		if at.Kind() != reflect.Pointer || at.Elem().Kind() != reflect.Struct {
+			return false
+		}
+		field, found := at.Elem().FieldByName(name)
+		if !found {
+			return false
+		}
+		at = field.Type
+	}
+	return at == reflect.TypeFor[atomic.Value]()
+}
+
+// mayHaveNodes reports false for a cluster client that has not loaded its slot map. Each public method that could tell
+// would load the map, and so create the nodes.
+func mayHaveNodes(cluster *redis.ClusterClient) bool {
+	if !knowsSlotMap() {
+		return true
+	}
+	at := reflect.ValueOf(cluster)
+	for _, name := range slotMapPath {
+		if at.IsNil() {
+			return true
+		}
+		at = at.Elem().FieldByName(name)
+	}
+	return (*atomic.Value)(at.Addr().UnsafePointer()).Load() != nil
 }
 
 // noContext is the offset of a context field that is missing.

@@ -28,9 +28,10 @@ const (
 
 // A ring keeps one nearcache client for each server of a *redis.Ring. They share Options.MaxBytes equally.
 type ring struct {
-	rdb     *redis.Ring
-	options nearcache.Options
-	closed  *atomic.Bool // of the Near
+	rdb       *redis.Ring
+	options   nearcache.Options
+	internals *internals
+	closed    *atomic.Bool // of the Near
 
 	ctx     context.Context // ends with close
 	cancel  context.CancelFunc
@@ -48,6 +49,7 @@ type ring struct {
 
 func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *ring {
 	r := &ring{rdb: rdb, options: options, closed: closed, members: make(map[*redis.Client]*member)}
+	r.internals = selfTested().internals
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.cached.Store(new([]*memberCache))
 	return r
@@ -251,6 +253,13 @@ func (r *ring) prefixes() []string {
 func (r *ring) synchronize() {
 	for _, c := range *r.cached.Load() {
 		c.cache.Synchronize()
+	}
+}
+
+// noteMessage makes a message from one server order the reads of all.
+func (r *ring) noteMessage(channel string) {
+	for _, c := range *r.cached.Load() {
+		c.noteMessage(channel)
 	}
 }
 

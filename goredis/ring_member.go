@@ -3,6 +3,7 @@ package goredis
 import (
 	"context"
 	"errors"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -111,8 +112,17 @@ func (m *member) replaced() bool {
 	return c != nil && c.hooked()
 }
 
-// DialHook implements redis.Hook.
-func (*member) DialHook(next redis.DialHook) redis.DialHook { return next }
+// DialHook implements redis.Hook. It stays in use when the member has a cache.
+func (m *member) DialHook(next redis.DialHook) redis.DialHook {
+	internals := m.ring.internals
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := next(ctx, network, address)
+		if err == nil && conn != nil && internals.mayDialSubscription() {
+			conn = watchMessages(conn, m.ring)
+		}
+		return conn, err
+	}
+}
 
 // ProcessHook implements redis.Hook.
 func (m *member) ProcessHook(next redis.ProcessHook) redis.ProcessHook {

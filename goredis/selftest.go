@@ -19,35 +19,47 @@ import (
 
 // The self-test checks the details of private.go on a go-redis client whose connections stay inside the process.
 
-// testedInternals is the result of the first self-test. A sync.Once could stop the clock of a synctest bubble.
-var testedInternals atomic.Pointer[internals]
+// A selfTestResult is shared by the whole process.
+type selfTestResult struct {
+	internals    *internals
+	consequences []string // of the checks that have failed
+	warned       atomic.Bool
+}
 
-// goRedisInternals returns the result of the self-test. If a check fails, the process gets one warning.
-func goRedisInternals(logger *slog.Logger) *internals {
-	if tested := testedInternals.Load(); tested != nil {
-		return tested
+// firstSelfTest is no sync.Once, whose mutex could stop the clock of a synctest bubble.
+var firstSelfTest atomic.Pointer[selfTestResult]
+
+// selfTested runs the self-test, unless it has a result.
+func selfTested() *selfTestResult {
+	if firstSelfTest.Load() == nil {
+		found, consequences := selfTest()
+		firstSelfTest.CompareAndSwap(nil, &selfTestResult{internals: found, consequences: consequences})
 	}
-	found, consequences := selfTest()
-	isFirst := testedInternals.CompareAndSwap(nil, found)
-	if isFirst && len(consequences) > 0 {
+	return firstSelfTest.Load()
+}
+
+// warn logs the failed checks, once.
+func (r *selfTestResult) warn(logger *slog.Logger) {
+	isFirst := r.warned.CompareAndSwap(false, true)
+	if isFirst && len(r.consequences) > 0 {
 		logger.WarnContext(adapter.Advice(), "nearcache: this version of go-redis is not fully supported",
 			slog.String("version", redis.Version()),
-			slog.String("error", strings.Join(consequences, "; ")+": update nearcache/goredis"))
+			slog.String("error", strings.Join(r.consequences, "; ")+": update nearcache/goredis"))
 	}
-	return found
 }
 
 // selfTest returns the internals that have passed their checks, and the consequences of the other checks.
 func selfTest() (found *internals, consequences []string) {
 	t := newTestClient()
 	defer t.rdb.Close()
-	if !t.checkChains() {
+	if !t.checkChains() || !t.checkDialHook() {
 		return new(internals), []string{"all reads go to Redis"}
 	}
 	found = &internals{
 		chainBuilder:       t.assumed.chainBuilder,
 		singlePipeline:     t.assumed.singlePipeline,
 		knowsAutoPipelines: t.checkAutoPipelines(),
+		knowsSubscriptions: t.subscriptionKnown.Load(),
 	}
 	if !found.knowsAutoPipelines {
 		consequences = append(consequences, "the reads of an AutoPipeliner go to Redis")
@@ -55,12 +67,20 @@ func selfTest() (found *internals, consequences []string) {
 	if getOffset == noContext {
 		consequences = append(consequences, "the reads of pipelines go to Redis")
 	}
+	if !found.knowsSubscriptions {
+		consequences = append(consequences, "all connections are scanned for Pub/Sub messages")
+	}
+	if !knowsSlotMap() {
+		consequences = append(consequences, "OnNewNode of a cluster client must be called before Attach")
+	}
 	return found, consequences
 }
 
 // A testClient is a go-redis client and its only hook, which records the chains that commands pass.
 type testClient struct {
-	rdb *redis.Client
+	rdb               *redis.Client
+	dials             atomic.Int32
+	subscriptionKnown atomic.Bool // the call stack of a dial has shown a subscription
 
 	mu      sync.Mutex
 	assumed internals
@@ -131,6 +151,13 @@ func (t *testClient) checkChains() bool {
 	})
 }
 
+// checkDialHook reports whether a subscription gets a new connection through DialHook.
+func (t *testClient) checkDialHook() bool {
+	before := t.dials.Load()
+	_ = t.rdb.Subscribe(context.Background(), "channel").Close()
+	return t.dials.Load() > before
+}
+
 // checkAutoPipelines reports whether a batch is recognized, and a command that FullDuplex has already sent is not.
 func (t *testClient) checkAutoPipelines() bool {
 	passes := func(options *redis.AutoPipelineOptions, want purpose) bool {
@@ -180,7 +207,13 @@ func (t *testClient) DialHook(next redis.DialHook) redis.DialHook {
 	if t.assumed.chainBuilder == "" {
 		t.assumed.chainBuilder = callerOfHook()
 	}
-	return next
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		t.dials.Add(1)
+		if dialsSubscription() {
+			t.subscriptionKnown.Store(true)
+		}
+		return next(ctx, network, address)
+	}
 }
 
 // ProcessHook implements redis.Hook.

@@ -37,6 +37,8 @@ func TestUnknownVersion(t *testing.T) {
 		"chains":        {goredis.ForgetTransactions, "new", "new", "new"},
 		"contexts":      {goredis.ForgetContexts, "old", "new", "new"},
 		"AutoPipeliner": {goredis.ForgetAutoPipelines, "old", "old", "new"},
+		"subscriptions": {goredis.ForgetSubscriptions, "old", "old", "old"},
+		"slot map":      {goredis.ForgetSlotMap, "old", "old", "old"},
 		"FullDuplex":    {goredis.MistakeFullDuplex, "old", "old", "new"},
 	} {
 		wants := map[string]string{"Process": test.command, "pipeline": test.pipeline, "AutoPipeline": test.autoPipe}
