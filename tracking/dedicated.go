@@ -29,7 +29,7 @@ type dedicatedConn struct {
 	renewAt time.Time
 }
 
-// errNoPipeline makes rueidis skip the shared pipeline connection that it opens first.
+// errNoPipeline makes rueidis skip the shared pipeline connections that NewClient opens.
 var errNoPipeline = errors.New("tracking: no connection for pipelining is wanted")
 
 // connect dials redis.InitAddress[0] and lets rueidis send HELLO with the credentials. If HELLO fails, the next command fails.
@@ -78,10 +78,9 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 		}
 	}
 	detach = func() bool { return true }
-	pipeline := true // rueidis dials the pipeline connection first
+	var dedicating atomic.Bool // earlier dials are for pipelining
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		if pipeline {
-			pipeline = false
+		if !dedicating.Load() {
 			return nil, errNoPipeline
 		}
 		raw, err := conn.Dial(ctx, redis)
@@ -107,6 +106,7 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 		return detach
 	}
 	c.client = client
+	dedicating.Store(true)
 	c.dedicated, _ = client.Dedicate()
 	return detach
 }

@@ -6,6 +6,7 @@ package rueidisclient
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -13,8 +14,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -32,16 +35,14 @@ type Client struct {
 	writeThrough // the commands that L1 does not answer
 
 	config   Config
+	uncached bool // Redis answers every read
 	replies  *dropin.Cache
 	flights  inflight.Table[flightResult]
 	itemSize send.ItemSize // of the replies
 }
 
-// New fails if this version of rueidis is not known, or if the options ask for invalidations that cannot be had.
+// New fails if the options ask for invalidations that the node cannot deliver.
 func New(config Config) (*Client, error) {
-	if !layoutKnown() {
-		return nil, errLayout
-	}
 	if i := config.Invalidations; i != nil && i.refused != nil {
 		return nil, i.refused
 	}
@@ -49,7 +50,18 @@ func New(config Config) (*Client, error) {
 	replies := dropin.New(config.Config)
 	r := &Client{config: config, replies: replies, flights: inflight.Table[flightResult]{View: replies.View()}}
 	r.writeThrough = writeThrough{Client: config.Servers.Client, cache: r}
+	r.uncached = rueidismsg.Check() != nil
+	warnOfUnknownVersion(config.Servers.Logger)
 	return r, nil
+}
+
+// warnOfUnknownVersion logs a failure of rueidismsg.Check.
+func warnOfUnknownVersion(logger *slog.Logger) {
+	if err := rueidismsg.Check(); err != nil {
+		logger.WarnContext(usercode.Advice(context.Background()),
+			"nearcache: this version of rueidis is unknown, so Redis answers every DoCache: "+
+				"upgrade nearcache, or use the rueidis of its go.mod", slog.String("error", err.Error()))
+	}
 }
 
 // Replies returns the reply cache, which the node's go-redis clients share.
@@ -60,6 +72,10 @@ func (r *Client) Owner() any { return r.config.Owner }
 
 // DoCache answers from L1, or else from Redis.
 func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
+	if r.uncached {
+		r.replies.CountUncached(1)
+		return r.writeThrough.DoCache(ctx, command, ttl)
+	}
 	parts := command.Commands()
 	at := cmdinfo.KeyAt(parts)
 	nested := inflight.AnyCall() && inflight.CallOf(ctx) != nil
@@ -119,7 +135,7 @@ func (r *Client) Flushed(servers.FlushReason) {
 func (r *Client) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 	evicted = r.replies.Invalidate(key, cause)
 	if i := r.config.Invalidations; i != nil && !i.ownTracking && cause == localcache.Tracking {
-		i.tell(keyMessage(key)) // after L1 has forgotten it
+		i.keyChanged(key) // after L1 has forgotten it
 	}
 	return evicted
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -178,7 +178,7 @@ func (r *Client) deliverMessage(m *dropin.Miss, message *rueidis.RedisMessage, e
 	}
 	deadline, held := r.replies.Deliver(m, received, moment)
 	if deadline != 0 {
-		setExpiry(message, unixMilli(deadline))
+		rueidismsg.SetExpiry(message, unixMilli(deadline))
 	}
 	return held
 }

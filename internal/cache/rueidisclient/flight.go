@@ -5,10 +5,9 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 )
 

@@ -2,7 +2,6 @@ package rueidisclient
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -82,6 +82,15 @@ func checkTrackingOptions(options []string) error {
 	return nil
 }
 
+// keyChanged reports an invalidation from the tracking connection.
+func (a *Invalidations) keyChanged(key string) {
+	if rueidismsg.Check() != nil { // no message can name the key
+		a.tell()
+		return
+	}
+	a.tell(rueidismsg.String(key))
+}
+
 // tell has the function told of keys or, without any, that anything may have changed.
 func (a *Invalidations) tell(keys ...rueidis.RedisMessage) {
 	a.mu.Lock()
@@ -120,12 +129,6 @@ func (a *Invalidations) run() {
 				"nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
 		}
 	}
-}
-
-// keyMessage is a key as an announcement has it.
-func keyMessage(key string) rueidis.RedisMessage {
-	form := binary.BigEndian.AppendUint64([]byte(noLife+"$"), uint64(len(key)))
-	return unserialized(string(append(form, key...)))
 }
 
 // noStore keeps nothing: L1 answers before rueidis would ask it.

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
 // doCacheSpecial is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
@@ -33,7 +34,7 @@ func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, 
 			return rueidis.NewErrorResult(err)
 		}
 		if replies != nil {
-			return rueidis.NewResult(arrayOf(lists.Map(replies, func(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }), true), nil)
+			return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, func(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }), true), nil)
 		}
 		result, answered := r.mgetPartly(ctx, parts[0], each, keys, ttl, &q)
 		if answered {
@@ -50,7 +51,7 @@ func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, 
 // element returns what MGET says where GET says message: nil for a key of another type.
 func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 	if err := message.Error(); err != nil && !rueidis.IsRedisNil(err) {
-		return nothing
+		return rueidismsg.Null()
 	}
 	return message
 }
@@ -101,7 +102,7 @@ func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl t
 		}
 		values[i], hit = element(message), hit && result.IsCacheHit()
 	}
-	return rueidis.NewResult(arrayOf(values, hit), nil)
+	return rueidis.NewResult(rueidismsg.Array(values, hit), nil)
 }
 
 // mgetPartly answers an MGET from L1 and from an MGET of the missing keys, where that pays: see dropin.Partial.

@@ -5,9 +5,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
@@ -60,6 +59,10 @@ func (r *Client) abandon(b *batch) {
 func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	if len(multi) == 0 {
 		return nil
+	}
+	if r.uncached {
+		r.replies.CountUncached(len(multi))
+		return r.writeThrough.DoMultiCache(ctx, multi...)
 	}
 	results, hits := r.readAll(ctx, multi)
 	if hits == len(multi) {

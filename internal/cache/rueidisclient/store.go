@@ -9,7 +9,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -22,9 +23,7 @@ type Stores struct {
 
 // NewStores makes the L1 of the stores, with a name in its statistics.
 func NewStores(name string, maxBytes int64) (*Stores, error) {
-	if !layoutKnown() {
-		return nil, errLayout
-	}
+	warnOfUnknownVersion(usercode.DefaultLogger())
 	local, err := localcache.New(localcache.Options{MaxBytes: maxBytes})
 	if err != nil {
 		return nil, err
@@ -34,6 +33,9 @@ func NewStores(name string, maxBytes int64) (*Stores, error) {
 
 // New makes the store of a connection.
 func (s *Stores) New() rueidis.CacheStore {
+	if rueidismsg.Check() != nil {
+		return noStore{}
+	}
 	store := &cacheStore{stores: s, id: s.last.Add(1), shard: s.Local.NewShard(), flights: make(map[storeName]*storeFlight)}
 	store.shard.Renew(localcache.Now())
 	return store
@@ -111,10 +113,10 @@ func (s *cacheStore) Update(key, command string, message rueidis.RedisMessage) (
 	if pxat < 0 || pxat > f.most {
 		pxat = f.most
 	}
-	kept := cached(&message, pxat)
+	kept := rueidismsg.Cached(&message, pxat)
 	f.message = kept
 	deadline := localcache.Now().Add(time.Until(time.UnixMilli(pxat)))
-	s.stores.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: sizeOf(&kept), Shard: s.shard}, deadline)
+	s.stores.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: rueidismsg.Size(&kept), Shard: s.shard}, deadline)
 	s.end(storeName{key, command}, nil)
 	return pxat
 }

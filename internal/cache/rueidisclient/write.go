@@ -7,7 +7,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -57,6 +56,16 @@ func (w writeThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Compl
 	}
 	defer w.cache.replies.After(&e)
 	return w.Client.DoMulti(ctx, commands...)
+}
+
+// DoCache sends a read to Redis.
+func (w writeThrough) DoCache(ctx context.Context, command rueidis.Cacheable, _ time.Duration) rueidis.RedisResult {
+	return w.Do(ctx, retry.Copy(w.B(), command))
+}
+
+// DoMultiCache sends reads to Redis.
+func (w writeThrough) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
+	return w.DoMulti(ctx, lists.Map(multi, func(c rueidis.CacheableTTL) rueidis.Completed { return retry.Copy(w.B(), c.Cmd) })...)
 }
 
 // Receive passes messages to fn. A message synchronizes unless its channel is exempt, since it may announce a write.
@@ -120,14 +129,6 @@ func (w writeThrough) Nodes() map[string]rueidis.Client {
 
 // A nodeClient is the client of one server. L1 does not answer its reads.
 type nodeClient struct{ writeThrough }
-
-func (n nodeClient) DoCache(ctx context.Context, command rueidis.Cacheable, _ time.Duration) rueidis.RedisResult {
-	return n.Do(ctx, retry.Copy(n.B(), command))
-}
-
-func (n nodeClient) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
-	return n.DoMulti(ctx, lists.Map(multi, func(c rueidis.CacheableTTL) rueidis.Completed { return retry.Copy(n.B(), c.Cmd) })...)
-}
 
 // Close closes the drop-in client if this is its only server, as in rueidis.
 func (n nodeClient) Close() {

@@ -10,8 +10,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -30,7 +30,7 @@ func (b *breaking) DoMulti(_ context.Context, commands ...rueidis.Completed) []r
 	whole := len(b.sent) > 0
 	for i, command := range commands {
 		b.sent = append(b.sent, strings.Join(command.Commands(), " "))
-		if results[i] = rueidis.NewResult(nothing, nil); i > 0 && !whole {
+		if results[i] = rueidis.NewResult(rueidismsg.Null(), nil); i > 0 && !whole {
 			results[i] = rueidis.NewErrorResult(io.ErrUnexpectedEOF)
 		}
 	}

@@ -4,7 +4,6 @@ package secret
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"io"
 	"os"
@@ -15,6 +14,8 @@ import (
 	"sync"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
 // kept is how many secrets are remembered. Credentials that are renewed all the time must not add up, and an answer speaks of recent ones.
@@ -77,18 +78,14 @@ func (e *redacted) As(target any) bool {
 	}
 	found := reflect.ValueOf(target).Elem()
 	if reply, ok := reflect.TypeAssert[*rueidis.RedisError](found); ok && !reply.IsNil() {
-		found.Set(reflect.ValueOf(ErrorReply(e.hide(reply.Error()))))
+		hidden := rueidismsg.Error(e.hide(reply.Error()))
+		if hidden == nil { // no copy can be made, and the original has the secret
+			found.SetZero()
+			return false
+		}
+		found.Set(reflect.ValueOf(hidden))
 	}
 	return true
-}
-
-// ErrorReply returns an error reply with a text. rueidis has no constructor for one, but decodes it from its cache format.
-func ErrorReply(text string) *rueidis.RedisError {
-	const ttlBytes = 7
-	encoded := binary.BigEndian.AppendUint64(append(make([]byte, ttlBytes), '-'), uint64(len(text)))
-	var message rueidis.RedisMessage
-	_ = message.CacheUnmarshalView(append(encoded, text...)) // fails only for a short buffer
-	return (*rueidis.RedisError)(&message)
 }
 
 // Unredacted returns the error that Redact replaced with err, or else err. The result is for classification, never for output.

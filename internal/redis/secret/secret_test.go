@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
 func TestRedact(t *testing.T) {
@@ -99,7 +101,7 @@ func TestRedactedErrorKeepsItsType(t *testing.T) {
 	if found, _ := errors.AsType[*net.OpError](k.Redact(fmt.Errorf("connect: %w", dial))); found != dial {
 		t.Errorf("the network error is %v", found)
 	}
-	err := k.Redact(fmt.Errorf("SET: %w", ErrorReply("NOSCRIPT redis")))
+	err := k.Redact(fmt.Errorf("SET: %w", rueidismsg.Error("NOSCRIPT redis")))
 	if found, ok := errors.AsType[*rueidis.RedisError](err); !ok || found.Error() != "NOSCRIPT ***" || !found.IsNoScript() {
 		t.Errorf("the reply is %v", found)
 	}
@@ -122,5 +124,16 @@ func TestSentinelErrorsAreNotRedacted(t *testing.T) {
 		if k.In(err) {
 			t.Errorf("%v becomes %v", err, k.Redact(err))
 		}
+	}
+}
+
+func TestUnknownRueidisRevealsNoSecret(t *testing.T) {
+	var k Keeper
+	k.Watch(&rueidis.ClientOption{Password: "sesame"})
+	err := k.Redact(rueidismsg.Error("NOPERM sesame"))
+	defer rueidismsg.FailCheck()()
+	var reply *rueidis.RedisError
+	if errors.As(err, &reply) || reply != nil || err.Error() != "NOPERM ***" {
+		t.Errorf("the error is %q, and wraps %v", err, reply)
 	}
 }

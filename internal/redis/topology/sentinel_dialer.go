@@ -61,10 +61,11 @@ func (s *sentinelDialer) setPrimary(primary string) {
 
 // wrap returns an option that dials through s.
 func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption {
-	base, toSentinel := option, new(tls.Config) // rueidis passes this marker back, which tells the two kinds of dials apart
+	base := option
+	toSentinel := &tls.Config{ServerName: "a sentinel"} // marks the dials to sentinels; no host has this name
 	option.DialFn, option.Sentinel.TLSConfig = nil, toSentinel
 	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		if secure == toSentinel {
+		if secure != nil && secure.ServerName == toSentinel.ServerName {
 			return dial(ctx, base, address, dialer, base.Sentinel.TLSConfig)
 		}
 		s.mu.Lock()

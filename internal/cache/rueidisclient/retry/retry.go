@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -214,8 +215,8 @@ func (p Policy) plain(result rueidis.RedisResult) rueidis.RedisResult {
 	}
 	switch secret.Unredacted(err).(type) { //nolint:errorlint // an error that wraps one of these says more
 	case *conn.DialError, *rueidis.RedisError:
-		if text, ok := reply.Text(err); ok {
-			return rueidis.NewErrorResult(secret.ErrorReply(p.Pool.Secrets.Hide(text)))
+		if text, ok := reply.Text(err); ok && rueidismsg.Check() == nil {
+			return rueidis.NewErrorResult(rueidismsg.Error(p.Pool.Secrets.Hide(text)))
 		}
 	}
 	if unsent, ok := err.(*conn.DialError); ok { //nolint:errorlint // as above

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
@@ -58,7 +59,7 @@ func resultOfText(text string) rueidis.RedisResult {
 	case "full":
 		return rueidis.NewErrorResult(&conn.DialError{Cause: reply.HandshakeError("max number of clients reached")})
 	}
-	return rueidis.NewResult(rueidis.RedisMessage(*secret.ErrorReply(text)), nil)
+	return rueidis.NewResult(rueidis.RedisMessage(*rueidismsg.Error(text)), nil)
 }
 
 func TestWhichCommandsOfAPipelineAreRetried(t *testing.T) {
@@ -133,7 +134,7 @@ func TestARedactedReplyIsARedisError(t *testing.T) {
 	secrets := p.Pool.Secrets
 	secrets.Add("sesame")
 	for _, err := range []error{
-		secrets.Redact(secret.ErrorReply("NOPERM sesame")),
+		secrets.Redact(rueidismsg.Error("NOPERM sesame")),
 		&conn.DialError{Cause: reply.HandshakeError("NOPERM sesame")},
 	} {
 		if got, ok := rueidis.IsRedisErr(p.plain(rueidis.NewErrorResult(err)).Error()); !ok || got.Error() != "NOPERM ***" {
