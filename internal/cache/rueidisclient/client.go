@@ -1,6 +1,9 @@
 // Package rueidisclient is the drop-in rueidis.Client. It sends commands and shares flights, and package dropin decides
 // which reads L1 answers. The package also has the stores for rueidis clients that do their own tracking.
 //
+// DoCache first asks L1 (client.go). A miss joins or leads a flight (flight.go), and the leader sends it (fetch.go).
+// All other commands pass through (passthrough.go). Package retry repeats both kinds by the rules of rueidis.
+//
 // A caller's command is never pinned or changed, since it may be in use elsewhere.
 package rueidisclient
 
@@ -32,10 +35,11 @@ type Config struct {
 
 // Client is a rueidis.Client on the servers of a node, which answers DoCache and DoMultiCache from L1.
 type Client struct {
-	writeThrough // the commands that L1 does not answer
+	passThrough // the commands that L1 does not answer
 
 	config   Config
 	uncached bool // Redis answers every read
+	servers  *servers.Pool
 	replies  *dropin.Cache
 	flights  inflight.Table[flightResult]
 	itemSize send.ItemSize // of the replies
@@ -43,13 +47,14 @@ type Client struct {
 
 // New fails if the options ask for invalidations that the node cannot deliver.
 func New(config Config) (*Client, error) {
-	if i := config.Invalidations; i != nil && i.refused != nil {
-		return nil, i.refused
+	if err := config.Invalidations.check(); err != nil {
+		return nil, err
 	}
 	config.Messages = messages{}
 	replies := dropin.New(config.Config)
-	r := &Client{config: config, replies: replies, flights: inflight.Table[flightResult]{View: replies.View()}}
-	r.writeThrough = writeThrough{Client: config.Servers.Client, cache: r}
+	r := &Client{config: config, servers: config.Servers, replies: replies}
+	r.flights.View = replies.View()
+	r.passThrough = r.passThroughTo(config.Servers.Client)
 	r.uncached = rueidismsg.Check() != nil
 	warnOfUnknownVersion(config.Servers.Logger)
 	return r, nil
@@ -74,15 +79,15 @@ func (r *Client) Owner() any { return r.config.Owner }
 func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	if r.uncached {
 		r.replies.CountUncached(1)
-		return r.writeThrough.DoCache(ctx, command, ttl)
+		return r.passThrough.DoCache(ctx, command, ttl)
 	}
 	parts := command.Commands()
 	at := cmdinfo.KeyAt(parts)
-	nested := inflight.AnyCall() && inflight.CallOf(ctx) != nil
-	if nested && inflight.InputsOf(ctx) != nil {
-		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // which records it
+	inLoader := inflight.AnyCall() && inflight.CallOf(ctx) != nil
+	if inLoader && inflight.InputsOf(ctx) != nil {
+		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // records the inputs of a derived value
 	}
-	if at != 0 && !nested {
+	if at != 0 && !inLoader {
 		if reply := r.replies.Hit(parts, at); reply != nil {
 			return rueidis.NewResult(reply.Message(), nil)
 		}
@@ -90,12 +95,14 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 	return r.doCacheWithRetries(ctx, command, at, ttl)
 }
 
-// doCacheWithRetries is DoCache without the shortcut of hit. at is the index of the only key, or 0.
+// doCacheWithRetries is DoCache without the shortcut of Hit. at is the index of the only key, or 0.
 // Each attempt starts over: it looks at L1 again, finds the key's current server, and takes a new token.
-func (r *Client) doCacheWithRetries(ctx context.Context, command rueidis.Cacheable, at int, ttl time.Duration) rueidis.RedisResult {
-	return r.retries().DoCache(ctx, command, func() rueidis.RedisResult {
+func (r *Client) doCacheWithRetries(
+	ctx context.Context, command rueidis.Cacheable, at int, ttl time.Duration,
+) rueidis.RedisResult {
+	return r.retries.DoCache(ctx, command, func() rueidis.RedisResult {
 		if at == 0 {
-			return r.doCacheSpecial(ctx, command, ttl)
+			return r.readMultiKey(ctx, command, ttl)
 		}
 		q := r.replies.Query(ctx, -1)
 		return r.read(ctx, command.Commands(), at, ttl, &q)
@@ -103,7 +110,9 @@ func (r *Client) doCacheWithRetries(ctx context.Context, command rueidis.Cacheab
 }
 
 // read answers a command with the key parts[at].
-func (r *Client) read(ctx context.Context, parts []string, at int, ttl time.Duration, q *dropin.Query) rueidis.RedisResult {
+func (r *Client) read(
+	ctx context.Context, parts []string, at int, ttl time.Duration, q *dropin.Query,
+) rueidis.RedisResult {
 	reply, err := r.replies.Lookup(ctx, parts, at, q)
 	switch {
 	case reply != nil:
@@ -113,7 +122,7 @@ func (r *Client) read(ctx context.Context, parts []string, at int, ttl time.Dura
 	}
 	var b batch
 	defer r.abandon(&b)
-	if err := r.add(ctx, &b, wanted{parts: parts, at: at, ttl: ttl}, q); err != nil {
+	if err := r.add(ctx, &b, remoteRead{parts: parts, at: at, ttl: ttl}, q); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
 	var result [1]rueidis.RedisResult
@@ -125,17 +134,13 @@ func (r *Client) read(ctx context.Context, parts []string, at int, ttl time.Dura
 func (r *Client) Close() { _ = r.config.Owner.Close(context.Background()) }
 
 // Flushed is called after L1 has been emptied.
-func (r *Client) Flushed(servers.FlushReason) {
-	if i := r.config.Invalidations; i != nil {
-		i.tell()
-	}
-}
+func (r *Client) Flushed(servers.FlushReason) { r.config.Invalidations.flushed() }
 
-// Invalidate makes L1 forget the replies about a key, and reports whether it held any.
+// Invalidate evicts the replies about a key, and reports whether L1 held any.
 func (r *Client) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 	evicted = r.replies.Invalidate(key, cause)
-	if i := r.config.Invalidations; i != nil && !i.ownTracking && cause == localcache.Tracking {
-		i.keyChanged(key) // after L1 has forgotten it
+	if cause == localcache.Tracking {
+		r.config.Invalidations.keyChanged(key) // after the eviction, because the callback may read the key
 	}
 	return evicted
 }
@@ -143,7 +148,5 @@ func (r *Client) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 // Shutdown ends the background work when the node closes.
 func (r *Client) Shutdown() {
 	r.replies.Shutdown()
-	if i := r.config.Invalidations; i != nil {
-		i.close()
-	}
+	r.config.Invalidations.close()
 }

@@ -18,24 +18,26 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A wanted is a DoCache that L1 did not answer.
-type wanted struct {
+// A remoteRead is a DoCache that L1 did not answer.
+type remoteRead struct {
 	parts []string // the caller's, which nobody changes
 	at    int      // of the key
 	ttl   time.Duration
 	index int // among the results
 
-	miss     *dropin.Miss   // nil if L1 does not cache the command
-	flight   *replyFlight   // nil if nobody can join
-	elements []*dropin.Miss // of MGET, instead of miss
-	unsure   bool           // the watermark is too old for the reader, so the server must confirm that it is a primary
+	miss       *dropin.Miss   // nil if L1 does not cache the command
+	flight     *replyFlight   // nil if nobody can join
+	elements   []*dropin.Miss // of MGET, instead of miss
+	checksRole bool           // the watermark is too old, so the server must confirm that it is a primary
 
 	result rueidis.RedisResult
 	shard  *localcache.Shard // of the server that replied: see servers.Server.ShardFor
 }
 
-// build makes a command, anew for each attempt: rueidis reuses the memory of a command that was answered. The caller's command is never sent. It may be in use
-// elsewhere, and one of ToStaticTTL crashes a connection that has no cache.
+func (read *remoteRead) key() string { return read.parts[read.at] }
+
+// build makes the command of one attempt, because rueidis reuses the memory of an answered command. The caller's
+// command is never sent: it may be in use elsewhere, and ToStaticTTL crashes a connection that has no cache.
 func (r *Client) build(parts []string, at int) rueidis.Completed {
 	return r.B().Arbitrary(parts[:at]...).Keys(parts[at]).Args(parts[at+1:]...).ReadOnly()
 }
@@ -60,7 +62,8 @@ func takeAnswers(results []rueidis.RedisResult, misses ...*dropin.Miss) []rueidi
 			m.PTTL, m.PTTLErr = results[0].ToInt64()
 			for i := range m.Questions {
 				q := &m.Questions[i]
-				if q.Answer, q.Err = results[1+i].ToAny(); rueidis.IsRedisNil(q.Err) {
+				q.Answer, q.Err = results[1+i].ToAny()
+				if rueidis.IsRedisNil(q.Err) {
 					q.Err = nil
 				}
 			}
@@ -70,110 +73,136 @@ func takeAnswers(results []rueidis.RedisResult, misses ...*dropin.Miss) []rueidi
 	return results
 }
 
-// send makes one round trip to s for some of the reads, and reports whether s has answered. After a redirection, the cluster's client repeats the round trip.
-func (r *Client) send(ctx context.Context, s *servers.Server, all []wanted, some []int) (direct bool) {
-	for attempt, redis := range []rueidis.Client{s.Send.Redis, r.Client} {
-		commands := make(rueidis.Commands, 0, 2*len(some))
-		for _, i := range some {
-			w := &all[i]
-			commands = append(r.appendQuestions(r.appendQuestions(commands, w.miss), w.elements...), r.build(w.parts, w.at))
-		}
-		results := redis.DoMulti(ctx, commands...)
-		rest := results
-		for _, i := range some {
-			rest = takeAnswers(takeAnswers(rest, all[i].miss), all[i].elements...)
-			all[i].result, rest = rest[0], rest[1:]
-		}
-		if !slices.ContainsFunc(results, func(result rueidis.RedisResult) bool { return s.Send.Redirects(result.Error()) }) {
-			return attempt == 0
-		}
+// send sends the reads with some indexes to s, and reports whether s has answered. After a redirection, the
+// redirector repeats the round trip.
+func (r *Client) send(ctx context.Context, s *servers.Server, all []remoteRead, some []int) (direct bool) {
+	results := r.roundTrip(ctx, s.Send.Redis, all, some)
+	redirected := func(result rueidis.RedisResult) bool { return s.Send.Redirects(result.Error()) }
+	if !slices.ContainsFunc(results, redirected) {
+		return true
 	}
+	r.roundTrip(ctx, r.Client, all, some)
 	return false
 }
 
-// ask sets the result of each read. It asks the owners of the keys in parallel, each in as few round trips as the size allows.
-func (r *Client) ask(ctx context.Context, all []wanted) {
-	if slices.ContainsFunc(all, func(w wanted) bool { return w.unsure }) {
+// roundTrip sends reads with their questions, and sets their results. It returns the results of all commands.
+func (r *Client) roundTrip(
+	ctx context.Context, redis rueidis.Client, all []remoteRead, some []int,
+) []rueidis.RedisResult {
+	commands := make(rueidis.Commands, 0, 2*len(some))
+	for _, i := range some {
+		read := &all[i]
+		commands = r.appendQuestions(commands, read.miss)
+		commands = r.appendQuestions(commands, read.elements...)
+		commands = append(commands, r.build(read.parts, read.at))
+	}
+	results := redis.DoMulti(ctx, commands...)
+	rest := results
+	for _, i := range some {
+		read := &all[i]
+		rest = takeAnswers(rest, read.miss)
+		rest = takeAnswers(rest, read.elements...)
+		read.result, rest = rest[0], rest[1:]
+	}
+	return results
+}
+
+// askOwners sets the result of each read. It asks the owners of the keys in parallel.
+func (r *Client) askOwners(ctx context.Context, all []remoteRead) {
+	if slices.ContainsFunc(all, func(read remoteRead) bool { return read.checksRole }) {
 		ctx = conn.FromPrimary(ctx)
 	}
-	keys := lists.Map(all, func(w wanted) string { return w.parts[w.at] })
-	pendingErrs := r.replies.SendPending(ctx, keys)
-	_ = servers.Split(keys, r.config.Servers.Owners(keys), func(s *servers.Server, some []int, _ []string) error {
-		failure := pendingErrs
-		for len(some) > 0 && failure == nil {
-			part := some[:min(len(some), s.Send.Batches.Keys(&r.itemSize))]
-			some = some[len(part):]
-			began, bytes := localcache.Now(), int64(len(part))*send.KeyBytes
-			direct := r.send(ctx, s, all, part)
-			for _, i := range part {
-				all[i].shard = s.ShardFor(keys[i], direct)
-				if message, err := all[i].result.ToMessage(); err == nil {
-					bytes += int64(message.CacheSize())
-				}
-				failure = cmp.Or(failure, all[i].result.NonRedisError())
-			}
-			if failure == nil {
-				s.Send.Batches.Record(&r.itemSize, len(part), bytes, began)
-			}
+	keys := lists.Map(all, func(read remoteRead) string { return read.key() })
+	pendingErr := r.replies.SendPending(ctx, keys)
+	_ = servers.Split(keys, r.servers.Owners(keys), func(s *servers.Server, unsent []int, _ []string) error {
+		failure := pendingErr
+		for len(unsent) > 0 && failure == nil {
+			unsent, failure = r.sendBatch(ctx, s, all, unsent)
 		}
-		for _, i := range some { // nothing more is sent after an error
+		for _, i := range unsent {
 			all[i].result = rueidis.NewErrorResult(failure)
 		}
 		return nil
 	})
 }
 
+// sendBatch sends as many of some reads as fit into one round trip. It returns the others, and any network error.
+func (r *Client) sendBatch(
+	ctx context.Context, s *servers.Server, all []remoteRead, some []int,
+) (unsent []int, failure error) {
+	sizer := &s.Send.Batches
+	count := min(len(some), sizer.Keys(&r.itemSize))
+	began := localcache.Now()
+	direct := r.send(ctx, s, all, some[:count])
+	bytes := int64(count) * send.KeyBytes
+	for _, i := range some[:count] {
+		read := &all[i]
+		read.shard = s.ShardFor(read.key(), direct)
+		if message, err := read.result.ToMessage(); err == nil {
+			bytes += int64(message.CacheSize())
+		}
+		failure = cmp.Or(failure, read.result.NonRedisError())
+	}
+	if failure == nil {
+		sizer.Record(&r.itemSize, count, bytes, began)
+	}
+	return some[count:], failure
+}
+
 // fetch sends reads to Redis, sets their results and finishes them.
-func (r *Client) fetch(ctx context.Context, all []wanted) {
+func (r *Client) fetch(ctx context.Context, all []remoteRead) {
 	first, operation := &all[0], "PIPELINE"
 	if len(all) == 1 {
 		operation = first.parts[0]
 	}
-	spanned, span := r.config.Servers.Telemetry.StartRedis(ctx, operation, r.config.Servers.Of("", first.parts[first.at]).Send.Name, len(all))
-	r.ask(spanned, all)
+	owner := r.servers.Of("", first.key())
+	spanned, span := r.servers.Telemetry.StartRedis(ctx, operation, owner.Send.Name, len(all))
+	r.askOwners(spanned, all)
 	var failure error
 	if len(all) == 1 {
 		failure = first.result.Error()
 	}
 	for i := range all {
-		w := &all[i]
-		failure = cmp.Or(failure, w.result.NonRedisError())
-		if w.miss == nil {
+		read := &all[i]
+		failure = cmp.Or(failure, read.result.NonRedisError())
+		if read.miss == nil {
 			var effects dropin.Effects
-			r.replies.AddEffects(&effects, w.parts, true)
+			r.replies.AddEffects(&effects, read.parts, true)
 			r.replies.After(&effects)
 		} else {
-			r.deliver(ctx, w)
+			r.deliver(ctx, read)
 		}
-		r.finish(w)
+		r.finish(read)
 	}
 	span.End(failure)
 }
 
 // deliver passes the result of a miss to L1 and to the other readers of its flight.
-func (r *Client) deliver(ctx context.Context, w *wanted) {
-	shared := flightResult{err: w.result.NonRedisError(), answered: true}
-	switch message, err := w.result.ToMessage(); {
+func (r *Client) deliver(ctx context.Context, read *remoteRead) {
+	shared := flightResult{err: read.result.NonRedisError(), answered: true}
+	switch message, err := read.result.ToMessage(); {
 	case shared.err != nil:
 		shared.answered = !send.Expired(ctx)
 	case reply.IsBusy(err) || reply.Is(err, reply.TryAgain, reply.ClusterDown, reply.MasterDown):
-		shared.message = message // no wasted fill: otherwise each retry would keep the key out of L1 for longer
+		shared.message = message // not delivered, or admission would count each retry as a wasted fill
 	default:
-		held := r.deliverMessage(w.miss, &message, err, w.shard, r.replies.Stamp())
-		w.result, shared.message = rueidis.NewResult(message, nil), message
+		held := r.deliverMessage(read.miss, &message, err, read.shard, r.replies.Stamp())
+		read.result, shared.message = rueidis.NewResult(message, nil), message
 		if held != nil {
 			shared.message = held.Message()
 		}
 	}
-	if f := w.flight; f != nil {
+	if f := read.flight; f != nil {
 		f.Data.message, f.Data.err, f.Data.answered = shared.message, shared.err, shared.answered
 	}
 }
 
 // deliverMessage is Cache.Deliver for a message and its error. It writes the expiry into the message, for CacheTTL.
-func (r *Client) deliverMessage(m *dropin.Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment int64) *dropin.CachedReply {
+func (r *Client) deliverMessage(
+	m *dropin.Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment int64,
+) *dropin.CachedReply {
 	var received *dropin.Reply
-	if keepable(err) {
+	if describesKey(err) {
 		received = &dropin.Reply{Message: message, Shard: shard}
 	}
 	deadline, held := r.replies.Deliver(m, received, moment)
@@ -183,5 +212,5 @@ func (r *Client) deliverMessage(m *dropin.Miss, message *rueidis.RedisMessage, e
 	return held
 }
 
-// keepable reports whether a reply says something about its key. Other errors are about the command or the server.
-func keepable(err error) bool { return !reply.IsError(err) || reply.Is(err, reply.WrongType) }
+// describesKey reports whether a reply says something about its key. Other errors are about the command or the server.
+func describesKey(err error) bool { return !reply.IsError(err) || reply.Is(err, reply.WrongType) }

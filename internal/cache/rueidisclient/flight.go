@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // A replyFlight is one DoCache on its way to Redis, shared by the readers that arrive meanwhile.
@@ -22,47 +23,55 @@ type flightResult struct {
 	answered bool // the message or the error also holds for the other readers
 }
 
-// join gives a cacheable read its miss, and the flight that it leads. Or it returns the flight to wait for.
-func (r *Client) join(w *wanted, q *dropin.Query) (running *replyFlight) {
-	key := w.parts[w.at]
-	r.replies.CountMiss(w.parts)
-	name := r.replies.FlightName(w.parts, w.at)
-	begin := func(result *flightResult) { result.miss = r.replies.Begin(w.parts, w.at, key, w.ttl) }
-	s := r.config.Servers.Of("", key)
-	if cmdinfo.TTLUnit(w.parts) == 0 {
+// joinOrLead reports whether a cacheable read has joined a running flight. Otherwise the read gets its own miss.
+func (r *Client) joinOrLead(read *remoteRead, q *dropin.Query) (joined bool) {
+	key := read.key()
+	r.replies.CountMiss(read.parts)
+	name := r.replies.FlightName(read.parts, read.at)
+	begin := func(result *flightResult) { result.miss = r.replies.Begin(read.parts, read.at, key, read.ttl) }
+	s := r.servers.Of("", key)
+	if cmdinfo.TTLUnit(read.parts) == 0 {
 		f, leads := r.flights.Join(name, s, q.NotBefore, begin)
 		if leads {
-			w.flight, w.miss, w.unsure = f, f.Data.miss, !f.Confirmed
-			return nil
+			read.flight, read.miss, read.checksRole = f, f.Data.miss, !f.Confirmed
+			return false
 		}
 		if !r.replies.Overtaken(f.Data.miss) {
 			r.replies.CountCoalesced()
-			return f
+			read.flight = f
+			return true
 		}
 	}
-	w.miss, w.unsure = r.replies.Begin(w.parts, w.at, key, w.ttl), s.Shard.AsOf() < q.NotBefore
-	return nil
+	read.miss = r.replies.Begin(read.parts, read.at, key, read.ttl)
+	read.checksRole = watermarkTooOld(s, q)
+	return false
 }
 
-// finish ends the flight and the miss of a read, unless they have ended. If the flight is not marked as answered, its other readers start over.
-func (r *Client) finish(w *wanted) {
-	if w.flight != nil {
-		r.flights.Publish(w.flight, "", func(*flightResult) {})
-		r.flights.Remove(w.flight)
+// watermarkTooOld reports whether a server's watermark is older than a reader accepts.
+func watermarkTooOld(s *servers.Server, q *dropin.Query) bool { return s.Shard.AsOf() < q.NotBefore }
+
+// finish ends the flight and the miss of a read, unless they have ended. If the flight is not marked as answered, its
+// other readers start over.
+func (r *Client) finish(read *remoteRead) {
+	if read.flight != nil {
+		r.flights.Publish(read.flight, "", func(*flightResult) {})
+		r.flights.Remove(read.flight)
 	}
-	if w.miss != nil {
-		r.replies.End(w.miss) // last, so that overtaken is right for every reader who can join
+	if read.miss != nil {
+		r.replies.End(read.miss) // last, so that Overtaken is right for every reader who can join
 	}
 }
 
 // follow waits for another read's flight.
-func (r *Client) follow(ctx context.Context, w wanted, q *dropin.Query) rueidis.RedisResult {
-	f := w.flight
-	if done := r.flights.Done(f); done != nil && background.Wait(ctx, done) != nil {
-		return rueidis.NewErrorResult(ctx.Err())
+func (r *Client) follow(ctx context.Context, read remoteRead, q *dropin.Query) rueidis.RedisResult {
+	f := read.flight
+	if done := r.flights.Done(f); done != nil {
+		if err := background.Wait(ctx, done); err != nil {
+			return rueidis.NewErrorResult(ctx.Err())
+		}
 	}
 	if f.Data.answered {
 		return rueidis.NewResult(f.Data.message, f.Data.err)
 	}
-	return r.read(ctx, w.parts, w.at, w.ttl, q) // its leader has left
+	return r.read(ctx, read.parts, read.at, read.ttl, q) // its leader has left
 }

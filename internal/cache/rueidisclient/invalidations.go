@@ -16,50 +16,55 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// Invalidations call ClientOption.OnInvalidations, on a goroutine of its own: a link must not wait for it, and the function may read through the client.
+// Invalidations calls ClientOption.OnInvalidations on its own goroutine. The tracking connection must not wait for the
+// callback, which may read through the client. A nil Invalidations does nothing.
 type Invalidations struct {
-	call   func([]rueidis.RedisMessage)
-	logger *slog.Logger
-	log    ratelimit.Limit
+	callback func([]rueidis.RedisMessage)
+	logger   *slog.Logger
+	logLimit ratelimit.Limit
 
-	// ownTracking: the data connections track for themselves, as rueidis's options ask, and tell of what was read on them. Otherwise the link tells of every
-	// key under the client's prefixes.
+	// ownTracking says that the data connections track as in rueidis, and report the invalidations.
+	// Otherwise the tracking connection reports every key under the prefixes.
 	ownTracking bool
-
-	refused error // why the options cannot be obeyed
+	optionErr   error // why ClientTrackingOptions cannot be obeyed
 
 	mu         sync.Mutex
 	keys       []rueidis.RedisMessage // changed since the last call
-	everything bool                   // anything may have changed since then
-	running    bool
+	everything bool                   // any key may have changed since the last call
+	running    bool                   // a goroutine is in run
 	closed     bool
 }
 
-// mostAnnounced is how many keys may wait for the function. More are told as rueidis tells of a flush.
-const mostAnnounced = 1 << 16
+// maxQueuedKeys limits the keys that wait for the callback. Beyond it, the callback gets nil, as after a flush.
+const maxQueuedKeys = 1 << 16
 
-// TakeInvalidations takes OnInvalidations over from rueidis, which would call it at the end of each connection and at no other time, as its own tracking is off. It
-// returns nil if nobody wants to hear of them. changed is told of a key before the function is.
-func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, changed func(key string)) *Invalidations {
+// TakeInvalidations removes OnInvalidations from the option, because rueidis would call it only when a connection ends.
+// It returns nil if the option has no callback. evict is called for a key before the callback gets that key.
+func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, evict func(key string)) *Invalidations {
 	if option.OnInvalidations == nil {
 		return nil
 	}
-	a := &Invalidations{call: option.OnInvalidations, logger: logger, ownTracking: tracksReads(option.ClientTrackingOptions), refused: checkTrackingOptions(option.ClientTrackingOptions)}
-	option.OnInvalidations = nil
-	if !a.ownTracking || a.refused != nil {
-		return a
+	i := &Invalidations{
+		callback:    option.OnInvalidations,
+		logger:      logger,
+		ownTracking: tracksReads(option.ClientTrackingOptions),
+		optionErr:   checkTrackingOptions(option.ClientTrackingOptions),
 	}
-	option.DisableCache = false // no tracking otherwise
+	option.OnInvalidations = nil
+	if !i.ownTracking || i.optionErr != nil {
+		return i
+	}
+	option.DisableCache = false // rueidis tracks only with its cache
 	option.NewCacheStoreFn = func(rueidis.CacheStoreOption) rueidis.CacheStore { return noStore{} }
 	option.OnInvalidations = func(keys []rueidis.RedisMessage) {
 		for _, message := range keys {
 			if key, err := message.ToString(); err == nil {
-				changed(key) // the function may read the key, and the link may be later
+				evict(key) // the callback may read the key before the tracking connection has its push
 			}
 		}
-		a.tell(keys...)
+		i.enqueue(keys...)
 	}
-	return a
+	return i
 }
 
 // tracksReads reports whether rueidis tracks more than what DoCache reads.
@@ -67,75 +72,103 @@ func tracksReads(options []string) bool {
 	return cmdinfo.HasOption(options, "OPTOUT") || cmdinfo.HasOption(options, "BCAST")
 }
 
-// checkTrackingOptions returns an error for options with which OnInvalidations cannot be told what it would be told by rueidis. Without OnInvalidations
-// they are about rueidis's own cache alone, which L1 replaces.
+// checkTrackingOptions refuses options with which OnInvalidations would get other keys than with rueidis.
 func checkTrackingOptions(options []string) error {
 	refused := func(rule string) error {
 		return errs.Option("Redis.ClientTrackingOptions", fmt.Sprintf("%q", options), rule)
 	}
 	switch {
 	case cmdinfo.HasOption(options, "REDIRECT"):
-		return refused("must not have REDIRECT, which keeps invalidations from Redis.OnInvalidations: leave one of the two out")
+		return refused("must not have REDIRECT, which keeps invalidations from Redis.OnInvalidations: " +
+			"leave one of the two out")
 	case cmdinfo.HasOption(options, "NOLOOP") && !tracksReads(options):
-		return refused("cannot have NOLOOP alone: the tracking connection also gets this node's own writes: add OPTOUT, or leave NOLOOP out")
+		return refused("cannot have NOLOOP alone: the tracking connection also gets this node's own writes: " +
+			"add OPTOUT, or leave NOLOOP out")
 	}
 	return nil
 }
 
+// check returns why the callback cannot get the invalidations that the options ask for, or nil.
+func (i *Invalidations) check() error {
+	if i == nil {
+		return nil
+	}
+	return i.optionErr
+}
+
 // keyChanged reports an invalidation from the tracking connection.
-func (a *Invalidations) keyChanged(key string) {
-	if rueidismsg.Check() != nil { // no message can name the key
-		a.tell()
+func (i *Invalidations) keyChanged(key string) {
+	switch {
+	case i == nil || i.ownTracking:
+	case rueidismsg.Check() != nil: // no message can name the key
+		i.flushed()
+	default:
+		i.enqueue(rueidismsg.String(key))
+	}
+}
+
+// flushed reports that any key may have changed.
+func (i *Invalidations) flushed() {
+	if i != nil {
+		i.enqueue()
+	}
+}
+
+// close reports a last flush, which wakes the code that waits for an invalidation.
+func (i *Invalidations) close() {
+	if i == nil {
 		return
 	}
-	a.tell(rueidismsg.String(key))
+	i.flushed()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.closed = true
 }
 
-// tell has the function told of keys or, without any, that anything may have changed.
-func (a *Invalidations) tell(keys ...rueidis.RedisMessage) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.keys = append(a.keys, keys...)
-	if a.everything = a.everything || len(keys) == 0 || len(a.keys) > mostAnnounced; a.everything {
-		a.keys = nil
+// enqueue queues keys for the callback. No keys means a flush, as in rueidis.
+func (i *Invalidations) enqueue(keys ...rueidis.RedisMessage) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.keys = append(i.keys, keys...)
+	if i.everything || len(keys) == 0 || len(i.keys) > maxQueuedKeys {
+		i.keys, i.everything = nil, true
 	}
-	if !a.running && !a.closed {
-		a.running = true
-		go a.run()
+	if !i.running && !i.closed {
+		i.running = true
+		go i.run()
 	}
 }
 
-// close tells a last time that anything may have changed: whoever waits for an announcement waits in vain.
-func (a *Invalidations) close() {
-	a.tell()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.closed = true
+// dequeue returns the argument of the next call. If there is none, run must return.
+func (i *Invalidations) dequeue() (keys []rueidis.RedisMessage, ok bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	keys = i.keys
+	i.running = i.everything || len(keys) > 0
+	i.keys, i.everything = nil, false
+	return keys, i.running
 }
 
-// run calls the function until nothing is left to tell.
-func (a *Invalidations) run() {
+// run calls the callback until the queue is empty.
+func (i *Invalidations) run() {
 	for {
-		a.mu.Lock()
-		keys, everything := a.keys, a.everything
-		a.keys, a.everything = nil, false
-		a.running = everything || len(keys) > 0
-		a.mu.Unlock()
-		if !everything && len(keys) == 0 {
+		keys, ok := i.dequeue()
+		if !ok {
 			return
 		}
-		if ending := usercode.Run(func() { a.call(keys) }); ending != nil && a.log.Allow(time.Second) {
-			a.logger.ErrorContext(usercode.Advice(context.Background()),
-				"nearcache: Redis.OnInvalidations failed", slog.String("error", ending.Summary()), slog.String("stack", string(ending.Stack)))
+		failure := usercode.Run(func() { i.callback(keys) })
+		if failure != nil && i.logLimit.Allow(time.Second) {
+			i.logger.ErrorContext(usercode.Advice(context.Background()), "nearcache: Redis.OnInvalidations failed",
+				slog.String("error", failure.Summary()), slog.String("stack", string(failure.Stack)))
 		}
 	}
 }
 
-// noStore keeps nothing: L1 answers before rueidis would ask it.
+// noStore is a rueidis.CacheStore that keeps nothing.
 type noStore struct{}
 
-func (noStore) Flight(string, string, time.Duration, time.Time) (message rueidis.RedisMessage, none rueidis.CacheEntry) {
-	return message, nil
+func (noStore) Flight(string, string, time.Duration, time.Time) (rueidis.RedisMessage, rueidis.CacheEntry) {
+	return rueidis.RedisMessage{}, nil
 }
 func (noStore) Update(_, _ string, message rueidis.RedisMessage) int64 { return message.CachePXAT() }
 func (noStore) Cancel(string, string, error)                           {}

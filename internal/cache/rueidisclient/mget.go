@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
-// doCacheSpecial is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
-func (r *Client) doCacheSpecial(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
+// readMultiKey is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
+func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	parts := command.Commands()
 	each, keys := dropin.SplitMany(parts)
 	q := r.replies.Query(ctx, -1)
@@ -66,12 +66,12 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*dropi
 	if err := r.replies.SendPending(ctx, keys); err != nil {
 		return rueidis.NewErrorResult(err)
 	}
-	s := r.config.Servers.Of("", keys[0])
-	ctx, span := r.config.Servers.Telemetry.StartRedis(ctx, parts[0], s.Send.Name, 1)
+	s := r.servers.Of("", keys[0])
+	ctx, span := r.servers.Telemetry.StartRedis(ctx, parts[0], s.Send.Name, 1)
 	if s.Shard.AsOf() < q.NotBefore {
 		ctx = conn.FromPrimary(ctx)
 	}
-	whole := []wanted{{parts: parts, at: 1, elements: misses}}
+	whole := []remoteRead{{parts: parts, at: 1, elements: misses}}
 	direct := r.send(ctx, s, whole, []int{0})
 	result := whole[0].result
 	span.End(result.Error())
@@ -97,7 +97,7 @@ func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl t
 	values, hit := make([]rueidis.RedisMessage, len(keys)), true
 	for i, result := range results {
 		message, err := result.ToMessage()
-		if result.NonRedisError() != nil || !keepable(err) {
+		if result.NonRedisError() != nil || !describesKey(err) {
 			return result
 		}
 		values[i], hit = element(message), hit && result.IsCacheHit()

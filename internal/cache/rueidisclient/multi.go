@@ -12,66 +12,74 @@ import (
 
 // A batch collects the reads of one call that L1 did not answer.
 type batch struct {
-	mine, others []wanted        // sent by this call, or by a running flight
-	keys         map[string]bool // of both: a later hit on one of them could be older
+	toSend []remoteRead    // this call sends them
+	joined []remoteRead    // the flights of other calls answer them
+	keys   map[string]bool // of all those reads; a later hit on such a key could be older than their replies
 }
 
 // add adds a read. It returns an error instead if the context has ended.
-func (r *Client) add(ctx context.Context, b *batch, w wanted, q *dropin.Query) error {
+func (r *Client) add(ctx context.Context, b *batch, read remoteRead, q *dropin.Query) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	key := w.parts[w.at]
-	if w.ttl <= 0 || !r.replies.Tracks(key) || !cmdinfo.Describe(w.parts).Is(cmdinfo.Cacheable) {
+	key := read.key()
+	cacheable := read.ttl > 0 && r.replies.Tracks(key) && cmdinfo.Describe(read.parts).Is(cmdinfo.Cacheable)
+	joined := false
+	if cacheable {
+		joined = r.joinOrLead(&read, q)
+	} else {
 		r.replies.CountUncached(1)
-		w.unsure = q.Bounded && r.config.Servers.Of("", key).Shard.AsOf() < q.NotBefore
-	} else if running := r.join(&w, q); running != nil {
-		w.flight = running
-		b.others = append(b.others, w)
-		return nil
+		read.checksRole = q.Bounded && watermarkTooOld(r.servers.Of("", key), q)
 	}
-	b.mine = append(b.mine, w)
+	if joined {
+		b.joined = append(b.joined, read)
+	} else {
+		b.toSend = append(b.toSend, read)
+	}
 	return nil
 }
 
-// flush answers the reads of a batch and empties it. The call's own flights end before it waits for others, so two calls never wait for each other.
+// flush answers the reads of a batch and empties it. The call's own flights end before it waits for others, so two
+// calls never wait for each other.
 func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results []rueidis.RedisResult) {
-	if len(b.mine) > 0 {
-		r.fetch(ctx, b.mine)
+	if len(b.toSend) > 0 {
+		r.fetch(ctx, b.toSend)
 	}
-	for _, w := range b.mine {
-		results[w.index] = w.result
+	for _, read := range b.toSend {
+		results[read.index] = read.result
 	}
-	for _, w := range b.others {
-		results[w.index] = r.follow(ctx, w, q)
+	for _, read := range b.joined {
+		results[read.index] = r.follow(ctx, read, q)
 	}
 	*b = batch{}
 }
 
 // abandon finishes the reads of a batch after a panic.
 func (r *Client) abandon(b *batch) {
-	for i := range b.mine {
-		r.finish(&b.mine[i])
+	for i := range b.toSend {
+		r.finish(&b.toSend[i])
 	}
 }
 
-// DoMultiCache answers commands from L1, and sends the others together, in as few round trips as their size allows. A command with several keys takes its own round trip.
+// DoMultiCache answers commands from L1, and sends the others together, in as few round trips as their size allows. A
+// command with several keys takes its own round trip.
 func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	if len(multi) == 0 {
 		return nil
 	}
 	if r.uncached {
 		r.replies.CountUncached(len(multi))
-		return r.writeThrough.DoMultiCache(ctx, multi...)
+		return r.passThrough.DoMultiCache(ctx, multi...)
 	}
 	results, hits := r.readAll(ctx, multi)
 	if hits == len(multi) {
 		return results
 	}
-	return r.retries().ContinueMultiCache(ctx, multi, results, func(some []rueidis.CacheableTTL) []rueidis.RedisResult {
+	attempt := func(some []rueidis.CacheableTTL) []rueidis.RedisResult {
 		again, _ := r.readAll(ctx, some)
 		return again
-	})
+	}
+	return r.retries.ContinueMultiCache(ctx, multi, results, attempt)
 }
 
 // readAll is one attempt of DoMultiCache. hits counts the commands with one key that L1 has answered.
@@ -88,7 +96,7 @@ func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (res
 		at := cmdinfo.KeyAt(parts)
 		if at == 0 {
 			r.flush(ctx, &b, &q, results)
-			results[i] = r.doCacheSpecial(ctx, multi[i].Cmd, multi[i].TTL)
+			results[i] = r.readMultiKey(ctx, multi[i].Cmd, multi[i].TTL)
 			continue
 		}
 		var reply *dropin.CachedReply
@@ -102,7 +110,7 @@ func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (res
 			continue
 		}
 		if err == nil {
-			err = r.add(ctx, &b, wanted{parts: parts, at: at, ttl: multi[i].TTL, index: i}, &q)
+			err = r.add(ctx, &b, remoteRead{parts: parts, at: at, ttl: multi[i].TTL, index: i}, &q)
 		}
 		if err != nil {
 			results[i] = rueidis.NewErrorResult(err)

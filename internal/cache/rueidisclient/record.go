@@ -20,6 +20,6 @@ func (r *Client) record(q *dropin.Query, commands ...rueidis.CacheableTTL) *drop
 // endRecording is End for the results of rueidis.
 func endRecording(c *dropin.Recording, results ...rueidis.RedisResult) {
 	c.End(slices.ContainsFunc(results, func(result rueidis.RedisResult) bool {
-		return result.NonRedisError() != nil || !keepable(result.Error())
+		return result.NonRedisError() != nil || !describesKey(result.Error())
 	}))
 }

@@ -16,9 +16,9 @@ import (
 
 // Stores are the stores of all connections, in one L1.
 type Stores struct {
-	Local *localcache.Cache
-	table *dropin.Table
-	last  atomic.Uint64
+	Local  *localcache.Cache
+	table  *dropin.Table
+	lastID atomic.Uint64
 }
 
 // NewStores makes the L1 of the stores, with a name in its statistics.
@@ -36,30 +36,35 @@ func (s *Stores) New() rueidis.CacheStore {
 	if rueidismsg.Check() != nil {
 		return noStore{}
 	}
-	store := &cacheStore{stores: s, id: s.last.Add(1), shard: s.Local.NewShard(), flights: make(map[storeName]*storeFlight)}
+	store := &cacheStore{
+		table:   s.table,
+		id:      s.lastID.Add(1),
+		shard:   s.Local.NewShard(),
+		flights: make(map[storeName]*storeFlight),
+	}
 	store.shard.Renew(localcache.Now())
 	return store
 }
 
-// cacheStore is the store of one connection. rueidis calls Update, Cancel of what was answered, and Delete on the goroutine that reads the
+// cacheStore is the store of one connection. rueidis calls Update and Delete on the goroutine that reads the
 // connection, in the order in which the server wrote. So a reply that comes after a push was read after the write.
 type cacheStore struct {
-	stores *Stores
-	id     uint64 // whose keys these are: other connections have other servers
-	shard  *localcache.Shard
+	table *dropin.Table
+	id    uint64 // separates its keys from those of other connections
+	shard *localcache.Shard
 
 	mu      sync.Mutex
 	flights map[storeName]*storeFlight // nil: closed
 }
 
-// storeName tells commands under way apart.
+// storeName identifies a flight.
 type storeName struct{ key, command string }
 
 type storeFlight struct {
-	most    int64         // Unix milliseconds: the end that its first caller asked for
-	done    chan struct{} // closed when what follows is set
-	message rueidis.RedisMessage
-	err     error
+	latestExpiry int64         // Unix milliseconds: from the TTL of its first caller
+	done         chan struct{} // closed when message and err are set
+	message      rueidis.RedisMessage
+	err          error
 }
 
 // Wait is the method of rueidis.CacheEntry.
@@ -72,17 +77,19 @@ func (f *storeFlight) Wait(ctx context.Context) (rueidis.RedisMessage, error) {
 	}
 }
 
-func (s *cacheStore) hash(key string) localcache.Key { return s.stores.table.Key(key).Derive(s.id) }
+func (s *cacheStore) hash(key string) localcache.Key { return s.table.Key(key).Derive(s.id) }
 
-// held returns the reply that L1 holds, if it has not ended.
+// held returns the reply that L1 holds, unless it has expired.
 func (s *cacheStore) held(name storeName, now time.Time) (message rueidis.RedisMessage, ok bool) {
-	if held := s.stores.table.Get(s.hash(name.key), name.command); held != nil && held.CachePXAT() > now.UnixMilli() {
+	if held := s.table.Get(s.hash(name.key), name.command); held != nil && held.CachePXAT() > now.UnixMilli() {
 		return *held, true
 	}
 	return message, false
 }
 
-func (s *cacheStore) Flight(key, command string, ttl time.Duration, now time.Time) (none rueidis.RedisMessage, entry rueidis.CacheEntry) {
+func (s *cacheStore) Flight(
+	key, command string, ttl time.Duration, now time.Time,
+) (none rueidis.RedisMessage, entry rueidis.CacheEntry) {
 	name := storeName{key, command}
 	if message, ok := s.held(name, now); ok {
 		return message, nil
@@ -98,7 +105,7 @@ func (s *cacheStore) Flight(key, command string, ttl time.Duration, now time.Tim
 	if message, ok := s.held(name, now); ok { // the reply has come since the first look
 		return message, nil
 	}
-	s.flights[name] = &storeFlight{most: now.Add(ttl).UnixMilli(), done: make(chan struct{})}
+	s.flights[name] = &storeFlight{latestExpiry: now.Add(ttl).UnixMilli(), done: make(chan struct{})}
 	return none, nil
 }
 
@@ -110,13 +117,13 @@ func (s *cacheStore) Update(key, command string, message rueidis.RedisMessage) (
 		return 0
 	}
 	pxat = message.CachePXAT()
-	if pxat < 0 || pxat > f.most {
-		pxat = f.most
+	if pxat < 0 || pxat > f.latestExpiry {
+		pxat = f.latestExpiry
 	}
 	kept := rueidismsg.Cached(&message, pxat)
 	f.message = kept
 	deadline := localcache.Now().Add(time.Until(time.UnixMilli(pxat)))
-	s.stores.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: rueidismsg.Size(&kept), Shard: s.shard}, deadline)
+	s.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: rueidismsg.Size(&kept), Shard: s.shard}, deadline)
 	s.end(storeName{key, command}, nil)
 	return pxat
 }
@@ -142,7 +149,7 @@ func (s *cacheStore) Delete(keys []rueidis.RedisMessage) {
 	}
 	for _, message := range keys {
 		if key, err := message.ToString(); err == nil {
-			s.stores.table.Invalidate(s.hash(key))
+			s.table.Invalidate(s.hash(key))
 		}
 	}
 }

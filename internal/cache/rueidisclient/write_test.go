@@ -37,7 +37,7 @@ func (b *breaking) DoMulti(_ context.Context, commands ...rueidis.Completed) []r
 	return results
 }
 
-// Of reads that lose their connection, those that were answered are not sent again: rueidis has given their memory to other commands.
+// After a lost connection, only the unanswered reads of a pipeline are sent again.
 func TestRueidisSendsAgainWhatWasNotAnswered(t *testing.T) {
 	var builder rueidis.Builder
 	redis := &breaking{}
@@ -48,8 +48,9 @@ func TestRueidisSendsAgainWhatWasNotAnswered(t *testing.T) {
 	defer local.Close()
 	config := dropin.Config{Remote: l2.New(l2.Config{}), Servers: new(servers.Pool)}
 	config.Servers.Local = local
-	client := &Client{config: Config{Config: config}, replies: dropin.New(config)}
-	results := writeThrough{Client: redis, cache: client}.DoMulti(t.Context(),
+	client := &Client{config: Config{Config: config}, replies: dropin.New(config), servers: config.Servers}
+	through := client.passThroughTo(redis)
+	results := through.DoMulti(t.Context(),
 		builder.Arbitrary("GET", "a").ReadOnly(), builder.Arbitrary("GET", "b").ReadOnly(), builder.Arbitrary("GET", "c").ReadOnly())
 	for i, result := range results {
 		if !rueidis.IsRedisNil(result.Error()) {
