@@ -1,0 +1,72 @@
+package rueidisclient
+
+import (
+	"context"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+)
+
+// A dedicatedClient is a passThrough for a dedicated connection. The writes of its transactions take effect at EXEC.
+type dedicatedClient struct {
+	rueidis.DedicatedClient
+	parent      *passThrough
+	replies     *dropin.Cache
+	retries     retry.Policy
+	transaction dropin.Transaction
+}
+
+func (p *passThrough) wrapDedicated(redis rueidis.DedicatedClient) *dedicatedClient {
+	retries := p.retries
+	retries.Dedicated = true
+	return &dedicatedClient{DedicatedClient: redis, parent: p, replies: p.replies, retries: retries}
+}
+
+func (d *dedicatedClient) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	return d.retries.Do(ctx, command, d.doOnce)
+}
+
+func (d *dedicatedClient) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	e := d.effectsOf(command)
+	if err := d.replies.Before(ctx, &e); err != nil {
+		return rueidis.NewErrorResult(err)
+	}
+	defer d.replies.After(&e)
+	return d.DedicatedClient.Do(ctx, command)
+}
+
+func (d *dedicatedClient) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	return d.retries.DoMulti(ctx, commands, d.doMultiOnce)
+}
+
+func (d *dedicatedClient) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	e := d.effectsOf(commands...)
+	if err := d.replies.Before(ctx, &e); err != nil {
+		return conn.FailAll(err, len(commands))
+	}
+	defer d.replies.After(&e)
+	return d.DedicatedClient.DoMulti(ctx, commands...)
+}
+
+func (d *dedicatedClient) Receive(
+	ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage),
+) error {
+	return d.retries.Receive(ctx, d.DedicatedClient, subscribe, d.parent.synchronized(fn))
+}
+
+func (d *dedicatedClient) SetPubSubHooks(hooks rueidis.PubSubHooks) <-chan error {
+	hooks.OnMessage = d.parent.synchronized(hooks.OnMessage)
+	return d.DedicatedClient.SetPubSubHooks(hooks)
+}
+
+func (d *dedicatedClient) effectsOf(commands ...rueidis.Completed) (all dropin.Effects) {
+	for _, command := range commands {
+		if parts := command.Commands(); len(parts) > 0 {
+			d.transaction.Pass(parts[0], d.parent.effectsOf(command), &all)
+		}
+	}
+	return all
+}
