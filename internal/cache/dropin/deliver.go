@@ -82,7 +82,7 @@ const briefTTL = time.Second
 // lifetime returns how long L1 may keep a reply, counted from the start of its miss. PTTL ran after that, so the reply
 // expires no later here than in Redis.
 func (c *Cache) lifetime(m *Miss, reply *Reply) (left time.Duration, brief bool) {
-	left, brief = c.fieldTTL(m, reply)
+	left, brief = m.fieldTTL(&c.fieldSupport, reply)
 	brief = brief || reply.Unidentified
 	if brief {
 		left = min(left, briefTTL, c.staleness)

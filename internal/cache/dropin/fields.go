@@ -8,15 +8,25 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// Fields of a hash (Redis 7.4) and members of a set (Redis 8.12) may have a TTL of their own. Both are called fields here. The server sends the invalidation only when it
-// removes the field, which may be many seconds later.
+// Fields of a hash (Redis 7.4) and members of a set (Redis 8.12) may have a TTL of their own. Both are called fields
+// here. The server sends the invalidation only when it removes the field, which may be many seconds later. So a fill
+// asks for these TTLs in its round trip, and the reply expires with the first of its fields.
 //
-// A reply that names its fields expires with them. The earliest expiry of all fields would cost as much as reading the whole key. So a reply that depends on all fields is
-// brief if the key's encoding allows such TTLs.
+//   - If the command names its fields, HPTTL or SPTTL returns their TTLs.
+//   - If the reply depends on all fields of a hash, a script returns their shortest TTL.
+//   - For a set, a very large hash, or a server that refuses the script, only the key's encoding is known. The reply
+//     is brief if that encoding allows TTLs.
+
+// The commands of the questions about all fields.
+const (
+	scriptCommand   = "EVAL_RO"
+	encodingCommand = "OBJECT"
+)
 
 // A container is a type whose fields may expire.
 type container struct {
@@ -30,7 +40,8 @@ var (
 	onlyHashes, onlySets, anyContainer = []container{hashes}, []container{sets}, []container{hashes, sets}
 )
 
-// fieldsOf returns the types of key whose fields a reply may depend on, and the names of those fields. Without names, it depends on all fields.
+// fieldsOf returns the types of key whose fields a reply may depend on, and the names of those fields. Without names,
+// it depends on all fields.
 func fieldsOf(parts []string) (containers []container, names []string) {
 	switch cmdinfo.Named(parts[0]).Name {
 	case "HGET", "HMGET", "HEXISTS", "HSTRLEN":
@@ -41,13 +52,36 @@ func fieldsOf(parts []string) (containers []container, names []string) {
 		return onlySets, parts[2:]
 	case "SMEMBERS", "SCARD", "SORT_RO":
 		return onlySets, nil
-	case "EVAL_RO", "EVALSHA_RO", "FCALL_RO", "EXISTS", "TYPE", "EXPIRETIME", "PEXPIRETIME": // a key expires with its last field
-		return anyContainer, nil
+	case "EVAL_RO", "EVALSHA_RO", "FCALL_RO", "EXISTS", "TYPE", "EXPIRETIME", "PEXPIRETIME":
+		return anyContainer, nil // a key expires with its last field
 	}
 	return nil, nil
 }
 
-// fieldSupport remembers which servers have TTLs of fields.
+// scriptLimit returns the most fields that the script examines. Its time grows with the hash, so the limit is low for
+// a command such as HLEN, whose own time does not.
+func scriptLimit(command string) string {
+	switch cmdinfo.Named(command).Name {
+	case "HGETALL", "HKEYS", "HVALS":
+		return "2048"
+	}
+	return "128"
+}
+
+// A support is what is known about one command on one server.
+type support uint8
+
+const (
+	supportUnknown support = iota
+	supported
+	unsupported
+	perhapsUnsupported // an unidentified node of the cluster has refused the command, and its version may differ
+)
+
+// worthAsking reports whether the server may answer the command.
+func (s support) worthAsking() bool { return s == supportUnknown || s == supported }
+
+// fieldSupport remembers which servers have the commands of the questions.
 type fieldSupport struct {
 	answers sync.Map // supportKey → supportAnswer
 }
@@ -60,70 +94,138 @@ func supportKeyOf(command string, s *servers.Server) supportKey {
 }
 
 type supportAnswer struct {
-	process   servers.Process
-	supported bool
-	guessed   bool // another node of the cluster may have answered, and its version may differ
+	process servers.Process
+	support support
 }
 
-// of returns whether a server has the command for the TTLs of a container. Until that is known, it counts as supported.
-func (f *fieldSupport) of(c container, s *servers.Server) (_ supportAnswer, known bool) {
-	if found, ok := f.answers.Load(supportKeyOf(c.ttl, s)); ok && found.(supportAnswer).process == s.Process() {
-		return found.(supportAnswer), true
+func (f *fieldSupport) of(command string, s *servers.Server) support {
+	found, _ := f.answers.Load(supportKeyOf(command, s))
+	if answer, ok := found.(supportAnswer); ok && answer.process == s.Process() {
+		return answer.support
 	}
-	return supportAnswer{supported: true}, false
+	return supportUnknown
 }
 
-// askAboutFields gives a miss the questions that fieldTTL needs.
-func (r *Cache) askAboutFields(m *Miss, parts []string) {
-	containers, names := fieldsOf(parts)
-	all, mayExpire := len(names) == 0, false
-	if m.fields = containers; all {
-		names = []string{""} // only to find out whether the server has the command
+// learn records what the answers to a miss show. Only a reply that L1 may store is from the tracked server. During an
+// upgrade, other replies can come from an older version.
+func (f *fieldSupport) learn(m *Miss, from *Reply) {
+	process := m.Server.Process() // before the token is checked, because a new process ends the token
+	if !m.token.Of(from.Shard) || !m.token.Current() {
+		return
 	}
-	for _, c := range containers {
-		answer, known := r.fieldSupport.of(c, m.Server)
-		mayExpire, m.guessed = mayExpire || answer.supported, m.guessed || answer.guessed
-		if !known || answer.supported && !all {
-			m.Questions = append(m.Questions, Question{Parts: append([]string{c.ttl, m.Key, c.keyword, strconv.Itoa(len(names))}, names...), KeyAt: 1})
+	for _, q := range m.Questions {
+		shown := supportShownBy(q)
+		if shown == unsupported && from.Unidentified {
+			shown = perhapsUnsupported
+		}
+		if shown != supportUnknown {
+			f.answers.Store(supportKeyOf(q.Parts[0], m.Server), supportAnswer{process, shown})
 		}
 	}
-	if mayExpire && all {
-		m.Questions = append(m.Questions, Question{Parts: []string{"OBJECT", "ENCODING", m.Key}, KeyAt: 2})
+}
+
+func supportShownBy(q Question) support {
+	refused := reply.IsDenied(q.Err) || reply.Is(q.Err, reply.Other)
+	switch command := q.Parts[0]; {
+	case command == encodingCommand: // the last resort, which is always asked
+		return supportUnknown
+	case q.Err == nil, reply.Is(q.Err, reply.WrongType):
+		return supported
+	case reply.Is(q.Err, reply.UnknownCommand), command == scriptCommand && refused:
+		return unsupported
+	}
+	return supportUnknown
+}
+
+// forget makes the next miss find out what a server supports.
+func (f *fieldSupport) forget(s *servers.Server) {
+	for _, command := range []string{hashes.ttl, sets.ttl, scriptCommand} {
+		f.answers.Delete(supportKeyOf(command, s))
+	}
+}
+
+// question asks for the TTLs of some fields.
+func (c container) question(key string, names ...string) Question {
+	return Question{Parts: append([]string{c.ttl, key, c.keyword, strconv.Itoa(len(names))}, names...), KeyAt: 1}
+}
+
+// askAboutFields adds the questions that fieldTTL needs.
+func (m *Miss) askAboutFields(known *fieldSupport, parts []string) {
+	containers, names := fieldsOf(parts)
+	m.fields = containers
+	named, mayExpire := len(names) > 0, false
+	for _, c := range containers {
+		ttls := known.of(c.ttl, m.Server)
+		mayExpire = mayExpire || ttls.worthAsking()
+		switch {
+		case ttls == perhapsUnsupported:
+			m.guessed = true
+		case named && ttls.worthAsking():
+			m.Questions = append(m.Questions, c.question(m.Key, names...))
+		case ttls == supportUnknown:
+			m.Questions = append(m.Questions, c.question(m.Key, "")) // shows whether the server has the command
+		}
+	}
+	if mayExpire && !named {
+		m.askAboutAllFields(known, parts[0])
+	}
+}
+
+// askAboutAllFields adds the script or OBJECT ENCODING. It adds both until the server has answered the script once.
+func (m *Miss) askAboutAllFields(known *fieldSupport, command string) {
+	script := unsupported
+	if slices.Contains(m.fields, hashes) && known.of(hashes.ttl, m.Server).worthAsking() {
+		script = known.of(scriptCommand, m.Server)
+	}
+	if script.worthAsking() {
+		parts := []string{scriptCommand, lua.ShortestFieldTTL, "1", m.Key, scriptLimit(command)}
+		m.Questions = append(m.Questions, Question{Parts: parts, KeyAt: 3})
+	}
+	if script != supported {
+		m.Questions = append(m.Questions, Question{Parts: []string{encodingCommand, "ENCODING", m.Key}, KeyAt: 2})
 	}
 }
 
 // fieldTTL returns how long the fields of a reply live, at most m.ttl. The reply is brief if that is unknown.
-// Only a reply that L1 may store shows what the tracked server supports. During an upgrade, others can come from an older version.
-func (r *Cache) fieldTTL(m *Miss, from *Reply) (left time.Duration, brief bool) {
-	left = m.ttl
-	for _, q := range m.Questions {
-		if q.Parts[0] == "OBJECT" {
-			brief = q.Err != nil || q.Answer == "hashtable" || q.Answer == "listpackex" // no field can expire in the other encodings
-			continue
+func (m *Miss) fieldTTL(known *fieldSupport, from *Reply) (left time.Duration, brief bool) {
+	if len(m.fields) == 0 {
+		return m.ttl, false
+	}
+	known.learn(m, from)
+	left, certain := shortestTTL(m.Questions, m.ttl)
+	if m.guessed && !from.Unidentified {
+		known.forget(m.Server)
+		return left, true
+	}
+	mayExpire := func(c container) bool { return known.of(c.ttl, m.Server) != unsupported }
+	return left, !certain && slices.ContainsFunc(m.fields, mayExpire)
+}
+
+// shortestTTL returns the shortest TTL in the answers, at most limit, and whether no field can expire earlier.
+// The questions about all fields come last, so they have the last word.
+func shortestTTL(questions []Question, limit time.Duration) (left time.Duration, certain bool) {
+	left, certain = limit, true
+	shorten := func(answer any) {
+		if ms, ok := answer.(int64); ok && ms >= 0 {
+			left = min(left, l2.TTL(ms))
 		}
-		lacking := reply.Is(q.Err, reply.UnknownCommand)
-		if q.Err != nil && !lacking && !reply.Is(q.Err, reply.WrongType) {
-			brief = true
-			continue
-		}
-		if process := m.Server.Process(); m.token.Of(from.Shard) && m.token.Current() { // in this order, since a new process ends the token
-			r.fieldSupport.answers.Store(supportKeyOf(q.Parts[0], m.Server), supportAnswer{process, !lacking, lacking && from.Unidentified})
-		}
-		ttls, _ := q.Answer.([]any)
-		for _, ttl := range ttls {
-			if ms, ok := ttl.(int64); ok && ms >= 0 {
-				left = min(left, l2.TTL(ms))
+	}
+	for _, q := range questions {
+		switch q.Parts[0] {
+		case scriptCommand, encodingCommand:
+			if _, examined := q.Answer.(int64); examined && q.Err == nil {
+				shorten(q.Answer)
+				return left, true
+			}
+			allowsTTLs := q.Answer == "hashtable" || q.Answer == "listpackex"
+			certain = q.Err == nil && !allowsTTLs
+		default:
+			certain = certain && supportShownBy(q) != supportUnknown
+			ttls, _ := q.Answer.([]any)
+			for _, ttl := range ttls {
+				shorten(ttl)
 			}
 		}
 	}
-	if m.guessed && !from.Unidentified { // the next miss asks
-		for _, c := range m.fields {
-			r.fieldSupport.answers.Delete(supportKeyOf(c.ttl, m.Server))
-		}
-		return left, true
-	}
-	return left, brief && slices.ContainsFunc(m.fields, func(c container) bool {
-		answer, _ := r.fieldSupport.of(c, m.Server)
-		return answer.supported || answer.guessed
-	})
+	return left, certain
 }

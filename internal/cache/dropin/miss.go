@@ -97,7 +97,7 @@ func (c *Cache) start(m *Miss, parts []string, mayFill bool) {
 	admitted := c.admission.admit(m.hash, m.command, mayFill)
 	if admitted {
 		m.becomeFiller()
-		c.askAboutFields(m, parts)
+		m.askAboutFields(&c.fieldSupport, parts)
 	}
 }
 

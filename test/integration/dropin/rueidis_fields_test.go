@@ -2,6 +2,7 @@ package dropin_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,5 +81,63 @@ func TestRueidisHashFieldsWithoutEnd(t *testing.T) {
 	read("c")
 	if third := refused(); third-second != second-first {
 		t.Errorf("the server refused %d commands, and %d when nothing was read", third-second, second-first)
+	}
+}
+
+// A reply about a whole hash is brief only if the TTLs of its fields are unknown.
+func TestRueidisWholeHashesStayCached(t *testing.T) {
+	t.Parallel()
+	const whole, fieldTTL, brief = time.Hour, 10 * time.Minute, time.Second
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "ACL", "SETUSER", "noscripts", "on", ">secret", "~*", "+@all", "-@scripting")
+	hasFieldTTLs := server.Command(t.Context(), "HPTTL", "test:none", "FIELDS", "1", "a").Error() == nil
+	for name, c := range map[string]struct {
+		command            string
+		fields, valueBytes int
+		expires, noScripts bool
+		want               time.Duration
+	}{
+		"short values":             {command: "HGETALL", fields: 2, valueBytes: 1, want: whole},
+		"long values":              {command: "HGETALL", fields: 2, valueBytes: 70, want: whole},
+		"short values, a TTL":      {command: "HGETALL", fields: 2, valueBytes: 1, expires: true, want: fieldTTL},
+		"long values, a TTL":       {command: "HGETALL", fields: 2, valueBytes: 70, expires: true, want: fieldTTL},
+		"the most fields":          {command: "HGETALL", fields: 2048, valueBytes: 1, want: whole},
+		"too many fields":          {command: "HGETALL", fields: 2049, valueBytes: 1, want: brief},
+		"EXISTS":                   {command: "EXISTS", fields: 128, valueBytes: 70, want: whole},
+		"too many fields for HLEN": {command: "HLEN", fields: 129, valueBytes: 70, want: brief},
+		"no scripts, short values": {command: "HGETALL", fields: 2, valueBytes: 1, noScripts: true, want: whole},
+		"no scripts, long values":  {command: "HGETALL", fields: 2, valueBytes: 70, noScripts: true, want: brief},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if !hasFieldTTLs {
+				c.expires, c.want = false, whole
+			}
+			keys := []string{Prefix + name + ":1", Prefix + name + ":2"} // the first read shows what the server supports
+			for _, key := range keys {
+				write := []string{"HSET", key}
+				for i := range c.fields {
+					write = append(write, fmt.Sprint(i), strings.Repeat("v", c.valueBytes))
+				}
+				server.Do(t, write...)
+				if c.expires {
+					server.Do(t, "HPEXPIRE", key, fmt.Sprint(2*fieldTTL.Milliseconds()), "FIELDS", "1", "0")
+					server.Do(t, "HPEXPIRE", key, fmt.Sprint(fieldTTL.Milliseconds()), "FIELDS", "1", "1")
+				}
+			}
+			options := OptionsFor(server)
+			if c.noScripts {
+				options.Redis.Username, options.Redis.Password = "noscripts", "secret"
+			}
+			_, client := Wrapped(t, options)
+			for _, key := range keys {
+				command := rueidis.Cacheable(client.B().Arbitrary(c.command).Keys(key).ReadOnly())
+				result := client.DoCache(t.Context(), command, whole)
+				Check(t, result.Error())
+				left := time.Duration(result.CachePTTL()) * time.Millisecond
+				if left > c.want+time.Millisecond || left < c.want-5*time.Minute {
+					t.Errorf("%s is kept for %v, want %v", key, left, c.want)
+				}
+			}
+		})
 	}
 }

@@ -1,0 +1,18 @@
+package lua
+
+// ShortestFieldTTL returns the milliseconds until the first field of a hash expires, or -1 if no field has a TTL.
+// KEYS: the key. ARGV: the most fields to examine. For a larger hash, another type, or an encoding without TTLs, the
+// script returns the reply of OBJECT ENCODING. So it does if a field has expired and Redis has not removed it yet.
+const ShortestFieldTTL = `
+local encoding = redis.call('OBJECT', 'ENCODING', KEYS[1])
+if encoding ~= 'hashtable' and encoding ~= 'listpackex' then return encoding end
+local count = redis.pcall('HLEN', KEYS[1])
+if type(count) ~= 'number' or count > tonumber(ARGV[1]) then return encoding end
+local fields = redis.call('HKEYS', KEYS[1])
+if #fields ~= count then return encoding end
+local shortest = -1
+for _, ttl in ipairs(redis.call('HPTTL', KEYS[1], 'FIELDS', count, unpack(fields))) do
+	if ttl < -1 then return encoding end
+	if ttl >= 0 and (shortest < 0 or ttl < shortest) then shortest = ttl end
+end
+return shortest`
