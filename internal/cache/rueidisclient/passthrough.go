@@ -59,7 +59,7 @@ func (p *passThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Compl
 		return conn.FailAll(err, len(commands))
 	}
 	defer p.replies.After(&e)
-	return p.Client.DoMulti(ctx, commands...)
+	return p.sendPipeline(ctx, commands)
 }
 
 // DoCache sends a read to Redis.

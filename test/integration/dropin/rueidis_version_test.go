@@ -53,6 +53,7 @@ func TestUnknownRueidisPassesReadsThrough(t *testing.T) {
 		}
 		_, client := Wrapped(t, options)
 		wantUncached(t, client)
+		wantMGet(t, server, client)
 		before := calls.Load()
 		server.Do(t, "SET", retriedKey, "v")
 		Eventually(t, "OnInvalidations is called", func() bool { return calls.Load() > before })
