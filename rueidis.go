@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 
 	"github.com/redis/rueidis"
@@ -9,6 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
+	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -53,7 +55,10 @@ const rueidisName = "rueidis"
 // rueidis.ErrClosing.
 //
 // The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus. Rueidis also fails if the client has a cache named "rueidis".
-func (c *Client) Rueidis() (rueidis.Client, error) {
+func (c *Client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
+
+// dropIn returns the drop-in client. The first call makes it, with its settings.
+func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	n := c.node
 	switch {
 	case n.Servers.Client == nil:
@@ -66,12 +71,17 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 	c.wrapping.Lock()
 	defer c.wrapping.Unlock()
 	if c.wrapped == nil {
+		reporter := n.Touch
+		if settings.noTouch {
+			reporter = touch.NewReporter() // it never runs, so it takes no hits
+		}
 		wrapped, err := rueidisclient.New(rueidisclient.Config{
 			Config: dropin.Config{
-				Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: n.Touch, FlushLocal: n.FlushLocal,
+				Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: reporter, FlushLocal: n.FlushLocal,
 				Name: rueidisName, MaxBytes: c.options.MaxBytes, Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
 			},
-			Invalidations: n.Invalidations, DisableRetry: c.disableRetry, Owner: c,
+			Invalidations: n.Invalidations, Owner: c,
+			DisableRetry: c.disableRetry, DisableCache: settings.disableCache,
 		})
 		if err != nil {
 			return nil, err
@@ -87,6 +97,9 @@ func (c *Client) Rueidis() (rueidis.Client, error) {
 // FromRueidis returns the Client behind a rueidis.Client from [NewRueidis] or [Client.Rueidis], for its health, its statistics and typed
 // caches. ok is false for any other rueidis.Client, including one that wraps ours. Closing either client closes both.
 func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
+	if deferred, ok := client.(*rueidisclient.Deferred); ok {
+		client = deferred.Open(context.Background())
+	}
 	wrapped, ok := client.(*rueidisclient.Client)
 	if !ok {
 		return nil, false

@@ -51,7 +51,7 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 }
 
 // Option says how to connect to this Redis. It is for programs that open their client themselves, and for rueidis.NewClient, to write as
-// other programs do.
+// other programs do. It has DisableCache, which rueidis needs here. Clear that for nearcache.NewRueidis to get hits.
 func (r *Redis) Option() rueidis.ClientOption {
 	option := r.server.NewRoute().Option()
 	option.InitAddress = []string{"nearcachetest.Redis"}

@@ -30,6 +30,7 @@ type Config struct {
 
 	Invalidations *Invalidations                            // nil without ClientOption.OnInvalidations
 	DisableRetry  bool                                      // as the user has set it in rueidis.ClientOption
+	DisableCache  bool                                      // Redis answers every read
 	Owner         interface{ Close(context.Context) error } // the nearcache client
 }
 
@@ -55,7 +56,7 @@ func New(config Config) (*Client, error) {
 	r := &Client{config: config, servers: config.Servers, replies: replies}
 	r.flights.View = replies.View()
 	r.passThrough = r.passThroughTo(config.Servers.Client)
-	r.uncached = rueidismsg.Check() != nil
+	r.uncached = config.DisableCache || rueidismsg.Check() != nil
 	warnOfUnknownVersion(config.Servers.Logger)
 	return r, nil
 }
