@@ -122,5 +122,5 @@ func (r *Client) mgetPartly(
 	values := dropin.Complete(ctx, partial, q, fetched, func(reply *dropin.CachedReply) rueidis.RedisMessage {
 		return element(reply.Message())
 	})
-	return rueidis.NewResult(arrayOf(values, false), nil), values != nil
+	return rueidis.NewResult(rueidismsg.Array(values, false), nil), values != nil
 }
