@@ -17,44 +17,52 @@ import (
 // rueidisName identifies the replies to DoCache in statistics and telemetry.
 const rueidisName = "rueidis"
 
-// Rueidis returns a rueidis.Client on this client's connections, for code that already uses one. L1 serves its DoCache and DoMultiCache,
-// with the same staleness bound and budget as the typed caches. All other calls pass through. Every call returns the same rueidis.Client.
+// Rueidis returns a rueidis.Client on this client's connections, for code that already uses one. L1 serves its DoCache
+// and DoMultiCache, with the same staleness bound and budget as the typed caches. All other calls pass through. Every
+// call returns the same rueidis.Client.
 //
 // Reads:
 //
-//   - L1 serves every command that rueidis can cache, if the reply depends only on its key and the key is under Options.Prefixes.
-//     Redis answers the rest: other keys, SORT_RO with BY or GET, scripts without exactly one key, Count-Min sketches, graphs and RedisAI.
-//     CacheStats.LocalUncached counts those reads. L1 answers TTL and PTTL of the keys that it holds.
-//   - MGET and JSON.MGET answer from one moment: all from L1, or all from Redis. They share entries with GET and JSON.GET, and
-//     DoMultiCache accepts them too.
-//   - Reads of one key never go back in time, whether they use DoCache or Do. After a lock, a pop, a stream read, a script, a transaction
-//     or a Pub/Sub message, reads see every write that preceded it: see Options.UnorderedPrefixes.
-//   - While fills are not hit, L1 stores a reply only after repeated reads. Replies to the earlier misses have no CacheTTL.
-//   - The ttl argument and the key's remaining TTL limit how long a reply is served. IsCacheHit, CacheTTL, CachePTTL and CachePXAT work
-//     as in rueidis. Cacheable.ToStaticTTL has no effect. A missing key is cached like any reply. The only cached error is WRONGTYPE.
-//   - A read waits for an identical command that is already running. The end of another caller's context does not fail it.
+//   - L1 serves every command that rueidis can cache, if the reply depends only on its key and the key is under
+//     Options.Prefixes. Redis answers the rest: other keys, SORT_RO with BY or GET, scripts without exactly one key,
+//     Count-Min sketches, graphs and RedisAI. CacheStats.LocalUncached counts those reads. L1 answers TTL and PTTL of
+//     the keys that it holds.
+//   - MGET and JSON.MGET answer from one moment: all from L1, or all from Redis. They share entries with GET and
+//     JSON.GET, and DoMultiCache accepts them too.
+//   - Reads of one key never go back in time, whether they use DoCache or Do. After a lock, a pop, a stream read, a
+//     script, a transaction or a Pub/Sub message, reads see every write that preceded it: see
+//     Options.UnorderedPrefixes.
+//   - While fills are not hit, L1 stores a reply only after repeated reads. Replies to the earlier misses have no
+//     CacheTTL.
+//   - The ttl argument and the key's remaining TTL limit how long a reply is served. IsCacheHit, CacheTTL, CachePTTL
+//     and CachePXAT work as in rueidis. Cacheable.ToStaticTTL has no effect. A missing key is cached like any reply.
+//     The only cached error is WRONGTYPE.
+//   - A read waits for an identical command that is already running. The end of another caller's context does not fail
+//     it.
 //   - All readers share the bytes of a reply, so do not modify them. Options.Verify does not check these replies.
 //
 // Writes:
 //
-//   - A write through the returned client evicts its keys before it is sent and again after its reply, so this process reads its own
-//     writes. That includes transactions in Dedicated, and the declared keys of scripts. The push evicts keys that a script computes.
-//     DoStream is not included, because its end is not visible.
-//   - Options.Redis.OnInvalidations is called for every change under Options.Prefixes, after L1 has evicted the key. It gets nil when
-//     anything may have changed. If ClientTrackingOptions include OPTOUT or BCAST, the data connections track as in rueidis, and it
-//     gets their invalidations.
+//   - A write through the returned client evicts its keys before it is sent and again after its reply, so this process
+//     reads its own writes. That includes transactions in Dedicated, and the declared keys of scripts. The push evicts
+//     keys that a script computes. DoStream is not included, because its end is not visible.
+//   - Options.Redis.OnInvalidations is called for every change under Options.Prefixes, after L1 has evicted the key.
+//     It gets nil when anything may have changed. If ClientTrackingOptions include OPTOUT or BCAST, the data
+//     connections track as in rueidis, and it gets their invalidations.
 //
 // Retries are those of rueidis, and obey ClientOption.DisableRetry and RetryDelay:
 //
-//   - Reads, subscriptions and commands marked with ToRetryable are retried until their context ends. That happens after a network error
-//     or LOADING, and in a cluster after TRYAGAIN or CLUSTERDOWN. Each attempt of a cached read counts as a miss.
+//   - Reads, subscriptions and commands marked with ToRetryable are retried until their context ends. That happens
+//     after a network error or LOADING, and in a cluster after TRYAGAIN or CLUSTERDOWN. Each attempt of a cached read
+//     counts as a miss.
 //   - They are also retried while the address leads to a replica, which rueidis would read.
 //   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first reached.
 //
-// Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later calls fail with
-// rueidis.ErrClosing.
+// Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later
+// calls fail with rueidis.ErrClosing.
 //
-// The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus. Rueidis also fails if the client has a cache named "rueidis".
+// The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus. Rueidis also fails if the
+// client has a cache named "rueidis".
 func (c *Client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
 
 // dropIn returns the drop-in client. The first call makes it, with its settings.
@@ -64,7 +72,8 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	case n.Servers.Client == nil:
 		return nil, fmt.Errorf("%w: to get a rueidis.Client, leave Options.Bus out and set Options.Redis", ErrNoRedis)
 	case !n.Servers.Capabilities().SeesOtherWriters:
-		return nil, fmt.Errorf("%w: a drop-in client needs it, and Options.Tracking is RequireBus: use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
+		return nil, fmt.Errorf("%w: a drop-in client needs it, and Options.Tracking is RequireBus: "+
+			"use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
 	case n.Closed():
 		return nil, ErrClosed
 	}
@@ -78,7 +87,8 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 		wrapped, err := rueidisclient.New(rueidisclient.Config{
 			Config: dropin.Config{
 				Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: reporter, FlushLocal: n.FlushLocal,
-				Name: rueidisName, MaxBytes: c.options.MaxBytes, Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
+				Name: rueidisName, MaxBytes: c.options.MaxBytes,
+				Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
 			},
 			Invalidations: n.Invalidations, Owner: c,
 			DisableRetry: c.disableRetry, DisableCache: settings.disableCache,
@@ -94,8 +104,9 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	return c.wrapped, nil
 }
 
-// FromRueidis returns the Client behind a rueidis.Client from [NewRueidis] or [Client.Rueidis], for its health, its statistics and typed
-// caches. ok is false for any other rueidis.Client, including one that wraps ours. Closing either client closes both.
+// FromRueidis returns the Client behind a rueidis.Client from [NewRueidis] or [Client.Rueidis], for its health, its
+// statistics and typed caches. ok is false for any other rueidis.Client, including one that wraps ours. Closing either
+// client closes both.
 func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
 	if deferred, ok := client.(*rueidisclient.Deferred); ok {
 		client = deferred.Open(context.Background())
@@ -134,19 +145,20 @@ func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 	}, false
 }
 
-// CacheStores hold the replies of rueidis clients that do their own tracking: one store per connection, all in one L1 with one budget.
-// They are for code that keeps using rueidis.NewClient, whose own cache takes CacheSizeEachConn for every connection.
+// CacheStores hold the replies of rueidis clients that do their own tracking: one store per connection, all in one L1
+// with one budget. They are for code that keeps using rueidis.NewClient, whose own cache takes CacheSizeEachConn for
+// every connection.
 //
 //	stores, err := nearcache.NewCacheStores(64 << 20)
 //	client, err := rueidis.NewClient(rueidis.ClientOption{NewCacheStoreFn: stores.NewStore, …})
 //
-// When a connection breaks, its entries stop being served at once. [Client.Rueidis] adds what is missing here: a staleness bound while a
-// connection is half open, read-your-writes, and reads that survive their first caller. Clients of different servers may share the stores.
-// All methods may be called from any goroutine.
+// When a connection breaks, its entries stop being served at once. [Client.Rueidis] adds what is missing here: a
+// staleness bound while a connection is half open, read-your-writes, and reads that survive their first caller.
+// Clients of different servers may share the stores. All methods may be called from any goroutine.
 type CacheStores struct{ stores *rueidisclient.Stores }
 
-// NewCacheStores makes the L1 of the stores. maxBytes is their common budget, like Options.MaxBytes, and 0 means its default.
-// It fails if maxBytes is invalid.
+// NewCacheStores makes the L1 of the stores. maxBytes is their common budget, like Options.MaxBytes, and 0 means its
+// default. It fails if maxBytes is invalid.
 func NewCacheStores(maxBytes int64) (*CacheStores, error) {
 	stores, err := rueidisclient.NewStores(rueidisName, cmp.Or(maxBytes, DefaultMaxBytes))
 	if err != nil {
@@ -155,7 +167,8 @@ func NewCacheStores(maxBytes int64) (*CacheStores, error) {
 	return &CacheStores{stores}, nil
 }
 
-// NewStore is a rueidis.NewCacheStoreFn: rueidis calls it for each connection. The option's CacheSizeEachConn is not used.
+// NewStore is a rueidis.NewCacheStoreFn: rueidis calls it for each connection. The option's CacheSizeEachConn is not
+// used.
 func (s *CacheStores) NewStore(rueidis.CacheStoreOption) rueidis.CacheStore { return s.stores.New() }
 
 // Stats returns what the stores hold together.

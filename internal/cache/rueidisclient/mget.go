@@ -15,7 +15,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
-// readMultiKey is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached replies with GET and JSON.GET.
+var errValueCount = fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", retry.ErrFinal)
+
+// readMultiKey is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached
+// replies with GET and JSON.GET.
 func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	parts := command.Commands()
 	each, keys := dropin.SplitMany(parts)
@@ -34,7 +37,7 @@ func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, tt
 			return rueidis.NewErrorResult(err)
 		}
 		if replies != nil {
-			return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, func(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }), true), nil)
+			return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, cachedElement), true), nil)
 		}
 		result, answered := r.mgetPartly(ctx, parts[0], each, keys, ttl, &q)
 		if answered {
@@ -48,7 +51,7 @@ func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, tt
 	return r.mget(ctx, parts, keys, misses, &q)
 }
 
-// element returns what MGET says where GET says message: nil for a key of another type.
+// element turns a reply to GET into an element of MGET, which is nil for a key of another type.
 func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 	if err := message.Error(); err != nil && !rueidis.IsRedisNil(err) {
 		return rueidismsg.Null()
@@ -56,8 +59,13 @@ func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 	return message
 }
 
-// mget sends one command for all keys, because values from L1 or from another round trip would be from another moment. It has one miss for each key, or none.
-func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*dropin.Miss, q *dropin.Query) rueidis.RedisResult {
+func cachedElement(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }
+
+// mget sends one command for all keys, because values from L1 or from another round trip would be from another moment.
+// It has one miss for each key, or none.
+func (r *Client) mget(
+	ctx context.Context, parts, keys []string, misses []*dropin.Miss, q *dropin.Query,
+) rueidis.RedisResult {
 	defer func() {
 		for _, m := range misses {
 			r.replies.End(m)
@@ -68,7 +76,7 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*dropi
 	}
 	s := r.servers.Of("", keys[0])
 	ctx, span := r.servers.Telemetry.StartRedis(ctx, parts[0], s.Send.Name, 1)
-	if s.Shard.AsOf() < q.NotBefore {
+	if watermarkTooOld(s, q) {
 		ctx = conn.FromPrimary(ctx)
 	}
 	whole := []remoteRead{{parts: parts, at: 1, elements: misses}}
@@ -80,7 +88,7 @@ func (r *Client) mget(ctx context.Context, parts, keys []string, misses []*dropi
 		return result
 	}
 	if len(elements) != len(keys) {
-		return rueidis.NewErrorResult(fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", retry.ErrFinal))
+		return rueidis.NewErrorResult(errValueCount)
 	}
 	moment := r.replies.Stamp()
 	for i, m := range misses {
@@ -100,7 +108,8 @@ func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl t
 		if result.NonRedisError() != nil || !describesKey(err) {
 			return result
 		}
-		values[i], hit = element(message), hit && result.IsCacheHit()
+		values[i] = element(message)
+		hit = hit && result.IsCacheHit()
 	}
 	return rueidis.NewResult(rueidismsg.Array(values, hit), nil)
 }
@@ -119,8 +128,6 @@ func (r *Client) mgetPartly(
 	if err != nil {
 		return result, true
 	}
-	values := dropin.Complete(ctx, partial, q, fetched, func(reply *dropin.CachedReply) rueidis.RedisMessage {
-		return element(reply.Message())
-	})
+	values := dropin.Complete(ctx, partial, q, fetched, cachedElement)
 	return rueidis.NewResult(rueidismsg.Array(values, false), nil), values != nil
 }

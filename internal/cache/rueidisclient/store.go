@@ -123,7 +123,8 @@ func (s *cacheStore) Update(key, command string, message rueidis.RedisMessage) (
 	kept := rueidismsg.Cached(&message, pxat)
 	f.message = kept
 	deadline := localcache.Now().Add(time.Until(time.UnixMilli(pxat)))
-	s.table.Put(s.hash(key), command, dropin.Reply{Message: &f.message, Size: rueidismsg.Size(&kept), Shard: s.shard}, deadline)
+	reply := dropin.Reply{Message: &f.message, Size: rueidismsg.Size(&kept), Shard: s.shard}
+	s.table.Put(s.hash(key), command, reply, deadline)
 	s.end(storeName{key, command}, nil)
 	return pxat
 }

@@ -137,7 +137,7 @@ func TestARedactedReplyIsARedisError(t *testing.T) {
 		secrets.Redact(rueidismsg.Error("NOPERM sesame")),
 		&conn.DialError{Cause: reply.HandshakeError("NOPERM sesame")},
 	} {
-		if got, ok := rueidis.IsRedisErr(p.plain(rueidis.NewErrorResult(err)).Error()); !ok || got.Error() != "NOPERM ***" {
+		if got, ok := rueidis.IsRedisErr(p.withRueidisError(rueidis.NewErrorResult(err)).Error()); !ok || got.Error() != "NOPERM ***" {
 			t.Errorf("%T becomes %v", err, got)
 		}
 	}
