@@ -163,10 +163,12 @@ func (d *Directory) register(c *Cache, build func()) (inner, outer *Cache, err e
 		return nil, nil, nil
 	}
 	d.applyTracked(c)
-	if x.outer[i] < 0 {
+	// The drop-in clients have the empty prefix, and are meant to reach every key.
+	insideTyped := func(i int) bool { return x.outer[i] >= 0 && x.caches[x.outer[i]].Typed != nil }
+	if !insideTyped(i) {
 		i++ // the next cache may lie inside the new one
 	}
-	if i == len(x.caches) || x.outer[i] < 0 || d.overlaps == maxOverlaps {
+	if i == len(x.caches) || !insideTyped(i) || d.overlaps == maxOverlaps {
 		return nil, nil, nil
 	}
 	d.overlaps++

@@ -46,6 +46,9 @@ func TestDisableCacheAffectsOnlyNewRueidis(t *testing.T) {
 		}
 		Check(t, client.Do(t.Context(), client.B().Set().Key(retriedKey).Value("new").Build()).Error())
 		Want(t, typed, "k", "new")
+		if strings.Contains(logs.String(), "prefixes overlap") {
+			t.Errorf("a typed cache beside a drop-in client is no overlap:\n%s", &logs)
+		}
 	})
 }
 
