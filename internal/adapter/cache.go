@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -66,7 +66,7 @@ func (c Cache) IsCluster() bool { return c.redis.Mode() == rueidis.ClientModeClu
 func LiteralPrefixes(given []string) ([]string, error) { return dropin.LiteralPrefixes(given) }
 
 // UnderOneOf reports whether a key has one of the prefixes.
-func UnderOneOf(key string, prefixes []string) bool { return l2.UnderOneOf(key, prefixes) }
+func UnderOneOf(key string, prefixes []string) bool { return lists.UnderOneOf(key, prefixes) }
 
 // CacheableName returns a command name in lower case if L1 may answer commands of that name, and otherwise "".
 func CacheableName(name string) string { return dropin.CacheableName(name) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
@@ -115,7 +116,7 @@ func (c *Cache) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 }
 
 // Tracks reports whether Redis sends invalidations for a key.
-func (c *Cache) Tracks(key string) bool { return l2.UnderOneOf(key, c.servers.Tracked()) }
+func (c *Cache) Tracks(key string) bool { return lists.UnderOneOf(key, c.servers.Tracked()) }
 
 // peek returns the entry of a key without counting a lookup. An entry that is not live has expired, or belongs to an
 // earlier epoch.

@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
@@ -54,7 +54,7 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 		args = args[:min(1, len(args))]
 	}
 	for _, arg := range args {
-		if l2.UnderOneOf(arg, prefixes) {
+		if lists.UnderOneOf(arg, prefixes) {
 			*keys = append(*keys, arg)
 		}
 	}
@@ -80,7 +80,7 @@ func orderOf(command cmdinfo.Command, parts, exemptions []string) ordering {
 }
 
 func allUnder(keys, prefixes []string) bool {
-	return !slices.ContainsFunc(keys, func(key string) bool { return !l2.UnderOneOf(key, prefixes) })
+	return !slices.ContainsFunc(keys, func(key string) bool { return !lists.UnderOneOf(key, prefixes) })
 }
 
 func (e *Effects) merge(other Effects) {

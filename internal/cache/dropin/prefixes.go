@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // LiteralPrefixes accepts the patterns that mean a prefix, such as "user:*", and returns that prefix. It fails for
@@ -24,7 +23,7 @@ func LiteralPrefixes(given []string) ([]string, error) {
 	slices.Sort(prefixes)
 	var outermost []string // "user:*" covers "user:admin:"
 	for _, prefix := range prefixes {
-		if !l2.UnderOneOf(prefix, outermost) {
+		if !lists.UnderOneOf(prefix, outermost) {
 			outermost = append(outermost, prefix)
 		}
 	}

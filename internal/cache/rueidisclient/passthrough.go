@@ -10,7 +10,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // A passThrough is a rueidis.Client that sends every command to Redis, and reports its effects to the reply cache.
@@ -83,7 +82,7 @@ func (p *passThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.
 		return nil
 	}
 	return func(message rueidis.PubSubMessage) {
-		if !l2.UnderOneOf(message.Channel, p.replies.Exempt()) {
+		if !lists.UnderOneOf(message.Channel, p.replies.Exempt()) {
 			p.replies.Synchronize()
 		}
 		fn(message)

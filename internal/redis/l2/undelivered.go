@@ -357,6 +357,3 @@ func (u *Undelivered) Stats() Waiting {
 	}
 	return n
 }
-
-// UnderOneOf reports whether a key begins with one of the prefixes.
-func UnderOneOf(key string, prefixes []string) bool { return lists.UnderOneOf(key, prefixes) }

@@ -2,12 +2,12 @@ package retry
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/tracking"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
 // A savedCommand can be sent again. rueidis recycles the arguments of a command after any reply, also after an error reply.
@@ -50,28 +50,14 @@ func (s savedCommand) is(name string) bool {
 	return len(s.parts) == 1 && strings.EqualFold(s.parts[0], name)
 }
 
-// build returns a copy with the same flags and slot. For a subscription it returns the original, because rueidis builds none from arguments.
-func (s savedCommand) build(b rueidis.Builder) (command rueidis.Completed) {
-	switch {
-	case s.NoReply():
+// build returns a copy with the same flags and slot.
+// For a subscription it returns the original, because rueidis builds none from arguments.
+func (s savedCommand) build(b rueidis.Builder) rueidis.Completed {
+	if s.NoReply() {
 		return s.Completed
-	case s.IsBlock():
-		command = b.Arbitrary(s.parts...).Blocking()
-	case s.IsReadOnly():
-		command = b.Arbitrary(s.parts...).ReadOnly()
-	default:
-		command = b.Arbitrary(s.parts...).Build()
 	}
-	if s.IsRetryable() {
-		command = command.ToRetryable()
-	}
-	if s.IsPipe() {
-		command = command.ToPipe()
-	}
-	if s.IsUnblockOnCancel() {
-		command = command.UnblockOnCancel()
-	}
-	if s.Slot() >= tracking.Slots { // outside a cluster, or without a key
+	command := conn.Rebuild(b, s.parts, conn.FlagsOf(s.Completed))
+	if s.Slot() >= keyslot.Count { // outside a cluster, or without a key
 		return command
 	}
 	return command.SetSlot(s.keyOfSlot())
@@ -79,13 +65,9 @@ func (s savedCommand) build(b rueidis.Builder) (command rueidis.Completed) {
 
 // keyOfSlot returns a key in the command's slot. That is one of its arguments, unless the caller has used SetSlot.
 func (s savedCommand) keyOfSlot() string {
-	inSlot := func(key string) bool { return tracking.Slot(key) == int(s.Slot()) }
+	inSlot := func(key string) bool { return keyslot.Of(key) == int(s.Slot()) }
 	if i := slices.IndexFunc(s.parts, inSlot); i >= 0 {
 		return s.parts[i]
 	}
-	n := 0
-	for !inSlot(strconv.Itoa(n)) { // the first 110,000 numbers cover all slots
-		n++
-	}
-	return strconv.Itoa(n)
+	return keyslot.KeyInSlot("", int(s.Slot()))
 }
