@@ -51,7 +51,7 @@ func (c *Client) Health() Health {
 	}
 	if s := c.node.Servers.Uncovered(); s != nil && health.Ready {
 		health.Ready, health.Reason = false, "some keys have no known owner with a live tracking connection"
-		status := s.Tracking.Status()
+		status := s.Status()
 		if health.Since = cmp.Or(health.Since, status.Since); status.LastError != nil {
 			health.Reason += ": " + status.LastError.Error()
 		}
@@ -71,7 +71,7 @@ func (c *Client) Health() Health {
 
 // healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
 func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
-	status := s.Tracking.Status()
+	status := s.Status()
 	if since, trouble := s.Outage(); trouble != nil {
 		return false, since, c.node.Secrets.Redact(trouble).Error()
 	}

@@ -204,7 +204,7 @@ func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
 	case s.Degraded():
 		staleness = -1
 	case s.Shard.AsOf() == 0: // the link has never been live
-		staleness = time.Since(s.Tracking.Status().Since)
+		staleness = time.Since(s.Status().Since)
 	}
 	return LinkStats{
 		Server:     s.Node.Address,
@@ -214,7 +214,7 @@ func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
 		Live:       s.Shard.Live() && !s.Degraded(),
 		Epoch:      s.Shard.Beginnings(),
 		Staleness:  staleness,
-		Reconnects: s.Tracking.Status().Reconnects,
+		Reconnects: s.Status().Reconnects,
 		CanaryLag:  s.CanaryLag(),
 	}
 }
@@ -307,7 +307,7 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 		}
 	}
 	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 { // StartWithoutRedis has reached no server yet
-		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(s.Node.Address), Staleness: time.Since(s.Tracking.Status().Since)})
+		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(s.Node.Address), Staleness: time.Since(s.Status().Since)})
 	}
 	outages := make(map[string]time.Time) // by address
 	for _, s := range c.node.Servers.All() {

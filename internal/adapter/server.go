@@ -28,7 +28,7 @@ func (c Cache) Tracking() Tracking {
 func (c Cache) RunID() string { return c.client.Server().RunID() }
 
 // Peer returns the peer address of the latest tracking connection, or "".
-func (c Cache) Peer() string { return c.client.Server().Tracking.Peer() }
+func (c Cache) Peer() string { return c.client.Server().Peer() }
 
 // Process returns a comparable value that changes when another process takes the server's place.
 func (c Cache) Process() any { return c.client.Server().Process() }

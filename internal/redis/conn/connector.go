@@ -14,7 +14,7 @@ import (
 )
 
 // A connector is a rueidis.Client that dials in the background. rueidis dials on the goroutine and under the context of
-// the command that needs a connection. A handshake that takes longer than a command may would then never finish.
+// the command that needs a connection. A handshake that outlasts the command's timeout would then never finish.
 //
 // A command for a single server first runs on the caller's goroutine, with a purpose that refuses the dial.
 // If it finds no connection, another goroutine dials under Dialer.Timeout.
@@ -45,7 +45,7 @@ type connector struct {
 type connectFunc func(context.Context, rueidis.ClientOption) (*conn, error)
 
 // NewClient is rueidis.NewClient for a client whose later connections are opened in the background.
-// It returns no client with an error.
+// After an error, the client is nil.
 func NewClient(option rueidis.ClientOption) (rueidis.Client, error) {
 	c, err := newConnector(option, true, func(ctx context.Context, to rueidis.ClientOption) (*conn, error) {
 		raw, err := Dial(ctx, to)

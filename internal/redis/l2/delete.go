@@ -114,7 +114,7 @@ func (r *Store) deleteInline(ctx context.Context, key string) bool {
 		return false
 	}
 	s := r.Servers.Of("", key)
-	return s.Pushes() && s.Tracking.Status().RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key)
+	return s.Pushes() && s.Status().RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key)
 }
 
 // retryLater queues keys if their deletion has failed, and returns the error for the caller.

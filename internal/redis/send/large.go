@@ -11,8 +11,8 @@ import (
 // exceeds the server's output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
 
 const (
-	largeValueBytes = maxBatchBytes
-	largeValueTime  = time.Minute // how long reads keep to exclusive connections after a large value
+	largeValueBytes = maxBatchBytes // for reads; a write is large sooner: see Isolating
+	largeValueTime  = time.Minute   // how long reads keep to exclusive connections after a large value
 )
 
 func (c *Client) markLarge() { c.large.start(largeValueTime) }
@@ -28,7 +28,7 @@ func (c *Client) noteReply(value *rueidis.RedisMessage) {
 }
 
 // Isolating returns a client whose Do sends a large command on an exclusive connection.
-// It does not wrap the redirector.
+// A command is large if it exceeds both exclusiveBytes and a full batch. The redirector is returned unchanged.
 func (c *Client) Isolating(redis rueidis.Client) rueidis.Client {
 	if redis != c.Redis && redis != &c.batcher {
 		return redis

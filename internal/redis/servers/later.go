@@ -17,7 +17,8 @@ var ErrNotReached = errors.New("nearcache: Redis has not been available yet")
 // OpenLater implements Options.StartWithoutRedis after Open has failed. It looks for Redis in the background.
 // Until then no key has an owner, so reads go to the loader and L1 keeps nothing.
 func (p *Pool) OpenLater(ctx context.Context, cause error) error {
-	if err := p.Close(ctx); err != nil && ctx.Err() == nil {
+	err := p.Close(ctx)
+	if err != nil && ctx.Err() == nil {
 		return errors.Join(cause, err)
 	}
 	p.routing.Store(new(routing)) // the closed servers may have been those of a cluster

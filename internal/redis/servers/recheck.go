@@ -27,7 +27,7 @@ func (s *Server) Recheck(ctx context.Context) (settled bool) {
 	run := s.RunID()
 	tracked, other := run, ""
 	if run == "" {
-		tracked = s.Tracking.Peer()
+		tracked = s.Peer()
 	}
 	for dial := range dialsToFollow {
 		id, reached, err := s.identify(ctx)

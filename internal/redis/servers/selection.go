@@ -220,7 +220,8 @@ func (s *selection) zoneOf(ctx context.Context, address string) string {
 	defer redis.Close()
 	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 	defer cancel()
-	if info, err := redis.Do(ctx, redis.B().Info().Section("server").Build()).ToString(); err == nil {
+	info, err := redis.Do(ctx, redis.B().Info().Section("server").Build()).ToString()
+	if err == nil {
 		s.zones[address] = reply.Info(info).Field("availability_zone")
 	}
 	return s.zones[address]

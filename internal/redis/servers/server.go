@@ -137,6 +137,9 @@ func (s *Server) RunID() string {
 	return s.pinned.RunID()
 }
 
+// Peer returns the peer address of the latest tracking connection to the server, or "".
+func (s *Server) Peer() string { return s.Tracking.lastPeer() }
+
 // A Process tells a server from one that has taken its place, for example after an upgrade.
 type Process struct {
 	runID      string

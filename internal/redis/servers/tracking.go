@@ -48,7 +48,7 @@ type Tracking struct {
 	mu      sync.Mutex
 	failure error     // why there is no source; on a bus, why the server does not answer
 	since   time.Time // of the failure
-	peer    string    // see Peer
+	peer    string    // see Server.Peer
 }
 
 // SetSource gives the server its own source.
@@ -219,8 +219,7 @@ func (t *Tracking) doubt(evidence error) {
 	}
 }
 
-// Peer returns the peer address of the latest tracking connection to the primary, or "".
-func (t *Tracking) Peer() string {
+func (t *Tracking) lastPeer() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.peer
