@@ -63,16 +63,16 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 	var joined []*flight[V]
 	for i := range batch {
 		if s := &batch[i]; !s.answered && !s.leads {
-			s.flight.Data.followers.Add(1)
+			s.flight.Data.readers.followers.Add(1)
 			joined = append(joined, s.flight)
 		}
 	}
 	defer func() {
 		for _, f := range joined {
-			f.Data.followers.Add(-1)
+			f.Data.readers.followers.Add(-1)
 		}
 		for _, f := range w.impatientFor {
-			f.Data.impatient.Add(-1)
+			f.Data.readers.impatient.Add(-1)
 		}
 	}()
 	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
@@ -179,7 +179,8 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 	w.demandAll()
 	f := s.flight
 	if !s.leads && ctx.Err() == nil {
-		if f.Data.urgent.Store(true); w.maySteal(f) && !w.serial() {
+		f.Data.readers.blocked.Store(true)
+		if w.maySteal(f) && !w.serial() {
 			w.hurry(f)
 		}
 	}

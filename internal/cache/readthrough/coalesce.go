@@ -42,25 +42,26 @@ type job[V any] struct {
 	bytes    int64         // that the value references: see examine
 	previous *V            // the value that a refresh replaces
 
-	waited       bool               // it has waited aside: see await
-	awaited      *claim[V]          // the last load of this process that it waited for
-	leases       [][]byte           // the leases of loads that it has waited for
-	waitingSince localcache.Instant // for the first of them
-	outwaited    bool               // it has waited for a load without a lease, which did not answer it
+	waited  bool      // it has waited aside: see await
+	awaited *claim[V] // the last load of this process that it waited for
+	leases  leaseWait
+	hedge   hedging[V]
 
-	hedge     *job[V]         // nil until the flight has started one: see hedge.go
-	hedgeDone <-chan struct{} // nil unless its result is still to be taken
-	needed    func() bool     // only for a hedge: whether an impatient reader still waits
-
-	impatient atomic.Int32 // readers that have used half their time, and still wait
-	queued    atomic.Bool  // the flight waits in a queue; whoever clears this drives it
-	urgent    atomic.Bool  // a reader other than the leader has blocked on it
-	followers atomic.Int32 // readers other than the leader that still want it
+	// Any goroutine may use these.
+	readers readers
+	queued  atomic.Bool // the flight waits in a queue; whoever clears this drives it
 
 	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
 	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
 
 	outcome outcome[V] // valid once the flight has ended
+}
+
+// The readers of a flight tell its driver how much it is wanted.
+type readers struct {
+	followers atomic.Int32 // readers other than the leader that still wait
+	impatient atomic.Int32 // readers that have used half their time, and still wait
+	blocked   atomic.Bool  // a follower has had nothing else to wait for
 }
 
 // An outcome is how a flight ended.

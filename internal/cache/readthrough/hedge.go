@@ -15,6 +15,23 @@ import (
 // errHedged is the refusal of a hedge. L1 keeps its result as during an outage, so later readers need not wait.
 var errHedged = errors.New("another node has held the lease for half of a reader's time")
 
+type hedgeState uint8
+
+const (
+	notHedged    hedgeState = iota
+	hedgeStarted            // the flight has a hedge, and has not yet taken its result
+	hedgeTaken              // a flight has at most one hedge
+	isHedge                 // the flight is itself the hedge of another one
+)
+
+// hedging links a flight and its hedge.
+type hedging[V any] struct {
+	state  hedgeState
+	job    *job[V]         // of the hedge, while hedgeStarted
+	done   <-chan struct{} // closed when the hedge has ended; nil unless hedgeStarted
+	needed func() bool     // for isHedge: whether an impatient reader still waits
+}
+
 // hedgeTimer fires when the reader has used half its time. It is nil for a reader that waits as long as it takes.
 func (w *waiter[V]) hedgeTimer() <-chan time.Time {
 	deadline, limited := w.ctx.Deadline()
@@ -29,37 +46,36 @@ func (w *waiter[V]) losePatience() {
 	for i := range w.batch {
 		if s := &w.batch[i]; !s.answered {
 			w.impatientFor = append(w.impatientFor, s.flight)
-			if s.flight.Data.impatient.Add(1) == 1 {
+			if s.flight.Data.readers.impatient.Add(1) == 1 {
 				w.waiters.Wake(s.Hash)
 			}
 		}
 	}
 }
 
-func (j *job[V]) isHedge() bool { return j.needed != nil }
+func (j *job[V]) isHedge() bool { return j.hedge.state == isHedge }
 
 // hedge starts the hedge of a flight that waits for another node's lease, if one is due. It returns a channel that is
 // closed when the hedge has ended, or nil if there is none to wait for.
 func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 	j := &f.Data
-	if j.hedge != nil || j.impatient.Load() == 0 || l2.IsWriteMarker(j.reply.Data) {
-		return j.hedgeDone
+	due := j.hedge.state == notHedged && j.readers.impatient.Load() > 0 && !l2.IsWriteMarker(j.reply.Data)
+	if !due {
+		return j.hedge.done
 	}
-	needed := func() bool { return j.impatient.Load() > 0 && r.flights.Done(f) != nil }
-	hedge := &flight[V]{
-		Name: f.Name, Token: f.Token,
-		Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply, needed: needed},
-	}
-	j.hedge, j.hedgeDone = &hedge.Data, r.flights.Done(hedge)
+	needed := func() bool { return j.readers.impatient.Load() > 0 && r.flights.Done(f) != nil }
+	hedge := &flight[V]{Name: f.Name, Token: f.Token, Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply}}
+	hedge.Data.hedge = hedging[V]{state: isHedge, needed: needed}
+	j.hedge = hedging[V]{state: hedgeStarted, job: &hedge.Data, done: r.flights.Done(hedge)}
 	if !r.plan.loads() { // the impatient reader has a loader, and starts over
 		r.end(hedge, outcome[V]{err: errDeclined})
-		return j.hedgeDone
+		return j.hedge.done
 	}
-	j.hedge.followers.Store(1)
-	j.hedge.queued.Store(true)
+	hedge.Data.readers.followers.Store(1)
+	hedge.Data.queued.Store(true)
 	r.queue.aside.hedges.Store(true)
 	r.push([]*flight[V]{hedge})
-	return j.hedgeDone
+	return j.hedge.done
 }
 
 // takeHedge makes the load of an ended hedge the one that a flight has waited for. If the hedge was dropped, it ends
@@ -67,14 +83,16 @@ func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 func (r *read[V]) takeHedge(f *flight[V]) (ended bool) {
 	j := &f.Data
 	select {
-	case <-j.hedgeDone:
+	case <-j.hedge.done:
 	default:
 		return false
 	}
-	j.hedgeDone, j.awaited = nil, cmp.Or(j.hedge.awaited, j.awaited)
-	if j.hedge.outcome.err != errDeclined { //nolint:errorlint // a loader may wrap it
+	hedge := j.hedge.job
+	j.hedge = hedging[V]{state: hedgeTaken}
+	j.awaited = cmp.Or(hedge.awaited, j.awaited)
+	if hedge.outcome.err != errDeclined { //nolint:errorlint // a loader may wrap it
 		return false
 	}
-	r.end(f, j.hedge.outcome)
+	r.end(f, hedge.outcome)
 	return true
 }

@@ -98,7 +98,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
-	if f.Data.isHedge() && !f.Data.needed() {
+	if f.Data.isHedge() && !f.Data.hedge.needed() {
 		r.end(f, outcome[V]{err: errDeclined})
 		return true
 	}
@@ -200,7 +200,8 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 			if a.Data.presumed {
 				r.count(&r.Counts.RemoteMisses)
 			}
-			if a.marker = l.Marker; unregistered != nil {
+			a.marker = l.Marker
+			if unregistered != nil {
 				r.Node.Remote.QueueDelete(l.Key) // a writer could not find the value, so it must not stay
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -46,7 +47,7 @@ func (r *read[V]) enqueue(flights []*flight[V]) {
 			r.queue.aside.returned.Store(true)
 		}
 		f.Data.queued.Store(true)
-		if f.Data.stealable && f.Data.urgent.Load() && !regroups && !r.serial() {
+		if f.Data.stealable && f.Data.readers.blocked.Load() && !regroups && !r.serial() {
 			r.hurry(f)
 		} else {
 			ready = append(ready, f)
@@ -93,7 +94,7 @@ func (r *read[V]) deserted() bool {
 	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
 
-func followed[V any](f *flight[V]) bool { return f.Data.followers.Load() > 0 }
+func followed[V any](f *flight[V]) bool { return f.Data.readers.followers.Load() > 0 }
 
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
 // Loads that share the caller's transaction also run one at a time.
@@ -217,7 +218,7 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	if !r.waitsFor(&f.Data) {
 		return false
 	}
-	f.Data.noteLease()
+	f.Data.leases.begin(reply.Data, localcache.Now())
 	var done <-chan struct{}
 	scope, leader := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data))
 	if running == nil {

@@ -1,10 +1,6 @@
 package readthrough
 
 import (
-	"bytes"
-	"slices"
-	"time"
-
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -16,10 +12,6 @@ import (
 //   - In a process, a load answers every flight that began before its result was valid.
 //   - In the fleet, a flight waits for one lease of another node. If it then meets another one, it loads without a lease.
 //     An update needs the lease, so it takes that one over, as any write would end it.
-//
-// A second lease also follows when a busy key is deleted, and a load without a lease is then wasted. So a flight waits for that one too,
-// if it has waited for less than briefWait. A key of LoadMany does not, because it would hold up its batch.
-const briefWait = 25 * time.Millisecond
 
 // A sharedResult is what a load leaves for the flights that waited for it.
 type sharedResult[V any] struct {
@@ -51,7 +43,9 @@ func (r *read[V]) takeShared(f *flight[V]) bool {
 	}
 	result := &j.awaited.Result
 	if j.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
-		j.outwaited = j.outwaited || result.leaseless
+		if result.leaseless {
+			j.leases.exhaust()
+		}
 		return false
 	}
 	r.end(f, result.outcome)
@@ -66,20 +60,5 @@ func (r *read[V]) waitsFor(j *job[V]) bool {
 	if !r.plan.loads() || l2.IsWriteMarker(j.reply.Data) || r.plan.lease == toUpdate && j.reply.TTL <= 0 { // a takeover needs the TTL
 		return true
 	}
-	brief := !r.plan.loadsBatches() && len(j.leases) == 1 && j.reply.Fetched.Sub(j.waitingSince) < briefWait
-	return !j.outwaited && (len(j.leases) == 0 || brief || j.waitedFor(j.reply.Data))
-}
-
-// noteLease records that a flight waits for the lease in its reply.
-func (j *job[V]) noteLease() {
-	if l2.IsWriteMarker(j.reply.Data) || j.waitedFor(j.reply.Data) {
-		return
-	}
-	if j.leases = append(j.leases, j.reply.Data); len(j.leases) == 1 {
-		j.waitingSince = localcache.Now()
-	}
-}
-
-func (j *job[V]) waitedFor(lease []byte) bool {
-	return slices.ContainsFunc(j.leases, func(other []byte) bool { return bytes.Equal(other, lease) })
+	return j.leases.allows(j.reply.Data, j.reply.Fetched, r.plan.loadsBatches())
 }
