@@ -22,11 +22,23 @@ func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
 		r.leaseWithoutFetch(flights[0])
 		return
 	}
-	asking := ctx
-	if r.plan.unfenced > 0 {
-		asking = send.WithTimeSpent(ctx, r.plan.unfenced)
+	r.resolve(ctx, flights, r.ask(r.limitFetch(ctx), flights, !r.plan.batch))
+}
+
+// limitFetch shortens the timeout of a read's fetch. A wait for a fence counts towards that timeout. A reader with a
+// deadline also keeps half its time for the loader, unless a healthy Redis might need that half.
+func (r *read[V]) limitFetch(ctx context.Context) context.Context {
+	timeout := r.Node.RemoteTimeout
+	limit := timeout
+	mayLoad := r.plan.foreground && r.plan.loads() && r.plan.lease != toUpdate
+	if deadline, ok := ctx.Deadline(); ok && mayLoad {
+		limit = min(timeout, max(r.plan.timeUntil(deadline)/2, timeout/10))
 	}
-	r.resolve(ctx, flights, r.ask(asking, flights, !r.plan.batch))
+	limit -= min(r.plan.unfenced, limit/2)
+	if limit == timeout {
+		return ctx
+	}
+	return send.WithTimeLimit(ctx, limit)
 }
 
 // leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.

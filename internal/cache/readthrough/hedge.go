@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // The node that holds a lease may have died. So a flight whose reader has used half its time starts a hedge: a load of
@@ -38,7 +37,7 @@ func (w *waiter[V]) hedgeTimer() <-chan time.Time {
 	if !limited || w.impatientFor != nil || w.plan.lease != toFill || !w.plan.loads() {
 		return nil
 	}
-	return at(w.plan.Began.Add(localcache.At(deadline).Sub(w.plan.Began) / 2))
+	return at(w.plan.Began.Add(w.plan.timeUntil(deadline) / 2))
 }
 
 // losePatience asks the flights of all open slots for a hedge.

@@ -230,6 +230,11 @@ func lastMoment(ctx context.Context, began localcache.Instant) localcache.Instan
 	return began.Add(left - min(left/10, deadlineMargin))
 }
 
+// timeUntil returns the whole time of a read with the given deadline.
+func (pl *plan[V]) timeUntil(deadline time.Time) time.Duration {
+	return localcache.At(deadline).Sub(pl.Began)
+}
+
 // halfway is when a read with a soft deadline stops waiting for a fence, and starts to prepare fail-safe's answer.
 func (pl *plan[V]) halfway() localcache.Instant {
 	return pl.Began.Add(pl.softDeadline.Sub(pl.Began) / 2)

@@ -50,6 +50,9 @@ func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 		span.End(fetched.Err)
 		c.fetches.recycle(f)
 		return fetched
+	case <-timeLimitOf(ctx):
+		span.End(context.DeadlineExceeded)
+		return Fetched{Err: context.DeadlineExceeded}
 	case <-ctx.Done():
 		span.End(ctx.Err())
 		return Fetched{Err: ctx.Err()}

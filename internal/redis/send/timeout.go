@@ -85,16 +85,27 @@ func (l *lazyTimeout) cancel() {
 	}
 }
 
-type timeSpentKey struct{}
+type timeLimitKey struct{}
 
-// WithTimeSpent shortens the timeout of a read that has already waited for the same server, by at most half.
-func WithTimeSpent(ctx context.Context, spent time.Duration) context.Context {
-	return context.WithValue(ctx, timeSpentKey{}, spent)
+// WithTimeLimit shortens the timeout of each round trip. Unlike the end of the context, a round trip that exceeds
+// the limit counts as the server's failure.
+func WithTimeLimit(ctx context.Context, limit time.Duration) context.Context {
+	return context.WithValue(ctx, timeLimitKey{}, limit)
 }
 
 func (c *Client) timeoutFor(ctx context.Context) time.Duration {
-	spent, _ := ctx.Value(timeSpentKey{}).(time.Duration)
-	return c.RemoteTimeout - min(spent, c.RemoteTimeout/2)
+	if limit, ok := ctx.Value(timeLimitKey{}).(time.Duration); ok {
+		return limit
+	}
+	return c.RemoteTimeout
+}
+
+// timeLimitOf returns a timer for the limit of WithTimeLimit, or nil if there is none.
+func timeLimitOf(ctx context.Context) <-chan time.Time {
+	if limit, ok := ctx.Value(timeLimitKey{}).(time.Duration); ok {
+		return time.After(limit)
+	}
+	return nil
 }
 
 // Expired reports whether a caller's deadline has passed. A connection may notice that before the context does.

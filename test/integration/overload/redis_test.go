@@ -2,6 +2,7 @@ package overload_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -74,5 +75,24 @@ func TestReconnectFollowsAShortRemoteTimeout(t *testing.T) {
 			time.Sleep(5 * options.RemoteTimeout)
 			Fence(t, client)
 		}
+	})
+}
+
+func TestHungRedisLeavesAReaderTimeToLoad(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, server := &source{took: 100 * time.Millisecond}, StartMemory(t)
+		cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{LoadMany: db.loadMany})
+		Warm(t, cache, "k", "k")
+		Check(t, server.Pause())
+		var readers sync.WaitGroup
+		for _, key := range Numbered("", 100) {
+			ctx := within(t, 300*time.Millisecond)
+			readers.Go(func() { Check(t, errorOf(cache.Get(ctx, "k"))) })
+			readers.Go(func() { Check(t, errorOf(cache.Get(ctx, key))) })
+			readers.Go(func() { Check(t, errorOf(cache.GetMany(ctx, Numbered(key+"/", 3)))) })
+			time.Sleep(30 * time.Millisecond)
+		}
+		readers.Wait()
+		Check(t, server.Resume())
 	})
 }
