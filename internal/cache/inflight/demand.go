@@ -19,11 +19,14 @@ type Demand[K comparable] struct {
 	readers map[K]int
 	calls   map[K]*demanded // one call of a key runs at a time
 	orphans int
+	usual   time.Duration // how long the last call took; 0 before the first
 }
 
 type demanded struct {
 	cancel    func()
+	began     localcache.Instant
 	keptUntil localcache.Instant
+	overdue   bool        // TakeOverdue has returned it
 	wanted    int         // its keys that have readers
 	orphan    bool        // it counts towards MaxOrphans
 	expiry    *time.Timer // of an orphan; may be nil
@@ -65,7 +68,7 @@ func (d *Demand[K]) Leave(keys ...K) {
 // Begin adds a call for some keys, until end is called. A result that comes after keptUntil serves no later reader.
 // cancel must not block, and may be called at once.
 func (d *Demand[K]) Begin(keys []K, keptUntil localcache.Instant, cancel func()) (end func()) {
-	c := &demanded{cancel: cancel, keptUntil: keptUntil}
+	c := &demanded{cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, key := range keys {
@@ -80,7 +83,24 @@ func (d *Demand[K]) Begin(keys []K, keptUntil localcache.Instant, cancel func())
 			delete(d.calls, key)
 		}
 		d.adopt(c)
+		if !c.overdue {
+			d.usual = max(localcache.Now().Sub(c.began), time.Nanosecond)
+		}
 	}
+}
+
+// TakeOverdue returns the function that cancels a key's call, if that call has outlasted a reader's whole timeout,
+// although two calls usually fit into it. Otherwise it returns nil. It returns each call only once.
+func (d *Demand[K]) TakeOverdue(key K, timeout time.Duration) (cancel func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := d.calls[key]
+	usuallyFast := d.usual > 0 && 2*d.usual < timeout
+	if c == nil || c.overdue || !usuallyFast || localcache.Now().Sub(c.began) < timeout {
+		return nil
+	}
+	c.overdue = true
+	return c.cancel
 }
 
 // shed makes a call without readers an orphan, or cancels it.

@@ -177,6 +177,7 @@ func (w *waiter[V]) waitAll(ctx context.Context, led bool) {
 
 func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
 	w.demandAll()
+	w.probeIfOverdue(s)
 	f := s.flight
 	if !s.leads && ctx.Err() == nil {
 		f.Data.readers.blocked.Store(true)

@@ -176,3 +176,41 @@ func TestBusyItemLoadsOncePerBoundInAnOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestOverdueLoad(t *testing.T) {
+	for name, test := range map[string]struct {
+		later                time.Duration // how long the item's further queries take
+		maxFailures, queries int64
+	}{
+		"one query hangs":  {later: 10 * time.Millisecond, maxFailures: 2, queries: 3},
+		"the item is slow": {later: 3 * time.Second, maxFailures: 28, queries: 2},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			var queries, failures atomic.Int64
+			load := func(ctx context.Context, key string) (string, error) {
+				switch {
+				case key == "fast":
+					return key, nil
+				case queries.Add(1) == 1:
+					return key, background.Pause(ctx, 3*time.Second)
+				}
+				return key, background.Pause(ctx, test.later)
+			}
+			cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), load)
+			Want(t, cache, "fast", "fast")
+			var readers sync.WaitGroup
+			for range 40 {
+				readers.Go(func() {
+					if errorOf(cache.Get(within(t, 300*time.Millisecond), "k")) != nil {
+						failures.Add(1)
+					}
+				})
+				time.Sleep(100 * time.Millisecond)
+			}
+			readers.Wait()
+			if failures.Load() > test.maxFailures || queries.Load() != test.queries {
+				t.Errorf("%d reads failed after %d queries", failures.Load(), queries.Load())
+			}
+		})
+	}
+}
