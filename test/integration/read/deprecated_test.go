@@ -1,0 +1,15 @@
+package read_test
+
+import (
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+)
+
+func TestDeprecatedReadOptionsAreTheirSuccessors(t *testing.T) {
+	for old, successor := range map[nearcache.ReadOption]nearcache.Bypass{nearcache.SkipLocal(): nearcache.BypassL1, nearcache.SkipRemote(): nearcache.BypassRedis, nearcache.ReadOnly(): nearcache.NoStore} {
+		if old != successor {
+			t.Errorf("%v, want %v", old, successor)
+		}
+	}
+}
