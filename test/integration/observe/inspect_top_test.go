@@ -28,7 +28,7 @@ type looked struct {
 	}
 }
 
-func TestInspectHandlerLooksOn(t *testing.T) {
+func TestInspectHandlerCountsHotAndInvalidatedKeys(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))

@@ -73,7 +73,7 @@ func (c *lateOnce) DoMulti(ctx context.Context, commands ...rueidis.Completed) (
 }
 
 // A reader's deadline, which the connection may notice before the context does, is nobody else's.
-func TestRueidisKeepsADeadlineApart(t *testing.T) {
+func TestDeadlineOfDoCacheFailsOnlyItsCaller(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	options := nearcache.Options{Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute}
 	options.Redis.InitAddress = server.ClientOption().InitAddress
@@ -111,7 +111,7 @@ func (panicking) DoMulti(context.Context, ...rueidis.Completed) []rueidis.RedisR
 }
 
 // A panic of rueidis is its caller's, and leaves nothing behind that others would wait for.
-func TestRueidisPanics(t *testing.T) {
+func TestPanicInRueidisBlocksNoLaterRead(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	options := nearcache.Options{Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute}
 	options.Redis.InitAddress = server.ClientOption().InitAddress
@@ -174,7 +174,7 @@ func (c counting) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 
 // Readers who wait for a slow server are not held up by each other: the one who gives up goes at once, and a key of the wrong type, or one that
 // the user has no right to, is the trouble of its own reader.
-func TestReadersThatWaitTogetherAnswerForThemselves(t *testing.T) {
+func TestBatchedFetchesFailIndependently(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client, err := nearcache.Open(t.Context(), nearcache.Options{
@@ -256,7 +256,7 @@ func TestReadersThatWaitTogetherAnswerForThemselves(t *testing.T) {
 }
 
 // A leader's deadline fails only the leader. A reader that shares its fetch gets what Redis holds, without a load.
-func TestTheDeadlineOfALeaderIsHisOwn(t *testing.T) {
+func TestDeadlineOfALeaderFailsNoFollower(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	server.Do(t, "SET", "test:k", "redis")
 	load := func(context.Context, string) (string, error) { return "source", nil }

@@ -14,7 +14,7 @@ import (
 )
 
 // When the node that writes the beats is gone, another one does.
-func TestWriterOfBeatsGoes(t *testing.T) {
+func TestAnotherNodeTakesOverTheReplicaHeartbeats(t *testing.T) {
 	t.Parallel()
 	var options nearcache.Options
 	n := StartFollowing(t, 1, func(_ *Replicated, o *nearcache.Options) { options = *o })
@@ -46,7 +46,7 @@ func TestWriterOfBeatsGoes(t *testing.T) {
 }
 
 // Only a server that evicts by use is told, and each node knows with how many it shares the work.
-func TestEvictionIsAskedFor(t *testing.T) {
+func TestNodeLearnsTheEvictionPolicyAndTheFleetSize(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))

@@ -17,7 +17,7 @@ import (
 )
 
 // A caller who has left a deletion, which goes on, writes the key anew.
-func TestWriteWaitsForDeletionsUnderWay(t *testing.T) {
+func TestWriteWaitsForARunningDeletionOfItsKey(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
@@ -37,7 +37,7 @@ func TestWriteWaitsForDeletionsUnderWay(t *testing.T) {
 }
 
 // What Client.Rueidis reads and writes comes after the deletions that were kept, too.
-func TestRueidisComesAfterKeptDeletions(t *testing.T) {
+func TestRueidisCommandsFollowPendingDeletions(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartRedis(t)
 		proxy := StartProxy(t, server)
@@ -108,7 +108,7 @@ func TestRueidisComesAfterKeptDeletions(t *testing.T) {
 }
 
 // A deletion is kept while others are on their way, which Redis refuses for want of a right. Close tries it all the same.
-func TestCloseTriesWhatWasKeptLast(t *testing.T) {
+func TestCloseDeliversADeletionQueuedDuringAFailingOne(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
@@ -133,7 +133,7 @@ func TestCloseTriesWhatWasKeptLast(t *testing.T) {
 }
 
 // The user's function of tags fails where nobody has called it: while a deletion is delivered.
-func TestTagsThatPanicDuringADelivery(t *testing.T) {
+func TestPendingDeletionSurvivesAPanicOfTheTagsFunction(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
@@ -151,7 +151,7 @@ func TestTagsThatPanicDuringADelivery(t *testing.T) {
 }
 
 // A value that Redis may carry out late needs two deletions after it. One that was sent before does not count.
-func TestDoubtfulValueDuringADeletion(t *testing.T) {
+func TestUnacknowledgedWriteNeedsTwoLaterDeletions(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	proxy := StartProxy(t, server)
