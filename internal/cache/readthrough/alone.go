@@ -13,17 +13,17 @@ import (
 const connectionPatience = 250 * time.Millisecond
 
 // connectionTimer fires when the reader should call goAlone. It is nil for most reads.
-func (w *waiter[V]) connectionTimer() <-chan time.Time {
-	if w.plan.lease != toFill || w.plan.origin != nil || !w.plan.loads() || !w.Contexts.Any() {
+func (r *read[V]) connectionTimer() <-chan time.Time {
+	if r.plan.lease != toFill || r.plan.origin != nil || !r.plan.loads() || !r.Contexts.Any() {
 		return nil
 	}
 	return time.After(connectionPatience)
 }
 
 // goAlone stops waiting for others if the reader's own connection is idle.
-func (w *waiter[V]) goAlone() {
-	if request := w.borrow(); request.HoldsConnection() && request.Reclaim() {
-		w.loadAlone(w.batch)
+func (r *read[V]) goAlone() {
+	if request := r.borrow(); request.HoldsConnection() && request.Reclaim() {
+		r.loadAlone(r.waiting.batch)
 	}
 }
 

@@ -59,7 +59,7 @@ var errSlowLoad = errors.New("nearcache: Redis or the load took longer than Fail
 
 // answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
 func (r *read[V]) answer(batch []slot[V]) (again bool) {
-	w := waiter[V]{read: r, batch: batch}
+	r.waiting = waiting[V]{batch: batch}
 	var joined []*flight[V]
 	for i := range batch {
 		if s := &batch[i]; !s.answered && !s.leads {
@@ -71,20 +71,21 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		for _, f := range joined {
 			f.Data.readers.followers.Add(-1)
 		}
-		for _, f := range w.impatientFor {
+		for _, f := range r.waiting.impatientFor {
 			f.Data.readers.impatient.Add(-1)
 		}
+		r.waiting = waiting[V]{}
 	}()
 	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
 		r.push(queued)
 	}
-	w.waitAll(r.ctx, true)
+	r.waitAll(r.ctx, true)
 	if len(joined) > 0 {
 		ctx, span := r.Node.Telemetry.StartFollow(r.ctx, r.Keys.Cache, telemetry.ScopeProcess, r.leaders(joined)...)
-		w.waitAll(ctx, false)
+		r.waitAll(ctx, false)
 		defer func() { span.End(firstFailure(batch)) }()
 	}
-	w.fallBackFailed()
+	r.fallBackFailed()
 	for i := range batch {
 		if s := &batch[i]; !s.answered {
 			if r.retries(s) {
@@ -153,9 +154,8 @@ func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
 	return spans
 }
 
-// A waiter is the answer stage of one batch.
-type waiter[V any] struct {
-	*read[V]
+// waiting is the state of the answer stage. Only the caller's goroutine uses it.
+type waiting[V any] struct {
 	batch        []slot[V]
 	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
 	impatientFor []*flight[V]  // nil until half of the caller's time has passed
@@ -163,26 +163,26 @@ type waiter[V any] struct {
 }
 
 // waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.
-func (w *waiter[V]) waitAll(ctx context.Context, led bool) {
-	for i := range w.batch {
-		s := &w.batch[i]
+func (r *read[V]) waitAll(ctx context.Context, led bool) {
+	for i := range r.waiting.batch {
+		s := &r.waiting.batch[i]
 		if s.answered || s.leads != led {
 			continue
 		}
-		if done := w.flights.Done(s.flight); done != nil {
-			w.wait(ctx, s, done)
+		if done := r.flights.Done(s.flight); done != nil {
+			r.wait(ctx, s, done)
 		}
 	}
 }
 
-func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
-	w.demandAll()
-	w.probeIfOverdue(s)
+func (r *read[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
+	r.demandAll()
+	r.probeIfOverdue(s)
 	f := s.flight
 	if !s.leads && ctx.Err() == nil {
 		f.Data.readers.blocked.Store(true)
-		if w.maySteal(f) && !w.serial() {
-			w.hurry(f)
+		if r.maySteal(f) && !r.serial() {
+			r.hurry(f)
 		}
 	}
 	ctx, release := f.Watch(ctx)
@@ -190,31 +190,31 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 	for !s.answered {
 		var timer <-chan time.Time
 		switch {
-		case w.plan.softDeadline == 0 || w.overdue:
-		case w.checked == nil:
-			timer = at(w.plan.halfway())
+		case r.plan.softDeadline == 0 || r.waiting.overdue:
+		case r.waiting.checked == nil:
+			timer = at(r.plan.halfway())
 		default:
-			timer = at(w.plan.softDeadline)
+			timer = at(r.plan.softDeadline)
 		}
 		select {
 		case <-done:
 			return
-		case <-w.connectionTimer():
-			w.goAlone()
-		case <-w.hedgeTimer():
-			w.losePatience()
+		case <-r.connectionTimer():
+			r.goAlone()
+		case <-r.hedgeTimer():
+			r.losePatience()
 		case <-timer:
-			if w.checked == nil {
-				w.check()
-			} else if !s.leads || !w.staysForLoad() {
-				w.fallBackOverdue()
+			if r.waiting.checked == nil {
+				r.checkDeletions()
+			} else if !s.leads || !r.staysForLoad() {
+				r.fallBackOverdue()
 			}
 		case <-ctx.Done():
-			if w.plan.softDeadline != 0 && !w.overdue && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				w.fallBackOverdue() // this goroutine was held up past both deadlines
+			if r.plan.softDeadline != 0 && !r.waiting.overdue && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				r.fallBackOverdue() // this goroutine was held up past both deadlines
 			}
-			if !w.plan.shared {
-				w.end(f, outcome[V]{err: background.Cause(ctx)}) // nobody else wants the result
+			if !r.plan.shared {
+				r.end(f, outcome[V]{err: background.Cause(ctx)}) // nobody else wants the result
 			} else if !s.answered {
 				s.setAnswer(Result[V]{Err: background.Cause(ctx)})
 			}
@@ -225,43 +225,44 @@ func (w *waiter[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) 
 
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
 // early, a slow item would never be loaded.
-func (w *waiter[V]) staysForLoad() bool {
-	last := lastMoment(w.ctx, w.plan.Began)
-	if last == w.plan.softDeadline || !w.borrow().Scoped() {
+func (r *read[V]) staysForLoad() bool {
+	last := lastMoment(r.ctx, r.plan.Began)
+	if last == r.plan.softDeadline || !r.borrow().Scoped() {
 		return false
 	}
-	w.plan.softDeadline = last
+	r.plan.softDeadline = last
 	return true
 }
 
-// reason returns why a last good value is the better answer for a slot, or nil.
-func (w *waiter[V]) reason(s *slot[V]) error {
+// fallbackReason returns why a last good value is the better answer for a slot, or nil.
+func (r *read[V]) fallbackReason(s *slot[V]) error {
 	if s.answered {
 		return nil
 	}
-	if w.flights.Done(s.flight) != nil {
+	if r.flights.Done(s.flight) != nil {
 		return errSlowLoad
 	}
 	o := &s.flight.Data.outcome
-	if errors.Is(o.err, errs.ErrNotFound) || errors.Is(o.err, errs.ErrClosed) || o.wrongType || w.retries(s) {
+	if errors.Is(o.err, errs.ErrNotFound) || errors.Is(o.err, errs.ErrClosed) || o.wrongType || r.retries(s) {
 		return nil
 	}
 	return o.err
 }
 
-// check starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
-func (w *waiter[V]) check() {
-	if w.checked != nil {
+// checkDeletions starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
+func (r *read[V]) checkDeletions() {
+	if r.waiting.checked != nil {
 		return
 	}
 	var hashes []localcache.Key
-	for i := range w.batch {
-		if s := &w.batch[i]; w.plan.asksRedis && w.reason(s) != nil && w.FailSafe.Peek(s.Hash).Value != nil {
+	for i := range r.waiting.batch {
+		if s := &r.waiting.batch[i]; r.plan.asksRedis && r.fallbackReason(s) != nil && r.FailSafe.Peek(s.Hash).Value != nil {
 			hashes = append(hashes, s.Hash)
 		}
 	}
-	checked, failSafe := make(chan struct{}), w.FailSafe
-	if w.checked = checked; len(hashes) == 0 || !w.Scope.Go(w.borrow(), func(ctx context.Context) {
+	checked, failSafe := make(chan struct{}), r.FailSafe
+	r.waiting.checked = checked
+	if len(hashes) == 0 || !r.Scope.Go(r.borrow(), func(ctx context.Context) {
 		defer close(checked)
 		failSafe.DropDeleted(ctx, hashes)
 	}) {
@@ -270,48 +271,48 @@ func (w *waiter[V]) check() {
 }
 
 // fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows.
-func (w *waiter[V]) fallBackFailed() {
-	if !w.plan.fallsBack || !slices.ContainsFunc(w.batch, func(s slot[V]) bool { return w.reason(&s) != nil }) {
+func (r *read[V]) fallBackFailed() {
+	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot[V]) bool { return r.fallbackReason(&s) != nil }) {
 		return
 	}
 	var timer <-chan time.Time
-	if w.plan.softDeadline != 0 {
-		timer = at(w.plan.softDeadline)
+	if r.plan.softDeadline != 0 {
+		timer = at(r.plan.softDeadline)
 	}
-	w.check()
+	r.checkDeletions()
 	select {
-	case <-w.checked:
+	case <-r.waiting.checked:
 	case <-timer:
-	case <-w.ctx.Done():
-		if !errors.Is(w.ctx.Err(), context.DeadlineExceeded) {
+	case <-r.ctx.Done():
+		if !errors.Is(r.ctx.Err(), context.DeadlineExceeded) {
 			return
 		}
 	}
-	w.fallBack()
+	r.fallBack()
 }
 
 // fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
-func (w *waiter[V]) fallBackOverdue() {
-	w.overdue = true
-	w.check()
-	w.fallBack()
+func (r *read[V]) fallBackOverdue() {
+	r.waiting.overdue = true
+	r.checkDeletions()
+	r.fallBack()
 }
 
 // fallBack answers the slots whose flights have failed or still run with their last good values.
-func (w *waiter[V]) fallBack() {
-	for i := range w.batch {
-		s := &w.batch[i]
-		reason := w.reason(s)
+func (r *read[V]) fallBack() {
+	for i := range r.waiting.batch {
+		s := &r.waiting.batch[i]
+		reason := r.fallbackReason(s)
 		if reason == nil {
 			continue
 		}
 		// A read that must not ask Redis gets no value that needs the check.
-		last := w.FailSafe.Peek(s.Hash)
-		if last.Value != nil && (w.plan.asksRedis || !w.Node.Pushes.MustCheck(w.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
-			w.caller.answeredEarly = w.caller.answeredEarly || w.flights.Done(s.flight) != nil
-			w.watch.Check(s.Hash, *last.Value)
-			w.Counts.FailSafe.Add(1)
-			w.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
+		last := r.FailSafe.Peek(s.Hash)
+		if last.Value != nil && (r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+			r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
+			r.watch.Check(s.Hash, *last.Value)
+			r.Counts.FailSafe.Add(1)
+			r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
 			s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
 		}
 	}

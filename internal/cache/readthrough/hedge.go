@@ -32,21 +32,21 @@ type hedging[V any] struct {
 }
 
 // hedgeTimer fires when the reader has used half its time. It is nil for a reader that waits as long as it takes.
-func (w *waiter[V]) hedgeTimer() <-chan time.Time {
-	deadline, limited := w.ctx.Deadline()
-	if !limited || w.impatientFor != nil || w.plan.lease != toFill || !w.plan.loads() {
+func (r *read[V]) hedgeTimer() <-chan time.Time {
+	deadline, limited := r.ctx.Deadline()
+	if !limited || r.waiting.impatientFor != nil || r.plan.lease != toFill || !r.plan.loads() {
 		return nil
 	}
-	return at(w.plan.Began.Add(w.plan.timeUntil(deadline) / 2))
+	return at(r.plan.Began.Add(r.plan.timeUntil(deadline) / 2))
 }
 
 // losePatience asks the flights of all open slots for a hedge.
-func (w *waiter[V]) losePatience() {
-	for i := range w.batch {
-		if s := &w.batch[i]; !s.answered {
-			w.impatientFor = append(w.impatientFor, s.flight)
+func (r *read[V]) losePatience() {
+	for i := range r.waiting.batch {
+		if s := &r.waiting.batch[i]; !s.answered {
+			r.waiting.impatientFor = append(r.waiting.impatientFor, s.flight)
 			if s.flight.Data.readers.impatient.Add(1) == 1 {
-				w.waiters.Wake(s.Hash)
+				r.waiters.Wake(s.Hash)
 			}
 		}
 	}

@@ -57,6 +57,7 @@ type read[V any] struct {
 	timeouts send.Timeouts
 	queue    queue[V]
 	caller   caller[V]
+	waiting  waiting[V]
 }
 
 // Look is the first look at L1.
