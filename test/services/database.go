@@ -105,16 +105,36 @@ type (
 	gormKey struct{}
 )
 
+// forDriver returns a context that ends with ctx, and never calls it. The drivers' goroutines outlive a query, for
+// example to finish a dial. With or without a cache, they would read a context that the framework has recycled.
+func forDriver(ctx context.Context) context.Context {
+	return driverContext{context.Background(), ctx.Done()}
+}
+
+type driverContext struct {
+	context.Context
+	done <-chan struct{}
+}
+
+func (c driverContext) Done() <-chan struct{} { return c.done }
+
+func (c driverContext) Err() error {
+	select {
+	case <-c.done:
+		return context.Canceled
+	default:
+		return nil
+	}
+}
+
 // withPgx runs a function in the transaction of the context, or else in a new one for the context's tenant.
 func (d *database) withPgx(ctx context.Context, run func(pgx.Tx) error) error {
 	time.Sleep(connectionWait)
 	if tx, ok := ctx.Value(pgxKey{}).(pgx.Tx); ok {
 		return run(tx)
 	}
-	ctx, cancel := context.WithCancel(ctx) // the drivers' goroutines must not touch a recycled context
-	defer cancel()
-	return pgx.BeginFunc(ctx, d.pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT set_config('app.tenant', $1, true)", tenantOf(ctx)); err != nil {
+	return pgx.BeginFunc(forDriver(ctx), d.pool, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(forDriver(ctx), "SELECT set_config('app.tenant', $1, true)", tenantOf(ctx)); err != nil {
 			return err
 		}
 		return run(tx)
@@ -124,12 +144,10 @@ func (d *database) withPgx(ctx context.Context, run func(pgx.Tx) error) error {
 // withGorm is withPgx for GORM.
 func (d *database) withGorm(ctx context.Context, run func(*gorm.DB) error) error {
 	time.Sleep(connectionWait)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	if tx, ok := ctx.Value(gormKey{}).(*gorm.DB); ok {
-		return run(tx.WithContext(ctx))
+		return run(tx.WithContext(forDriver(ctx)))
 	}
-	return d.orm.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+	return d.orm.WithContext(forDriver(ctx)).Transaction(func(tx *gorm.DB) error {
 		if err := tx.Exec("SELECT set_config('app.tenant', ?, true)", tenantOf(ctx)).Error; err != nil {
 			return err
 		}
@@ -139,7 +157,7 @@ func (d *database) withGorm(ctx context.Context, run func(*gorm.DB) error) error
 
 func (d *database) exec(ctx context.Context, sql string, args ...any) error {
 	return d.withPgx(ctx, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, sql, args...)
+		_, err := tx.Exec(forDriver(ctx), sql, args...)
 		return err
 	})
 }
@@ -158,7 +176,7 @@ func (d *database) records(ctx context.Context, kind string, keys []string) (map
 	}
 	bodies := make(map[string]string)
 	err := d.withPgx(ctx, func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, `SELECT n - 1, body FROM unnest($2::text[]) WITH ORDINALITY asked(id, n)
+		rows, err := tx.Query(forDriver(ctx), `SELECT n - 1, body FROM unnest($2::text[]) WITH ORDINALITY asked(id, n)
 			JOIN records ON records.id = asked.id::int AND kind = $1`, kind, ids)
 		if err != nil {
 			return err
@@ -192,7 +210,7 @@ func (d *database) saveRecord(ctx context.Context, kind, key, body string) error
 func (d *database) device(ctx context.Context, id pgtype.UUID) (*structpb.Value, error) {
 	var label string
 	err := d.withPgx(ctx, func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, "SELECT label FROM devices WHERE id = $1", id).Scan(&label)
+		return tx.QueryRow(forDriver(ctx), "SELECT label FROM devices WHERE id = $1", id).Scan(&label)
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nearcache.ErrNotFound
