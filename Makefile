@@ -12,10 +12,11 @@ live: ## open a page that shows coherence happening; REDIS_ADDR=host:port uses a
 	@test -n "$(REDIS_ADDR)" || scripts/install redis-server
 	@cd examples && go run ./live -open
 
-test: ## test the root module, goredis and the simulation, with the race detector; TESTFLAGS go to go test
+test: ## test the root module, goredis and the simulation; RACE=1 adds the race detector; TESTFLAGS go to go test
 	@scripts/test $(TESTFLAGS)
 
-test-all: test ## also test the other modules, brokers, PostgreSQL, the browser and large fleets
+test-all: export RACE = 1
+test-all: test ## with the race detector, also test the other modules, brokers, PostgreSQL, the browser and large fleets
 	@scripts/test-full $(TESTFLAGS)
 
 matrix: ## test on every server version that can be fetched, with and without I/O threads; VERSIONS and RUN narrow it
