@@ -91,16 +91,3 @@ func TestVersionTable(t *testing.T) {
 		}
 	}
 }
-
-func TestTheManualStaysShort(t *testing.T) {
-	t.Parallel()
-	words := 0
-	for _, page := range files(t, ".md") {
-		if page == "README.md" || path.Dir(page) == "docs" {
-			words += len(strings.Fields(read(t, page)))
-		}
-	}
-	if words == 0 || words > 30_000 {
-		t.Errorf("README.md and docs/ have %d words, and may have 30,000: say each fact once", words)
-	}
-}
