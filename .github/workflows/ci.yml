@@ -18,7 +18,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - run: make test
+      - run: make test RACE=1
 
   everything:
     runs-on: ubuntu-latest

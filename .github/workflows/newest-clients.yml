@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - make test
+          - make test RACE=1
           - go test ./goredis/differentialtest -timeout 40m -seeds 100
           - go test ./goredis/librarytest
           - scripts/test-go-redis
