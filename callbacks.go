@@ -94,7 +94,7 @@ func (c Config[V]) safeRemove() func(context.Context, string) error {
 }
 
 func callSource(ctx context.Context, function string, timeout time.Duration, do func(context.Context) error) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := background.WithTimeout(ctx, timeout)
 	defer cancel()
 	if ending := usercode.Run(func() { err = safeError(do(ctx)) }); ending != nil {
 		return panicked(function, ending)

@@ -78,7 +78,7 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 	progress, err := m.attempt(ctx, q, answer)
 	if q.waits {
 		traced, span := m.node.Telemetry.StartGet(ctx, m.keys.Cache)
-		waiting, cancel := context.WithTimeout(traced, m.node.RemoteTimeout)
+		waiting, cancel := background.WithTimeout(traced, m.node.RemoteTimeout)
 		defer cancel()
 		patient := waiting
 		if q.key != "" || q.inputs != nil {

@@ -3,7 +3,6 @@ package background
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
@@ -44,11 +43,6 @@ func MaskCause(ctx context.Context, err error) error {
 func WithCancelCause(parent context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	return ctx, func(cause error) { cancel(own(cause)) }
-}
-
-// WithTimeoutCause is context.WithTimeoutCause for a cause that the library sets. Cause returns it unchanged.
-func WithTimeoutCause(parent context.Context, timeout time.Duration, cause error) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(parent, timeout, own(cause))
 }
 
 // An ownCause marks a cause that the library has set.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -123,7 +124,7 @@ func (c *Cache) DeliverAll(misses []*Miss, reply func(i int) *Reply) {
 func (c *Cache) BeforeBriefly(ctx context.Context, e *Effects) {
 	if c.remote.Undelivered.Waiting.Load() > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.servers.RemoteTimeout)
+		ctx, cancel = background.WithTimeout(ctx, c.servers.RemoteTimeout)
 		defer cancel()
 		if slices.ContainsFunc(e.Keys(), c.remote.CircuitOpen) {
 			cancel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
@@ -106,7 +107,7 @@ func (q *Query) requestCheck() {
 func (q *Query) awaitCheck(ctx context.Context, timeout time.Duration) bool {
 	if q.checked == checkNotAwaited {
 		q.requestCheck()
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := background.WithTimeout(ctx, timeout)
 		defer cancel()
 		q.checked = checkFailed
 		if q.round.passes(ctx) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -74,7 +75,7 @@ func (c *Cache) fence(ctx context.Context, node Fence) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.servers.RemoteTimeout)
+	ctx, cancel := background.WithTimeout(ctx, c.servers.RemoteTimeout)
 	defer cancel()
 	for i, check := range all {
 		if !rounds[i].passes(ctx) {

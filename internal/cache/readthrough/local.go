@@ -168,7 +168,7 @@ func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]
 func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
 	if pl.softDeadline != 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, pl.halfway().Time())
+		ctx, cancel = background.WithDeadline(ctx, pl.halfway().Time())
 		defer cancel()
 	}
 	began := localcache.Now()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -130,7 +131,7 @@ func (b onBus) announceLater(keys ...string) {
 func (b onBus) publish(ctx context.Context, send func(context.Context) error, queue func()) (err error) {
 	if b.store.hasRedis() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, b.store.RemoteTimeout)
+		ctx, cancel = background.WithTimeout(ctx, b.store.RemoteTimeout)
 		defer cancel()
 		if b.store.Unannounced.Waiting.Load() > 0 {
 			err = b.nodes.Away()
@@ -150,7 +151,7 @@ func (b onBus) publish(ctx context.Context, send func(context.Context) error, qu
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
 	keys, prefixes, _ := u.ready()
-	ctx, cancel := context.WithTimeout(ctx, u.store.RemoteTimeout+time.Since(u.since))
+	ctx, cancel := background.WithTimeout(ctx, u.store.RemoteTimeout+time.Since(u.since))
 	defer cancel()
 	if len(keys) > 0 {
 		if err = b.nodes.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name })); err == nil {

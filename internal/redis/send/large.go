@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply
@@ -50,7 +52,7 @@ func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 	if !isLarge || !c.hasExclusive() {
 		return w.Client.Do(ctx, command)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.LongestWrite) // rueidis does not check a busy exclusive connection
+	ctx, cancel := background.WithTimeout(ctx, c.LongestWrite) // rueidis does not check a busy exclusive connection
 	defer cancel()
 	return c.Redis.Do(ctx, c.blocking(command))
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
@@ -43,7 +44,7 @@ func (l *lazyTimeout) Done() <-chan struct{} {
 			// A second timer could fire first, and would use the caller's context after the call has returned.
 			t.Context, t.cancel = context.WithCancel(l.Context)
 		} else {
-			t.Context, t.cancel = context.WithDeadline(l.Context, l.deadline)
+			t.Context, t.cancel = background.WithDeadline(l.Context, l.deadline)
 		}
 		l.timed.Store(t)
 	})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -72,7 +73,7 @@ func (s *Server) FenceForRead(ctx context.Context) error {
 
 func (s *Server) fenceWithin(ctx context.Context, timeout time.Duration) error {
 	since := replica.NextTick()
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := background.WithTimeout(ctx, timeout)
 	defer cancel()
 	return s.pool.timeFence(ctx, func() error {
 		_, err := s.fence(ctx, since)

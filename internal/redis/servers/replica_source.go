@@ -35,7 +35,7 @@ func (s replicaSource) Status() tracking.Status {
 // Fence waits for a heartbeat that was written after the call. If none comes in time, it flushes the shard instead.
 func (s replicaSource) Fence(ctx context.Context) error {
 	r, called := s.replica, localcache.Now()
-	limited, cancel := context.WithTimeout(ctx, max(r.pool.RemoteTimeout, 2*replica.LeaseTTL))
+	limited, cancel := background.WithTimeout(ctx, max(r.pool.RemoteTimeout, 2*replica.LeaseTTL))
 	defer cancel()
 	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
 		err := r.tracker.Fence(limited)
@@ -58,7 +58,7 @@ func (s replicaSource) Fence(ctx context.Context) error {
 // fenceByFlush first checks that the server is still a primary. Only then do later reads see every earlier write.
 func (r *replicaState) fenceByFlush(ctx context.Context, called localcache.Instant) error {
 	primary := r.primary
-	ctx, cancel := context.WithTimeout(ctx, r.pool.RemoteTimeout)
+	ctx, cancel := background.WithTimeout(ctx, r.pool.RemoteTimeout)
 	defer cancel()
 	redis := primary.Send.Redis
 	if err := redis.Do(conn.FromPrimary(ctx), redis.B().Ping().Build()).Error(); err != nil {
