@@ -3,6 +3,7 @@ package librarytest_test
 import (
 	"context"
 	"net"
+	"reflect"
 	"testing"
 	"time"
 
@@ -60,6 +61,7 @@ func TestSetUpWithRedismock(t *testing.T) {
 	ctx := t.Context()
 	rdb, mock := redismock.NewClientMock()
 	defer rdb.Close()
+	defer privateClientOf(mock).Close()
 	rdb.AddHook(noDials{t})
 	near, err := goredis.AttachWithOptions(ctx, rdb, nearcache.Options{
 		Prefixes: []string{"user:"}, Redis: nearcachetest.NewRedis(t).Option(),
@@ -76,6 +78,11 @@ func TestSetUpWithRedismock(t *testing.T) {
 		}
 	}
 	testutil.Check(t, mock.ExpectationsWereMet())
+}
+
+// privateClientOf returns a second client that redismock makes and never closes. Its goroutines would count as leaks.
+func privateClientOf(mock redismock.ClientMock) *redis.Client {
+	return (*redis.Client)(reflect.ValueOf(mock).Elem().FieldByName("factory").Elem().UnsafePointer())
 }
 
 // noDials is a hook that fails the test instead of dialing.
