@@ -176,7 +176,7 @@ func (f *fleet) watch(ctx context.Context, meanwhile func() error) (o outcome, e
 					failed.Store(&err)
 					return
 				}
-				_ = pause(working, 2*time.Millisecond)
+				_ = background.Pause(working, 2*time.Millisecond)
 			}
 		})
 		running.Go(func() {
@@ -191,7 +191,7 @@ func (f *fleet) watch(ctx context.Context, meanwhile func() error) (o outcome, e
 					for old := oldest.Load(); stale > old && !oldest.CompareAndSwap(old, stale); old = oldest.Load() {
 					}
 				}
-				_ = pause(working, 100*time.Microsecond)
+				_ = background.Pause(working, 100*time.Microsecond)
 			}
 		})
 	}
