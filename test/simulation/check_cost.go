@@ -106,7 +106,7 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
-	case first.node != second.node && h.mayHedge(second, i), h.mayHedge(first, i):
+	case first.node != second.node && h.mayHedge(second, i), h.mayHedge(first, i), second.mayProbe(first):
 		return false
 	case h.writesWithin(i, first.began.at-h.leaseTTL(), second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
 		return false
@@ -117,6 +117,14 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
 	})
+}
+
+// mayProbe reports whether a load began beside another one of its node, which had outlasted the reader's whole timeout.
+func (l *load) mayProbe(running *load) bool {
+	if l.node != running.node || l.caller == nil || l.caller.limit == 0 {
+		return false
+	}
+	return running.began.at+l.caller.limit <= l.began.at && l.began.at <= running.ended.at
 }
 
 // mayHedge reports whether a reader on a load's node had used half its time while another node was loading the item.

@@ -202,6 +202,14 @@ var nearMisses = []struct {
 			h.items[item{}].loads = append(h.items[item{}].loads, &second)
 		},
 	}},
+	{"a load that is not overdue", "one load per key", cacheReader, mutant{
+		scenario{steps: []step{{do: getItem, deadline: 200 * ms}}},
+		func(h *history, _ []*read) {
+			second := *h.loads[0]
+			second.began = second.ended
+			h.items[item{}].loads = append(h.items[item{}].loads, &second)
+		},
+	}},
 	{"RequireBus", "bounded staleness", cacheReader, losingMessages("RequireBus", step{after: 1100 * ms, do: get})},
 	{"RequireBus", "Fresh", cacheReader, losingMessages("RequireBus", step{after: 5 * ms, do: get, bound: fresh})},
 	{"RequireBus without Redis", "Fence", cacheReader, losingMessages("RequireBus without Redis", step{after: 5 * ms, do: get, bound: afterFence})},

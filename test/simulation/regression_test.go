@@ -10,6 +10,10 @@ import (
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a load that hangs is probed and replaced": {steps: []step{
+		{do: get, key: 1}, {after: 200 * ms, do: hangSource, lasts: 50 * ms}, {after: ms, do: get},
+		{after: 250 * ms, do: get, deadline: 200 * ms},
+	}},
 	"Fresh within one tick of the clock": {options: []string{"latency 0", "no loader"}, steps: []step{
 		{do: get, bound: afterFence}, {do: delayPushes, lasts: 300 * ms}, {do: set, node: 1}, {do: get, bound: fresh},
 	}},
