@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -44,6 +46,9 @@ func NewRueidisWithOptions(options Options) (rueidis.Client, error) {
 		return nil, err
 	}
 	options.Prefixes = prefixes
+	if slices.Contains(options.Redis.InitAddress, extension.TestAddress) {
+		options.Redis.DisableCache = false
+	}
 	options.warnOfSmallerCache()
 	options = options.asRueidisReadsThem()
 	start := startDropIn

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
@@ -51,9 +52,9 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 }
 
 // Option says how to connect to this Redis. It is for programs that open their client themselves, and for rueidis.NewClient, to write as
-// other programs do. It has DisableCache, which rueidis needs here. Clear that for nearcache.NewRueidis to get hits.
+// other programs do. It has DisableCache, which rueidis needs here. nearcache.NewRueidis still uses L1 with it.
 func (r *Redis) Option() rueidis.ClientOption {
 	option := r.server.NewRoute().Option()
-	option.InitAddress = []string{"nearcachetest.Redis"}
+	option.InitAddress = []string{extension.TestAddress}
 	return option
 }

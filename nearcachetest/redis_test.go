@@ -190,3 +190,19 @@ type loggingTB struct {
 }
 
 func (l *loggingTB) Output() io.Writer { return &l.text }
+
+func TestOptionGivesNewRueidisHits(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		client, err := nearcache.NewRueidis(nearcachetest.NewRedis(t).Option(), "user:")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		for range 5 {
+			if client.DoCache(t.Context(), client.B().Get().Key("user:1").Cache(), time.Minute).IsCacheHit() {
+				return
+			}
+		}
+		t.Error("no read was a hit")
+	})
+}

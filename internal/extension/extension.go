@@ -31,3 +31,6 @@ func ReadOptions[O any](options []O) (o readthrough.Options) {
 	}
 	return o
 }
+
+// TestAddress is the address in nearcachetest.Redis.Option. That option has DisableCache only for rueidis.NewClient.
+const TestAddress = "nearcachetest.Redis"
