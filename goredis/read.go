@@ -52,7 +52,7 @@ func (c *chain) processAny(ctx context.Context, call *callInfo, cmd redis.Cmder)
 		defer func() { end(err) }()
 	}
 	if c.identity.isVerified() && !options.fromRedis {
-		answered, err := c.lookup(ctx, cmd, &q)
+		answered, err := c.lookup(ctx, cmd, &q, !c.isAutoPipeline())
 		if answered {
 			return err
 		}
@@ -105,8 +105,8 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	return firstError(cmds)
 }
 
-// lookup answers a command from L1, if it can. The error is the command's.
-func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (answered bool, err error) {
+// lookup answers a command from L1, if it can. The error is the command's. alone means outside any pipeline.
+func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query, alone bool) (answered bool, err error) {
 	var value any
 	if get, key, isGet := keyOfGet(cmd); isGet {
 		if !adapter.UnderOneOf(key, c.prefixes) {
@@ -123,7 +123,7 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (
 		case parts == nil:
 			return false, nil
 		case parts[0] == "mget":
-			return c.lookupMGet(ctx, cmd.(*redis.SliceCmd), parts, q)
+			return c.lookupMGet(ctx, cmd.(*redis.SliceCmd), parts, q, alone)
 		}
 		value, err = c.cache.Lookup(ctx, parts, q)
 	}
@@ -132,18 +132,6 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (
 	}
 	answered = codecOf(cmd).load(cmd, value)
 	return answered, cmd.Err()
-}
-
-func (c *chain) lookupMGet(ctx context.Context, cmd *redis.SliceCmd, parts []string, q *adapter.Query) (bool, error) {
-	if !c.cache.Caches(parts) {
-		return false, nil
-	}
-	values, err := c.cache.LookupMany(ctx, parts[1:], q)
-	if values == nil {
-		return errors.Is(err, nearcache.ErrDisconnected), err
-	}
-	cmd.SetVal(values)
-	return true, nil
 }
 
 // lookupAll answers the reads of a pipeline that none of its earlier commands can affect. It returns the commands
@@ -162,7 +150,7 @@ func (c *chain) lookupAll(ctx context.Context, ofCall readOptions, cmds []redis.
 			if options != ofCall {
 				q = stricter.of(ctx, c.witness, options.bound)
 			}
-			answered, err := c.lookup(ctx, cmd, q)
+			answered, err := c.lookup(ctx, cmd, q, false)
 			if answered {
 				cmd.SetErr(err)
 				continue
