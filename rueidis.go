@@ -27,7 +27,7 @@ const rueidisName = "rueidis"
 //     Options.Prefixes. Redis answers the rest: other keys, SORT_RO with BY or GET, scripts without exactly one key,
 //     Count-Min sketches, graphs and RedisAI. CacheStats.LocalUncached counts those reads. L1 answers TTL and PTTL of
 //     the keys that it holds.
-//   - MGET and JSON.MGET answer from one moment: all from L1, or all from Redis. They share entries with GET and
+//   - MGET and JSON.MGET answer from one moment, even if L1 holds only some keys. They share entries with GET and
 //     JSON.GET, and DoMultiCache accepts them too.
 //   - Reads of one key never go back in time, whether they use DoCache or Do. After a lock, a pop, a stream read, a
 //     script, a transaction or a Pub/Sub message, reads see every write that preceded it: see
