@@ -143,9 +143,9 @@ func (c *Cache) Exempt() []string { return c.config.Exempt }
 func (c *Cache) Database() int { return c.servers.Redis.SelectDB }
 
 // Addresses returns Options.Redis.InitAddress, and the addresses of the cluster's known primaries.
-func (r *Cache) Addresses() []string {
-	addresses := slices.Clone(r.config.Servers.Redis.InitAddress)
-	for _, s := range r.config.Servers.All() {
+func (c *Cache) Addresses() []string {
+	addresses := slices.Clone(c.servers.Redis.InitAddress)
+	for _, s := range c.servers.All() {
 		if s.Node.Address != "" {
 			addresses = append(addresses, s.Node.Address)
 		}
@@ -154,7 +154,7 @@ func (r *Cache) Addresses() []string {
 }
 
 // Evict evicts the keys that commands of another cache's client have written.
-func (r *Cache) Evict(e *Effects) { r.evict(e) }
+func (c *Cache) Evict(e *Effects) { c.evict(e) }
 
 // Server returns the server of a client that is not for a cluster.
 func (c *Cache) Server() *servers.Server { return c.servers.Of("", "") }

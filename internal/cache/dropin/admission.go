@@ -32,7 +32,7 @@ const (
 	scanThreshold = 512 // so many new replies in a row are filled at once
 
 	scoreNewReply    = 1
-	scoreReadAgain   = -2
+	scoreReadAgain   = -4 // so a first read fills while a quarter of the new replies are read again
 	scoreInvalidated = 32 // a new reply was invalidated before its second read
 )
 

@@ -68,14 +68,17 @@ func (c *Cache) Counts() Counts {
 	}
 }
 
-// barrierStats compare the hits with the reads that barriers have sent to Redis.
+// barrierStats compare the hits with the reads that barriers have sent to Redis, over the recent barriers.
 type barrierStats struct {
-	barriers atomic.Uint64
+	barriers  atomic.Uint64
+	fewCached atomic.Bool // L1 held the reply to under a tenth of the reads
 
-	mu           sync.Mutex
-	hits, misses uint64 // at the last comparison
-	reported     bool
+	mu       sync.Mutex
+	last     readTotals // at the last comparison
+	reported bool
 }
+
+type readTotals struct{ hits, misses, behindBarrier int64 }
 
 // barriersPerComparison is large, so that one burst of reads does not decide a comparison.
 const barriersPerComparison = 128
@@ -84,25 +87,25 @@ const barriersPerComparison = 128
 func (b *barrierStats) count() (due bool) { return b.barriers.Add(1)%barriersPerComparison == 0 }
 
 // compare takes the current totals, and reports true the first time that barriers have cost most hits.
-func (b *barrierStats) compare(hits, misses uint64) (warns bool) {
+func (b *barrierStats) compare(now readTotals) (warns bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.reported {
-		return false
-	}
-	hits, misses = max(hits, b.hits), max(misses, b.misses)
-	b.reported = misses-b.misses > max(hits-b.hits, barriersPerComparison/2)
-	b.hits, b.misses = hits, misses
-	return b.reported
+	hits, misses, lost := now.hits-b.last.hits, now.misses-b.last.misses, now.behindBarrier-b.last.behindBarrier
+	b.last = now
+	b.fewCached.Store(hits+lost < (hits+misses)/10)
+	warns = !b.reported && lost > max(hits, barriersPerComparison/2)
+	b.reported = b.reported || warns
+	return warns
 }
 
-// adviseOnBarriers counts a barrier, and warns once if barriers cost most hits.
-func (c *Cache) adviseOnBarriers() {
+// countBarrier counts a barrier, and warns once if barriers cost most hits.
+func (c *Cache) countBarrier() {
 	due := c.barrierStats.count()
 	if !due {
 		return
 	}
-	warns := c.barrierStats.compare(c.Counts().Hits, c.counts.behindBarrier.Load())
+	n := c.Counts()
+	warns := c.barrierStats.compare(readTotals{int64(n.Hits), int64(n.Misses), int64(c.counts.behindBarrier.Load())})
 	if warns {
 		c.Logger().WarnContext(usercode.Advice(context.Background()),
 			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message "+

@@ -33,11 +33,17 @@ const (
 	// A fence that a read has started may come too late for any hit. So after many misses, barriers get another trial.
 	missesPerTrial   = 256
 	trialFenceBudget = 4 * fencePrice
-
-	// In a cluster, a barrier cannot tell which primary the next read needs. So a hit pays for one fence per primary,
-	// up to this limit.
-	maxFencesPerHit = 4
 )
+
+// fencesPerHit returns how many fences of its server a hit pays for. In a cluster, a barrier cannot tell which primary
+// the next read needs, so it takes several fences to gain one hit. Those are not worth it if L1 holds few replies.
+func (c *Cache) fencesPerHit() int32 {
+	const limit = 4
+	if c.barrierStats.fewCached.Load() {
+		return 1
+	}
+	return int32(min(len(c.servers.All()), limit))
+}
 
 // serverFences is the budget of one server.
 type serverFences struct {
@@ -69,8 +75,8 @@ func (f *fences) budgetOf(s *servers.Server) *serverFences {
 }
 
 // countHit records a hit that needed a newer watermark of s.
-func (f *fences) countHit(s *servers.Server, primaries int) {
-	f.budgetOf(s).add(int32(min(primaries, maxFencesPerHit))*fencePrice, maxFenceBudget)
+func (f *fences) countHit(s *servers.Server, paidFences int32) {
+	f.budgetOf(s).add(paidFences*fencePrice, maxFenceBudget)
 }
 
 // afterBarrier fences the servers before a read asks for it. It leaves the last fence of each budget to afterMiss,

@@ -34,7 +34,7 @@ func (c *Cache) hit(parts []string, at int, checked localcache.Instant) *CachedR
 		c.counts.refused.Add(1)
 		return nil
 	}
-	if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) {
+	if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // spares most hits the call
 		c.recordHit(parts[at], k, e, reply)
 	}
 	return reply
@@ -48,11 +48,14 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 	if result == localcache.Hit {
 		e := *value
 		if reply := e.find(parts, at, q.Began); reply != nil && c.inOrder(e, reply) && c.allows(ctx, reply, q) {
-			c.recordHit(key, k, e, reply)
+			if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // spares most hits the call
+				c.recordHit(key, k, e, reply)
+			}
 			return reply, nil
 		}
 	}
-	found, err := c.lookAgain(ctx, key, k, q, value, result)
+	found := candidate{key: key, hash: k}
+	err := c.lookAgain(ctx, &found, q, value, result)
 	if found.entry == nil {
 		return nil, err
 	}
@@ -75,23 +78,24 @@ type candidate struct {
 
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
-// lookAgain continues after View.Get, as readpolicy.Reader says. The candidate has no entry if Redis must answer.
+// lookAgain continues after View.Get, as readpolicy.Reader says. It sets the entry of found, unless Redis must answer.
 func (c *Cache) lookAgain(
-	ctx context.Context, key string, k localcache.Key, q *Query, value **entry, result localcache.Result,
-) (candidate, error) {
+	ctx context.Context, found *candidate, q *Query, value **entry, result localcache.Result,
+) error {
 	if result == localcache.Hit {
-		return candidate{entry: *value, key: key, hash: k}, nil
+		found.entry = *value
+		return nil
 	}
 	if c.Closed() {
-		return candidate{}, rueidis.ErrClosing
+		return rueidis.ErrClosing
 	}
-	s := c.servers.Of("", key)
-	if s.Degraded() || !c.Tracks(key) {
-		return candidate{}, nil
+	s := c.servers.Of("", found.key)
+	if s.Degraded() || !c.Tracks(found.key) {
+		return nil
 	}
 	policy := q.Query
 	policy.Bounded = q.Bounded && q.acceptsStale == nil
-	value, result, asOf, err := c.reader.LookAgain(s, k, policy, value, result, func() error {
+	value, result, asOf, err := c.reader.LookAgain(s, found.hash, policy, value, result, func() error {
 		if !q.Bounded && c.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
 			c.fences.afterMiss(s, stamp(q.NotBefore))
 			return errNotAwaited
@@ -99,13 +103,14 @@ func (c *Cache) lookAgain(
 		return q.fence(ctx, s)
 	})
 	if result != localcache.Hit {
-		return candidate{}, err
+		return err
 	}
-	stale := asOf != 0
-	if stale {
+	found.entry = *value
+	found.stale = asOf != 0
+	if found.stale {
 		q.acceptsStale.Taint(inflight.Staleness{Age: localcache.Now().Sub(asOf), Reason: errs.ErrDisconnected})
 	}
-	return candidate{entry: *value, key: key, hash: k, stale: stale}, nil
+	return nil
 }
 
 // lookupIn serves a command from the entry of its key, or returns nil.
@@ -117,7 +122,7 @@ func (c *Cache) lookupIn(ctx context.Context, found candidate, parts []string, a
 	if found.reply == nil || !c.mayServe(ctx, found, found.reply.arrived.Load(), q) {
 		return nil
 	}
-	return c.serve(found)
+	return c.serve(&found)
 }
 
 // mayServe applies all rules to a candidate whose reply has last arrived at a stamp. Observations during a wait are
@@ -156,7 +161,7 @@ func (c *Cache) allowsUnchecked(ctx context.Context, q *Query) bool {
 }
 
 // serve records the hit of a candidate, and returns its reply.
-func (c *Cache) serve(found candidate) *CachedReply {
+func (c *Cache) serve(found *candidate) *CachedReply {
 	if found.stale {
 		c.counts.stale.Add(1)
 	}

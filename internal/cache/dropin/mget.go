@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -37,19 +36,20 @@ func (c *Cache) TracksAll(keys []string) bool { return allUnder(keys, c.servers.
 // LookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one
 // moment. each is the command for one key, which is at each[1] and is ignored.
 func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) ([]*CachedReply, error) {
-	candidates := make([]candidate, 0, len(keys))
-	for _, key := range keys {
+	candidates := make([]candidate, len(keys))
+	for i, key := range keys {
 		k := c.view.Key(key)
 		value, result := c.view.Get(k, q.Began, q.NotBefore)
-		found, err := c.lookAgain(ctx, key, k, q, value, result)
+		found := &candidates[i]
+		found.key, found.hash = key, k
+		err := c.lookAgain(ctx, found, q, value, result)
 		if found.entry == nil {
-			c.refuse(candidates)
+			c.refuse(candidates[:i])
 			return nil, err
 		}
 		found.reply = found.entry.find(each, 1, q.Began)
-		candidates = append(candidates, found)
 		if found.reply == nil || !c.allows(ctx, found.reply, q) {
-			c.refuse(candidates)
+			c.refuse(candidates[:i+1])
 			return nil, nil
 		}
 	}
@@ -58,7 +58,11 @@ func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) (
 		return nil, nil
 	}
 	c.mgetFills.countHit(candidates)
-	return lists.Map(candidates, c.serve), nil
+	replies := make([]*CachedReply, len(candidates))
+	for i := range candidates {
+		replies[i] = c.serve(&candidates[i])
+	}
+	return replies, nil
 }
 
 func (c *Cache) refuse(candidates []candidate) { c.counts.refused.Add(uint64(len(candidates))) }
@@ -70,8 +74,8 @@ func (c *Cache) fromOneMoment(ctx context.Context, candidates []candidate, q *Qu
 	arrived, confirmed := first.arrived.Load(), first.confirmed.get()
 	together := arrived != 0 // overtaken replies have no arrival
 	needed := c.clock.barrier.Load()
-	for _, found := range candidates {
-		e, reply := found.entry, found.reply
+	for i := range candidates {
+		e, reply := candidates[i].entry, candidates[i].reply
 		together = together && reply.arrived.Load() == arrived && c.inOrder(e, reply)
 		needed = max(needed, e.order.changed.get())
 		confirmed = min(confirmed, reply.confirmed.get())

@@ -131,7 +131,7 @@ func (c *Cache) Synchronize() {
 		return
 	}
 	c.fences.afterBarrier(c.servers.All(), c.clock.raiseBarrier())
-	c.adviseOnBarriers()
+	c.countBarrier()
 }
 
 // observe records a read of a key that has bypassed L1.
@@ -175,7 +175,7 @@ func (c *Cache) catchUp(ctx context.Context, q *Query, needed stamp, candidates 
 	first := candidates[0]
 	s := c.servers.Of("", first.key)
 	if c.confirm(s, needed, candidates...) {
-		c.fences.countHit(s, len(c.servers.All()))
+		c.fences.countHit(s, c.fencesPerHit())
 		first.entry.waits.countHit()
 		return true
 	}

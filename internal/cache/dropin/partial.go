@@ -109,6 +109,6 @@ func (c *Cache) servePartial(held []candidate) {
 	c.counts.refused.Add(-uint64(len(held)))
 	c.mgetFills.countHit(held)
 	for _, found := range held {
-		c.serve(found)
+		c.serve(&found)
 	}
 }

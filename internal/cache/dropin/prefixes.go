@@ -17,7 +17,8 @@ func LiteralPrefixes(given []string) ([]string, error) {
 	prefixes := lists.Map(given, func(prefix string) string { return strings.TrimRight(prefix, "*") })
 	for i, prefix := range prefixes {
 		if prefix == "" || strings.Contains(prefix, "*") {
-			return nil, fmt.Errorf("nearcache: the prefix %q is a pattern: give the literal beginning of the keys, such as \"user:\", or nearcache.AllKeys", given[i])
+			return nil, fmt.Errorf("nearcache: the prefix %q is a pattern: "+
+				"give the literal beginning of the keys, such as \"user:\", or nearcache.AllKeys", given[i])
 		}
 	}
 	slices.Sort(prefixes)

@@ -88,5 +88,5 @@ func (c *Cache) lookupTTL(ctx context.Context, found candidate, unit time.Durati
 	}
 	found.reply = &CachedReply{message: c.config.Messages.Integer(n, e.first.deadline), value: left}
 	found.reply.mark(wasHit) // no fill was made for it
-	return c.serve(found)
+	return c.serve(&found)
 }
