@@ -119,6 +119,7 @@ func (c *Cache) fill(m *Miss, reply *Reply, a arrival) (deadline localcache.Inst
 	if brief {
 		held.mark(isBrief)
 	}
+	e.order.observe(m.running.lastArrival.get()) // also those while the key had no entry
 	e.filled(held, m.PTTL, a, c.touch.Round())
 	accepted := publish(c.view, m.hash, m.token, e, held)
 	if !accepted {

@@ -115,7 +115,6 @@ func (e *entry) unexpired(command string, now localcache.Instant) *CachedReply {
 
 // filled records the arrival of a new reply and of the key's PTTL, before the reply is published.
 func (e *entry) filled(reply *CachedReply, pttl int64, a arrival, touchRound uint32) {
-	e.order.observe(a.at)
 	e.expiry.set(pttl)
 	e.order.setLatest(&e.expiry.arrived, a)
 	e.order.setLatest(&reply.arrived, a)

@@ -11,6 +11,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/dropin"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -65,6 +67,36 @@ func TestRueidisReadsInOrder(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A fill is held up after its reply has arrived. Meanwhile another read returns a later write.
+func TestStalledFillDoesNotTurnAKeyBack(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const key = Prefix + "k"
+		server := StartMemory(t)
+		server.Do(t, "SET", key, "old")
+		near, client := Wrapped(t, OptionsFor(server))
+		old, err := client.Do(t.Context(), client.B().Get().Key(key).Build()).ToMessage()
+		Check(t, err)
+		replies := client.(*rueidisclient.Client).Replies()
+		miss := replies.Begin([]string{"GET", key}, 1, key, time.Hour)
+		miss.PTTL = -1
+		arrived := replies.Stamp()
+		time.Sleep(time.Millisecond)
+		Fence(t, near)
+
+		server.Freeze(memoryredis.Links)
+		defer server.Freeze(memoryredis.None)
+		server.Do(t, "SET", key, "new")
+		Check(t, client.Do(t.Context(), client.B().Get().Key(key).Build()).Error())
+		if _, held := replies.Deliver(miss, &dropin.Reply{Message: &old, Shard: miss.Server.Shard}, arrived); held == nil {
+			t.Fatal("the reply was not stored")
+		}
+		replies.End(miss)
+		if got, _ := cachedGet(t, client, key); got != "new" {
+			t.Errorf("read %q after the new value", got)
+		}
+	})
 }
 
 func TestRueidisSlidingSessionsCostNoMore(t *testing.T) {
