@@ -87,7 +87,7 @@ var setups = []setup{
 	{name: "RESP2", plain: plainGoRedis(2), cached: stallableGoRedis(2, "test:")},
 	{name: "AllKeys", plain: plainGoRedis(3), cached: stallableGoRedis(3, nearcache.AllKeys)},
 	{name: "cluster", cluster: true, plain: plainGoRedis(3), cached: func(t *testing.T, server *redistest.Server) cachedClient {
-		return attachStallable(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{server.Addr()}, ReadTimeout: slow}), "test:")
+		return attachStallable(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{server.Alias()}, ReadTimeout: slow}), "test:")
 	}},
 	{name: "rueidis", plain: plainRueidis, cached: func(t *testing.T, server *redistest.Server) cachedClient {
 		client, faults := openStallable(t, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"test:"}})
@@ -129,7 +129,7 @@ func attachStallable(t *testing.T, rdb redis.UniversalClient, prefix string) cac
 }
 
 func newGoRedis(server *redistest.Server, protocol int) *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: server.Addr(), Protocol: protocol, ReadTimeout: slow})
+	return redis.NewClient(&redis.Options{Addr: server.Alias(), Protocol: protocol, ReadTimeout: slow})
 }
 
 func stallableGoRedis(protocol int, prefix string) func(*testing.T, *redistest.Server) cachedClient {

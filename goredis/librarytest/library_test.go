@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // attached is a client with a memory for everything that the libraries store here.
 func attached(t *testing.T, server *redistest.Server) (*redis.Client, *goredis.Near) {
 	t.Helper()
-	rdb := redis.NewClient(&redis.Options{Addr: server.Addr(), ReadTimeout: time.Minute})
+	rdb := redis.NewClient(&redis.Options{Addr: server.Alias(), ReadTimeout: time.Minute})
 	var near *goredis.Near
 	var err error
 	testutil.Eventually(t, "Redis answers within the default timeouts", func() bool {

@@ -47,7 +47,7 @@ func (c Cache) UnorderedPrefixes() []string { return c.client.Exempt() }
 // Database returns Options.Redis.SelectDB.
 func (c Cache) Database() int { return c.client.Database() }
 
-// Addresses returns Options.Redis.InitAddress, and the addresses of the cluster's known primaries.
+// Addresses returns Options.Redis.InitAddress. The slice is shared.
 func (c Cache) Addresses() []string { return c.client.Addresses() }
 
 // Logger returns Options.Logger.

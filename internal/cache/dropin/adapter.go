@@ -142,16 +142,8 @@ func (c *Cache) Exempt() []string { return c.config.Exempt }
 // Database returns Options.Redis.SelectDB.
 func (c *Cache) Database() int { return c.servers.Redis.SelectDB }
 
-// Addresses returns Options.Redis.InitAddress, and the addresses of the cluster's known primaries.
-func (c *Cache) Addresses() []string {
-	addresses := slices.Clone(c.servers.Redis.InitAddress)
-	for _, s := range c.servers.All() {
-		if s.Node.Address != "" {
-			addresses = append(addresses, s.Node.Address)
-		}
-	}
-	return addresses
-}
+// Addresses returns Options.Redis.InitAddress. The slice is shared.
+func (c *Cache) Addresses() []string { return c.servers.Redis.InitAddress }
 
 // Evict evicts the keys that commands of another cache's client have written.
 func (c *Cache) Evict(e *Effects) { c.evict(e) }

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -88,6 +89,8 @@ type Server struct {
 	mu      sync.Mutex     // held while the process is started or stopped
 	process *child.Process // the current run, or the last one
 	closed  bool
+
+	aliases atomic.Int32 // see Alias
 }
 
 // Run starts a server and returns when it answers. The context bounds the start, not the life of the server; end that with
@@ -382,3 +385,11 @@ func (s *Server) wholeLog() string {
 }
 
 func (s *Server) path(name string) string { return filepath.Join(s.dir, name) }
+
+// Alias returns a new spelling of Addr, with zeros before the port. go-redis clients of different aliases stand for
+// different processes: a write through one does not evict from the other's L1.
+func (s *Server) Alias() string {
+	host, port, _ := net.SplitHostPort(s.Addr())
+	zeros := strings.Repeat("0", int(s.aliases.Add(1)))
+	return net.JoinHostPort(host, zeros+port)
+}
