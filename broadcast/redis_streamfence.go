@@ -27,11 +27,14 @@ func (t *redisStreams) Fence(ctx context.Context, topic string) error {
 		if err != nil {
 			return err
 		}
-		read, err := t.readUntilDone(ctx, l.data, from.position)
+		read, err := t.readUntilDone(ctx, l.data, from, l.checkpoint)
 		if err != nil {
 			return err
 		}
-		if l.takeFence(from, read) {
+		complete := l.takeFence(from, read)
+		l.checkpoint = checkpoint{}
+		if complete {
+			l.checkpoint = checkpoint{info: read.info, index: from.index + uint64(len(read.data)), gaps: from.gaps}
 			return nil
 		}
 	}
@@ -49,13 +52,15 @@ func (t *redisStreams) listenerOf(topic string) *streamListener {
 	return nil
 }
 
-// readUntilDone is readCounted, but returns as soon as ctx ends. rueidis may wait for a deadline or for another caller's dial.
-func (t *redisStreams) readUntilDone(ctx context.Context, key, position string) (countedRead, error) {
+// readUntilDone is readSince, but returns as soon as ctx ends. rueidis may wait for a deadline or for another caller's dial.
+func (t *redisStreams) readUntilDone(
+	ctx context.Context, key string, from streamCursor, last checkpoint,
+) (countedRead, error) {
 	var read countedRead
 	done := make(chan error, 1)
 	if !t.running.Go(func() {
 		var err error
-		read, err = t.readCounted(ctx, []string{key}, []string{position})
+		read, err = t.readSince(ctx, key, from, last)
 		done <- err
 	}) {
 		return countedRead{}, ErrClosed

@@ -31,7 +31,12 @@ func (c *overtaken) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 
 // TestStreamFence: the listener has read "a", and "b" is unread. Steps happen before the fence, and between its read and the reply.
 // Other steps than "tail", "trim" and "delete" add an entry. A second fence must find nothing new.
-func TestStreamFence(t *testing.T) {
+func TestStreamFence(t *testing.T) { testStreamFence(t, false) }
+
+// The same holds after a fence that has found a large frame.
+func TestStreamFenceFromACheckpoint(t *testing.T) { testStreamFence(t, true) }
+
+func testStreamFence(t *testing.T, large bool) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	many := slices.Repeat([]string{"x"}, 2*streamBatch)
@@ -67,8 +72,16 @@ func TestStreamFence(t *testing.T) {
 					}
 				}
 			}
-			server.Do(t, "XADD", l.data, "1-0", streamField, "a") // older than any entry of a stream that is made anew
-			steps("tail", "b")
+			first := "a"
+			if large {
+				first = strings.Repeat("a", maxRepeatedBytes)
+			}
+			server.Do(t, "XADD", l.data, "1-0", streamField, first) // older than any entry of a stream that is made anew
+			steps("tail")
+			if large {
+				testutil.Check(t, streams.Fence(t.Context(), name))
+			}
+			steps("b")
 			steps(c.before...)
 			client.after = func() { steps(c.during...) }
 			for range 2 {
@@ -79,6 +92,33 @@ func TestStreamFence(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStreamFenceDoesNotRepeatLargeFrames(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	streams := shortLived(t, server, defaultStreamBytes, time.Hour)
+	l, _ := streamOf(t, streams, "topic", 0)
+	streams.listeners[l] = struct{}{}
+	fences := func(command, want string) {
+		t.Helper()
+		server.Do(t, "CONFIG", "RESETSTAT")
+		for range 3 {
+			testutil.Check(t, streams.Send(t.Context(), Frame{Topic: "topic", Data: make([]byte, maxRepeatedBytes)}))
+			testutil.Check(t, streams.Fence(t.Context(), "topic"))
+			testutil.Check(t, streams.Fence(t.Context(), "topic"))
+		}
+		stats, err := new(server.Do(t, "INFO", "commandstats")).ToString()
+		testutil.Check(t, err)
+		_, line, _ := strings.Cut(stats, "cmdstat_"+command)
+		line, _, _ = strings.Cut(line, "\n")
+		if !strings.Contains(line, want) {
+			t.Errorf("%s%s, want %s", command, line, want)
+		}
+	}
+	fences("xinfo", ":calls=1,")
+	server.Do(t, "ACL", "SETUSER", "default", "-xlen")
+	fences("xlen", "rejected_calls=1,")
 }
 
 // TestStreamFenceAsksForTheRole: a demoted primary answers reads. No goroutine reads here, so only the fence can notice.

@@ -21,6 +21,7 @@ type streamInfo struct {
 	length  uint64
 	added   uint64 // entries ever added
 	counted bool   // added is known: Redis 7 and later
+	repeats int    // bytes of the first and the last frame, which the reply includes
 	missing bool   // there is no such stream
 }
 
@@ -80,7 +81,11 @@ func infoOf(message rueidis.RedisMessage) (streamInfo, error) {
 		if err != nil {
 			return info, fmt.Errorf("broadcast: XINFO STREAM: first-entry: %w", err)
 		}
-		info.firstID = entry.ID
+		info.firstID, info.repeats = entry.ID, len(entryFrame(entry))
+	}
+	if last, ok := fields["last-entry"]; ok && last.IsArray() {
+		entry, _ := last.AsXRangeSlice() // only its size matters
+		info.repeats += len(entryFrame(entry))
 	}
 	return info, nil
 }

@@ -20,6 +20,8 @@ type streamListener struct {
 	heard   time.Time // when there was something to read last
 	refused time.Time // when the server refused to read the stream; zero while it does not
 
+	checkpoint checkpoint // of the fences, which run one at a time
+
 	mu           sync.Mutex // held while the receiver is called
 	receiver     Receiver
 	closed       bool

@@ -62,6 +62,7 @@ type redisStreams struct {
 	options RedisStreamsOptions
 	silence time.Duration // see streamSilence
 	lasting atomic.Bool   // the user may not set an end of life
+	noXLEN  atomic.Bool   // the user may not run XLEN
 	batch   atomic.Int64  // entries per topic and counted read: fewer while the link is too slow for a full batch
 	start   sync.Once
 
@@ -87,6 +88,7 @@ type redisStreams struct {
 // RedisOptions.Client lists what a cluster and sentinels add.
 // CLIENT UNBLOCK and ROLE may be missing, as on some managed services.
 // With +pexpire too, the streams of a topic that nobody uses any longer are deleted.
+// With +xlen too, a fence does not receive large frames again.
 func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 	if err := cmp.Or(
 		plumbing.Default("broadcast: RedisStreamsOptions.MaxLength", &options.MaxLength, 10000, minStreamLength),
@@ -386,12 +388,20 @@ type countedRead struct {
 // readCounted reads streams and the counts of the first at one moment, so that what was trimmed unread is known exactly. keys are a topic's
 // data stream and, optionally, its control stream.
 func (t *redisStreams) readCounted(ctx context.Context, keys, positions []string) (countedRead, error) {
+	return t.readWith(ctx, t.client.B().XinfoStream().Key(keys[0]).Build(), infoOf, keys, positions)
+}
+
+// readWith reads streams in one transaction with a command that describes the first of them.
+func (t *redisStreams) readWith(
+	ctx context.Context, describe rueidis.Completed, parse func(rueidis.RedisMessage) (streamInfo, error),
+	keys, positions []string,
+) (countedRead, error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	began, b, batch := time.Now(), t.client.B, t.batch.Load()
 	answers := t.client.DoMulti(ctx,
 		b().Multi().Build(),
-		b().XinfoStream().Key(keys[0]).Build(),
+		describe,
 		b().Xread().Count(batch).Streams().Key(keys...).Id(positions...).Build(),
 		b().Exec().Build(),
 	)
@@ -410,7 +420,7 @@ func (t *redisStreams) readCounted(ctx context.Context, keys, positions []string
 	if len(results) != 2 {
 		return countedRead{}, fmt.Errorf("broadcast: EXEC answered %d results instead of 2", len(results))
 	}
-	info, err := infoOf(results[0])
+	info, err := parse(results[0])
 	if err != nil {
 		return countedRead{}, err
 	}
