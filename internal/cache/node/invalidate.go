@@ -76,8 +76,10 @@ func (n *Node) help(ctx context.Context, full []string) {
 func (n *Node) Fence(ctx context.Context) error {
 	began := localcache.Now()
 	err := n.Servers.Fence(ctx)
-	if err == nil {
+	if err == nil || n.NoRedis { // a session's request goes on after a failure, and must reach the loader
 		n.Unstored.Flush()
+	}
+	if err == nil {
 		for _, m := range n.Mirrors.all() {
 			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began) // otherwise the mirror's reads have to check
 			m.Fenced(began)

@@ -115,7 +115,11 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
 func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*attempt[V]) {
-	if r.plan.lease == noLease || r.Node.NoRedis {
+	if r.Node.NoRedis {
+		r.refuseWhileSuspended(attempts)
+		return attempts
+	}
+	if r.plan.lease == noLease {
 		return attempts
 	}
 	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.

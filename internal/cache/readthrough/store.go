@@ -201,9 +201,12 @@ func (r *read[V]) awaitOwnPush(full string, pushed <-chan struct{}) {
 
 func (p *Pipeline[V]) noteUnstored(k localcache.Key, refusal error) {
 	p.Counts.Unstored.Add(1)
-	if refusal != nil {
+	switch {
+	case errors.Is(refusal, errBusDown):
+		p.Rejections.note(k, "the bus was down, so the load was kept only for Options.MaxStaleness")
+	case refusal != nil:
 		p.Rejections.note(k, "Redis did not store what was loaded: "+refusal.Error())
-	} else {
+	default:
 		p.Rejections.note(k, "the key was written while it was loaded")
 	}
 }

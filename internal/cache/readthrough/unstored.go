@@ -17,6 +17,22 @@ import (
 // satisfies nobody, so the hit path never serves it. lookAgain compares the start of the load with the reader's bound, and a fence
 // flushes the shard.
 
+// errBusDown is the refusal of a load without Redis, while the bus does not vouch for L1.
+var errBusDown = errors.New("the bus is down")
+
+// refuseWhileSuspended treats a broker's outage as one of Redis, for a client that has only a bus with a bound.
+func (r *read[V]) refuseWhileSuspended(attempts []*attempt[V]) {
+	if r.plan.lease != toFill || r.Node.Unbounded {
+		return
+	}
+	for _, a := range attempts {
+		if !a.Data.from.Shard.Live() {
+			a.refusal = errBusDown
+			a.Data.replaces = false // beginUnstored evicts the older entry
+		}
+	}
+}
+
 // beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
 // So the tokens of all flights that may share the result end here. A hedge is the exception while its key holds the lease.
 func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant) {
