@@ -127,11 +127,25 @@ func (b *Bus) MaxPayload(topic string) int {
 // Live reports whether messages pass on a topic, as far as this bus knows. They do if the broker has accepted the last frame that
 // was sent on it, heartbeats included, and the link is up if there is a subscription. Live does no I/O.
 func (b *Bus) Live(topic string) bool {
-	if l, ok := b.lanes.Load(topic); ok && l.(*lane).failing.Load() {
+	if b.SendError(topic) != nil {
 		return false
 	}
 	r, ok := b.receivers.Load(topic)
 	return !ok || !r.(*receiver).isDown()
+}
+
+// SendError returns why the broker did not accept the last frame on a topic, heartbeats included. It is nil if the
+// broker did, or if the frame was only too large. It wraps [ErrRejected] for a missing permission. It does no I/O.
+//
+// A broker that refuses messages may still answer fences, so a watermark then hides what publishers could not send.
+// A subscriber that never publishes notices with its next heartbeat, which comes within 16 times Options.Heartbeat.
+func (b *Bus) SendError(topic string) error {
+	if l, ok := b.lanes.Load(topic); ok {
+		if err := l.(*lane).sendErr.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
 }
 
 // Capabilities are those of the transport.

@@ -6,6 +6,8 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
@@ -24,6 +26,7 @@ type pulse struct {
 	due       bool // the runner sends a heartbeat before the next frame
 	beats     int  // how often the interval has doubled
 	idle      int  // heartbeats since the last message
+	failures  int  // consecutive heartbeats that the broker did not accept
 	number    byte // of the last heartbeat that the broker accepted
 	listens   int  // subscriptions on the topic
 	announced bool // other nodes may have heard of this origin on the topic
@@ -55,12 +58,41 @@ func (l *lane) intervalLocked() time.Duration {
 	return l.bus.options.Heartbeat * time.Duration(min(1<<min(max(l.beats, 0), 16), idleHeartbeats))
 }
 
+// retryLocked schedules a failed heartbeat again. The first retries are quick, because SendError lasts until one works.
+//
+// With replay, one accepted heartbeat reaches everybody, so the interval stays. Otherwise each outage would end with a
+// series of heartbeats from every node to every node, just when the broker has a backlog.
+func (l *lane) retryLocked() {
+	l.idle = 0
+	l.failures++
+	if l.bus.capabilities.Replay {
+		l.beats = max(l.beats-1, 0)
+	} else {
+		l.beats = 0
+	}
+	if !l.closed {
+		backoff := background.Backoff{Min: l.bus.options.Heartbeat / 16, Max: l.bus.options.Heartbeat}
+		l.timer.Reset(background.Jitter(backoff.After(l.failures)))
+	}
+}
+
+// reconnected repeats a failed heartbeat at once.
+func (l *lane) reconnected() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failures > 0 && !l.closed {
+		l.failures, l.due = 0, true
+		l.startLocked()
+	}
+}
+
 // news makes the heartbeat quick again after a message.
 func (l *lane) news() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.settled = time.Now()
-	if l.idle = 0; l.beats != 0 {
+	l.idle = 0
+	if l.beats != 0 {
 		l.scheduleLocked(0)
 	}
 }
@@ -69,7 +101,7 @@ func (l *lane) news() {
 func (l *lane) greet(nodes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if soon := bits.Len(uint(nodes / greetAtOnce)); l.beats > soon {
+	if soon := bits.Len(uint(nodes / greetAtOnce)); l.beats > soon && l.failures == 0 { // a retry comes sooner
 		l.scheduleLocked(soon)
 	}
 }
@@ -123,10 +155,12 @@ func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.number, l.dropped = number, false
+		l.number, l.dropped, l.failures = number, false, 0
 	}
 	switch {
-	case err != nil && (retryable(err) || l.listens > 0 || l.dropped): // a refused topic that nobody uses comes to rest like any other
+	case err != nil && retryable(err):
+		l.retryLocked()
+	case err != nil && (l.listens > 0 || l.dropped): // a refused topic that nobody uses comes to rest like any other
 		l.idle = 0
 		l.scheduleLocked(0)
 	case flags&flagResting == 0:

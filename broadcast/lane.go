@@ -22,7 +22,7 @@ type lane struct {
 	topic         string
 	dataLead      []byte
 	heartbeatLead []byte
-	failing       atomic.Bool // the last frame was not accepted
+	sendErr       atomic.Pointer[error] // why the last frame was not accepted, or nil
 
 	mu       sync.Mutex
 	busy     bool          // a frame is on its way, or a runner works through the queue

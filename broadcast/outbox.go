@@ -214,7 +214,11 @@ func (l *lane) send(ctx context.Context, frame Frame) error {
 	if err != nil && ctx.Err() != nil && time.Since(began) < slowSend {
 		return err
 	}
-	l.failing.Store(err != nil && !errors.Is(err, ErrTooLarge))
+	if err == nil || errors.Is(err, ErrTooLarge) {
+		l.sendErr.Store(nil)
+	} else {
+		l.sendErr.Store(new(err))
+	}
 	if err != nil {
 		l.bus.counters.sendErrors.Add(1)
 		return err

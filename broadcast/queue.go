@@ -158,6 +158,9 @@ func mergeGaps(earlier, later Gap) Gap {
 		return earlier
 	}
 	merged := Gap{Reason: earlier.Reason, Open: later.Open, Topic: later.Topic}
+	if earlier.Reason == OriginLost { // a suspicion must not hide a known loss
+		merged.Reason = later.Reason
+	}
 	if earlier.Origin == later.Origin {
 		merged.Origin = later.Origin
 		merged.From = min(earlier.From, later.From)

@@ -88,6 +88,7 @@ func TestMergedGapsSayNoLess(t *testing.T) {
 		{hole, Gap{Reason: SeqHole, Origin: "a", From: 7, To: 9}, Gap{Reason: SeqHole, Origin: "a", From: 3, To: 9}},
 		{hole, Gap{Reason: SeqHole, Origin: "b", From: 7, To: 9}, Gap{Reason: SeqHole}},
 		{hole, Gap{Reason: OriginLost, Origin: "a", From: 5}, Gap{Reason: SeqHole, Origin: "a", From: 3}},
+		{Gap{Reason: OriginLost, Origin: "a", From: 3}, hole, Gap{Reason: SeqHole, Origin: "a", From: 3}},
 		{hole, Gap{Reason: Resumed}, hole},
 		{Gap{Reason: Resumed}, hole, hole},
 		{open, Gap{Reason: Reconnect}, Gap{Reason: Reconnect}},

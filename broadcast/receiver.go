@@ -291,6 +291,9 @@ func (r *receiver) Gap(gap Gap) {
 		r.failRoundsLocked(errLinkDown)
 	} else {
 		r.upSince = time.Now()
+		if l, ok := r.bus.lanes.Load(r.topic); ok {
+			l.(*lane).reconnected()
+		}
 	}
 	if gap.MustFlush() {
 		r.flushed = r.upSince

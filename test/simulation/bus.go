@@ -25,6 +25,9 @@ type busRoute struct {
 	isCut    bool
 	away     bool // the whole network is disconnected
 	dropping bool
+
+	beginRefusal func() (end func()) // nil unless the broker refuses frames
+	endRefusal   func()              // nil until it has refused one
 }
 
 // A delivery is a frame, a gap, or the reply to a fence.
@@ -35,7 +38,10 @@ type delivery struct {
 	reply chan<- error
 }
 
-var errBusCut = errors.New("the connection to the broker is cut")
+var (
+	errBusCut     = errors.New("the connection to the broker is cut")
+	errBusRefuses = errors.New("the broker has too few replicas")
+)
 
 func (r *busRoute) Capabilities() broadcast.Capabilities {
 	capabilities := r.Fencer.Capabilities()
@@ -68,6 +74,9 @@ func (r *busRoute) travel(ctx context.Context) error {
 
 func (r *busRoute) Send(ctx context.Context, frame broadcast.Frame) error {
 	if err := r.travel(ctx); err != nil {
+		return err
+	}
+	if err := r.admit(); err != nil {
 		return err
 	}
 	if err := r.Fencer.Send(ctx, frame); err != nil {
@@ -163,6 +172,30 @@ func (r *busRoute) lag(by time.Duration) { r.change(func() { r.delay = by }) }
 
 // drop loses frames although fences succeed, which breaks the guarantees.
 func (r *busRoute) drop(on bool) { r.change(func() { r.dropping = on }) }
+
+// refuse makes the broker refuse frames until accept. The first refusal calls begin.
+func (r *busRoute) refuse(begin func() (end func())) { r.change(func() { r.beginRefusal = begin }) }
+
+func (r *busRoute) accept() {
+	r.change(func() {
+		if r.endRefusal != nil {
+			r.endRefusal()
+		}
+		r.beginRefusal, r.endRefusal = nil, nil
+	})
+}
+
+func (r *busRoute) admit() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.beginRefusal == nil {
+		return nil
+	}
+	if r.endRefusal == nil {
+		r.endRefusal = r.beginRefusal()
+	}
+	return errBusRefuses
+}
 
 // freeze stops all traffic without notice, or lets it go on.
 func (r *busRoute) freeze(on bool) {

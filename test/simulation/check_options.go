@@ -119,6 +119,10 @@ func checkUnconfirmed(h *history, r *read) string {
 	if e := h.outage(r, since, cut, cutLink, freeze, freezeLink); e != nil && !h.askedSince(r, since) && !h.askedRedis(r) {
 		return fmt.Sprintf("the tracking connection has been silent since %v", e.began.at)
 	}
+	refilled := h.affected(r.node, since, r.ended.at, cutBus, cut, cutLink, loseMessages) // after a gap, from Redis
+	if e := h.outage(r, since, refusedFrame); e != nil && !refilled && !h.askedSince(r, since) && !h.askedRedis(r) {
+		return fmt.Sprintf("the broker has refused the node's frames since %v", e.began.at)
+	}
 	return ""
 }
 

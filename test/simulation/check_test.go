@@ -219,6 +219,13 @@ var nearMisses = []struct {
 		}},
 		returnFirst(1),
 	}},
+	{"a broker that refuses writes", "nothing is served past the bound", cacheReader, mutant{
+		scenario{options: []string{"RequireBus without Redis", "MaxStaleness 10s", "TTL 1m"}, steps: []step{
+			{do: get}, {after: 100 * ms, do: refuseMessages, lasts: 1500 * ms}, {do: invalidate, key: 1},
+			{after: 200 * ms, do: get},
+		}},
+		func(h *history, _ []*read) { h.options.MaxStaleness = 100 * ms },
+	}},
 	{"a degraded node, and no next value", "values expire", cacheReader, mutant{repeated(700*ms, "ModeTTL"), returnFirst(3)}},
 	{"the next value's TTL, past the bound", "values expire", cacheReader, mutant{overwritten(step{do: invalidate}, 61100*ms, "ModeTTL"), returnFirst(1)}},
 	{"a missed deletion, and the time to ask", "deleted data stays deleted", cacheReader, mutant{

@@ -58,6 +58,8 @@ func (w *world) happen(s step) {
 		hold(everyNode, func() { _, _ = w.redisServer.Do("SET", oversizedKey, "1") }, func() { _, _ = w.redisServer.Do("DEL", oversizedKey) })
 	case cutBus:
 		hold(everyNode, w.network.Disconnect, w.network.Connect)
+	case refuseMessages:
+		hold(everyNode, func() { w.refuseMessages(true) }, func() { w.refuseMessages(false) })
 	case loseMessages:
 		hold(everyNode, func() { w.network.SetFaults(broadcast.Faults{Loss: 1}) }, func() { w.network.SetFaults(broadcast.Faults{}) })
 	case slowSource, failSource, failInputs, panicSource, hangSource:
@@ -82,6 +84,16 @@ func (w *world) happen(s step) {
 		w.reopen(n, s)
 	default:
 		panic("simulation: no such action: " + s.do)
+	}
+}
+
+func (w *world) refuseMessages(on bool) {
+	for _, n := range w.fleet {
+		if on {
+			n.busRoute.refuse(func() func() { return w.beginEvent(refusedFrame, n.id) })
+		} else {
+			n.busRoute.accept()
+		}
 	}
 }
 

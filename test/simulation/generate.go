@@ -69,6 +69,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 	}
 	if s.requiresBus() {
 		events = append(events, delayPushes, lagBus, lagBus, freezeLink, cutLink, cutLink, loseMessages, loseMessages)
+		events = append(events, refuseMessages, refuseMessages)
 	}
 	// Some options matter only when something goes wrong.
 	batches := append(slices.Repeat([]int{hotKeys, 12}, 12), largeBatch)

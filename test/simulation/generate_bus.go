@@ -5,7 +5,7 @@ import "slices"
 // onBus generates a race in which one node's bus fails, another node's write misses it, and reads follow until after the fault. The writer's own
 // bus may be the one that fails, and then its announcement is pending.
 func (r race) onBus() []step {
-	fault := r.event(r.t, draw(r.t, lagBus, cutLink, cutLink, lagBus, loseMessages, freezeLink), r.node+draw(r.t, 0, 0, 1))
+	fault := r.event(r.t, draw(r.t, lagBus, cutLink, cutLink, lagBus, loseMessages, freezeLink, refuseMessages), r.node+draw(r.t, 0, 0, 1))
 	fault.after, fault.lasts = 300*ms, draw(r.t, 300*ms, 1500*ms)
 	if fault.do == lagBus {
 		fault.lasts = 3000 * ms

@@ -190,7 +190,7 @@ type event struct {
 var (
 	dataStalls    = []action{freeze, freezeData, delayReplies}
 	stalls        = with(dataStalls, delayPushes, lagBus, freezeLink)
-	networkFaults = with(stalls, cut, cutLink, cutBus, loseMessages)
+	networkFaults = with(stalls, cut, cutLink, cutBus, loseMessages, refuseMessages)
 	redisFaults   = with(networkFaults, fillRedis, refusal)
 	wideWrites    = []action{invalidateTag, invalidatePrefix, clearCache} // they evict items that did not change
 	evictions     = with(wideWrites, flushRedis, flushNode, reopenCache, untrack)

@@ -107,8 +107,10 @@ const (
 	refusal        action = "refusal" // is no step, but follows fillRedis: a node retries one write at a time until one succeeds, however much later
 	flushRedis     action = "flushRedis"
 	cutBus         action = "cutBus"
-	lagBus         action = "lagBus"       // delayPushes for longer than a bound
-	loseMessages   action = "loseMessages" // the broker accepts them, and delivers none
+	lagBus         action = "lagBus"         // delayPushes for longer than a bound
+	loseMessages   action = "loseMessages"   // the broker accepts them, and delivers none
+	refuseMessages action = "refuseMessages" // the broker accepts none, and answers fences
+	refusedFrame   action = "refusedFrame"   // is no step: from a node's first refused frame to the end of refuseMessages
 	overfillMirror action = "overfillMirror"
 	dropPushes     action = "dropPushes" // breaks the guarantees, so only tests of the checker use it
 

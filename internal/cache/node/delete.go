@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -71,11 +73,9 @@ func (d *Deleter) Clear(
 	unlink := func(batch l2.Batch) error {
 		left := slices.DeleteFunc(batch.Keys, isSpared)
 		for keys := range slices.Chunk(left, clearBatch) {
-			d.node.Overwritten(keys...)
-			unlinked, err := batch.Unlink(ctx, keys)
+			unlinked, err := d.unlink(ctx, batch, keys)
 			removed += unlinked
 			left = left[len(keys):]
-			_ = d.node.Announce(ctx, keys) // Swept covers a failure
 			if err == nil {
 				err = pause(ctx, len(keys), batch.More || len(left) > 0)
 			}
@@ -89,4 +89,25 @@ func (d *Deleter) Clear(
 		return removed, fmt.Errorf("%w; call it again to continue", err)
 	}
 	return removed, errs.Join(markEmptied(), d.remote.Swept(ctx))
+}
+
+// unlink deletes keys of a batch and then announces them, even if ctx ends meanwhile.
+func (d *Deleter) unlink(ctx context.Context, batch l2.Batch, keys []string) (int64, error) {
+	if err := background.Cause(ctx); err != nil {
+		return 0, err
+	}
+	if !d.node.Begin() {
+		return 0, errs.ErrClosed
+	}
+	defer d.node.End()
+	wrote.Note(ctx)
+	d.node.Overwritten(keys...)
+	var removed atomic.Int64
+	err := d.remote.RunDetached(ctx, func(ctx context.Context) error {
+		unlinked, err := batch.Unlink(ctx, keys)
+		removed.Store(unlinked)
+		_ = d.remote.Announce(ctx, keys) // it is queued after a failure
+		return err
+	})
+	return removed.Load(), err
 }

@@ -53,8 +53,9 @@ const throttleInterval = 250 * time.Millisecond
 
 // A throttle limits the rate of one type of message.
 type throttle struct {
-	due  atomic.Bool // a goroutine is about to publish
-	next time.Time   // owned by that goroutine
+	due    atomic.Bool // a goroutine is about to publish
+	next   time.Time   // owned by that goroutine
+	failed atomic.Bool // the broker did not accept the last message
 }
 
 // later publishes in the background: handlers of messages must not wait for the bus. Calls that precede a message share it.
@@ -69,7 +70,9 @@ func (l *Link) later(t *throttle, publish func(context.Context) error) {
 		l.catchUp(ctx)
 		t.next = time.Now().Add(throttleInterval)
 		t.due.Store(false)
-		if err := publish(ctx); err != nil && !l.Servers.IsClosed() {
+		err := publish(ctx)
+		t.failed.Store(err != nil)
+		if err != nil && !l.Servers.IsClosed() {
 			l.Warn(ctx, "nearcache: the bus failed: other nodes may miss a bypass", err)
 		}
 	})

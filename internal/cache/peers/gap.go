@@ -16,6 +16,9 @@ import (
 func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
+	if !l.down && l.isLostReader(gap) {
+		return
+	}
 	live, fences := l.Status().Live, l.fences.Load()
 	if l.down = gap.Open; gap.Open {
 		if live {
@@ -44,7 +47,18 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 			l.beatNow.Give() // the replay may have ended before the fence that failed
 		}
 	}
-	l.askBypasses()
+	// After a replay no setting is missing. A question from every node to every node would only delay the fences.
+	if gap.MustFlush() || l.question.failed.Load() {
+		l.askBypasses()
+	}
+}
+
+// isLostReader reports whether a gap only says that a node without known writes has fallen silent. The bus reports no
+// gap for a node that has never published, but each node asks about bypasses. With replay, the transport reports what
+// it could not deliver.
+func (l *Link) isLostReader(gap broadcast.Gap) bool {
+	lostNode := gap.Reason == broadcast.OriginLost && gap.Origin != "" && !gap.Open
+	return lostNode && l.Bus.Capabilities().Replay && !l.writers.has(gap.Origin)
 }
 
 // closed handles a bus that is closed before its client. That gap never ends, so not even ServeStale may go on serving L1.

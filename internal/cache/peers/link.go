@@ -69,6 +69,7 @@ type Link struct {
 	fences         atomic.Uint64     // numbers the fences as they begin
 
 	question, answer throttle // about the bypasses
+	writers          writers  // of the subscription's goroutine
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
@@ -102,7 +103,7 @@ func (l *Link) Subscribe(ctx context.Context) error {
 	if !l.Bounded {
 		return nil
 	}
-	if err := subscription.Fence(ctx); err != nil {
+	if err := firstFence(ctx, subscription); err != nil {
 		return fmt.Errorf("nearcache: Options.Tracking is RequireBus, which needs a fence of Options.Bus: %w", err)
 	}
 	l.heartbeats.Start(l.heartbeatLoop)
@@ -110,6 +111,9 @@ func (l *Link) Subscribe(ctx context.Context) error {
 }
 
 func (l *Link) message(_ context.Context, m broadcast.Message) error {
+	if m.Type != announcementAskBypass && m.Type != announcementBypass {
+		l.writers.add(m.Origin)
+	}
 	if !l.hear(m) {
 		l.forget() // it may have been anything
 	}
@@ -144,12 +148,10 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 	return true
 }
 
-// Help tells degraded nodes what was written. The write succeeds even if the bus fails, or does not accept the message within
+// Help tells degraded nodes what was written. The write succeeds even if the bus fails, or does not accept a message within
 // RemoteTimeout. A degraded node then sees the write after DegradedTTL.
 func (l *Link) Help(ctx context.Context, keys []string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.RemoteTimeout)
-	defer cancel()
-	l.help(ctx, keys, l.publish)
+	l.help(context.WithoutCancel(ctx), keys, l.publishWithin(l.RemoteTimeout))
 }
 
 // HelpLater is Help without the wait for the broker.
@@ -164,9 +166,22 @@ func (l *Link) help(ctx context.Context, keys []string, send sender) {
 	}
 }
 
-// Announce tells every other node that keys changed. It returns when the broker has accepted the message: see publish.
-func (l *Link) Announce(ctx context.Context, keys []string) error {
-	return l.announce(ctx, keys, l.publish)
+// Announce tells every other node that keys changed. It returns when the broker has accepted that: see publishWithin.
+func (l *Link) Announce(ctx context.Context, keys []string, timeout time.Duration) error {
+	return l.announce(ctx, keys, l.publishWithin(timeout))
+}
+
+// publishWithin returns publish with a timeout, unless that is 0. Each message has its own, because many keys take
+// many round trips on a healthy broker.
+func (l *Link) publishWithin(timeout time.Duration) sender {
+	return func(ctx context.Context, kind string, payload []byte) error {
+		if timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = background.WithTimeout(ctx, timeout)
+			defer cancel()
+		}
+		return l.publish(ctx, kind, payload)
+	}
 }
 
 func (l *Link) announce(ctx context.Context, keys []string, send sender) error {

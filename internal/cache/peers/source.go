@@ -2,9 +2,12 @@ package peers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -49,6 +52,9 @@ func (l *Link) Fence(ctx context.Context) error {
 func (l *Link) fence(ctx, limited context.Context) error {
 	began, number := time.Now(), l.fences.Add(1)
 	err := l.subscription.Load().Fence(limited)
+	if err == nil {
+		err = l.refusal()
+	}
 	switch {
 	case err == nil:
 		l.confirm(number, began)
@@ -59,6 +65,32 @@ func (l *Link) fence(ctx, limited context.Context) error {
 		l.Warn(ctx, "nearcache: the bus confirms no messages: L1 is suspended until it does", err)
 	}
 	return fmt.Errorf("%.0w%w", tracking.ErrLinkDown, err) // it matches ErrLinkDown without its text
+}
+
+// refusal returns an error while the broker does not accept this node's frames. It probably refuses the announcements
+// of other nodes too, so its fences say nothing about their writes. A missing permission concerns only this node.
+func (l *Link) refusal() error {
+	err := l.Bus.SendError(l.Topic)
+	if err == nil || errors.Is(err, broadcast.ErrRejected) {
+		return nil
+	}
+	return fmt.Errorf("the broker accepts no messages: %s", err.Error()) // another call's deadline must not match
+}
+
+// firstFence tries until a fence succeeds, fails for good, or ctx ends. A broker may have no leader yet.
+func firstFence(ctx context.Context, subscription *broadcast.Subscription) error {
+	var backoff background.Backoff
+	for {
+		err := subscription.Fence(ctx)
+		permanent := errors.Is(err, broadcast.ErrNoFence) || errors.Is(err, broadcast.ErrRejected) ||
+			errors.Is(err, broadcast.ErrClosed)
+		if err == nil || permanent || ctx.Err() != nil {
+			return err
+		}
+		if !backoff.Wait(ctx) {
+			return fmt.Errorf("%w: %w", background.Cause(ctx), err)
+		}
+	}
 }
 
 // mayResume reports whether L1 covers every fence that has failed. A session's request goes on after its fence has failed, and must not find

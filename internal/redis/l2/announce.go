@@ -66,6 +66,17 @@ func (h helping) AnnounceDeleted(ctx context.Context, keys []string, gone time.D
 func (h helping) AnnounceEverything(ctx context.Context) error { return h.flush(ctx) }
 func (h helping) announceLater(keys ...string)                 { h.later(keys) }
 
+// announceLate follows a command that has ended after its caller left. The caller's announcement may have preceded the
+// command, so any node may have fetched the old values again.
+func (r *Store) announceLate(keys ...string) {
+	for _, key := range keys {
+		if !r.Servers.Of("", key).Pushes() {
+			r.Caches.Announced(key) // a bus does not bring a node its own announcement
+		}
+	}
+	r.announceLater(keys...)
+}
+
 // withNotes returns deleted keys, followed by the notes that make other nodes drop their last good values.
 func (r *Store) withNotes(keys []string, gone time.Duration) []string {
 	all := slices.Clip(keys)
@@ -79,20 +90,25 @@ func (r *Store) withNotes(keys []string, gone time.Duration) []string {
 
 // Nodes are the other nodes on the bus.
 type Nodes interface {
-	Announce(ctx context.Context, keys []string) error
+	Announce(ctx context.Context, keys []string, timeout time.Duration) error // for each message; 0 means none
 	AnnounceEverything(ctx context.Context) error
 	Away() error // why the broker is known to be unavailable, or nil
 }
 
 // onBus is the Announcer of a client whose source of invalidations is a bus.
 type onBus struct {
-	store *Store
-	nodes Nodes
+	store   *Store
+	nodes   Nodes
+	timeout time.Duration // of each message; 0 leaves it to the bus
 }
 
 // UseBus makes all writes end with an announcement. It must precede them.
-func (r *Store) UseBus(nodes Nodes) {
-	bus := onBus{r, nodes}
+// If bounded, a write waits for the broker as it does for Redis. Otherwise it waits as long as the bus tries.
+func (r *Store) UseBus(nodes Nodes, bounded bool) {
+	bus := onBus{store: r, nodes: nodes}
+	if bounded {
+		bus.timeout = r.RemoteTimeout
+	}
 	r.Announcer, r.Unannounced.send = bus, bus.publishPending
 }
 
@@ -100,7 +116,7 @@ func (b onBus) Announce(ctx context.Context, keys []string) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	return b.publish(ctx, func(ctx context.Context) error { return b.nodes.Announce(ctx, keys) }, func() { b.announceLater(keys...) })
+	return b.publish(func() error { return b.nodes.Announce(ctx, keys, b.timeout) }, func() { b.announceLater(keys...) })
 }
 
 func (b onBus) AnnounceDeleted(ctx context.Context, keys []string, gone time.Duration) error {
@@ -108,10 +124,19 @@ func (b onBus) AnnounceDeleted(ctx context.Context, keys []string, gone time.Dur
 }
 
 func (b onBus) AnnounceEverything(ctx context.Context) error {
-	return b.publish(ctx, b.nodes.AnnounceEverything, func() {
+	return b.publish(func() error { return b.flushNodes(ctx, b.timeout) }, func() {
 		b.store.Unannounced.BeginPrefix("")
 		b.store.Unannounced.DeliverLater()
 	})
+}
+
+func (b onBus) flushNodes(ctx context.Context, timeout time.Duration) error {
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = background.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	return b.nodes.AnnounceEverything(ctx)
 }
 
 // Swept flushes L1 on all nodes. They may hold keys that Redis had evicted, which no sweep finds.
@@ -126,19 +151,14 @@ func (b onBus) announceLater(keys ...string) {
 	b.store.Unannounced.enqueue(pendingKey{remaining: 1}, keys...)
 }
 
-// publish calls send, and queue if that fails. With Redis it waits at most RemoteTimeout. It does not wait for a broker
-// that is away once an announcement has failed. Until then the outage may be a short reconnect.
-func (b onBus) publish(ctx context.Context, send func(context.Context) error, queue func()) (err error) {
-	if b.store.hasRedis() {
-		var cancel context.CancelFunc
-		ctx, cancel = background.WithTimeout(ctx, b.store.RemoteTimeout)
-		defer cancel()
-		if b.store.Unannounced.Waiting.Load() > 0 {
-			err = b.nodes.Away()
-		}
+// publish calls send, and queue if that fails. With a timeout, it does not wait for a broker that is away once an
+// announcement has failed. Until then the outage may be a short reconnect.
+func (b onBus) publish(send func() error, queue func()) (err error) {
+	if b.timeout > 0 && b.store.Unannounced.Waiting.Load() > 0 {
+		err = b.nodes.Away()
 	}
 	if err == nil {
-		err = send(ctx)
+		err = send()
 	}
 	if err != nil {
 		queue()
@@ -151,10 +171,10 @@ func (b onBus) publish(ctx context.Context, send func(context.Context) error, qu
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
 	keys, prefixes, _ := u.ready()
-	ctx, cancel := background.WithTimeout(ctx, u.store.RemoteTimeout+time.Since(u.since))
-	defer cancel()
+	timeout := u.store.RemoteTimeout + time.Since(u.since)
 	if len(keys) > 0 {
-		if err = b.nodes.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name })); err == nil {
+		err = b.nodes.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name }), timeout)
+		if err == nil {
 			for _, d := range keys {
 				u.complete(d, false)
 			}
@@ -162,7 +182,8 @@ func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err 
 		}
 	}
 	if len(prefixes) > 0 {
-		if err = b.nodes.AnnounceEverything(ctx); err == nil {
+		err = b.flushNodes(ctx, timeout)
+		if err == nil {
 			for prefix, p := range prefixes {
 				u.CompletePrefix(prefix, p.version)
 			}

@@ -19,6 +19,7 @@ import (
 )
 
 // RunDetached runs do to completion, but returns as soon as ctx ends. deleted lists the keys that do deletes.
+// They are announced when do ends, if the caller has left by then.
 func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error {
 	if ctx.Done() == nil {
 		return do(ctx)
@@ -42,9 +43,8 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 		go func() {
 			defer r.Work.End()
 			defer end()
-			if err := <-ended; err != nil {
-				_ = r.Undelivered.retryLater(err, deleted...) // the caller has left
-			}
+			_ = r.Undelivered.retryLater(<-ended, deleted...) // the caller has left
+			r.announceLate(r.withNotes(deleted, 0)...)        // a deletion that fails may have removed some keys
 		}()
 	}
 	return &detachedError{background.Cause(ctx)}

@@ -48,10 +48,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			case ended <- o:
 			case <-left:
 				late(o.err)
-				if !s.Pushes() {
-					r.Caches.Announced(key) // a bus does not bring a node its own announcement
-				}
-				r.announceLater(key) // the caller's announcement may have preceded the command
+				r.announceLate(key)
 			}
 		})
 		select {

@@ -300,7 +300,7 @@ func TestBypassAnswersAfterABrokerRestartAreLinear(t *testing.T) {
 		before := nodes[0].bus.Stats().Published
 		for _, node := range nodes {
 			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Reconnect, Open: true})
-			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Resumed})
+			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Reconnect})
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(time.Second)
@@ -353,7 +353,7 @@ func TestALaggingNodeAnswersItsBacklogOnce(t *testing.T) {
 		slow.link.lag()
 		for _, node := range nodes[1:] {
 			node.link.receiver.Gap(linkDown)
-			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Resumed})
+			node.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Reconnect})
 			time.Sleep(time.Millisecond)
 		}
 		slow.link.trickle(100 * time.Millisecond)

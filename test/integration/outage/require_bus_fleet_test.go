@@ -23,6 +23,8 @@ type brokerLink struct {
 	caughtUp chan struct{} // nil unless the link lags
 	late     [][]byte
 	refuses  bool
+	sendErr  error // of all frames
+	replays  bool  // the link claims replay without signals, as RabbitMQ does
 	fenceErr error
 	sendTime time.Duration // of each frame with messages
 }
@@ -30,6 +32,14 @@ type brokerLink struct {
 func (l *brokerLink) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	l.receiver = receiver
 	return l.Fencer.Listen(ctx, topic, delaying{receiver, l})
+}
+
+func (l *brokerLink) Capabilities() broadcast.Capabilities {
+	capabilities := l.Fencer.Capabilities()
+	if l.replays {
+		capabilities.Replay, capabilities.Signals = true, false
+	}
+	return capabilities
 }
 
 type delaying struct {
@@ -49,8 +59,11 @@ func (d delaying) Frame(data []byte) {
 
 func (l *brokerLink) Send(ctx context.Context, frame broadcast.Frame) error {
 	l.mu.Lock()
-	refuses, sendTime := l.refuses, l.sendTime
+	refuses, sendTime, err := l.refuses, l.sendTime, l.sendErr
 	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	if refuses && !frame.Control {
 		return errors.New("the broker is full")
 	}
@@ -114,6 +127,12 @@ func (l *brokerLink) refuse(yes bool) {
 	l.refuses = yes
 }
 
+func (l *brokerLink) failSends(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sendErr = err
+}
+
 func (l *brokerLink) sendIn(sendTime time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,6 +150,7 @@ type boundedFleet struct {
 	network   *broadcast.Network
 	redis     Redis // nil without one
 	source    *Source
+	replays   bool         // see brokerLink
 	busLogger *slog.Logger // may be nil
 }
 
@@ -162,7 +182,7 @@ func (f *boundedFleet) options(bus *broadcast.Bus) (options nearcache.Options) {
 
 func (f *boundedFleet) open(t *testing.T, changes ...func(*nearcache.Options)) fleetNode {
 	t.Helper()
-	link := &brokerLink{Fencer: f.network.Transport().(broadcast.Fencer)}
+	link := &brokerLink{Fencer: f.network.Transport().(broadcast.Fencer), replays: f.replays}
 	bus, err := broadcast.New(broadcast.Options{Transport: link, Logger: f.busLogger})
 	Check(t, err)
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })

@@ -73,6 +73,8 @@ var faults = []fault{
 	// RequireBus.
 	{"RequireBus: the watermark is the end of a fence", "internal/cache/peers/source.go",
 		"l.confirm(number, began)", "if PLANTED { began = time.Now() }\nOLD"},
+	{"RequireBus: a broker that refuses writes vouches for L1", "internal/cache/peers/source.go",
+		"err = l.refusal()", "if !PLANTED { OLD }"},
 	{"RequireBus: L1 resumes without a replay", "internal/cache/peers/gap.go",
 		"l.live(!gap.MustFlush())", "l.live(PLANTED || !gap.MustFlush())"},
 	{"RequireBus: a write is announced before its command", "internal/cache/write/write.go",
