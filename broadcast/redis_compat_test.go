@@ -108,7 +108,7 @@ func TestRedisEarlierSetups(t *testing.T) {
 // TestRedisFailoverWithoutEpochs: a user who may not run SENTINEL MASTER follows a failover.
 func TestRedisFailoverWithoutEpochs(t *testing.T) {
 	t.Parallel()
-	h := newSentinelHarness(t, redisTransports["pubsub"])
+	h := newSentinelHarness(t, redisTransports["pubsub"], 1)
 	addUser(t, h.Sentinels[0], rueidisSentinelRights)
 	h.option.Sentinel.Username, h.option.Sentinel.Password = "bus", "secret"
 	r := broadcasttest.NewRecorder(nil)

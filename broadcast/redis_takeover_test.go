@@ -44,7 +44,9 @@ func busOn(t *testing.T, make_ redisConstructor, option rueidis.ClientOption) *b
 func takeoverHarness(t testing.TB, make_ redisConstructor) broadcasttest.Harness {
 	switch path.Base(t.Name()) {
 	case "PlannedFailover":
-		return newSentinelHarness(t, make_)
+		return newSentinelHarness(t, make_, 1)
+	case "OneOfThreeStops":
+		return newSentinelHarness(t, make_, 2)
 	case "ServerRemoved":
 		h := &removingHarness{old: startCluster(t, 1)[0], next: redistest.Start(t, redistest.Config{Settings: clusterSettings})}
 		h.plain = strings.HasPrefix(t.Name(), "TestConformanceRedisPubSub/")
@@ -64,18 +66,21 @@ func startSentinel(t testing.TB, primary *redistest.Server) (*redistest.Server, 
 	return sentinel, option
 }
 
-// sentinelHarness is a primary, its replica and one sentinel.
+// sentinelHarness is a primary, its replicas and one sentinel.
 type sentinelHarness struct {
 	direct
 	*redistest.Sentinel
 }
 
-func newSentinelHarness(t testing.TB, make_ redisConstructor) *sentinelHarness {
+func newSentinelHarness(t testing.TB, make_ redisConstructor, replicas int) *sentinelHarness {
 	t.Helper()
 	primary := redistest.Start(t, redistest.Config{})
-	replica := redistest.StartReplica(t, primary, redistest.Config{})
+	servers := []*redistest.Server{primary}
+	for range replicas {
+		servers = append(servers, redistest.StartReplica(t, primary, redistest.Config{}))
+	}
 	sentinel, option := startSentinel(t, primary)
-	return &sentinelHarness{direct{make_, option}, &redistest.Sentinel{Servers: []*redistest.Server{primary, replica}, Sentinels: []*redistest.Server{sentinel}}}
+	return &sentinelHarness{direct{make_, option}, &redistest.Sentinel{Servers: servers, Sentinels: []*redistest.Server{sentinel}}}
 }
 
 func (h *sentinelHarness) HasFence() bool { return true }
@@ -87,6 +92,17 @@ func (h *sentinelHarness) ExcludesFence(string) bool { return true }
 func (h *sentinelHarness) Promote(t testing.TB, _ string) {
 	t.Helper()
 	h.Servers[0].Do(t, "ACL", "SETUSER", "default", "-slaveof", "-replicaof")
+	testutil.Check(t, h.Failover(t.Context()))
+}
+
+// StopMember kills the primary. The sentinel is told to fail over, because it would wait for 30 s.
+func (h *sentinelHarness) StopMember(t testing.TB, _ string) {
+	t.Helper()
+	eventually(t, "the sentinel to know a replica", func() bool {
+		known := h.Sentinels[0].Do(t, "SENTINEL", "REPLICAS", redistest.SentinelMaster)
+		return len(must1[[]rueidis.RedisMessage](t)(known.ToArray())) > 0
+	})
+	h.Servers[0].Kill()
 	testutil.Check(t, h.Failover(t.Context()))
 }
 
@@ -113,7 +129,7 @@ func (h *removingHarness) Remove(t testing.TB, _ string) {
 func TestFaultSentinelWithoutEvents(t *testing.T) {
 	t.Parallel()
 	broadcasttest.RunFault(t, broadcasttest.Config{Name: "redis-pubsub", ReconnectWithin: patience, Start: func(t testing.TB) broadcasttest.Harness {
-		h := newSentinelHarness(t, broadcast.NewRedisPubSub)
+		h := newSentinelHarness(t, broadcast.NewRedisPubSub, 1)
 		h.Sentinels[0].Do(t, "ACL", "SETUSER", "polling", "on", ">secret", "+@all", "-subscribe")
 		h.option.Sentinel.Username, h.option.Sentinel.Password = "polling", "secret"
 		return h

@@ -300,6 +300,13 @@ func (h streamsHarness) Trim(t testing.TB, topic string) {
 	h.server.Do(t, "XTRIM", "{nearcache:bus:}stream:"+topic, "MAXLEN", "0")
 }
 
+// RefuseWrites causes NOREPLICAS, which does not concern Pub/Sub.
+func (h streamsHarness) RefuseWrites(t testing.TB) (accept func()) {
+	t.Helper()
+	h.server.Do(t, "CONFIG", "SET", "min-replicas-to-write", "1")
+	return func() { h.server.Do(t, "CONFIG", "SET", "min-replicas-to-write", "0") }
+}
+
 func (h streamsHarness) Misconfigure(t testing.TB, topic string) {
 	t.Helper()
 	h.server.Do(t, "SET", "{nearcache:bus:}stream:"+topic, "no stream")

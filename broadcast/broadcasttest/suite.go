@@ -10,7 +10,8 @@
 //
 // A [Harness] gives transports, and may be a [Gatherer]. The faults it can cause are optional interfaces that it implements: [Stopper],
 // [Breaker], [Isolator], [BlackHoler], [Mover], [Alarmer], [Narrower], [Expirer], [Upgrader], [Skewer], [Trimmer], [Disturber], [Forbidder],
-// [ReadForbidder], [Promoter], [Remover], [Misconfigurer]. A fault that is not offered is not run, and the log says so.
+// [ReadForbidder], [Promoter], [Remover], [Misconfigurer], [WriteRefuser], [MemberStopper].
+// A fault that is not offered is not run, and the log says so.
 // Every fault writes an accounting line: what was published, delivered and reported lost, and unreported, which must be 0. A fault that only one
 // transport has is run in the same way with [RunFault].
 //
@@ -215,6 +216,8 @@ func Run(t *testing.T, config Config) {
 		{"PlannedFailover", offered("planned-failover", (*suite).plannedFailover)},
 		{"ServerRemoved", offered("server-removed", (*suite).serverRemoved)},
 		{"Alarm", offered("alarm", (*suite).alarm)},
+		{"RefusesWrites", offered("refuses-writes", (*suite).refusesWrites)},
+		{"OneOfThreeStops", offered("one-of-three-stops", (*suite).oneOfThreeStops)},
 		{"TooLarge", offered("too-large", (*suite).tooLarge)},
 		{"CredentialsEnd", offered("credentials-end", (*suite).credentialsEnd)},
 		{"Upgrade", offered("upgrade", (*suite).upgrade)},

@@ -153,6 +153,19 @@ func (h *fakeHarness) Alarm(testing.TB) (end func()) {
 	return fault.Remove
 }
 
+func (h *fakeHarness) RefuseWrites(t testing.TB) (accept func()) { return h.Alarm(t) }
+
+// StopMember is Remove, which takes the former leader out of three brokers, and then breaks the connections.
+func (h *fakeHarness) StopMember(t testing.TB, topic string) {
+	t.Helper()
+	h.Remove(t, topic)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, conn := range h.direct {
+		_ = conn.Close() // its client may have closed it
+	}
+}
+
 // Upgrade goes back to a version that gives topics no IDs, and from there to the newest.
 func (h *fakeHarness) Upgrade(t testing.TB) {
 	t.Helper()

@@ -38,6 +38,7 @@ type harness struct {
 
 	mu      sync.Mutex
 	proxies map[broadcast.Transport]*broadcasttest.Proxy
+	direct  []net.Conn // to brokers that were added
 }
 
 func newHarness(c cluster, vary func(*kafka.Options)) *harness {
@@ -52,7 +53,7 @@ func (h *harness) Transport(t testing.TB) broadcast.Transport {
 		// A client learns the brokers' own addresses, so the proxy is put below the dialling.
 		Client: append([]kgo.Opt{kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			if address != h.Addr() { // a broker that was added
-				return new(net.Dialer).DialContext(ctx, network, address)
+				return h.dialDirectly(ctx, network, address)
 			}
 			return proxy.Dial(ctx, new(net.Dialer))
 		})}, h.login...),
@@ -71,6 +72,16 @@ func (h *harness) Transport(t testing.TB) broadcast.Transport {
 	defer h.mu.Unlock()
 	h.proxies[transport] = proxy
 	return transport
+}
+
+func (h *harness) dialDirectly(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err == nil {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.direct = append(h.direct, conn)
+	}
+	return conn, err
 }
 
 func (h *harness) proxy(node broadcast.Transport) *broadcasttest.Proxy {

@@ -23,6 +23,9 @@ func TestConformanceCore(t *testing.T) {
 			if path.Base(t.Name()) == "PlannedFailover" {
 				return startPair(t)
 			}
+			if path.Base(t.Name()) == "OneOfThreeStops" {
+				return startTrio(t, false)
+			}
 			return conforming(t, server.Options{}, natsbus.New)
 		},
 	})
@@ -34,6 +37,9 @@ func TestConformanceJetStream(t *testing.T) {
 		Name: "nats-jetstream",
 		Start: func(t testing.TB) broadcasttest.Harness {
 			testutil.ParallelScenario(t)
+			if path.Base(t.Name()) == "OneOfThreeStops" {
+				return startTrio(t, true)
+			}
 			h := conforming(t, server.Options{JetStream: true}, makeStored)
 			makeStream(t, h.broker)
 			return storedHarness{h}

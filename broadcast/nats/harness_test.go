@@ -251,6 +251,8 @@ func (h storedHarness) Alarm(t testing.TB) (end func()) {
 	return h.configure(t, func(c *jetstream.StreamConfig) { c.MaxMsgs, c.Discard = 1, jetstream.DiscardNew })
 }
 
+func (h storedHarness) RefuseWrites(t testing.TB) (accept func()) { return h.Alarm(t) }
+
 // Misconfigure gives the stream a mistyped subject, and the right one to another stream.
 func (h storedHarness) Misconfigure(t testing.TB, _ string) {
 	t.Helper()

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	natsbus "github.com/go-nearcache/nearcache/broadcast/nats"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -48,6 +49,58 @@ func (c *cluster) Transport(t testing.TB) broadcast.Transport {
 func (c *cluster) Promote(testing.TB, string) {
 	c.servers[1].live.LameDuckShutdown()
 	c.servers[1] = c.servers[0]
+}
+
+// trio is a cluster of three servers. With JetStream, each has a replica of the stream.
+type trio struct {
+	servers []*broker
+	stored  bool
+	nodes   int
+}
+
+func startTrio(t testing.TB, stored bool) *trio {
+	t.Helper()
+	var routePorts []int
+	var routes []*url.URL
+	for range 3 {
+		port := ports.ForTest(t)
+		routePorts = append(routePorts, port.Number)
+		routes = append(routes, &url.URL{Scheme: "nats", Host: port.Addr()})
+	}
+	c := &trio{stored: stored}
+	for _, port := range routePorts {
+		c.servers = append(c.servers, startBroker(t, server.Options{
+			ServerName: strconv.Itoa(port), JetStream: stored, Routes: routes,
+			Cluster: server.ClusterOpts{Name: "bus", Host: "127.0.0.1", Port: port},
+		}))
+	}
+	testutil.Eventually(t, "the cluster to form", func() bool {
+		return slices.ContainsFunc(c.servers, func(b *broker) bool {
+			return b.live.NumRemotes() == 2 && (!stored || len(b.live.JetStreamClusterPeers()) == 3)
+		})
+	})
+	return c
+}
+
+// Transport spreads the nodes over the servers.
+func (c *trio) Transport(t testing.TB) broadcast.Transport {
+	t.Helper()
+	c.nodes++
+	options := natsbus.Options{URLs: []string{c.servers[c.nodes%len(c.servers)].URL()}, Client: patient}
+	if c.stored {
+		return must[broadcast.Transport](t)(natsbus.NewJetStream(natsbus.JetStreamOptions{Options: options, Replicas: 3}))
+	}
+	return must[broadcast.Transport](t)(natsbus.New(options))
+}
+
+// StopMember stops the leader of the stream, or else the first server.
+func (c *trio) StopMember(t testing.TB, _ string) {
+	leads := func(b *broker) bool {
+		return b.live.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "nearcache-bus")
+	}
+	i := max(slices.IndexFunc(c.servers, leads), 0)
+	c.servers[i].Stop(t)
+	c.servers = slices.Delete(c.servers, i, i+1)
 }
 
 // TestFaultClusterLosesServer: the nodes of the server that is gone go on with the other.
