@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-go-redis faults bench patterns incidents services simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis faults bench patterns incidents services simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -24,6 +24,9 @@ matrix: ## test on every server version that can be fetched, with and without I/
 
 test-kafka: ## test broadcast/kafka on a real Apache Kafka, which Maven fetches; TESTFLAGS go to go test
 	@scripts/test-kafka $(TESTFLAGS)
+
+test-rabbitmq: ## test broadcast/rabbitmq on RabbitMQ 4, which micromamba fetches, also with three brokers; TESTFLAGS go to go test
+	@scripts/test-rabbitmq $(TESTFLAGS)
 
 test-go-redis: ## run go-redis's own tests with and without Attach, on the oldest supported and the newest go-redis; TESTFLAGS go to the tests
 	@scripts/test-go-redis $(TESTFLAGS)

@@ -47,8 +47,13 @@ func makeFanout(options rabbitmq.Options) (broadcast.Transport, error) {
 func TestConformanceFanout(t *testing.T) {
 	broadcasttest.Run(t, broadcasttest.Config{
 		Nodes: testutil.FleetSize(), ReconnectWithin: time.Minute,
-		Name:  "rabbitmq-fanout",
-		Start: func(t testing.TB) broadcasttest.Harness { return fanoutHarness{conforming(t, makeFanout)} },
+		Name: "rabbitmq-fanout",
+		Start: func(t testing.TB) broadcasttest.Harness {
+			if wantsCluster(t) {
+				return startCluster(t, makeFanout)
+			}
+			return fanoutHarness{conforming(t, makeFanout)}
+		},
 	})
 }
 
@@ -89,6 +94,11 @@ func TestConformanceStreams(t *testing.T) {
 		Name: "rabbitmq-streams",
 		// The broker starts several processes and files for each stream. A hundred take minutes on a busy machine.
 		Patience: 5 * time.Minute,
-		Start:    func(t testing.TB) broadcasttest.Harness { return streamsHarness{conforming(t, makeStreams)} },
+		Start: func(t testing.TB) broadcasttest.Harness {
+			if wantsCluster(t) {
+				return startCluster(t, makeStreams)
+			}
+			return streamsHarness{conforming(t, makeStreams)}
+		},
 	})
 }

@@ -19,7 +19,11 @@
 // # Fanout or streams
 //
 // With fanout, each topic is a durable exchange, which costs the broker little, and each node has one durable queue. An exclusive
-// queue would vanish with the connection. In a cluster the queue lives on one broker, and the node loses messages while that broker is down.
+// queue would vanish with the connection.
+//
+// From RabbitMQ 4 that is a quorum queue, so one broker of three may stop. Nodes of older releases share the exchanges,
+// but have classic queues. While the broker of such a queue is down, RabbitMQ 4 refuses every message of its topics.
+// On RabbitMQ 3 all queues are classic, and a node loses messages while the broker of its queue is down.
 //
 // With streams, each topic is replicated and stored once for all nodes. Choose streams if losing a broker must not lose messages,
 // and for many nodes with few topics: a node needs one consumer per topic.

@@ -33,6 +33,7 @@ type fanout struct {
 	// Of the goroutine of run only.
 	queue   string
 	created bool            // it has been declared before
+	quorum  bool            // it is a quorum queue
 	bound   map[string]bool // exchanges that it is known to be bound to
 	// last is the ID of the latest delivery, which stays unacknowledged at the head of the queue. A queue drops its oldest messages
 	// first, so nothing is lost if the next session gets it again. Until then missing holds the ID.

@@ -26,8 +26,10 @@ type session struct {
 	conn    *connection
 	channel *amqp.Channel
 
-	waiting int  // how many messages of those that were in the queue at the start are still to come
-	again   bool // a binding has failed and must be tried again
+	waiting   int      // how many messages of those that were in the queue at the start are still to come
+	uncounted bool     // that number is unknown
+	end       *endMark // takes its place, until it arrives
+	again     bool     // a binding has failed and must be tried again
 }
 
 // serve holds one session until it is lost. It calls up when messages are being delivered.
@@ -69,8 +71,9 @@ func (s *session) claimQueue() error {
 		}
 	}
 	if !s.created {
+		s.quorum = s.conn.needsQuorum()
 		err := s.conn.do(func(channel *amqp.Channel) error {
-			_, err := channel.QueueDeclare(s.queue, true, false, false, false, s.options.queueArguments())
+			_, err := channel.QueueDeclare(s.queue, true, false, false, false, s.options.queueArguments(s.quorum))
 			return err
 		})
 		if hasCode(err, amqp.NotFound) {
@@ -86,27 +89,41 @@ func (s *session) claimQueue() error {
 	return nil
 }
 
-// count returns how many messages are in the queue and not on their way to anybody.
-func (s *session) count() (int, error) {
-	var queue amqp.Queue
-	err := s.conn.do(func(channel *amqp.Channel) (err error) {
+// inspect returns the state of the queue. Its count of messages omits those that are on their way to a consumer.
+func (s *session) inspect() (queue amqp.Queue, err error) {
+	err = s.conn.do(func(channel *amqp.Channel) (err error) {
 		queue, err = channel.QueueDeclarePassive(s.queue, true, false, false, false, nil)
 		return err
 	})
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("rabbitmq: look into the queue of the node: %w", rejection(err))
-	case queue.Consumers > 0 && s.channel == nil:
-		return 0, errConsumed
+	if err != nil {
+		return queue, fmt.Errorf("rabbitmq: look into the queue of the node: %w", rejection(err))
 	}
-	return queue.Messages, nil
+	return queue, nil
 }
 
-// consume counts what waits in the queue and begins the delivery. Delivery is exclusive, so that a dead connection of this node
-// cannot take a share of it before the broker notices that the connection is dead. Until the broker notices, consume fails.
+// countBacklog finds out how many messages wait in the queue.
+func (s *session) countBacklog() error {
+	queue, err := s.inspect()
+	resumes := len(s.bound) > 0
+	switch {
+	case err != nil:
+		return err
+	case s.quorum && resumes && (queue.Consumers > 0 || queue.Messages == 0):
+		// A quorum queue lists the consumer on a stopped broker until that returns. Without a leader it reports zeros.
+		s.uncounted = true
+	case !s.quorum && queue.Consumers > 0:
+		return errConsumed
+	default:
+		s.waiting = queue.Messages
+	}
+	return nil
+}
+
+// consume counts what waits in the queue and begins the delivery. A dead connection of this node must not take a share
+// of it. Until the broker has noticed that connection, consume fails, or a quorum queue delays the delivery.
 func (s *session) consume() (<-chan amqp.Delivery, error) {
-	var err error
-	if s.waiting, err = s.count(); err != nil {
+	err := s.countBacklog()
+	if err != nil {
 		return nil, err
 	}
 	if s.channel, err = s.conn.Channel(); err != nil {
@@ -115,7 +132,8 @@ func (s *session) consume() (<-chan amqp.Delivery, error) {
 	if err := s.channel.Qos(prefetch, 0, false); err != nil {
 		return nil, err
 	}
-	const autoAck, exclusive, noLocal, noWait = false, true, false, false
+	const autoAck, noLocal, noWait = false, false, false
+	exclusive := !s.quorum
 	deliveries, err := s.channel.Consume(s.queue, "", autoAck, exclusive, noLocal, noWait, nil)
 	if err != nil {
 		if hasCode(err, amqp.AccessRefused) && !strings.Contains(err.Error(), "exclusive") { // that is the dead connection
@@ -136,7 +154,11 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 	rebind := time.NewTimer(rebindDelay)
 	defer rebind.Stop()
 	s.last, s.missing = "", cmp.Or(s.missing, s.last)
-	if s.waiting == 0 {
+	switch {
+	case s.uncounted:
+		s.end = s.sendEndMark()
+		defer s.end.stop()
+	case s.waiting == 0:
 		s.caughtUp()
 	}
 	for {
@@ -172,11 +194,11 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			rebind.Reset(rebindDelay)
 		case <-quiet.C:
 			if s.waiting > 0 { // messages may leave the queue by a limit
-				left, err := s.count()
+				queue, err := s.inspect()
 				if err != nil {
 					return err
 				}
-				if left > 0 {
+				if queue.Messages > 0 {
 					return errNoMark
 				}
 				s.waiting = 0
@@ -217,6 +239,11 @@ func (s *session) take(d amqp.Delivery) {
 
 // takeMark handles the mark of a fence. A mark does not survive a restart of the broker, so it cannot serve as the latest delivery.
 func (s *session) takeMark(d amqp.Delivery) {
+	if s.end != nil && s.end.id == d.MessageId {
+		s.end.stop()
+		s.end = nil
+		s.caughtUp()
+	}
 	if l := s.listener(d.RoutingKey); l != nil {
 		l.takeMark(d.MessageId)
 	}
@@ -267,11 +294,11 @@ func (s *session) reconcile() error {
 			l.Flowing(broadcast.Resumed)
 		}
 		if number, ok := l.overdue(); ok {
-			left, err := s.count()
+			queue, err := s.inspect()
 			if err != nil {
 				return err
 			}
-			if left == 0 {
+			if queue.Messages == 0 && s.end == nil {
 				l.await(number)
 			}
 		}

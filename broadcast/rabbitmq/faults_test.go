@@ -85,7 +85,7 @@ func TestFaultBindingDeletion(t *testing.T) {
 
 func TestFaultBrokerCrash(t *testing.T) {
 	outcome := fanoutFault(t, "broker-crash", func(f broadcasttest.Fault) {
-		eval(f, "mnesia:sync_log()") // the queues were declared a moment ago, and the test is about their messages
+		eval(f, "case mnesia:system_info(is_running) of yes -> mnesia:sync_log(); _ -> ok end") // the queues were declared a moment ago, and the test is about their messages
 		broker().Crash()
 		if err := broker().Restart(context.Background()); err != nil {
 			f.Fatal(err)

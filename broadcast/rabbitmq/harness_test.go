@@ -195,6 +195,8 @@ func administer(t testing.TB, do func(*amqp.Channel) error) {
 // Alarm makes the broker short of memory.
 func (h *harness) Alarm(t testing.TB) (end func()) { return alarm(t) }
 
+func (h *harness) RefuseWrites(t testing.TB) (accept func()) { return alarm(t) }
+
 // Narrow sets the broker's max_message_size, for channels that are opened later.
 func (h *harness) Narrow(t testing.TB, bytes int) (restore func()) {
 	t.Helper()
@@ -202,9 +204,13 @@ func (h *harness) Narrow(t testing.TB, bytes int) (restore func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eval(t, "application:set_env(rabbit, max_message_size, "+strconv.Itoa(bytes)+")")
+	set := func(size string) {
+		eval(t, "application:set_env(rabbit, max_message_size, "+size+")")
+		eval(t, "persistent_term:put(max_message_size, "+size+")") // RabbitMQ 4 reads this copy
+	}
+	set(strconv.Itoa(bytes))
 	return func() {
-		eval(t, "application:set_env(rabbit, max_message_size, "+before+")")
+		set(before)
 		h.Break(t)
 	}
 }

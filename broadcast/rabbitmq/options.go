@@ -121,13 +121,18 @@ func (o Options) address() string {
 }
 
 // queueArguments describe the queue of a node.
-func (o FanoutOptions) queueArguments() amqp.Table {
-	return amqp.Table{
+func (o FanoutOptions) queueArguments(quorum bool) amqp.Table {
+	arguments := amqp.Table{
 		amqp.QueueTypeArg:    amqp.QueueTypeClassic,
 		"x-expires":          o.Expires.Milliseconds(),
 		"x-max-length-bytes": o.MaxBytes,
 		"x-overflow":         "drop-head",
 	}
+	if quorum {
+		arguments[amqp.QueueTypeArg] = amqp.QueueTypeQuorum
+		arguments[amqp.SingleActiveConsumerArg] = true // it has no exclusive consumers
+	}
+	return arguments
 }
 
 // streamSegments is in how many files a stream is kept: the broker drops whole ones.

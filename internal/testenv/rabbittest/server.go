@@ -1,6 +1,7 @@
 package rabbittest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,11 +32,17 @@ type Server struct {
 	epmd     *child.Process
 	node     *child.Process
 	evals    int
+	seed     *Server // the broker whose cluster this one joins, or nil
 }
 
 // Run starts a broker and returns when it takes connections. End it with [Server.Close]. An error wraps [ErrNoBinary]
 // if there is nothing to start, and otherwise ends with what the broker wrote last.
-func Run(ctx context.Context) (*Server, error) {
+func Run(ctx context.Context) (*Server, error) { return run(ctx, nil) }
+
+// RunPeer is Run for another broker of this one's cluster. It uses this one's port mapper, so close it first.
+func (s *Server) RunPeer(ctx context.Context) (*Server, error) { return run(ctx, s) }
+
+func run(ctx context.Context, seed *Server) (*Server, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	binary, err := serverBinary()
@@ -46,7 +53,7 @@ func Run(ctx context.Context) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("rabbittest: private directory: %w", err)
 	}
-	s := &Server{binary: binary, dir: dir}
+	s := &Server{binary: binary, dir: dir, seed: seed}
 	for try := 1; ; try++ {
 		if err = s.prepare(); err == nil {
 			err = s.start(ctx)
@@ -77,10 +84,10 @@ func (s *Server) prepare() (err error) {
 		}
 	}
 	for name, content := range map[string]string{
-		"home/.erlang.cookie": "rabbittest" + strconv.Itoa(s.ports.amqp),
+		"home/.erlang.cookie": "rabbittest" + strconv.Itoa(s.first().ports.amqp),
 		"plugins":             "[].\n",
 		"rabbitmq.conf": fmt.Sprintf("listeners.tcp.1 = 127.0.0.1:%d\n", s.ports.amqp) +
-			"log.console = false\n" +
+			"log.console = false\n" + s.clusterSettings() +
 			"disk_free_limit.absolute = 1MB\n", // a small disk must not block publishers
 	} {
 		_ = os.Remove(s.path(name))
@@ -91,8 +98,22 @@ func (s *Server) prepare() (err error) {
 	return nil
 }
 
+// first returns the broker that has founded the cluster.
+func (s *Server) first() *Server { return cmp.Or(s.seed, s) }
+
+func (s *Server) name() string { return "rabbittest" + strconv.Itoa(s.ports.amqp) + "@localhost" }
+
+func (s *Server) clusterSettings() string {
+	if s.seed == nil {
+		return ""
+	}
+	return "cluster_formation.peer_discovery_backend = classic_config\n" +
+		"cluster_formation.classic_config.nodes.1 = " + s.seed.name() + "\n" +
+		"cluster_formation.classic_config.nodes.2 = " + s.name() + "\n"
+}
+
 func (s *Server) startEpmd() error {
-	if s.epmd != nil && s.epmd.Running() {
+	if s.seed != nil || s.epmd != nil && s.epmd.Running() {
 		return nil
 	}
 	binary, err := epmdBinary()
@@ -134,7 +155,7 @@ func (s *Server) environment() []string {
 	for name, value := range map[string]string{
 		"HOME":                          s.path("home"),
 		"ERL_EPMD_ADDRESS":              "127.0.0.1",
-		"ERL_EPMD_PORT":                 strconv.Itoa(s.ports.epmd),
+		"ERL_EPMD_PORT":                 strconv.Itoa(s.first().ports.epmd),
 		"RABBITMQ_ALLOW_INPUT":          "1", // the shell reads standard input
 		"RABBITMQ_CONF_ENV_FILE":        os.DevNull,
 		"RABBITMQ_CONFIG_FILE":          s.path("rabbitmq.conf"),
@@ -142,7 +163,7 @@ func (s *Server) environment() []string {
 		"RABBITMQ_ENABLED_PLUGINS_FILE": s.path("plugins"),
 		"RABBITMQ_LOG_BASE":             s.path("log"),
 		"RABBITMQ_MNESIA_BASE":          s.path("data"),
-		"RABBITMQ_NODENAME":             "rabbittest" + strconv.Itoa(s.ports.amqp) + "@localhost",
+		"RABBITMQ_NODENAME":             s.name(),
 		"RABBITMQ_NODE_IP_ADDRESS":      "127.0.0.1",
 		"RABBITMQ_NODE_PORT":            strconv.Itoa(s.ports.amqp),
 	} {
