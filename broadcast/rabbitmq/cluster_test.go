@@ -65,3 +65,8 @@ func (c *cluster) StopMember(testing.TB, string) {
 	c.victim.Crash()
 	c.balancer.Lead(c.survivor.Addr())
 }
+
+// streamsCluster is a cluster whose nodes use streams.
+type streamsCluster struct{ *cluster }
+
+func (streamsCluster) HasFence() bool { return false }

@@ -96,7 +96,7 @@ func TestConformanceStreams(t *testing.T) {
 		Patience: 5 * time.Minute,
 		Start: func(t testing.TB) broadcasttest.Harness {
 			if wantsCluster(t) {
-				return startCluster(t, makeStreams)
+				return streamsCluster{startCluster(t, makeStreams)}
 			}
 			return streamsHarness{conforming(t, makeStreams)}
 		},
