@@ -66,15 +66,13 @@ func (h helping) AnnounceDeleted(ctx context.Context, keys []string, gone time.D
 func (h helping) AnnounceEverything(ctx context.Context) error { return h.flush(ctx) }
 func (h helping) announceLater(keys ...string)                 { h.later(keys) }
 
-// announceLate follows a command that has ended after its caller left. The caller's announcement may have preceded the
-// command, so any node may have fetched the old values again.
-func (r *Store) announceLate(keys ...string) {
+// evictUnpushed follows a command that has ended after its caller left. This node may have fetched the old values again.
+func (r *Store) evictUnpushed(keys ...string) {
 	for _, key := range keys {
 		if !r.Servers.Of("", key).Pushes() {
 			r.Caches.Announced(key) // a bus does not bring a node its own announcement
 		}
 	}
-	r.announceLater(keys...)
 }
 
 // withNotes returns deleted keys, followed by the notes that make other nodes drop their last good values.

@@ -42,9 +42,10 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 		r.Work.More()
 		go func() {
 			defer r.Work.End()
-			defer end()
 			_ = r.Undelivered.retryLater(<-ended, deleted...) // the caller has left
-			r.announceLate(r.withNotes(deleted, 0)...)        // a deletion that fails may have removed some keys
+			r.evictUnpushed(deleted...)                       // a deletion that fails may have removed some keys too
+			end()
+			_ = r.AnnounceDeleted(context.Background(), deleted, 0) // it is queued after a failure
 		}()
 	}
 	return &detachedError{background.Cause(ctx)}

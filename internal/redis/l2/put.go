@@ -48,7 +48,8 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 			case ended <- o:
 			case <-left:
 				late(o.err)
-				r.announceLate(key)
+				r.evictUnpushed(key)
+				r.announceLater(key) // the caller's announcement may have preceded the command
 			}
 		})
 		select {
