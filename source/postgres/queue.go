@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// The queues that sql/6_queues.sql describes.
+// The queues that sql/06_queues.sql describes.
 const (
 	outboxQueue     = "outbox"
 	changesQueue    = "changes"
