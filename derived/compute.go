@@ -41,9 +41,10 @@ type pin struct{ _ *byte } // the runtime batches small objects without pointers
 
 // A computation is one call of Compute.
 type computation[K comparable, V any] struct {
+	progress
+
 	key       K
 	text      string             // of the key, for the search for cycles
-	pass      *pass              // of its reads
 	notBefore localcache.Instant // the bound of its reads
 	own       readthrough.Flags  // of its reads; if there are any, it serves one reader and is not kept
 
@@ -55,17 +56,43 @@ type computation[K comparable, V any] struct {
 }
 
 func newComputation[K comparable, V any](key K, text string, r reader, own readthrough.Flags) *computation[K, V] {
-	run := &computation[K, V]{key: key, text: text, pass: r.pass, notBefore: r.notBefore, own: own, done: make(chan struct{})}
+	run := &computation[K, V]{key: key, text: text, notBefore: r.notBefore, own: own, done: make(chan struct{})}
+	run.pass, run.setbacks = r.pass, r.setbacks
 	run.flight.BlockOn(&run.claim)
 	return run
 }
 
+// A need is why a reader waits for a computation.
+type need uint8
+
+const (
+	asAnswer need = iota // the computation serves the reader
+	forReuse             // the computation is an earlier one, whose result may be reusable
+)
+
 // wait returns an error if ctx ends first, or if the computation waits for the reader.
-func (run *computation[K, V]) wait(ctx context.Context) (answer[K, V], error) {
+// A wait forReuse returns no result if the reader may overtake the computation.
+func (run *computation[K, V]) wait(ctx context.Context, r reader, why need) (none answer[K, V], err error) {
 	ctx, release := run.flight.Watch(ctx)
 	defer release()
+	r.enclosing.raise(nesting)
+	for follows := r.enclosing != nil; follows && ctx.Err() == nil; {
+		stage, returned, risen := run.watch()
+		if stage >= delayed {
+			r.enclosing.raise(delayed)
+		}
+		if why == forReuse && !returned && r.enclosing.mayOvertake(stage) {
+			return none, nil
+		}
+		select {
+		case <-risen:
+		case <-ctx.Done():
+		case <-run.done:
+			follows = false
+		}
+	}
 	if err := background.Wait(ctx, run.done); err != nil {
-		return answer[K, V]{}, err
+		return none, err
 	}
 	return run.answer, nil
 }
@@ -106,6 +133,10 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	defer load.End()
 	ctx, span := c.node.Telemetry.StartCompute(ctx, c.config.Name)
 	r.value, run.answer.stale, r.err = c.call(ctx, load, run)
+	isOvertaken := run.finish() == overtaken
+	if isOvertaken {
+		r.inputs.Refuse("", "a later computation started while this one waited for nested values that were not kept")
+	}
 	if !load.Usable() {
 		r.value, run.answer.stale, r.err = *new(V), nil, errDiscarded
 		r.inputs.Refuse("", errDiscarded.Error())
@@ -129,7 +160,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 		run.answer.owner = load.Owner()
 	}
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
-		if run.own == 0 {
+		if run.own == 0 && !isOvertaken {
 			c.store(r, previous)
 		}
 		if previous != nil {
@@ -173,7 +204,7 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 	}
 	call.NotBefore, call.Inputs, call.Flags = run.notBefore, run.answer.inputs, uint32(run.own)
 	call.Bounded = run.own&readthrough.Bounded != 0
-	ctx, cancel := load.WithTimeout(run.pass.attach(ctx), c.config.Timeout)
+	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if run.own == 0 {
 		defer c.demand.Begin([]K{run.key}, localcache.Never, load.Cancel)()

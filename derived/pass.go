@@ -32,15 +32,15 @@ type passEntry[K comparable, V any] struct {
 	own   readthrough.Flags
 }
 
-type passKey struct{}
+type progressKey struct{}
 
 // attach returns the context for a Compute. It hides a bound in ctx from nested reads, which inherit the computation's bound.
 // They would otherwise count that bound from their own start, and share nothing.
-func (p *pass) attach(ctx context.Context) context.Context {
+func (p *progress) attach(ctx context.Context) context.Context {
 	if extension.OptionsIn(ctx).Flags != 0 {
 		ctx = extension.WithOptions(ctx, readthrough.Options{})
 	}
-	return context.WithValue(ctx, passKey{}, p)
+	return context.WithValue(ctx, progressKey{}, p)
 }
 
 // A reader is a read that is no plain hit.
@@ -48,6 +48,8 @@ type reader struct {
 	readthrough.Query
 	request   *reqctx.Request // set once the read is a miss
 	pass      *pass
+	enclosing *progress          // of the computation that reads; nil for an outermost read
+	setbacks  int                // of the reads that enclose it
 	notBefore localcache.Instant // the bound that a computation must have
 }
 
@@ -57,11 +59,15 @@ func (c *Cache[K, V]) newReader(ctx context.Context, key K, q readthrough.Query,
 	bounded := o.Flags&readthrough.Bounded != 0
 	// Such a read must see writes that are later than the enclosing pass.
 	fresh := o.Flags&readthrough.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)
-	if call == nil || call.Inputs == nil || fresh {
+	if call != nil && call.Inputs != nil {
+		r.enclosing = ctx.Value(progressKey{}).(*progress)
+		r.setbacks = r.enclosing.setbacks
+	}
+	if r.enclosing == nil || fresh {
 		r.pass = &pass{serial: lastPass.Add(1), began: q.Began}
 		return r
 	}
-	r.pass = ctx.Value(passKey{}).(*pass)
+	r.pass = r.enclosing.pass
 	if !bounded && q.NotBefore != localcache.Never {
 		r.notBefore = call.NotBefore // the default bound counts from the outermost read
 	} else if run := c.remembered(r, key, r.firstFlags()); run != nil && !run.serves(r) {

@@ -194,3 +194,50 @@ func TestNestedReadsObeyTheirOwnBound(t *testing.T) {
 		})
 	}
 }
+
+// Every level has busy readers. No value is kept until the item "x" appears.
+func TestWaitIsLinearInTheDepth(t *testing.T) {
+	t.Parallel()
+	const levels, work = 20, 2 * time.Millisecond
+	for _, before := range []time.Duration{0, work / 2, work} {
+		RunVirtual(t, fmt.Sprint(before, " before the nested read"), func(t *testing.T) {
+			s := siteWithoutX(t)
+			var chain *derived.Cache[int, string]
+			compute := func(ctx context.Context, level int) (string, error) {
+				time.Sleep(before)
+				defer time.Sleep(work - before)
+				if level > 0 {
+					return chain.Get(ctx, level-1)
+				}
+				x, _ := s.items.Get(ctx, "x")
+				return x, nil
+			}
+			chain, err := derived.New(s.client, derived.Config[int, string]{Name: "chain", Compute: compute})
+			Check(t, err)
+			var readers sync.WaitGroup
+			defer readers.Wait()
+			busy, stop := context.WithCancel(t.Context())
+			defer stop()
+			for i := range 2 * levels {
+				readers.Go(func() {
+					for busy.Err() == nil {
+						time.Sleep(work/2 + time.Duration(i)*37*time.Microsecond)
+						_, _ = chain.Get(t.Context(), i%levels)
+					}
+				})
+			}
+			for range 4 {
+				began := time.Now()
+				_, err := chain.Get(t.Context(), levels-1)
+				if waited := time.Since(began); err != nil || waited > 6*levels*work {
+					t.Fatalf("a read has waited for %d computations: %v", waited/work, err)
+				}
+			}
+			Check(t, s.items.Set(t.Context(), "x", "new"))
+			if got, err := chain.Get(t.Context(), levels-1); got != "new" {
+				t.Errorf("after the write: %q, %v", got, err)
+			}
+			Eventually(t, "a kept value", func() bool { return chain.Explain(levels - 1).Kept })
+		})
+	}
+}

@@ -6,11 +6,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A queue lets one shared computation of a key run at a time. Cache.mu guards it.
+// A queue lets one shared computation of a key run at a time, apart from overtaken ones. Cache.mu guards it.
 type queue[K comparable, V any] struct {
 	running *computation[K, V] // may be nil
 	next    *computation[K, V] // has not started, so its readers may still raise its bound and its pass; may be nil
-	holders int                // the readers in share, and the running computation
+	holders int                // the readers in share, and the running computations
 }
 
 // share answers a read with a shared computation.
@@ -33,6 +33,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 		mine.pass = r.pass
 	}
 	line.holders++
+	var slow *computation[K, V] // the reader may overtake it
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -45,38 +46,59 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 				return c.join(ctx, r, run)
 			}
 		}
-		if earlier == nil && (last == nil || last == refused) {
-			line.running, line.next = mine, nil
-			line.holders++
-			c.remember(mine.pass, mine)
-			c.remember(r.pass, mine)
-			c.mu.Unlock()
-			c.start(r.request, mine, func() {
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				line.running = nil
-				c.leave(key, line)
-			})
-			return mine.wait(ctx)
+		mustStart := earlier == nil && (last == nil || last == refused)
+		if earlier != nil && earlier == slow {
+			mustStart = earlier.raise(overtaken)
+		}
+		if mustStart {
+			return c.startNext(ctx, r, line)
+		}
+		if earlier != nil {
+			mine.setbacks = max(mine.setbacks, r.setbacks+1) // it runs only if this wait is in vain
 		}
 		c.mu.Unlock()
-		if refused = last; earlier != nil {
-			a, err := earlier.wait(ctx)
+		refused = last
+		if earlier != nil {
+			a, err := earlier.wait(ctx, r, forReuse)
 			if err != nil {
 				return a, err
 			}
 			last = a.result
 		}
-		if a := c.reuse(ctx, last, r.Query); a.result != nil {
+		if last == nil {
+			slow = earlier
+		} else if a := c.reuse(ctx, last, r.Query); a.result != nil {
 			c.counts.coalesced.Add(1)
 			return a, nil
 		}
 		if ctx.Err() != nil { // it may have cut the fence short, and the result is then as good as before
 			return answer[K, V]{}, background.Cause(ctx)
 		}
+		if earlier != nil {
+			r.enclosing.raise(delayed)
+		}
 		c.mu.Lock()
 	}
 	return c.join(ctx, r, mine)
+}
+
+// startNext starts the next computation of a queue, and waits for it. The caller holds mu, which startNext unlocks.
+func (c *Cache[K, V]) startNext(ctx context.Context, r reader, line *queue[K, V]) (answer[K, V], error) {
+	run := line.next
+	line.running, line.next = run, nil
+	line.holders++
+	c.remember(run.pass, run)
+	c.remember(r.pass, run)
+	c.mu.Unlock()
+	c.start(r.request, run, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if line.running == run {
+			line.running = nil
+		}
+		c.leave(run.key, line)
+	})
+	return run.wait(ctx, r, asAnswer)
 }
 
 // computeAlone answers a read with a computation that has the reader's flags. Only the reader's pass shares it.
@@ -89,7 +111,7 @@ func (c *Cache[K, V]) computeAlone(ctx context.Context, key K, text string, r re
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.start(r.request, run, func() {})
-	return run.wait(ctx)
+	return run.wait(ctx, r, asAnswer)
 }
 
 // join waits for a computation that another reader has started. The caller holds mu, which join unlocks.
@@ -97,7 +119,7 @@ func (c *Cache[K, V]) join(ctx context.Context, r reader, run *computation[K, V]
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.counts.coalesced.Add(1)
-	return run.wait(ctx)
+	return run.wait(ctx, r, asAnswer)
 }
 
 // leave removes a queue with its last holder. The caller holds mu.

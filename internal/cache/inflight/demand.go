@@ -17,7 +17,7 @@ const MaxOrphans = 2
 type Demand[K comparable] struct {
 	mu      sync.Mutex
 	readers map[K]int
-	calls   map[K]*demanded // one call of a key runs at a time
+	calls   map[K]*demanded // the latest call of each key
 	orphans int
 	usual   time.Duration // how long the last call took; 0 before the first
 }
@@ -80,7 +80,9 @@ func (d *Demand[K]) Begin(keys []K, keptUntil localcache.Instant, cancel func())
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for _, key := range keys {
-			delete(d.calls, key)
+			if d.calls[key] == c {
+				delete(d.calls, key)
+			}
 		}
 		d.adopt(c)
 		if !c.overdue {

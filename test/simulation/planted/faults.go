@@ -94,7 +94,7 @@ var faults = []fault{
 	{"a derived value outlives the TTL of its input", "internal/cache/deps/set.go",
 		"s.deadline = min(s.deadline, deadline)\n\t\tanswered", "if PLANTED { deadline = localcache.Never }\nOLD"},
 	{"a read shares a computation from before a write", "derived/share.go",
-		"last = a.result", "if PLANTED && a.err == nil && a.stale == nil { return a, nil }\nOLD"},
+		"last = a.result", "if PLANTED && a.result != nil && a.err == nil && a.stale == nil { return a, nil }\nOLD"},
 
 	// Mirrors.
 	{"a mirror does not wait for its node's write", "mirror/state.go",
