@@ -8,9 +8,10 @@
 //
 //   - What was committed is invalidated, at least once, whichever node or server fails meanwhile. What was rolled back is not.
 //   - Announcements stay in the outbox until Redis has confirmed their deletion. No node has to remember anything.
-//   - Announcements that cannot be delivered do not block the others. With a *nearcache.Client and the package postgres they are
+//   - Announcements that cannot be delivered do not block other keys. With a *nearcache.Client and the package postgres they are
 //     retried apart from new ones. Otherwise they can delay those by about a second for each 1,000.
 //   - With a *nearcache.Client and the package postgres, a relay deletes only keys under the prefixes of the relays' clients.
+//     A transaction's invalidations then also take effect in their order, within the limits of docs/postgres.md.
 //
 // The commit does not wait for the invalidation. Until the relay has delivered it, usually within 50 ms, reads may return the old
 // value. A writer that must read its own change calls Delete after the commit, too.

@@ -104,10 +104,12 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 		return relay.Batch{}, err
 	}
 	var failure error
+	var deadline time.Time // of all stages of the batch
 	ctx, cancel := context.WithTimeout(ctx, 2*r.options.DeliveryTimeout)
 	defer cancel()
 	batch, err := r.store.Take(ctx, batchSize, func(ctx context.Context, own, foreign []string) (failed []string) {
-		ctx, cancel := context.WithTimeout(ctx, r.options.DeliveryTimeout)
+		deadline = cmp.Or(deadline, time.Now().Add(r.options.DeliveryTimeout))
+		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
 		for _, keys := range [][]string{own, foreign} { // an ACL that forbids one foreign key fails its whole command
 			again, err := r.invalidate(ctx, keys)

@@ -59,7 +59,7 @@ type Store interface {
 	Register(ctx context.Context, claims []Claim) error
 
 	// Take is Outbox.Take for the claimed keys. deliver gets the keys of this relay's claims and those of others separately.
-	// Prefixes become sweeps.
+	// Take calls it once for each stage of keys that must follow the previous one. Prefixes become sweeps.
 	Take(ctx context.Context, limit int, deliver func(ctx context.Context, own, foreign []string) (failed []string)) (Batch, error)
 
 	// TakeSweep leases the next sweep. It returns nil if there is none.

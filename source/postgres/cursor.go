@@ -20,6 +20,27 @@ const (
 // A span is the IDs above after, up to and including last.
 type span struct{ after, last int64 }
 
+func (s span) isEmpty() bool { return s.after >= s.last }
+
+// with returns the shortest span that includes both.
+func (s span) with(other span) span {
+	switch {
+	case s.isEmpty():
+		return other
+	case other.isEmpty():
+		return s
+	}
+	return span{min(s.after, other.after), max(s.last, other.last)}
+}
+
+// spanOf returns the shortest span that includes some ascending IDs.
+func spanOf(ids []int64) span {
+	if len(ids) == 0 {
+		return span{}
+	}
+	return span{ids[0] - 1, ids[len(ids)-1]}
+}
+
 // A writer is an open transaction that may have added rows to a queue.
 type writer struct {
 	Name     string
@@ -29,14 +50,16 @@ type writer struct {
 // A cursor knows which IDs of a queue may still have a row, so that a relay does not read the delivered rows again.
 //
 // A transaction draws its IDs before it commits, so a row can appear below IDs that were already read. Hence this invariant:
-// a present or future row has an ID above checked, or in due, locked or failed, or it belongs to one of the writers.
+// a present or future row has an ID above checked, or in due, locked, postponed or failed, or it belongs to one of the writers.
 type cursor struct {
 	incarnation int64            // of the server; see the table incarnations
 	checked     int64            // the last ID at the last check; polls read the IDs above it as recent ones
 	writers     map[string]int64 // those that were open at the last check, each with an ID below all of its own
 	due         spans            // to be read
 	locked      []span           // had rows that another transaction held; due again at the next check
+	postponed   span             // has blocked or early rows; due again at a check without lower due IDs
 	failed      failures
+	hidden      map[int64]bool // the recent rows that have failed or were early; polls ignore them
 
 	checkedAt, auditedAt time.Time
 }
@@ -46,11 +69,16 @@ func (c *cursor) needsCheck(incarnation, last int64) bool {
 	if incarnation != c.incarnation || last < c.checked {
 		*c = cursor{incarnation: incarnation, auditedAt: time.Now()}
 	}
-	return last-c.checked > recentIDs || len(c.writers)+len(c.locked) > 0 && time.Since(c.checkedAt) >= checkPause
+	waits := len(c.writers)+len(c.locked) > 0 || !c.postponed.isEmpty()
+	return last-c.checked > recentIDs || waits && time.Since(c.checkedAt) >= checkPause
 }
 
 // check makes the new IDs due, and those of the writers that have ended. The caller must have read last before open.
 func (c *cursor) check(last int64, open []writer) {
+	if len(c.due.list) == 0 || c.due.list[0].after >= c.postponed.after {
+		c.due.add(c.postponed)
+		c.postponed = span{}
+	}
 	lowest := c.checked
 	for _, after := range c.writers {
 		lowest = min(lowest, after)
@@ -78,6 +106,47 @@ func (c *cursor) check(last int64, open []writer) {
 	c.checked, c.writers, c.locked, c.checkedAt = last, writers, nil, time.Now()
 }
 
+// postpone sets IDs aside until the lower ones are read. early are those whose rows were delivered.
+func (c *cursor) postpone(s span, early []int64) {
+	c.postponed = c.postponed.with(s).with(spanOf(early))
+	for _, id := range early {
+		c.hidden[id] = true
+	}
+}
+
+// fail leaves a row to the retries.
+func (c *cursor) fail(id int64) {
+	c.failed.add(id)
+	c.hidden[id] = true
+}
+
+// hide removes the hidden rows from a queue's recent ones, and forgets the IDs that are no longer recent.
+func (c *cursor) hide(recent []int64) []int64 {
+	known := c.hidden
+	c.hidden = map[int64]bool{}
+	return slices.DeleteFunc(recent, func(id int64) bool {
+		if known[id] {
+			c.hidden[id] = true
+		}
+		return known[id]
+	})
+}
+
+// backlog returns the IDs up to last that may have a committed row, apart from failed ones. waiting stands in for due.
+// open are writers that have not committed.
+func (c *cursor) backlog(last int64, waiting []span, open []writer) (backlog spans) {
+	unchecked := span{c.checked, last}
+	for name, after := range c.writers {
+		if !slices.ContainsFunc(open, func(w writer) bool { return w.Name == name }) {
+			unchecked.after = min(unchecked.after, after)
+		}
+	}
+	for _, s := range slices.Concat(waiting, c.locked, []span{c.postponed, unchecked}) {
+		backlog.add(span{s.after, min(s.last, last)})
+	}
+	return backlog
+}
+
 // audit makes all IDs due once per auditPause.
 func (c *cursor) audit() {
 	if time.Since(c.auditedAt) >= auditPause {
@@ -94,7 +163,7 @@ type spans struct {
 
 // add includes the IDs of s. A span then begins where s does, and those that began within s keep their progress.
 func (d *spans) add(s span) {
-	if s.after >= s.last {
+	if s.isEmpty() {
 		return
 	}
 	i, found := d.search(s.after)
@@ -111,6 +180,13 @@ func (d *spans) add(s span) {
 		}
 		d.list[i].last = max(d.list[i].last, end)
 	}
+}
+
+func (d *spans) size() (ids int64) {
+	for _, s := range d.list {
+		ids += s.last - s.after
+	}
+	return ids
 }
 
 // next returns the span whose turn it is. The set must not be empty.

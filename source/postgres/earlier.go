@@ -49,7 +49,7 @@ func (s *store) readFormat2(ctx context.Context, limit int, use func(pgx.Tx, *ha
 	}
 	err = s.taking(ctx, func(tx pgx.Tx, delivering func()) (_ bool, err error) {
 		result, _ := tx.Query(ctx, `SELECT `+rowColumns+` FROM `+s.schema+`.relay_take($1, $2, $3)`, unprepared, s.claims(), after, limit)
-		if h.rows, err = pgx.CollectRows(result, pgx.RowToStructByPos[row]); err == nil && len(h.rows) > 0 {
+		if h.rows, err = pgx.CollectRows(result, scanChange); err == nil && len(h.rows) > 0 {
 			delivering()
 			err = use(tx, &h)
 		}
@@ -82,7 +82,7 @@ func (s *store) statusOfFormat2(ctx context.Context) (status relay.Status, err e
 	if age != nil {
 		status.Oldest = ago(*age)
 	}
-	if s.format.Load() < currentFormat {
+	if s.format.Load() < steppedFormat {
 		status.Problems = append(status.Problems, "the schema is that of an earlier release, and a backlog can stop the relays: run postgres.Install")
 	}
 	return status, err

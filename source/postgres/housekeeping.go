@@ -26,7 +26,7 @@ var _ relay.Housekeeper = (*store)(nil)
 
 // Housekeep makes one step of returning unclaimed changes, and one of deleting what has expired.
 func (s *store) Housekeep(ctx context.Context) (more bool, err error) {
-	if s.format.Load() < currentFormat {
+	if s.format.Load() < steppedFormat {
 		return false, nil // that schema does both while a relay registers
 	}
 	h := &s.housekeeper

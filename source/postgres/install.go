@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"embed"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -65,6 +66,7 @@ func SQL(name string) (string, error) {
 
 // Install creates the schema, or upgrades it while writers and relays run. The user needs the CREATE privilege on the database.
 // Several nodes may call Install at once. If the schema is current, Install blocks neither readers nor writers.
+// It then also succeeds for a role that does not own the schema. Only the owner can upgrade it.
 //
 // Install also converts the triggers of tables that an earlier release watches, one table per transaction. It waits at most 250 ms at a
 // time for a table's lock. A table that stays busy, or that the user does not own, keeps its working triggers and appears in Health.
@@ -73,21 +75,54 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 	if err != nil {
 		return err
 	}
+	mayConvert := true
 	err = pgx.BeginTxFunc(ctx, pool, withDeadline(ctx), func(tx pgx.Tx) error {
 		// Two sessions that create one schema at a time fail, whatever IF NOT EXISTS promises.
 		if _, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL search_path = pg_catalog, pg_temp; SELECT pg_advisory_xact_lock(%d)`, installLock)); err != nil {
 			return err
 		}
-		_, err := tx.Exec(ctx, definitions(name))
+		found, err := inspect(ctx, tx, name)
+		switch {
+		case err != nil:
+			return err
+		case found.IsForeign && found.IsCurrent:
+			mayConvert = found.MayConvert
+			return nil
+		case found.IsForeign:
+			return fmt.Errorf("the schema %s is that of an earlier release: run Install as its owner %s", name, found.Owner)
+		}
+		_, err = tx.Exec(ctx, definitions(name))
 		return err
 	})
-	if err == nil {
+	if err == nil && mayConvert {
 		err = upgradeTriggers(ctx, pool, name)
 	}
 	if err != nil {
 		return fmt.Errorf("postgres: install the schema: %w", err)
 	}
 	return nil
+}
+
+// An installation is a schema as the current role sees it. It is zero if the schema is not installed.
+type installation struct {
+	Owner      string
+	IsForeign  bool // the role cannot replace the functions
+	IsCurrent  bool
+	MayConvert bool // the role may call upgrade
+}
+
+// inspect reads only the catalog, which needs no privilege.
+func inspect(ctx context.Context, tx pgx.Tx, schema string) (installation, error) {
+	rows, _ := tx.Query(ctx, `SELECT min(proowner::regrole::text), NOT bool_and(pg_has_role(proowner, 'USAGE')),
+			bool_or(proname = 'relay_check'),
+			bool_and(has_schema_privilege(n.oid, 'USAGE') AND (proname = 'announce' OR has_function_privilege(p.oid, 'EXECUTE')))
+		FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+		WHERE nspname = $1 AND proname IN ('announce', 'outdated', 'upgrade', 'relay_check') GROUP BY n.oid`, unprepared, schema)
+	found, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[installation])
+	if errors.Is(err, pgx.ErrNoRows) {
+		return installation{}, nil
+	}
+	return found, err
 }
 
 func upgradeTriggers(ctx context.Context, pool *pgxpool.Pool, schema string) error {

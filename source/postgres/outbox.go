@@ -20,8 +20,11 @@ import (
 // unprepared runs a query without a named prepared statement. That would be state of the session, which a pooler does not keep.
 const unprepared = pgx.QueryExecModeExec
 
-// currentFormat is the format of the schema that Install creates.
-const currentFormat = 3
+// The formats of the schema that relays tell apart. Install creates the last one.
+const (
+	steppedFormat = 3 // queues are read in bounded steps
+	orderedFormat = 4 // transactions keep their order, and relays share the check of tables
+)
 
 // The SQLSTATEs of a standby: for a write, and for any access to an unlogged table.
 const (
@@ -60,6 +63,9 @@ type Outbox struct {
 	pause    background.Backoff // before the next poll
 	plain    *reader            // for Take
 	routed   *reader            // for the relay's claims
+
+	electedAt  time.Time // see electAndLook
+	followedAt time.Time // see followPool
 }
 
 var _ source.Outbox = (*Outbox)(nil)
@@ -111,9 +117,9 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 		taken, delivered = len(changes), len(changes)-len(undelivered)
 		return o.putBack(ctx, tx, undelivered)
 	}
-	if o.format.Load() < currentFormat {
+	if o.format.Load() < steppedFormat {
 		err = o.taking(ctx, func(tx pgx.Tx, delivering func()) (more bool, err error) {
-			if err := o.checkFormat(ctx, tx); err != nil || o.format.Load() >= currentFormat {
+			if err := o.checkFormat(ctx, tx); err != nil || o.format.Load() >= steppedFormat {
 				return false, err
 			}
 			changes, err := o.removeFromEarlier(ctx, tx, limit)
@@ -124,7 +130,7 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 			return len(changes) >= limit, use(tx, changes)
 		})
 	}
-	if err == nil && taken == 0 && o.format.Load() >= currentFormat {
+	if err == nil && taken == 0 && o.format.Load() >= steppedFormat {
 		_, err = o.read(ctx, o.plain, limit, func(tx pgx.Tx, h *haul) error { return use(tx, changesOf(h.rows)) })
 	}
 	if err != nil {
@@ -134,7 +140,7 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 }
 
 // changesOf returns each prefix once, because a TRUNCATE is both a sweep and an unclaimed change.
-func changesOf(rows []row) []source.Change {
+func changesOf(rows []change) []source.Change {
 	changes := make([]source.Change, 0, len(rows))
 	seen := map[string]bool{}
 	for _, r := range rows {
@@ -163,20 +169,18 @@ func (o *Outbox) putBack(ctx context.Context, tx pgx.Tx, changes []source.Change
 }
 
 // checkFormat sets format. A program may be deployed before its migrations run.
+// The format falls only to steppedFormat, after the restore of a backup from before the upgrade.
 func (o *Outbox) checkFormat(ctx context.Context, tx pgx.Tx) error {
-	if o.format.Load() >= currentFormat {
-		return nil
-	}
-	var format int32
-	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3))`, unprepared, // each format has added one
-		o.schema+".outbox", o.schema+".schema_format", o.schema+".relay_look").Scan(&format)
+	var format int32 // each format has added one of these objects
+	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3), to_regproc($4))`, unprepared,
+		o.schema+".outbox", o.schema+".schema_format", o.schema+".relay_look", o.schema+".relay_check").Scan(&format)
 	if err != nil {
 		return err
 	}
 	if format == 0 {
 		return fmt.Errorf("the database has no table %s.outbox: run postgres.Install", o.schema)
 	}
-	if known := o.format.Load(); known < format {
+	if known := o.format.Load(); known < format || format == steppedFormat {
 		o.format.CompareAndSwap(known, format)
 	}
 	return nil

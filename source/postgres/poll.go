@@ -33,6 +33,7 @@ func (o *Outbox) Wait(ctx context.Context) error {
 		if err := background.Pause(ctx, o.pause.Next()); err != nil {
 			return err
 		}
+		o.followPool(ctx)
 		hasWork, err := o.poll(ctx, pollerLease)
 		if hasWork || err != nil {
 			return err
@@ -51,15 +52,10 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 	defer cancel()
 	err = o.withConn(ctx, func(conn *pgx.Conn, keep func()) error {
 		var err error
-		if o.format.Load() < currentFormat {
+		if o.format.Load() < steppedFormat {
 			err = conn.QueryRow(query, `SELECT * FROM `+o.schema+`.relay_poll($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller, &hasWork)
-		} else if err = conn.QueryRow(query, `SELECT `+o.schema+`.relay_elect($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).Scan(&o.isPoller); err == nil && o.isPoller {
-			r := o.routed
-			if o.held.Load() == nil {
-				r = o.plain
-			}
-			hasWork, err = o.hasWork(query, conn, r)
-			hasWork = hasWork || o.sweepSeen.Load()
+		} else {
+			hasWork, err = o.electAndLook(query, conn, lease)
 		}
 		if err == nil && o.isPoller {
 			keep()
@@ -73,6 +69,25 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 		return false, fmt.Errorf("postgres: poll the outbox: %w", err)
 	}
 	return hasWork, nil
+}
+
+// electAndLook is poll for a schema of steppedFormat or later. A poller skips the election while its lease is young.
+func (o *Outbox) electAndLook(ctx context.Context, conn *pgx.Conn, lease time.Duration) (hasWork bool, err error) {
+	holdsLease := o.isPoller && conn == o.conn && time.Since(o.electedAt) < lease/8
+	if !holdsLease {
+		o.electedAt = time.Now()
+		err = conn.QueryRow(ctx, `SELECT `+o.schema+`.relay_elect($1, $2, $3)`, unprepared, o.claims(), o.id, interval(lease)).
+			Scan(&o.isPoller)
+	}
+	if err != nil || !o.isPoller {
+		return false, err
+	}
+	r := o.routed
+	if o.held.Load() == nil {
+		r = o.plain
+	}
+	hasWork, err = o.hasWork(ctx, conn, r)
+	return hasWork || o.sweepSeen.Load(), err
 }
 
 // interval formats a duration as a PostgreSQL interval.

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -57,30 +58,49 @@ type row struct {
 // rowColumns selects a row. The time is a number because the text of a timestamp depends on the session.
 const rowColumns = `id, key, prefix, (extract(epoch FROM announced) * 1e6)::bigint, claim, is_claimed, is_own`
 
+func scanChange(result pgx.CollectableRow) (change, error) {
+	r, err := pgx.RowToStructByPos[row](result)
+	return change{row: r}, err
+}
+
+// incarnationColumn selects the incarnation from relay_look, so that it differs in a restored copy.
+const incarnationColumn = `incarnation # ` + databaseIdentity
+
+// sights returns the newest rows of each queue.
+func (o *Outbox) sights(ctx context.Context, db querier, queues []string) ([]sight, error) {
+	rows, _ := db.Query(ctx, `SELECT `+incarnationColumn+`, last_id, ids FROM `+o.schema+`.relay_look($1, $2, $3)`,
+		unprepared, queues, o.claims(), recentIDs)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[sight])
+}
+
+// writers returns the open transactions that may have added rows to a queue.
+func (o *Outbox) writers(ctx context.Context, db querier, queue string) ([]writer, error) {
+	rows, _ := db.Query(ctx, `SELECT * FROM `+o.schema+`.relay_writers($1)`, unprepared, queue)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[writer])
+}
+
 // look returns the newest rows of the reader's queues, and brings the cursors up to date.
 func (o *Outbox) look(ctx context.Context, db querier, r *reader) ([]sight, error) {
-	rows, _ := db.Query(ctx, `SELECT * FROM `+o.schema+`.relay_look($1, $2, $3)`, unprepared, r.queues, o.claims(), recentIDs)
-	sights, err := pgx.CollectRows(rows, pgx.RowToStructByPos[sight])
+	sights, err := o.sights(ctx, db, r.queues)
 	if err != nil {
 		return nil, err
 	}
 	for i := range r.cursors {
 		if c := &r.cursors[i]; c.needsCheck(sights[i].Incarnation, sights[i].Last) {
-			rows, _ := db.Query(ctx, `SELECT * FROM `+o.schema+`.relay_writers($1)`, unprepared, r.queues[i])
-			open, err := pgx.CollectRows(rows, pgx.RowToStructByPos[writer])
+			open, err := o.writers(ctx, db, r.queues[i])
 			if err != nil {
 				return nil, err
 			}
 			c.check(sights[i].Last, open)
 		}
-		sights[i].Recent = r.cursors[i].failed.hide(sights[i].Recent)
+		sights[i].Recent = r.cursors[i].hide(sights[i].Recent)
 	}
 	return sights, nil
 }
 
 // A haul is what one transaction has removed from the queues.
 type haul struct {
-	rows    []row
+	rows    []change
 	sweeps  bool // a sweep waits for this relay
 	more    bool // the next transaction may find more at once
 	skipped bool // a step has passed IDs without rows
@@ -88,10 +108,21 @@ type haul struct {
 
 	hasSavepoint bool
 
-	due    [2]spans // the reader's state after the commit
-	locked [2][]span
-	kept   [2][]int64 // rows to retry
-	retry  *retry     // nil unless the batch is one
+	due       [2]spans // the reader's state after the commit
+	locked    [2][]span
+	postponed [2]span
+	early     [2][]int64 // rows to deliver again after the backlog
+	kept      [2][]int64 // rows to retry
+	retry     *retry     // nil unless the batch is one
+}
+
+func (h *haul) setSavepoint(ctx context.Context, tx pgx.Tx) error {
+	if h.hasSavepoint {
+		return nil
+	}
+	h.hasSavepoint = true
+	_, err := tx.Exec(ctx, `SAVEPOINT `+savepoint)
+	return err
 }
 
 // read removes at most limit rows in a transaction, and passes them to use unless there are none.
@@ -103,6 +134,7 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 			return h.more, err
 		}
 		delivering()
+		slices.SortFunc(h.rows, func(a, b change) int { return cmp.Compare(a.ID, b.ID) })
 		return h.more, use(tx, &h)
 	})
 	if shrunk := r.pace.note(err); err != nil {
@@ -112,6 +144,7 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 	for i := range r.cursors {
 		c := &r.cursors[i]
 		c.due, c.locked = h.due[i], append(c.locked, h.locked[i]...)
+		c.postpone(h.postponed[i], h.early[i])
 	}
 	if r.noteFailures(&h, time.Since(began)); h.retry == nil {
 		r.first = 1 - r.first
@@ -121,7 +154,8 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 	return h, nil
 }
 
-// fill takes the newest rows first, so that they wait for no backlog. The backlog gets at least half of the room.
+// fill takes the newest rows first, so that they wait for no other transaction's backlog.
+// The backlog gets at least half of the room.
 func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit int) error {
 	sights, err := o.look(ctx, tx, r)
 	if err != nil {
@@ -144,7 +178,7 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 		}
 		for len(recent) > 0 && len(h.rows) < goal {
 			n := min(len(recent), goal-len(h.rows))
-			if _, err := o.removeIDs(ctx, tx, r.queues[i], recent[:n], h); err != nil {
+			if _, _, err := o.takeInOrder(ctx, tx, r, i, recent[:n], h); err != nil {
 				return err
 			}
 			recent = recent[n:]
@@ -158,14 +192,21 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 			if err != nil {
 				return err
 			}
-			left, err := o.removeIDs(ctx, tx, r.queues[i], step.IDs, h)
+			due.advance(s, step.Reached)
+			blocked, locked, err := o.takeInOrder(ctx, tx, r, i, step.IDs, h)
 			if err != nil {
 				return err
 			}
-			if len(left) > 0 { // the other transaction may roll back
-				h.locked[i] = append(h.locked[i], span{left[0] - 1, left[len(left)-1]})
+			if len(locked) > 0 { // the other transaction may roll back
+				h.locked[i] = append(h.locked[i], spanOf(locked))
 			}
-			if due.advance(s, step.Reached); !step.IsLast {
+			h.postponed[i] = h.postponed[i].with(spanOf(blocked))
+			if !step.IsLast && step.Count > 0 && len(blocked) == step.Count { // a bulk write, whose rest is blocked too
+				rest := span{step.Reached, s.last}
+				due.advance(rest, rest.last)
+				h.postponed[i] = h.postponed[i].with(rest)
+			}
+			if !step.IsLast {
 				h.skipped = h.skipped || step.Count == 0
 				break // one long step is enough before the next look
 			}
@@ -181,14 +222,11 @@ func (o *Outbox) removeIDs(ctx context.Context, tx pgx.Tx, queue string, ids []i
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	if !h.hasSavepoint {
-		if _, err := tx.Exec(ctx, `SAVEPOINT `+savepoint); err != nil {
-			return nil, err
-		}
-		h.hasSavepoint = true
+	if err := h.setSavepoint(ctx, tx); err != nil {
+		return nil, err
 	}
 	result, _ := tx.Query(ctx, `SELECT `+rowColumns+` FROM `+o.schema+`.relay_remove($1, $2, $3)`, unprepared, queue, o.claims(), ids)
-	rows, err := pgx.CollectRows(result, pgx.RowToStructByPos[row])
+	rows, err := pgx.CollectRows(result, scanChange)
 	h.rows = append(h.rows, rows...)
 	got := make(map[int64]bool, len(rows))
 	for _, r := range rows {

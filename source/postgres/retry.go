@@ -16,9 +16,58 @@ const blockIDs = 1 << 14
 
 // failures are the IDs of a queue whose rows have failed. The spans may include other rows.
 type failures struct {
-	pass   spans          // that the current pass has yet to retry
-	next   map[int64]span // for the next pass, by block
-	recent map[int64]bool // polls ignore these
+	pass spans          // that the current pass has yet to retry
+	next map[int64]span // for the next pass, by block
+
+	// The transactions of the rows in next, and of those in pass. A pass ascends, so a retry follows only the former.
+	ofNext, ofPass map[origin]unfinished
+}
+
+// mostUnfinished bounds the transactions that failures remember. Beyond it, every row counts as following a failure.
+const mostUnfinished = 1 << 16
+
+// An unfinished describes the rows of one transaction that wait for a retry.
+type unfinished struct {
+	first   int64 // the lowest ID
+	family  string
+	isMixed bool // they have several families, or unknown ones
+	isTried bool // they were delivered or have failed, rather than blocked
+}
+
+func (f *failures) noteUnfinished(of origin, u unfinished) {
+	known, isKnown := f.ofNext[of]
+	switch {
+	case of == 0 || !isKnown && len(f.ofNext) == mostUnfinished:
+		return
+	case isKnown:
+		u.first = min(u.first, known.first)
+		u.isMixed = u.isMixed || known.isMixed || u.family != known.family
+		u.isTried = u.isTried || known.isTried
+	case f.ofNext == nil:
+		f.ofNext = map[origin]unfinished{}
+	}
+	f.ofNext[of] = u
+}
+
+// has reports whether a transaction has unfinished rows that match.
+func (f *failures) has(of origin, isRetry bool, matches func(unfinished) bool) bool {
+	in := func(transactions map[origin]unfinished) bool {
+		u, isKnown := transactions[of]
+		return isKnown && matches(u) || !isKnown && len(transactions) == mostUnfinished
+	}
+	return in(f.ofNext) || !isRetry && len(f.pass.list) > 0 && in(f.ofPass)
+}
+
+// hasFailed reports whether a transaction has rows that stay despite an attempt. Such rows block no later ones.
+func (f *failures) hasFailed(of origin, isRetry bool) bool {
+	return f.has(of, isRetry, func(u unfinished) bool { return u.isTried })
+}
+
+// precede reports whether a change must be delivered again after an unfinished row of its transaction.
+func (f *failures) precede(c change, isRetry bool) bool {
+	return f.has(c.origin, isRetry, func(u unfinished) bool {
+		return u.first < c.ID && (u.isMixed || u.family != c.family)
+	})
 }
 
 func (f *failures) any() bool { return len(f.pass.list)+len(f.next) > 0 }
@@ -32,19 +81,6 @@ func (f *failures) add(id int64) {
 		s = span{id - 1, id}
 	}
 	f.next[id/blockIDs] = span{min(s.after, id-1), max(s.last, id)}
-	f.recent[id] = true
-}
-
-// hide removes the failed rows from a queue's recent ones, and forgets the IDs that are no longer recent.
-func (f *failures) hide(recent []int64) []int64 {
-	known := f.recent
-	f.recent = map[int64]bool{}
-	return slices.DeleteFunc(recent, func(id int64) bool {
-		if known[id] {
-			f.recent[id] = true
-		}
-		return known[id]
-	})
 }
 
 // span returns the IDs to retry next. There must be some.
@@ -53,9 +89,9 @@ func (f *failures) span() span {
 		for _, s := range f.next {
 			f.pass.add(s)
 		}
-		f.next = nil
+		f.next, f.ofNext, f.ofPass = nil, nil, f.ofNext
 	}
-	return f.pass.next()
+	return f.pass.list[0]
 }
 
 func (r *reader) isFailing() bool { return r.cursors[0].failed.any() || r.cursors[1].failed.any() }
@@ -81,7 +117,8 @@ func (o *Outbox) fillRetry(ctx context.Context, tx pgx.Tx, r *reader, h *haul, l
 		return err
 	}
 	h.retry, h.more = &retry{i, s, step.Reached}, true
-	h.kept[i], err = o.removeIDs(ctx, tx, r.queues[i], step.IDs, h)
+	blocked, locked, err := o.takeInOrder(ctx, tx, r, i, step.IDs, h)
+	h.kept[i] = slices.Concat(blocked, locked)
 	return err
 }
 
@@ -95,7 +132,7 @@ func (r *reader) noteFailures(h *haul, took time.Duration) {
 	}
 	for i, ids := range h.kept {
 		for _, id := range ids {
-			r.cursors[i].failed.add(id)
+			r.cursors[i].fail(id)
 		}
 	}
 	if !wasFailing {
@@ -108,44 +145,6 @@ func (r *reader) noteFailures(h *haul, took time.Duration) {
 
 // isStuck reports whether the batch has left rows in place, and removed none for good.
 func (h *haul) isStuck() bool { return len(h.rows) == 0 && len(h.kept[0])+len(h.kept[1]) > 0 }
-
-// keepFailed restores the haul's rows, and removes those again whose keys have not failed. Of a failed key, only the oldest row stays.
-func (s *store) keepFailed(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]bool) error {
-	if _, err := tx.Exec(ctx, `ROLLBACK TO SAVEPOINT `+savepoint); err != nil {
-		return err
-	}
-	type change struct {
-		key   string
-		claim int64
-	}
-	oldest := map[change]row{}
-	for _, r := range h.rows {
-		if other, ok := oldest[change{r.Key, r.Claim}]; r.deliverable() && failed[r.Key] && (!ok || r.Announced < other.Announced) {
-			oldest[change{r.Key, r.Claim}] = r
-		}
-	}
-	var done [2][]int64
-	for _, r := range h.rows {
-		if i := r.cursor(); oldest[change{r.Key, r.Claim}] == r {
-			h.kept[i] = append(h.kept[i], r.ID)
-		} else {
-			done[i] = append(done[i], r.ID)
-		}
-	}
-	for i, ids := range done {
-		slices.Sort(ids)
-		left, err := s.removeIDs(ctx, tx, s.routed.queues[i], ids, &haul{hasSavepoint: true})
-		if err != nil {
-			return err
-		}
-		h.kept[i] = append(h.kept[i], left...) // another relay has locked them meanwhile, and may fail
-		h.rows = slices.DeleteFunc(h.rows, func(r row) bool {
-			_, isLeft := slices.BinarySearch(left, r.ID)
-			return r.cursor() == i && isLeft || r.deliverable() && failed[r.Key]
-		})
-	}
-	return nil
-}
 
 // cursor returns the index of a row's queue, for a relay with claims.
 func (r row) cursor() int {

@@ -61,13 +61,14 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 		if err := s.checkFormat(ctx, tx); err != nil || s.format.Load() < 2 {
 			return err
 		}
-		if s.format.Load() < currentFormat {
+		if s.format.Load() < steppedFormat {
 			return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_register($1, $2)`, unprepared, prefixes, kinds).Scan(&held)
 		}
 		if err := tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_claim($1, $2)`, unprepared, prefixes, kinds).Scan(&held); err != nil {
 			return err
 		}
-		return tx.QueryRow(ctx, `SELECT incarnation FROM `+s.schema+`.relay_look('{outbox}', NULL, 0)`, unprepared).Scan(&incarnation)
+		return tx.QueryRow(ctx, `SELECT `+incarnationColumn+` FROM `+s.schema+`.relay_look('{outbox}', NULL, 0)`,
+			unprepared).Scan(&incarnation)
 	})
 	switch {
 	case err != nil:
@@ -85,20 +86,22 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 
 func (r row) deliverable() bool { return r.Claimed && !r.Prefix }
 
-func (s *store) Take(ctx context.Context, limit int, deliver func(ctx context.Context, own, foreign []string) []string) (batch relay.Batch, err error) {
-	isEarlier := s.format.Load() < currentFormat
+func (s *store) Take(ctx context.Context, limit int, deliver deliverFunc) (batch relay.Batch, err error) {
+	isEarlier := s.format.Load() < steppedFormat
 	use := func(tx pgx.Tx, h *haul) (err error) {
-		own, foreign := keysOf(h.rows)
-		failed := map[string]bool{}
-		for _, key := range deliver(ctx, own, foreign) {
-			failed[key] = true
-		}
-		if len(failed) > 0 && !isEarlier {
-			if err := s.keepFailed(ctx, tx, h, failed); err != nil || len(h.rows) == 0 {
+		failed, settled := deliverInStages(ctx, h.rows, deliver), h.rows
+		if !isEarlier {
+			settled, err = s.keep(ctx, tx, h, failed)
+			if err != nil {
 				return err
 			}
 		}
-		batch, err = s.settle(ctx, tx, h.rows, failed)
+		batch, err = s.settle(ctx, tx, settled, failed)
+		for _, c := range h.rows {
+			if c.deliverable() && !failed[c.Key] {
+				batch.Delivered++
+			}
+		}
 		return err
 	}
 	var h haul
@@ -120,36 +123,30 @@ func (s *store) Take(ctx context.Context, limit int, deliver func(ctx context.Co
 	return batch, nil
 }
 
-// keysOf returns the keys to deliver, each once.
-func keysOf(rows []row) (own, foreign []string) {
-	seen := make(map[string]bool, len(rows))
-	for _, r := range rows {
-		if !r.deliverable() || seen[r.Key] {
-			continue
-		}
-		if seen[r.Key] = true; r.Own {
-			own = append(own, r.Key)
-		} else {
-			foreign = append(foreign, r.Key)
+// settle tells the database the outcome of each row.
+func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []change, failed map[string]bool) (batch relay.Batch, err error) {
+	if len(rows) == 0 {
+		return batch, nil
+	}
+	isOrdered := s.format.Load() >= orderedFormat
+	if isOrdered {
+		if err := s.addSweeps(ctx, tx, rows); err != nil {
+			return batch, err
 		}
 	}
-	return own, foreign
-}
-
-// settle tells the database the outcome of each row.
-func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []row, failed map[string]bool) (batch relay.Batch, err error) {
 	n := len(rows)
 	keys, prefixes, times, claims, outcomes := make([]string, n), make([]bool, n), make([]int64, n), make([]int64, n), make([]string, n)
 	for i, r := range rows {
 		keys[i], prefixes[i], times[i], claims[i] = r.Key, r.Prefix, r.Announced, r.Claim
 		switch {
+		case isOrdered && r.Prefix && r.Claimed:
+			outcomes[i], batch.Progress = "swept", true
 		case !r.deliverable():
 			outcomes[i], batch.Progress = "skipped", true
 		case failed[r.Key]:
 			outcomes[i] = "failed"
 		default:
 			outcomes[i], batch.Progress = "delivered", true
-			batch.Delivered++
 		}
 	}
 	_, err = tx.Exec(ctx, `SELECT `+s.schema+`.relay_settle($1, $2, $3, ARRAY(SELECT to_timestamp(t / 1e6::float8) FROM unnest($4::bigint[]) t), $5, $6)`,
@@ -159,8 +156,12 @@ func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []row, failed map[st
 
 // TakeSweep goes once around the sweeps, in steps. It begins where the last call ended, so that all of them get a turn.
 func (s *store) TakeSweep(ctx context.Context, lease time.Duration) (*relay.Sweep, error) {
-	if s.format.Load() < currentFormat {
+	if s.format.Load() < steppedFormat {
 		return s.leaseSweep(ctx, `relay_take_sweep($1, $2, $3)`, s.claims(), s.id, interval(lease))
+	}
+	function := "relay_lease_in_order"
+	if s.format.Load() < orderedFormat {
+		function = "relay_lease_sweep"
 	}
 	for began, wrapped := s.sweepAfter, false; !wrapped || s.sweepAfter < began; {
 		step, err := s.scan(ctx, s.pool, scan{queue: sweepsQueue, after: s.sweepAfter, halvings: s.sweepPace.halvings, rows: s.sweepPace.rows(stepRows)})
@@ -168,7 +169,7 @@ func (s *store) TakeSweep(ctx context.Context, lease time.Duration) (*relay.Swee
 		if err != nil {
 			err = fmt.Errorf("postgres: look for a prefix: %w", err)
 		} else if step.Count > 0 {
-			sweep, err = s.leaseSweep(ctx, `relay_lease_sweep($1, $2, $3, $4)`, s.claims(), s.id, interval(lease), step.IDs)
+			sweep, err = s.leaseSweep(ctx, function+`($1, $2, $3, $4)`, s.claims(), s.id, interval(lease), step.IDs)
 		}
 		if s.sweepPace.note(err); err != nil {
 			return nil, err

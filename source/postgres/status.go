@@ -30,13 +30,17 @@ type head struct {
 
 // Status reads a bounded number of rows, so the age is that of the next 1,000 changes of each queue.
 func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
-	if s.format.Load() < currentFormat {
+	if s.format.Load() < steppedFormat {
 		return s.statusOfFormat2(ctx)
 	}
 	if time.Since(s.monitor.since) >= auditPause {
 		s.monitor.floors, s.monitor.since = map[string]int64{}, time.Now()
 	}
-	for _, queue := range []string{sweepsQueue, outboxQueue, handoffsQueue, foreignHandoffs, foreignSweeps, unclaimedQueue, unclaimedSweeps} {
+	queues, err := s.queuesToRead(ctx)
+	if err != nil {
+		return relay.Status{}, fmt.Errorf("postgres: read the status: %w", err)
+	}
+	for _, queue := range queues {
 		most := 1
 		if queue == unclaimedQueue || queue == unclaimedSweeps {
 			most = mostUnclaimed - status.Unclaimed
@@ -66,10 +70,32 @@ func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
 	}
 	var problems []string // last, so that a failure here hides no sweep
 	err = s.call(ctx, "read the status", func(tx pgx.Tx) error {
+		if err := s.checkFormat(ctx, tx); err != nil {
+			return err
+		}
+		if s.format.Load() >= orderedFormat {
+			return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_check($1)`, unprepared, s.id).Scan(&problems)
+		}
+		status.Problems = append(status.Problems,
+			"the schema is that of an earlier release, and keeps no order of changes: run postgres.Install")
 		return tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_problems()`, unprepared).Scan(&problems)
 	})
 	status.Problems = append(problems, status.Problems...)
 	return status, err
+}
+
+// queuesToRead leaves out the queues that one look at their recent IDs proves empty. That is most of them, while idle.
+func (s *store) queuesToRead(ctx context.Context) (queues []string, err error) {
+	all := []string{sweepsQueue, outboxQueue, handoffsQueue, foreignHandoffs, foreignSweeps, unclaimedQueue, unclaimedSweeps}
+	sights, err := s.sights(ctx, s.pool, all)
+	for i, sight := range sights {
+		older := sight.Last - recentIDs
+		hasNoOlderRows := older <= 0 || older == s.monitor.floors[all[i]]
+		if len(sight.Recent) > 0 || !hasNoOlderRows {
+			queues = append(queues, all[i])
+		}
+	}
+	return queues, err
 }
 
 // head reads a queue in steps, until it has found some number of rows.

@@ -32,6 +32,11 @@ var format1 string
 //go:embed testdata/format2.sql
 var format2 string
 
+// format3 is the schema of 63f28d4c, unchanged.
+//
+//go:embed testdata/format3.sql
+var format3 string
+
 func format1Database(t testing.TB) *pgxpool.Pool {
 	pool := emptyDatabase(t)
 	run(t, pool, format1+usersTable+`; `+watchUsers)
@@ -179,7 +184,7 @@ func takeAsFormat2(t *testing.T, pool *pgxpool.Pool, held []int64) []string {
 
 // Undelivered changes wait in every table that the release has, and one transaction stays open during the upgrade.
 func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
-	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2} {
+	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2, "63f28d4c": format3} {
 		t.Run(release, func(t *testing.T) {
 			w := world{t, emptyDatabase(t), redistest.Start(t, redistest.Config{})}
 			installer, asInstaller := newRole(t, w.pool, "installer") // a superuser upgrades
@@ -194,7 +199,7 @@ func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
 			config.Prefix, config.SourceLag = "lagging:", time.Minute
 			_, err := nearcache.New(client, config)
 			check(t, err)
-			if schema == format2 {
+			if schema != format1 {
 				run(t, w.pool, `SELECT nearcache.relay_register('{lagging:}', '{lag}')`)
 				takeAsFormat2(t, w.pool, value[[]int64](t, w.pool, `SELECT nearcache.relay_register('{user:}', '{""}')`))
 				if got := value[string](t, w.pool, `SELECT (SELECT count(*) FROM nearcache.handoffs) || ' ' || count(*) FROM nearcache.unclaimed`); got != "1 999" {
@@ -215,7 +220,7 @@ func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
 				t.Errorf("changes were lost: %q, %v", left, err)
 			}
 			run(t, asRelay, `SELECT nearcache.relay_poll('{}', 'old', '1 second')`) // a function of the installer that reads a new table
-			if format := value[int](t, w.pool, `SELECT nearcache.schema_format()`); format != 3 {
+			if format := value[int](t, w.pool, `SELECT nearcache.schema_format()`); format != 4 {
 				t.Errorf("the format is %d", format)
 			}
 		})
@@ -248,9 +253,15 @@ func TestFormat2RelayAloneOnTheNewSchema(t *testing.T) {
 }
 
 // A relay keeps to its claims before the migration has run, and goes on when an old node's Install has replaced functions.
-func TestRelayBeforeAndAfterTheMigrationOfFormat2(t *testing.T) {
+func TestRelayBeforeAndAfterTheMigration(t *testing.T) {
+	for release, schema := range map[string]string{"462ac50": format2, "63f28d4c": format3} {
+		t.Run(release, func(t *testing.T) { relayThroughMigration(t, schema) })
+	}
+}
+
+func relayThroughMigration(t *testing.T, schema string) {
 	w := world{t, emptyDatabase(t), redistest.Start(t, redistest.Config{})}
-	run(t, w.pool, format2+usersTable+`; `+watchUsers)
+	run(t, w.pool, schema+usersTable+`; `+watchUsers)
 	client := w.client("user:")
 	relay(t, w.pool, client, brisk)
 	asksForInstall := func() bool {
@@ -273,7 +284,7 @@ func TestRelayBeforeAndAfterTheMigrationOfFormat2(t *testing.T) {
 	check(t, postgres.Install(t.Context(), w.pool, ""))
 	eventually(t, "the new format", func() bool { return !asksForInstall() })
 	delivers()
-	run(t, w.pool, format2)
+	run(t, w.pool, schema)
 	delivers()
 }
 
@@ -300,4 +311,27 @@ func TestBusyTableIsConvertedLater(t *testing.T) {
 	w.reads(users, "new")
 	eventually(t, "the report", func() bool { return strings.Contains(client.Health().Reason, "triggers of an earlier release") })
 	installUntilConverted(t, w.pool)
+}
+
+// The relay of 63f28d4c takes and sweeps with these functions. A new relay finishes what it leaves.
+func TestFormat3RelayBesideANewOne(t *testing.T) {
+	pool := emptyDatabase(t)
+	run(t, pool, format3+usersTable+`; `+watchUsers+`; INSERT INTO users SELECT generate_series(1, 600)`)
+	held := value[[]int64](t, pool, `SELECT nearcache.relay_claim('{user:}', '{""}')`)
+	old := begin(t, pool, `SELECT nearcache.relay_settle('{1}', array_agg(key), array_agg(prefix), array_agg(announced),
+			array_agg(claim), array_agg('delivered'::text))
+		FROM nearcache.relay_remove('outbox', '{1}', (nearcache.relay_scan('outbox', '{1}', 0, NULL, 0, 100)).ids)`)
+	check(t, postgres.Install(t.Context(), pool, ""))
+	d := newDriver(t, pool, "user:")
+	check(t, d.take())
+	check(t, old.Commit(t.Context()))
+	d.drain()
+	if len(d.keys) != 500 {
+		t.Errorf("the new relay has delivered %d keys", len(d.keys))
+	}
+	run(t, pool, `TRUNCATE users; INSERT INTO users VALUES (0); SELECT nearcache.relay_problems()`)
+	d.await("user:0")
+	run(t, pool, `SELECT nearcache.relay_save_sweep(id, 'old', NULL, '0')
+		FROM nearcache.relay_lease_sweep($1, 'old', '1 hour', '{1}')`, held)
+	d.drain()
 }

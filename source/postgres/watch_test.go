@@ -284,6 +284,8 @@ func TestGrantsOfTheGuideSuffice(t *testing.T) {
 		`SELECT nearcache.relay_lease_sweep('{}', '', '1s', '{1}')`, `SELECT nearcache.relay_look('{outbox}', '{}', 1)`, `SELECT nearcache.relay_problems()`,
 		`SELECT nearcache.relay_prune()`, `SELECT nearcache.relay_remove('outbox', '{}', '{1}')`, `SELECT nearcache.relay_return(0, 1)`,
 		`SELECT nearcache.relay_scan('outbox', '{}', 0, 1, 0, 1)`, `SELECT nearcache.relay_writers('outbox')`,
+		`SELECT nearcache.relay_check('')`, `SELECT nearcache.relay_order('outbox', '{}', '{1}', '{}', '{}')`,
+		`SELECT nearcache.relay_add_sweeps('{}', '{}', '{}', '{}')`, `SELECT nearcache.relay_lease_in_order('{}', '', '1s', '{1}')`,
 	} {
 		if _, err := asWriter.Exec(t.Context(), forbidden); err == nil || !strings.Contains(err.Error(), "permission denied") {
 			t.Errorf("%s by a writer: %v", forbidden, err)
@@ -312,7 +314,7 @@ func TestTwoPhaseCommit(t *testing.T) {
 	)
 }
 
-// Each relay checks all watched tables every few seconds.
+// A relay checks all watched tables after each change of the catalog.
 func TestCheckOfTriggersIsLinear(t *testing.T) {
 	pool := database(t)
 	notices := 0
@@ -333,7 +335,7 @@ func TestCheckOfTriggersIsLinear(t *testing.T) {
 			check(t, pgx.BeginFunc(t.Context(), conn, func(tx pgx.Tx) error {
 				check(t, tx.QueryRow(t.Context(), `SELECT `+read).Scan(&before))
 				notices = 0
-				_, err := tx.Exec(t.Context(), `SET LOCAL log_planner_stats = on; SET LOCAL client_min_messages = log; SELECT nearcache.relay_problems(); RESET ALL`)
+				_, err := tx.Exec(t.Context(), `SET LOCAL log_planner_stats = on; SET LOCAL client_min_messages = log; SELECT nearcache.check_tables(); RESET ALL`)
 				check(t, err)
 				plans = min(plans, notices)
 				return tx.QueryRow(t.Context(), `SELECT `+read).Scan(&after)

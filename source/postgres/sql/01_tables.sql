@@ -1,4 +1,4 @@
--- The schema of nearcache, format 3. The script may be run again at any time. It then locks no table against readers or writers.
+-- The schema of nearcache, format 4. The script may be run again at any time. It then locks no table against readers or writers.
 --
 -- Every function sets its search_path, or qualifies each name. SECURITY DEFINER functions run no code that another role can define.
 -- Each of them checks its caller, except the triggers, announce, announce_prefix and problems, which the EXECUTE privilege guards.
@@ -66,6 +66,16 @@ CREATE TABLE IF NOT EXISTS nearcache.sweeps (
 	leased_until timestamptz NOT NULL DEFAULT '-infinity'
 );
 
+-- The places of sweeps among the changes of their transactions: see add_sweep.
+CREATE TABLE IF NOT EXISTS nearcache.sweep_places (
+	id       bigint PRIMARY KEY, -- of the sweep
+	sweep    bigint NOT NULL,    -- that does the work: the same, or an identical one that has replaced it
+	origin   bigint NOT NULL,
+	keys     bigint NOT NULL,    -- a hash of the prefix and the pattern
+	after_id bigint NOT NULL,    -- the transaction's rows of the outbox up to this ID precede the sweep
+	UNIQUE (origin, keys, id)
+);
+
 -- The one relay of each service that polls the outbox at short intervals.
 CREATE UNLOGGED TABLE IF NOT EXISTS nearcache.pollers (
 	service      text PRIMARY KEY,
@@ -93,8 +103,24 @@ CREATE TABLE IF NOT EXISTS nearcache.watches (
 	PRIMARY KEY (schema_name, table_name)
 );
 
--- caller returns the role that called a SECURITY DEFINER function from SQL.
+-- The triggers of each watched table at the last check: see versions_of.
+CREATE TABLE IF NOT EXISTS nearcache.trigger_versions (
+	relation oid PRIMARY KEY,
+	versions text[] NOT NULL
+);
+
+-- The last check of the watched tables, in one row: see relay_check.
+CREATE UNLOGGED TABLE IF NOT EXISTS nearcache.checks (
+	relay    text NOT NULL,
+	compared timestamptz NOT NULL,
+	checked  timestamptz NOT NULL,
+	digest   numeric, -- null after an incomplete check
+	problems text[] NOT NULL
+);
+
+-- caller returns the role that called a SECURITY DEFINER function from SQL. PL/pgSQL keeps its plan between polls.
 CREATE OR REPLACE FUNCTION nearcache.caller() RETURNS name
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT coalesce(nullif(current_setting('role'), 'none')::name, session_user)
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN coalesce(nullif(current_setting('role'), 'none')::name, session_user);
+END $$;

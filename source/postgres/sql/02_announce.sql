@@ -11,7 +11,8 @@ $$;
 CREATE OR REPLACE FUNCTION nearcache.announce(VARIADIC keys text[]) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	INSERT INTO nearcache.outbox (key) SELECT DISTINCT key COLLATE "C" FROM unnest(keys) key WHERE key COLLATE "C" <> '';
+	INSERT INTO nearcache.outbox (key)
+	SELECT key COLLATE "C" FROM unnest(keys) WITH ORDINALITY k (key, n) WHERE key COLLATE "C" <> '' GROUP BY 1 ORDER BY max(n);
 	IF nearcache.must_notify() THEN PERFORM pg_notify('nearcache', ''); END IF;
 END $$;
 
@@ -38,7 +39,7 @@ $$;
 CREATE OR REPLACE FUNCTION nearcache.announce_template(prefix text, pattern text, prefix_suffices boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	INSERT INTO nearcache.sweeps (prefix, pattern) VALUES ($1, $2);
+	PERFORM nearcache.add_sweep($1, $2);
 	IF prefix_suffices AND NOT EXISTS (SELECT FROM nearcache.claims_overlapping($1)) THEN
 		INSERT INTO nearcache.unclaimed (id, key, prefix, duplicate) VALUES (nextval(pg_get_serial_sequence('nearcache.outbox', 'id')), $1, true, true);
 		IF nearcache.must_notify() THEN PERFORM pg_notify('nearcache', ''); END IF;
@@ -46,6 +47,7 @@ BEGIN
 END $$;
 
 -- parts splits a template such as 'user:{id}' into its parts. Braces that belong to the key are written twice.
+-- No script has two opening braces in a row, because tern reads a migration as a Go template.
 CREATE OR REPLACE FUNCTION nearcache.parts(template text, OUT part text, OUT is_column boolean) RETURNS SETOF record
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -55,7 +57,7 @@ BEGIN
 	FOR token IN SELECT match[1] FROM regexp_matches(template, '(\{\{|\}\}|\{[^{}]+\}|[^{}]+)', 'g') match LOOP
 		read := read || token;
 		is_column := token ~ '^\{[^{]';
-		part := CASE WHEN is_column THEN substr(token, 2, length(token) - 2) WHEN token IN ('{{', '}}') THEN left(token, 1) ELSE token END;
+		part := CASE WHEN is_column THEN substr(token, 2, length(token) - 2) WHEN token ~ '^[{}]' THEN left(token, 1) ELSE token END;
 		RETURN NEXT;
 	END LOOP;
 	IF read <> template OR template = '' THEN

@@ -1,4 +1,4 @@
--- Relays call tree, wanted_triggers, broken_triggers and files_of for each watched table, every few seconds. So these are in PL/pgSQL,
+-- Relays call tree, wanted_triggers, broken_triggers and files_of for each watched table, in every check. So these are in PL/pgSQL,
 -- which keeps their plans. Their settings and OFFSET 0 keep the index lookups, because scanning a catalog for each table is quadratic.
 
 -- tree returns a table with its partitions and inheritance children, at any depth. It takes no lock.
@@ -131,9 +131,15 @@ BEGIN
 	IF NOT has_function_privilege(nearcache.caller(), 'nearcache.watch(regclass, text[])', 'EXECUTE') THEN
 		RAISE insufficient_privilege USING MESSAGE = 'nearcache: permission denied for function watch';
 	END IF;
-	UPDATE nearcache.watches SET files = 0::oid || files -- see sweep_altered
+	UPDATE nearcache.watches SET files = 0::oid || files -- see try_sweep_altered
 	WHERE relation = watched AND 0::oid <> ALL (files) AND watched NOT IN (SELECT relation FROM nearcache.outdated())
 		AND EXISTS (SELECT FROM nearcache.wanted_triggers(watched, trigger_function) t WHERE t.relation = watched AND state IS NULL);
+	IF has_table_privilege(nearcache.caller(), watched, 'TRIGGER') OR pg_has_role(session_user,
+		(SELECT relowner FROM pg_class WHERE oid = watched), 'MEMBER')
+	THEN -- what watch itself does to the triggers needs no sweep
+		PERFORM nearcache.note_versions(watched);
+		DELETE FROM nearcache.trigger_versions WHERE relation = watched;
+	END IF;
 	IF to_regproc(format('nearcache.%I', f.function_name)) IS NULL THEN
 		EXECUTE format('CREATE FUNCTION nearcache.%I() %s', f.function_name, f.definition);
 		-- Firing a trigger needs no privilege, but creating one does, and so does creating a partition.
@@ -171,6 +177,33 @@ BEGIN
 		) SELECT array_agg(trigger_function) INTO replaced FROM deleted;
 		INSERT INTO nearcache.watches SELECT w.* ON CONFLICT DO NOTHING;
 		PERFORM nearcache.drop_if_unused(f) FROM unnest(replaced) f;
+	END IF;
+	IF previous.relation IS DISTINCT FROM watched THEN
+		DELETE FROM nearcache.trigger_versions WHERE relation = watched;
+	END IF;
+	IF NOT EXISTS (SELECT FROM nearcache.trigger_versions WHERE relation = watched) THEN
+		INSERT INTO nearcache.trigger_versions VALUES (watched, nearcache.versions_of(watched, w.trigger_function))
+		ON CONFLICT (relation) DO UPDATE SET versions = excluded.versions;
+	END IF;
+	PERFORM nearcache.warn_of_case(watched, c) FROM unnest(w.column_names) c;
+END $$;
+
+-- warn_of_case warns of a key column in which different spellings are equal. A loader finds the row under each of
+-- them, but a trigger announces only the stored one.
+CREATE OR REPLACE FUNCTION nearcache.warn_of_case(watched regclass, column_name name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	IF EXISTS (
+		WITH RECURSIVE base (type_id, collation_id) AS (
+			SELECT atttypid, attcollation FROM pg_attribute WHERE attrelid = watched AND attname = column_name
+			UNION ALL SELECT typbasetype, collation_id FROM base JOIN pg_type ON oid = type_id WHERE typtype = 'd'
+		)
+		SELECT FROM base JOIN pg_type t ON t.oid = type_id LEFT JOIN pg_collation c ON c.oid = collation_id
+		WHERE typname = 'citext' OR NOT collisdeterministic)
+	THEN
+		RAISE WARNING 'nearcache: the key column % of the table % ignores case or accents, but only its stored spelling is invalidated',
+			quote_ident(column_name), watched
+			USING HINT = 'Watch a stored generated column of type text with the lower-case key, and read lower-case keys.';
 	END IF;
 END $$;
 
@@ -252,12 +285,18 @@ BEGIN
 	PERFORM nearcache.forget_watch(watched);
 END $$;
 
+-- arguments_of decodes the arguments of a trigger.
+CREATE OR REPLACE FUNCTION nearcache.arguments_of(tgargs bytea) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT ARRAY(
+		SELECT convert_from(decode(argument[1], 'hex'), current_setting('server_encoding'))
+		FROM regexp_matches(encode(tgargs, 'hex'), '((?:[1-9a-f].|0[1-9a-f])*)00', 'g') argument)
+$$;
+
 -- outdated lists the tables that still have the triggers of format 1, with their templates.
 CREATE OR REPLACE FUNCTION nearcache.outdated() RETURNS TABLE (relation regclass, templates text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT tgrelid::regclass, ARRAY(
-		SELECT convert_from(decode(argument[1], 'hex'), current_setting('server_encoding'))
-		FROM regexp_matches(encode(tgargs, 'hex'), '((?:[1-9a-f].|0[1-9a-f])*)00', 'g') argument)
+	SELECT tgrelid::regclass, nearcache.arguments_of(tgargs)
 	FROM pg_trigger t
 	WHERE tgname = 'nearcache_row' AND tgfoid = 'nearcache.announce_row'::regproc
 		AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = t.oid AND refclassid = classid) -- not a clone

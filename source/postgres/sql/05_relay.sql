@@ -27,11 +27,12 @@ $$;
 
 -- claims_of_others returns the live claims whose keys a relay cannot invalidate completely. One without Redis can serve only its own.
 CREATE OR REPLACE FUNCTION nearcache.claims_of_others(held bigint[]) RETURNS SETOF nearcache.claims
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT * FROM nearcache.claims
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM nearcache.claims
 	WHERE id NOT IN (SELECT unnest(held)) AND isfinite(renewed) AND renewed > now() - nearcache.retention()
-		AND (kind <> '' OR NOT EXISTS (SELECT FROM nearcache.claims WHERE id = ANY (held) AND kind = ''))
-$$;
+		AND (kind <> '' OR NOT EXISTS (SELECT FROM nearcache.claims WHERE id = ANY (held) AND kind = ''));
+END $$;
 
 -- is_claimed and is_mine select the sweeps that some relay can work on, and that this one can.
 CREATE OR REPLACE FUNCTION nearcache.is_claimed(sweep nearcache.sweeps) RETURNS boolean
@@ -103,6 +104,7 @@ BEGIN
 END $$;
 
 -- relay_settle routes what relay_remove or relay_take returned. The outcome of each row is 'delivered', 'failed', or 'skipped' for a prefix or an unclaimed key.
+-- It is 'swept' for a claimed prefix that relay_add_sweeps has handled.
 CREATE OR REPLACE FUNCTION nearcache.relay_settle(held bigint[], keys text[], prefixes boolean[], times timestamptz[], claims bigint[], outcomes text[])
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -112,10 +114,19 @@ BEGIN
 	PERFORM nearcache.require_relay();
 	others := ARRAY(SELECT id FROM nearcache.claims_of_others(held));
 	IF others <> '{}' THEN
+		-- A claim also gets the keys of a table's later templates, because their loaders may read the claim's cache.
+		WITH later AS MATERIALIZED (
+			SELECT DISTINCT c.id AS claim, unnest(w.prefixes[p.n + 1:]) AS prefix
+			FROM nearcache.watches w, unnest(w.prefixes) WITH ORDINALITY p (prefix, n), nearcache.claims c
+			WHERE c.id = ANY (others) AND starts_with(p.prefix, c.prefix)
+		), wanted (key, claim) AS (
+			SELECT * FROM nearcache.claims_covering(keys)
+			UNION SELECT k COLLATE "default", claim FROM later, unnest(keys) k WHERE starts_with(k, prefix)
+		)
 		INSERT INTO nearcache.handoffs (claim, key, announced)
-		SELECT c.claim, key, min(announced)
-		FROM unnest(keys, times, claims, outcomes) t (key, announced, claim, outcome) JOIN nearcache.claims_covering(keys) c USING (key)
-		WHERE outcome = 'delivered' AND t.claim = 0 AND c.claim = ANY (others) GROUP BY c.claim, key;
+		SELECT c.claim, key, announced
+		FROM unnest(keys, times, claims, outcomes) WITH ORDINALITY t (key, announced, claim, outcome, n) JOIN wanted c USING (key)
+		WHERE outcome = 'delivered' AND t.claim = 0 AND c.claim = ANY (others) GROUP BY c.claim, key, announced ORDER BY max(n);
 	END IF;
 	IF 'failed' = ANY (outcomes) THEN -- behind all others, so that they hold up nothing
 		WITH failed AS (SELECT * FROM unnest(keys, times, claims, outcomes) t (key, announced, claim, outcome) WHERE outcome = 'failed'),
@@ -243,39 +254,51 @@ BEGIN
 	END IF;
 END $$;
 
--- sweep_altered announces all keys of the watched tables whose rows have changed without a trigger: see files_of.
+-- try_sweep_altered announces all keys of the watched tables whose rows have changed without a trigger: see files_of.
 -- The file 0 stands for a missing or disabled trigger, so the keys are announced when it works again.
-CREATE OR REPLACE FUNCTION nearcache.sweep_altered() RETURNS void
+CREATE OR REPLACE FUNCTION nearcache.try_sweep_altered(OUT is_complete boolean)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $$
 DECLARE
 	w record;
 BEGIN
+	is_complete := true;
 	FOR w IN
 		SELECT * FROM nearcache.watches, LATERAL (SELECT ARRAY(
 			SELECT file FROM nearcache.files_of(watches.relation)
 			UNION SELECT 0 FROM nearcache.broken_triggers(watches.relation, trigger_function)
 			WHERE watches.relation NOT IN (SELECT relation FROM nearcache.outdated())
 			ORDER BY 1)) f (current_files)
-		WHERE files <> current_files FOR UPDATE OF watches SKIP LOCKED
+		WHERE files <> current_files
 	LOOP
+		PERFORM FROM nearcache.watches
+		WHERE (schema_name, table_name, relation, files) = (w.schema_name, w.table_name, w.relation, w.files) FOR UPDATE SKIP LOCKED;
+		is_complete := is_complete AND FOUND;
+		CONTINUE WHEN NOT FOUND;
 		IF NOT w.files <@ w.current_files OR EXISTS ( -- a new partition that has always been empty changes nothing
 			SELECT FROM nearcache.files_of(w.relation) JOIN pg_class ON oid = relation
 			WHERE CASE WHEN file <> ALL (w.files) THEN file <> relation OR relkind = 'f' OR pg_relation_size(relation) > 0 END)
 		THEN
-			INSERT INTO nearcache.sweeps (prefix, pattern) SELECT * FROM unnest(w.prefixes, w.patterns);
+			PERFORM nearcache.add_sweep(prefix, pattern) FROM unnest(w.prefixes, w.patterns) t (prefix, pattern);
 		END IF;
 		UPDATE nearcache.watches SET files = w.current_files WHERE (schema_name, table_name) = (w.schema_name, w.table_name);
 	END LOOP;
 EXCEPTION WHEN lock_not_available THEN
-	NULL; -- a migration is running, and the next call sees its result
+	is_complete := false; -- a migration is running, and the next call sees its result
 END $$;
 
--- relay_problems runs sweep_altered, and returns at most 100 problems with their remedies.
+-- relay_problems is the check of the watched tables for relays of formats 2 and 3.
 CREATE OR REPLACE FUNCTION nearcache.relay_problems() RETURNS text[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
 	PERFORM nearcache.require_relay();
-	PERFORM nearcache.sweep_altered();
+	PERFORM nearcache.try_sweep_altered();
+	RETURN nearcache.problem_texts();
+END $$;
+
+-- problem_texts returns at most 100 problems with their remedies.
+CREATE OR REPLACE FUNCTION nearcache.problem_texts() RETURNS text[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
 	RETURN ARRAY(
 		SELECT format('the sequence %1$s hands out IDs out of order, which delays changes: ALTER SEQUENCE %1$s CACHE 1', seqrelid::regclass)
 		FROM pg_sequence WHERE seqrelid IN ('nearcache.outbox_id_seq'::regclass, 'nearcache.handoffs_id_seq'::regclass) AND seqcache > 1

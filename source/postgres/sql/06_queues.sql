@@ -89,7 +89,7 @@ $$;
 -- all IDs that are more than twice as old. It normally finds few rows, and otherwise shrinks like any other.
 CREATE OR REPLACE FUNCTION nearcache.relay_scan(queue text, held bigint[], after_id bigint, last_id bigint, halvings integer, batch_size integer,
 	OUT reached bigint, OUT is_last boolean, OUT ids bigint[], OUT oldest_seconds float8, OUT overdue text[])
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
 DECLARE
 	newest bigint;
 	start  CONSTANT bigint := greatest(after_id, 0);

@@ -23,10 +23,11 @@ BEGIN
 	WITH returned AS ( -- without SKIP LOCKED, because no step comes back for a row
 		DELETE FROM nearcache.unclaimed u WHERE id = ANY (step.ids)
 			AND (SELECT bool_or(starts_with(u.key, p) OR u.prefix AND starts_with(p, u.key)) FROM unnest(job.prefixes) p)
-		RETURNING key, prefix, announced, parked, duplicate
+		RETURNING id, key, prefix, announced, parked, duplicate
 	), inserted AS (
 		INSERT INTO nearcache.outbox (key, prefix, announced)
-		SELECT key, prefix, announced FROM returned WHERE NOT duplicate AND parked >= (SELECT nearcache.expiry()) RETURNING id
+		SELECT key, prefix, announced FROM returned WHERE NOT duplicate AND parked >= (SELECT nearcache.expiry())
+		ORDER BY id RETURNING id
 	) SELECT min(id), max(id) INTO sent FROM inserted;
 	IF step.is_last THEN
 		DELETE FROM nearcache.returns WHERE id = job.id;
@@ -39,7 +40,7 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 
 -- relay_expire deletes those of some rows that have waited too long for a relay, and returns their number.
--- It also deletes a sweep if an identical one has not started either.
+-- It also deletes a sweep if an identical one has not started either, unless relays must keep its place.
 CREATE OR REPLACE FUNCTION nearcache.relay_expire(queue text, ids bigint[], OUT deleted integer)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
@@ -64,7 +65,9 @@ BEGIN
 			SELECT id, prefix, pattern, claim, service, CASE WHEN claim IS NULL
 				THEN announced < now() - interval '7 days' AND NOT nearcache.is_claimed(s)
 				ELSE claim NOT IN (SELECT id FROM nearcache.claims WHERE renewed >= now() - nearcache.retention()) END AS is_expired
-			FROM nearcache.sweeps s WHERE id = ANY (ids) AND leased_until <= now() FOR UPDATE SKIP LOCKED
+			FROM nearcache.sweeps s WHERE id = ANY (ids) AND leased_until <= now()
+				AND NOT (EXISTS (SELECT FROM nearcache.sweep_places p WHERE p.id = s.id OFFSET 0) AND nearcache.is_claimed(s))
+			FOR UPDATE SKIP LOCKED
 		)
 		DELETE FROM nearcache.sweeps WHERE id = ANY (ARRAY(
 			SELECT id FROM locked WHERE is_expired
@@ -86,6 +89,7 @@ BEGIN
 	UPDATE nearcache.watches SET relation = 0 WHERE (schema_name, table_name) IN ( -- OIDs are reused
 		SELECT schema_name, table_name FROM nearcache.watches
 		WHERE relation <> 0 AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation) FOR UPDATE SKIP LOCKED);
+	PERFORM nearcache.prune_places();
 	DELETE FROM nearcache.pollers WHERE leased_until < now() - nearcache.retention();
 END $$;
 

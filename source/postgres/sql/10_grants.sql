@@ -3,6 +3,7 @@
 DO $$
 DECLARE
 	f     pg_catalog.regprocedure;
+	t     pg_catalog.regclass;
 	owner pg_catalog.regrole := (SELECT relowner FROM pg_catalog.pg_class WHERE oid = 'nearcache.claims'::pg_catalog.regclass);
 BEGIN
 	IF pg_catalog.to_regproc('nearcache.schema_format') IS NULL THEN
@@ -23,11 +24,21 @@ BEGIN
 		LOOP
 			EXECUTE pg_catalog.format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', f);
 		END LOOP;
-		CREATE OR REPLACE FUNCTION nearcache.schema_format() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 3';
+	END IF;
+	IF nearcache.schema_format() < 4 THEN
+		GRANT EXECUTE ON FUNCTION nearcache.arguments_of, nearcache.relay_add_sweeps, nearcache.relay_check,
+			nearcache.relay_lease_in_order, nearcache.relay_order TO PUBLIC;
+		CREATE OR REPLACE FUNCTION nearcache.schema_format() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 4';
+		PERFORM nearcache.note_versions(relation) FROM nearcache.watches;
 
-		-- If another role runs the upgrade, the functions of format 2 must still be able to use the new objects.
+		-- If another role runs the upgrade, the functions of earlier formats must still be able to use the new objects.
 		IF pg_catalog.pg_get_userbyid(owner) <> current_user THEN
-			EXECUTE pg_catalog.format('ALTER TABLE nearcache.returns OWNER TO %1$s; ALTER TABLE nearcache.incarnations OWNER TO %1$s', owner);
+			FOR t IN
+				SELECT oid FROM pg_catalog.pg_class WHERE relnamespace = 'nearcache'::pg_catalog.regnamespace AND relowner <> owner
+					AND relname IN ('returns', 'incarnations', 'sweep_places', 'trigger_versions', 'checks')
+			LOOP
+				EXECUTE pg_catalog.format('ALTER TABLE %s OWNER TO %s', t, owner);
+			END LOOP;
 			FOR f IN
 				SELECT oid FROM pg_catalog.pg_proc
 				WHERE pronamespace = 'nearcache'::pg_catalog.regnamespace AND pg_catalog.pg_get_userbyid(proowner) = current_user

@@ -1,0 +1,106 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A fate is what becomes of a row after its delivery.
+type fate uint8
+
+const (
+	removed   fate = iota
+	retried        // it has failed, or it follows a failed key or an unfinished sweep
+	postponed      // it was early
+)
+
+// A rowID identifies a row among those of both queues.
+type rowID struct {
+	cursor int
+	id     int64
+}
+
+// fatesOf returns the rows of a haul that must stay in their queues, and notes their transactions as unfinished.
+func (r *reader) fatesOf(h *haul, failed map[string]bool) map[rowID]fate {
+	type target struct {
+		key   string
+		claim int64
+	}
+	fates, isRetry := map[rowID]fate{}, h.retry != nil
+	oldest := map[target]change{} // of a failed key that has no order to keep, only the oldest row stays
+	for _, transaction := range transactionsOf(h.rows) {
+		isAlone := !slices.ContainsFunc(transaction, func(c change) bool {
+			return c.Prefix || c.family != transaction[0].family
+		})
+		var isEarly, afterPrefix bool
+		for _, c := range transaction {
+			failures := &r.cursors[c.cursor()].failed
+			hasFailed := c.deliverable() && failed[c.Key]
+			afterSweep := c.deliverable() && (c.followsSweep || afterPrefix)
+			mustRepeat := afterSweep || c.Claimed && failures.precede(c, isRetry)
+			isEarly = isEarly || c.early
+			afterPrefix = afterPrefix || c.Prefix && c.Claimed && c.origin != 0
+			switch {
+			case mustRepeat || hasFailed && !isAlone:
+				fates[c.rowID()] = retried
+			case hasFailed:
+				other, isRepeated := oldest[target{c.Key, c.Claim}]
+				if !isRepeated || c.Announced < other.Announced {
+					oldest[target{c.Key, c.Claim}] = c
+				}
+			case isEarly && c.Claimed:
+				fates[c.rowID()] = postponed
+			}
+			if hasFailed || mustRepeat {
+				failures.noteUnfinished(c.origin, unfinished{first: c.ID, family: c.family, isTried: true})
+			}
+		}
+	}
+	for _, c := range oldest {
+		fates[c.rowID()] = retried
+	}
+	return fates
+}
+
+// keep restores the rows that must stay, and leaves only the delivered and removed ones in the haul.
+// It returns the changes to settle. Those include a staying row after its first delivery, for other services.
+func (s *store) keep(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]bool) ([]change, error) {
+	fates := s.routed.fatesOf(h, failed)
+	if len(fates) == 0 {
+		return h.rows, nil
+	}
+	if _, err := tx.Exec(ctx, `ROLLBACK TO SAVEPOINT `+savepoint); err != nil {
+		return nil, err
+	}
+	var done [2][]int64
+	for _, c := range h.rows {
+		switch i := c.cursor(); fates[c.rowID()] {
+		case removed:
+			done[i] = append(done[i], c.ID)
+		case retried:
+			h.kept[i] = append(h.kept[i], c.ID)
+		case postponed:
+			h.early[i] = append(h.early[i], c.ID)
+		}
+	}
+	for i, ids := range done {
+		left, err := s.removeIDs(ctx, tx, s.routed.queues[i], ids, &haul{hasSavepoint: true})
+		if err != nil {
+			return nil, err
+		}
+		h.kept[i] = append(h.kept[i], left...) // another relay has locked them meanwhile, and may fail
+		for _, id := range left {
+			fates[rowID{i, id}] = retried
+		}
+	}
+	stays := func(c change) bool { return fates[c.rowID()] != removed }
+	delivered := slices.DeleteFunc(h.rows, func(c change) bool {
+		return c.deliverable() && failed[c.Key] || stays(c) && (h.retry != nil || !c.Claimed)
+	})
+	h.rows = slices.DeleteFunc(slices.Clone(delivered), stays)
+	return delivered, nil
+}
+
+func (r row) rowID() rowID { return rowID{r.cursor(), r.ID} }

@@ -1,0 +1,133 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A transaction's changes take effect in their order, so that a loader never rebuilds an item from an outdated input.
+// Transactions do not wait for each other. One rule gives both: a row leaves its queue only with a delivery that
+// follows the earlier changes of its transaction.
+//
+//   - A row is blocked while an earlier row waits, or while another relay holds one. The cursor postpones it.
+//   - A row is early if the backlog below it is too long to search. It is delivered now, and again after that backlog.
+//   - A row that follows a failed key or an unfinished sweep is delivered now, and again with the retries.
+//   - A batch is delivered in stages: see stages.go. A sweep waits in the database: see sql/08_order.sql.
+
+// searchedIDs is the longest backlog that a relay searches for the earlier rows of a transaction.
+const searchedIDs = 8192
+
+// An origin identifies a transaction within one queue. It is 0 with a schema before orderedFormat.
+type origin int64
+
+// A place is a result of relay_order.
+type place struct {
+	ID           int64
+	Origin       origin
+	Family       string
+	Blocked      bool
+	FollowsSweep bool
+}
+
+// A change is a row that a relay has taken.
+type change struct {
+	row
+	origin       origin
+	family       string // keys of one family are sent together
+	early        bool
+	followsSweep bool
+}
+
+// takeInOrder adds those rows of a cursor's queue to the haul that are not blocked. ids are ascending.
+// It returns the blocked rows, and the IDs that another transaction holds.
+func (o *Outbox) takeInOrder(
+	ctx context.Context, tx pgx.Tx, r *reader, i int, ids []int64, h *haul,
+) (blocked, locked []int64, err error) {
+	if len(ids) == 0 || r != o.routed || o.format.Load() < orderedFormat {
+		locked, err = o.removeIDs(ctx, tx, r.queues[i], ids, h)
+		return nil, locked, err
+	}
+	places, isCertain, err := o.placesOf(ctx, tx, r, i, ids, h)
+	if err != nil {
+		return nil, nil, err
+	}
+	failed, isRetry := &r.cursors[i].failed, h.retry != nil
+	var ready []int64
+	byID := make(map[int64]place, len(places))
+	for _, p := range places {
+		byID[p.ID] = p
+		switch {
+		case isRetry && (p.Blocked || p.FollowsSweep) && !failed.hasFailed(p.Origin, isRetry):
+			blocked = append(blocked, p.ID)
+			failed.noteUnfinished(p.Origin, unfinished{first: p.ID, isMixed: true})
+		case p.Blocked && !failed.hasFailed(p.Origin, isRetry):
+			blocked = append(blocked, p.ID)
+		default:
+			ready = append(ready, p.ID)
+		}
+	}
+	before := len(h.rows)
+	locked, err = o.removeIDs(ctx, tx, r.queues[i], ready, h)
+	firstLocked := map[origin]int64{}
+	for _, id := range slices.Backward(locked) {
+		firstLocked[byID[id].Origin] = id
+	}
+	for n := before; n < len(h.rows); n++ {
+		c := &h.rows[n]
+		p := byID[c.ID]
+		first, isShared := firstLocked[p.Origin]
+		c.origin, c.family, c.followsSweep = p.Origin, p.Family, p.FollowsSweep
+		c.early = !isCertain || isShared && first < c.ID
+	}
+	return blocked, locked, err
+}
+
+// placesOf calls relay_order. isCertain says that the search for earlier rows was complete.
+func (o *Outbox) placesOf(
+	ctx context.Context, tx pgx.Tx, r *reader, i int, ids []int64, h *haul,
+) (places []place, isCertain bool, err error) {
+	c, below := &r.cursors[i], ids[0]-1
+	waiting := slices.Concat(h.due[i].list, h.locked[i], []span{h.postponed[i]})
+	backlog := c.backlog(below, waiting, nil)
+	if len(c.writers) > 0 && backlog.size() > 2*recentIDs {
+		open, err := o.writers(ctx, tx, r.queues[i])
+		if err != nil {
+			return nil, false, err
+		}
+		backlog = c.backlog(below, waiting, open)
+	}
+	isCertain = backlog.size() <= searchedIDs
+	if !isCertain {
+		backlog.list = []span{{below - recentIDs, below}} // enough to recognize the rest of a bulk write
+	}
+	var afters, lasts []int64
+	for _, s := range backlog.list {
+		afters, lasts = append(afters, s.after), append(lasts, s.last)
+	}
+	if err := h.setSavepoint(ctx, tx); err != nil {
+		return nil, false, err
+	}
+	rows, _ := tx.Query(ctx, `SELECT * FROM `+o.schema+`.relay_order($1, $2, $3, $4, $5)`,
+		unprepared, r.queues[i], o.claims(), ids, afters, lasts)
+	places, err = pgx.CollectRows(rows, pgx.RowToStructByPos[place])
+	return places, isCertain, err
+}
+
+// addSweeps turns the prefixes among some changes into sweeps that keep their place.
+func (o *Outbox) addSweeps(ctx context.Context, tx pgx.Tx, changes []change) error {
+	var prefixes []string
+	var times, origins, ids []int64
+	for _, c := range changes {
+		if c.Prefix {
+			prefixes, times = append(prefixes, c.Key), append(times, c.Announced)
+			origins, ids = append(origins, int64(c.origin)), append(ids, c.ID)
+		}
+	}
+	if len(prefixes) == 0 {
+		return nil
+	}
+	_, err := tx.Exec(ctx, `SELECT `+o.schema+`.relay_add_sweeps($1, $2, $3, $4)`, unprepared, prefixes, times, origins, ids)
+	return err
+}
