@@ -160,3 +160,17 @@ func TestMGetsThatNeverHitStopFilling(t *testing.T) {
 		}
 	})
 }
+
+func TestLatePushesCostOneShortWait(t *testing.T) {
+	nearby(t, largeValue, func(b bubble) {
+		b.route.Freeze(memoryredis.Links)
+		began := time.Now()
+		for i := range 5 {
+			b.readPart(i)
+			b.want(b.Context(), largeValue)
+		}
+		if took := time.Since(began); took > 25*time.Millisecond {
+			b.Errorf("the reads took %v", took)
+		}
+	})
+}

@@ -48,7 +48,8 @@ func (c *Cache) fencesPerHit() int32 {
 // serverFences is the budget of one server.
 type serverFences struct {
 	budget
-	misses atomic.Uint32
+	misses    atomic.Uint32
+	abandoned risingStamp // a watermark that a read has waited for in vain
 }
 
 func (s *serverFences) countMiss() {
@@ -126,6 +127,26 @@ func (f *fences) run(s *servers.Server, needed stamp) {
 		}
 		f.mu.Unlock()
 	}
+}
+
+// await fences s for a read, and leaves the caller three quarters of its time.
+func (f *fences) await(ctx context.Context, s *servers.Server, needed stamp) {
+	wait := longestWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	awaitClock(needed)
+	err := s.FenceForRead(ctx)
+	if err != nil {
+		f.budgetOf(s).abandoned.raise(needed)
+	}
+}
+
+// overdue reports whether a fence that await has given up on is still unanswered.
+func (f *fences) overdue(s *servers.Server) bool {
+	return stamp(s.Shard.AsOf()) < f.budgetOf(s).abandoned.get()
 }
 
 // awaitClock returns once the clock has reached a stamp, which can be ahead of a coarse clock.

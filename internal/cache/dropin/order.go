@@ -184,8 +184,8 @@ func (c *Cache) catchUp(ctx context.Context, q *Query, needed stamp, candidates 
 	}
 	barrier := c.clock.barrier.Load()
 	behindBarrier := stamp(s.Shard.AsOf()) < barrier
-	if !behindBarrier && q.mayWait(s) && decideToWait(s, candidates) {
-		q.awaitWatermark(ctx, s, needed)
+	if !behindBarrier && c.mayWait(q, s) && decideToWait(s, candidates) {
+		c.awaitWatermark(ctx, q, s, needed)
 		return c.confirm(s, needed, candidates...)
 	}
 	if behindBarrier && first.reply.arrived.Load() < barrier {

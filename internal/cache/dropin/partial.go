@@ -24,7 +24,7 @@ type Partial struct {
 // keys, and their bytes are worth the two round trips of a fence.
 func (c *Cache) LookupPartial(ctx context.Context, each, keys []string, q *Query) *Partial {
 	s := c.servers.Of("", keys[0])
-	if q.Bounded || !worthRoundTrips(s, c.heldCost(each, keys, q), 2) || !q.mayWait(s) {
+	if q.Bounded || !worthRoundTrips(s, c.heldCost(each, keys, q), 2) || !c.mayWait(q, s) {
 		return nil
 	}
 	p := &Partial{cache: c, server: s, held: make([]candidate, 0, len(keys)), replies: make([]*CachedReply, len(keys))}
@@ -97,7 +97,7 @@ func Complete[V any](ctx context.Context, p *Partial, q *Query, fetched []V, ele
 func (p *Partial) stillHeld(ctx context.Context, q *Query) bool {
 	c := p.cache
 	fetched := c.clock.stamp()
-	q.awaitWatermark(ctx, p.server, fetched)
+	c.awaitWatermark(ctx, q, p.server, fetched)
 	unusable := func(found candidate) bool {
 		return stamp(found.reply.deadline) <= fetched || !c.allows(ctx, found.reply, q)
 	}

@@ -24,7 +24,7 @@ type Query struct {
 	round       *round       // the check that this call has asked for
 	checked     checkResult  // of that round
 
-	waited bool // see awaitWatermark
+	waited bool // see Cache.awaitWatermark
 }
 
 // A checkResult says how a call's wait for a server check has ended.
@@ -77,19 +77,7 @@ func (q *Query) fence(ctx context.Context, s *servers.Server) error {
 	return q.fenceErr
 }
 
-// mayWait reports whether the call may use awaitWatermark. A call does so once, however many reads it has.
-func (q *Query) mayWait(s *servers.Server) bool {
-	return !q.waited && q.fenceErr == nil && s.Shard.Live() && !s.Degraded() && s.FenceIsPrompt(0)
-}
-
-// awaitWatermark waits briefly for the watermark of s to reach a stamp.
-func (q *Query) awaitWatermark(ctx context.Context, s *servers.Server, needed stamp) {
-	q.waited = true
-	if stamp(s.Shard.AsOf()) < needed {
-		awaitClock(needed)
-		_ = q.fence(ctx, s) // the caller looks at the watermark
-	}
-}
+func (q *Query) noteWait() { q.waited = true }
 
 // lacksCheck reports whether the client has not reached the tracked server within the bound.
 func (q *Query) lacksCheck() bool {

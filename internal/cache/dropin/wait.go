@@ -1,6 +1,7 @@
 package dropin
 
 import (
+	"context"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -8,6 +9,25 @@ import (
 
 // A fence takes two round trips, and asking Redis takes one. So a read waits for a fence only if that saves a large
 // transfer, or the round trips of the key's next reads.
+
+// longestWait limits what late pushes cost a read that Redis could answer at once.
+const longestWait = 20 * time.Millisecond
+
+// mayWait reports whether a call may use awaitWatermark. A call does so once, however many reads it has.
+func (c *Cache) mayWait(q *Query, s *servers.Server) bool {
+	if q.waited || q.fenceErr != nil || !s.Shard.Live() || s.Degraded() {
+		return false
+	}
+	return !c.fences.overdue(s) && s.FenceIsPrompt(0) && 2*s.Tracking.Status().RoundTrip < longestWait
+}
+
+// awaitWatermark waits briefly for the watermark of s to reach a stamp.
+func (c *Cache) awaitWatermark(ctx context.Context, q *Query, s *servers.Server, needed stamp) {
+	q.noteWait()
+	if stamp(s.Shard.AsOf()) < needed {
+		c.fences.await(ctx, s, needed)
+	}
+}
 
 // decideToWait reports whether a read should wait for a fence that lets L1 serve the candidates.
 func decideToWait(s *servers.Server, candidates []candidate) bool {
