@@ -43,9 +43,11 @@ const rueidisName = "rueidis"
 //
 // Writes:
 //
-//   - A write through the returned client evicts its keys before it is sent and again after its reply, so this process
+//   - A write through the returned client evicts its keys before it is sent and again after its reply, so that client
 //     reads its own writes. That includes transactions in Dedicated, and the declared keys of scripts. The push evicts
 //     keys that a script computes. DoStream is not included, because its end is not visible.
+//   - Each call of [NewRueidis] makes its own L1. Two such clients see each other's writes within the staleness bound,
+//     even in one process. A lock or a message orders only the reads of the client that saw it.
 //   - Options.Redis.OnInvalidations is called for every change under Options.Prefixes, after L1 has evicted the key.
 //     It gets nil when anything may have changed. If ClientTrackingOptions include OPTOUT or BCAST, the data
 //     connections track as in rueidis, and it gets their invalidations.
@@ -57,6 +59,9 @@ const rueidisName = "rueidis"
 //     counts as a miss.
 //   - They are also retried while the address leads to a replica, which rueidis would read.
 //   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first reached.
+//
+// The helpers of rueidis, such as MSetNX, MDel and MGetCache, give this client a pipeline where they would send one
+// command. docs/migrating.md lists the differences.
 //
 // Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later
 // calls fail with rueidis.ErrClosing.

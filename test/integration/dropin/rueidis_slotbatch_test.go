@@ -2,6 +2,7 @@ package dropin_test
 
 import (
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -91,5 +93,43 @@ func TestRueidisMergedPipelinesKeepTheirReplies(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// The calls of these helpers equal a program's own pipelines, so each key gets its own reply. docs/migrating.md lists
+// both differences from rueidis, with the remedies that this test uses.
+func TestRueidisHelpersThatAnswerForEachKey(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "HSET", "test:hash", "field", "v")
+	options := OptionsFor(server)
+	options.Redis.DisableCache, options.Logger = true, slog.New(slog.DiscardHandler)
+	_, client := newRueidis(t, options)
+	ctx, b, keys := t.Context(), client.B(), []string{"test:hash", "other"}
+
+	values, err := rueidis.MGetCache(client, ctx, time.Hour, keys)
+	Check(t, err)
+	if hash := values["test:hash"]; !reply.Is(hash.Error(), reply.WrongType) {
+		t.Errorf("MGetCache of a hash: %s", &hash)
+	}
+	values, err = rueidis.MGet(client, ctx, keys)
+	Check(t, err)
+	if hash := values["test:hash"]; !hash.IsNil() {
+		t.Errorf("MGet of a hash: %s", &hash)
+	}
+
+	server.Do(t, "ACL", "SETUSER", "default", "resetkeys", "~test:*")
+	exists := func() bool {
+		found, err := client.Do(ctx, b.Exists().Key("test:hash").Build()).AsBool()
+		Check(t, err)
+		return found
+	}
+	err = client.Do(ctx, b.Del().Key(keys...).Build()).Error()
+	if !reply.IsDenied(err) || !exists() {
+		t.Errorf("one DEL must delete nothing: %v", err)
+	}
+	failures := rueidis.MDel(client, ctx, keys)
+	if failures["test:hash"] != nil || !reply.IsDenied(failures["other"]) || exists() {
+		t.Errorf("MDel must delete the allowed key and report the other: %v", failures)
 	}
 }
