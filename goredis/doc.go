@@ -17,6 +17,7 @@
 //   - After a lock, a pop, a stream read, a script or a transaction, reads see every write that preceded that command.
 //     See nearcache.Options.UnorderedPrefixes.
 //   - The same holds after a Pub/Sub message, if the subscription was made after Attach.
+//   - Such a command or message orders the reads of all attached clients of the same address and database.
 //   - A miss is the user's own command, with the same hooks, limiter, timeouts, retries, protocol and database.
 //   - Strings, slices and maps in results belong to the caller.
 //

@@ -104,7 +104,12 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 func (c *chain) after(cmds []redis.Cmder, e *adapter.Effects) {
 	c.cache.After(e)
 	c.registration.evictFromSiblings(cmds, c.siblingTransaction)
-	if c.ring != nil && e.Synchronizes() {
+	if !e.Synchronizes() {
+		return
+	}
+	if c.ring != nil {
 		c.ring.synchronize()
+	} else {
+		c.registration.synchronizeSiblings()
 	}
 }

@@ -17,7 +17,7 @@ type subscriber interface {
 
 func (a *attachment) noteMessage(channel string) {
 	if !a.closed.Load() && !adapter.UnderOneOf(channel, a.unordered) {
-		a.cache.Synchronize()
+		a.registration.synchronize()
 	}
 }
 

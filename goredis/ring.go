@@ -252,7 +252,7 @@ func (r *ring) prefixes() []string {
 // synchronize makes a lock on one server order the reads of all.
 func (r *ring) synchronize() {
 	for _, c := range *r.cached.Load() {
-		c.cache.Synchronize()
+		c.registration.synchronize()
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 
 // Two packages of a program may each attach a client of the same Redis. Their caches are siblings: they have the same
 // database and a common address. A write through one client evicts its keys from all siblings before it returns, so the
-// process reads its own writes.
+// process reads its own writes. A synchronizing command or a message raises the barrier of all siblings, unless the
+// client that saw it exempts it.
 
 // attachedCaches has the caches of all attached clients in the process.
 var attachedCaches = registry{entries: make(map[adapter.Cache]*registration)}
@@ -102,11 +103,28 @@ func (r *registration) evictFromSiblings(cmds []redis.Cmder, t *adapter.Transact
 	if !effects.Writes() {
 		return
 	}
+	r.forEachSibling(func(sibling adapter.Cache) { sibling.Evict(&effects) })
+}
+
+// synchronize raises the barrier of the cache and its siblings.
+func (r *registration) synchronize() {
+	r.cache.Synchronize()
+	r.synchronizeSiblings()
+}
+
+func (r *registration) synchronizeSiblings() { r.forEachSibling(adapter.Cache.Synchronize) }
+
+// forEachSibling skips the siblings that are closed or track another server.
+func (r *registration) forEachSibling(visit func(adapter.Cache)) {
+	siblings := r.siblings.Load()
+	if siblings == nil {
+		return
+	}
 	for _, sibling := range siblings.caches {
 		if sibling.Closed() {
 			attachedCaches.removeClosed()
 		} else if !trackDifferentServers(r.cache, sibling) {
-			sibling.Evict(&effects)
+			visit(sibling)
 		}
 	}
 }

@@ -16,6 +16,7 @@ func attachAnother(t testing.TB, rdb redis.UniversalClient) {
 	t.Cleanup(func() { _ = rdb.Close() })
 	options := patient
 	options.Prefixes = []string{"another:"}
+	options.UnorderedPrefixes = []string{"limit:"}
 	near, err := goredis.AttachWithOptions(t.Context(), rdb, options)
 	check(t, err)
 	t.Cleanup(func() { check(t, near.Close(context.Background())) })
@@ -71,4 +72,50 @@ func TestWriteToAnotherServerWithTheSameAddressCostsNoHit(t *testing.T) {
 		check(b, other.Set(b.Context(), "test:k", "unrelated", 0).Err())
 		b.want(b.Context(), "old")
 	})
+}
+
+func TestBarrierThroughAnotherClient(t *testing.T) {
+	ctx, server := t.Context(), redistest.Start(t, redistest.Config{})
+	single := redis.NewClient(optionsOf(server))
+	ring := redis.NewRing(&redis.RingOptions{Addrs: map[string]string{"a": server.Addr()}, ReadTimeout: slow})
+	otherDatabase := redis.NewClient(&redis.Options{Addr: server.Addr(), DB: 1, ReadTimeout: slow})
+	for _, rdb := range []redis.UniversalClient{single, ring, otherDatabase} {
+		attachAnother(t, rdb)
+	}
+	signals := map[string]func(t *testing.T, rdb redis.UniversalClient, name string){
+		"lock": func(t *testing.T, rdb redis.UniversalClient, name string) {
+			check(t, rdb.SetNX(ctx, name+":lock", "", 0).Err())
+		},
+		"pop": func(t *testing.T, rdb redis.UniversalClient, name string) {
+			check(t, rdb.RPush(ctx, name, "job").Err())
+			check(t, rdb.LPop(ctx, name).Err())
+		},
+		"message": func(t *testing.T, rdb redis.UniversalClient, name string) {
+			subscription := rdb.Subscribe(ctx, name)
+			defer subscription.Close()
+			receive(t, subscription)
+			server.Do(t, "PUBLISH", name, "")
+			receive(t, subscription)
+		},
+	}
+	for kind, signal := range signals {
+		for title, c := range map[string]struct {
+			rdb        redis.UniversalClient
+			name, want string
+		}{
+			"single":           {single, "reload", "new"},
+			"ring":             {ring, "reload", "new"},
+			"unordered prefix": {single, "limit:1", "old"},
+			"another database": {otherDatabase, "reload", "old"},
+		} {
+			t.Run(kind+"/"+title, func(t *testing.T) {
+				reader := newLateReader(t, redis.NewClient(optionsOf(server)))
+				reader.holdOld()
+				server.Do(t, "SET", "test:k", "new")
+				reader.want("old")
+				signal(t, c.rdb, c.name)
+				reader.want(c.want)
+			})
+		}
+	}
 }
