@@ -95,7 +95,10 @@ func (e *drillEvent) clientsOf(names []string) []*drillClient {
 		return (len(names) == 0 || slices.Contains(names, c.name)) && (!e.goRedis || c.name == plainGoRedis || c.plain == plainGoRedis)
 	})
 	return lists.Filter(drillClients, func(c *drillClient) bool {
-		return slices.ContainsFunc(chosen, func(other *drillClient) bool { return other == c || other.plain == c.name })
+		return slices.ContainsFunc(chosen, func(other *drillClient) bool {
+			usesRueidis := other.plain != "" && !e.goRedis
+			return other == c || other.plain == c.name || usesRueidis && c.name == plainRueidis
+		})
 	})
 }
 

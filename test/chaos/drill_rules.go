@@ -228,7 +228,11 @@ func (o *outcome) excess(all []*outcome, untimed bool) []finding {
 	if added > lazyConnections*o.servers {
 		found.find(moreConnections, "%d, from %d", now.connections, first.before.connections)
 	}
-	if now.departed > to.departed { // rueidis stays connected to the addresses that it was given
+	kept := 0 // rueidis stays connected to the addresses that it was given, also below Attach
+	if plain := of(all, plainRueidis, o.Phase); len(plain) > 0 {
+		kept = plain[0].after.departed
+	}
+	if now.departed > kept {
 		found.find(moreConnections, "%d to a server that has left", now.departed)
 	}
 	if now.goroutines > base.goroutines+goroutinesPerConnection*added+spareGoroutines {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -60,7 +61,7 @@ func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trus
 	if err != nil {
 		return nil, err
 	}
-	c := &tapped{Conn: conn, tap: t}
+	c := &tapped{Conn: conn, tap: t, pooled: bytes.Contains(debug.Stack(), []byte("go-redis/v9/internal/pool"))}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open == nil {
@@ -74,14 +75,15 @@ func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trus
 }
 
 // connections counts those that the client has not closed, and those of them that lead to a departed server.
+// go-redis closes its own pool of such a server only after a minute, so that pool does not count as departed.
 func (t *tap) connections() (all, departed int) {
 	t.site.mu.Lock()
 	gone := slices.Clone(t.site.departed)
 	t.site.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, server := range t.open {
-		if slices.Contains(gone, server) {
+	for c, server := range t.open {
+		if !c.pooled && slices.Contains(gone, server) {
 			departed++
 		}
 	}
@@ -90,7 +92,8 @@ func (t *tap) connections() (all, departed int) {
 
 type tapped struct {
 	net.Conn
-	tap *tap
+	tap    *tap
+	pooled bool // by go-redis
 }
 
 // A tappedSocket lets go-redis check an idle connection, as it does without a tap.

@@ -66,6 +66,11 @@ func TestDrillRules(t *testing.T) {
 		{"connections", "cache", func(o, _ *outcome) { o.after.connections = 100 }, moreConnections, false},
 		{"connections like its plain client", "Attach", func(o, plain *outcome) { o.after.connections, plain.after.connections = 100, 100 }, "", false},
 		{"departed server", "Attach", func(o, _ *outcome) { o.after.departed = 1 }, moreConnections, false},
+		{"departed like rueidis", "cache", func(o, plain *outcome) { o.after.departed, plain.after.departed = 1, 1 }, "", false},
+		{"departed beyond rueidis", "cache", func(o, plain *outcome) { o.after.departed, plain.after.departed = 2, 1 }, moreConnections, false},
+		{"go-redis excuses no departed server", "Attach", func(o, plain *outcome) {
+			o.after.departed, plain.after.departed = 1, 1
+		}, moreConnections, false},
 		{"goroutines", "derived", func(o, _ *outcome) { o.after.goroutines = 100 }, moreGoroutines, false},
 		{"commands", "streams", func(o, _ *outcome) { o.after.commands = 100 }, moreCommands, true},
 		{"tokens", "cache", func(o, _ *outcome) { o.after.tokens = 20 }, moreTokens, true},
