@@ -27,6 +27,9 @@ const (
 	// Install tries this often to get the locks that converting a table's triggers needs.
 	upgradeAttempts = 8
 	upgradePause    = 250 * time.Millisecond
+
+	// Install tries this often to lock the outbox. Each attempt delays all writers.
+	outboxAttempts = 3
 )
 
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,47}$`)
@@ -55,13 +58,15 @@ func definitions(schema string) string {
 // SQL returns the script that installs or upgrades the schema, for a migration tool. It may be run again at any time. Run it with each
 // later version of this package. name is that of the schema: empty for "nearcache", or one for each group of services that shares a Redis.
 //
-// Unlike [Install], the script tries only once to convert each table that an earlier release watches.
+// Unlike [Install], the script tries only once to upgrade the outbox, and each table that an earlier release watches.
 func SQL(name string) (string, error) {
 	name, err := checkSchema(name)
 	if err != nil {
 		return "", err
 	}
-	return definitions(name) + fmt.Sprintf("\nSELECT %[1]s.upgrade(relation) FROM %[1]s.outdated();\n", name), nil
+	// The outbox is last, because writers lock it after their tables.
+	const upgrades = "\nSELECT %[1]s.upgrade(relation) FROM %[1]s.outdated();\nSELECT %[1]s.upgrade_outbox();\n"
+	return definitions(name) + fmt.Sprintf(upgrades, name), nil
 }
 
 // Install creates the schema, or upgrades it while writers and relays run. The user needs the CREATE privilege on the database.
@@ -70,12 +75,13 @@ func SQL(name string) (string, error) {
 //
 // Install also converts the triggers of tables that an earlier release watches, one table per transaction. It waits at most 250 ms at a
 // time for a table's lock. A table that stays busy, or that the user does not own, keeps its working triggers and appears in Health.
+// An earlier release's outbox gets a column in the same way. If it stays busy, it keeps working and appears in Health.
 func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 	name, err := checkSchema(name)
 	if err != nil {
 		return err
 	}
-	mayConvert := true
+	isOwner, mayConvert := true, true
 	err = pgx.BeginTxFunc(ctx, pool, withDeadline(ctx), func(tx pgx.Tx) error {
 		// Two sessions that create one schema at a time fail, whatever IF NOT EXISTS promises.
 		if _, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL search_path = pg_catalog, pg_temp; SELECT pg_advisory_xact_lock(%d)`, installLock)); err != nil {
@@ -86,7 +92,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 		case err != nil:
 			return err
 		case found.IsForeign && found.IsCurrent:
-			mayConvert = found.MayConvert
+			isOwner, mayConvert = false, found.MayConvert
 			return nil
 		case found.IsForeign:
 			return fmt.Errorf("the schema %s is that of an earlier release: run Install as its owner %s", name, found.Owner)
@@ -94,6 +100,9 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 		_, err = tx.Exec(ctx, definitions(name))
 		return err
 	})
+	if err == nil && isOwner {
+		err = upgradeOutbox(ctx, pool, name)
+	}
 	if err == nil && mayConvert {
 		err = upgradeTriggers(ctx, pool, name)
 	}
@@ -123,6 +132,20 @@ func inspect(ctx context.Context, tx pgx.Tx, schema string) (installation, error
 		return installation{}, nil
 	}
 	return found, err
+}
+
+// upgradeOutbox makes each attempt in one round trip, so that no writer waits for this process.
+func upgradeOutbox(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	for attempt := 1; ; attempt++ {
+		var done bool
+		err := pool.QueryRow(ctx, `SELECT `+schema+`.upgrade_outbox()`, unprepared).Scan(&done)
+		if err != nil || done || attempt == outboxAttempts {
+			return err
+		}
+		if err := background.Pause(ctx, upgradePause); err != nil {
+			return err
+		}
+	}
 }
 
 func upgradeTriggers(ctx context.Context, pool *pgxpool.Pool, schema string) error {

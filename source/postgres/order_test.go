@@ -28,8 +28,10 @@ type shop struct {
 	refused     string // the prefix of the keys that fail, or empty
 }
 
-func newShop(t *testing.T, products int) *shop {
-	s := &shop{T: t, pool: database(t), first: map[string]int{}, last: map[string]int{}}
+func newShop(t *testing.T, products int) *shop { return shopIn(t, database(t), products) }
+
+func shopIn(t *testing.T, pool *pgxpool.Pool, products int) *shop {
+	s := &shop{T: t, pool: pool, first: map[string]int{}, last: map[string]int{}}
 	run(t, s.pool, fmt.Sprintf(`CREATE TABLE prices AS SELECT generate_series(1, %d) id;
 		SELECT nearcache.watch('prices', 'price:{id}', 'page:{id}')`, products))
 	return s
@@ -73,6 +75,14 @@ func (s *shop) wantOrder(input, item string) {
 	}
 }
 
+const inExceptionBlock = `DO $$ BEGIN
+	BEGIN
+		PERFORM nearcache.announce('price:' || n) FROM generate_series(2000, 1, -1) n;
+	EXCEPTION WHEN unique_violation THEN
+	END;
+	PERFORM nearcache.announce('page:1');
+END $$`
+
 func TestTransactionKeepsItsOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		products int
@@ -81,6 +91,9 @@ func TestTransactionKeepsItsOrder(t *testing.T) {
 		"one row":    {1, `UPDATE prices SET id = id`},
 		"bulk":       {2000, `UPDATE prices SET id = id`},
 		"row by row": {700, `SELECT nearcache.announce('price:' || id, 'page:' || id) FROM prices`},
+		"savepoint": {1, `BEGIN; SELECT nearcache.announce('price:' || n) FROM generate_series(2000, 1, -1) n;
+			SAVEPOINT a; SELECT nearcache.announce('page:1'); COMMIT`},
+		"exception block": {1, inExceptionBlock},
 		"far apart": {1, `SELECT setval('nearcache.outbox_id_seq', 5); SELECT nearcache.announce('price:1');
 			SELECT setval('nearcache.outbox_id_seq', 100000); SELECT nearcache.announce('page:1')`},
 	} {
@@ -165,6 +178,10 @@ func TestSweepsKeepTheirPlace(t *testing.T) {
 		{`TRUNCATE prices`, "price:", "page:"},
 		{`TRUNCATE prices; SELECT nearcache.announce('user:1')`, "page:", "user:1"},
 		{`SELECT nearcache.announce('user:1'); TRUNCATE prices`, "user:1", "price:"},
+		{`BEGIN; SAVEPOINT a; TRUNCATE prices; RELEASE a; SELECT nearcache.announce('user:1'); COMMIT`, "page:", "user:1"},
+		{`BEGIN; SELECT nearcache.announce('user:1'); SAVEPOINT a; TRUNCATE prices; COMMIT`, "user:1", "price:"},
+		{`BEGIN; SELECT nearcache.announce('user:1'); SAVEPOINT a; SELECT nearcache.announce('user:2'); ROLLBACK TO a;
+			TRUNCATE prices; COMMIT`, "user:1", "price:"},
 		{`SELECT nearcache.announce_prefix('price:'), nearcache.announce_prefix('page:')`, "price:", "page:"},
 		{`SELECT nearcache.announce_prefix('price:'), nearcache.announce('page:1')`, "price:", "page:1"},
 		{`BEGIN; SELECT nearcache.announce_template(prefixes[1], patterns[1], false) FROM nearcache.watches; COMMIT;

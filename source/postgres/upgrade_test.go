@@ -281,6 +281,10 @@ func relayThroughMigration(t *testing.T, schema string) {
 	}
 	eventually(t, "the request for Install", asksForInstall)
 	delivers()
+	eventually(t, "readiness before the migration", func() bool {
+		health := client.Health()
+		return health.Ready && health.Serving && asksForInstall()
+	})
 	check(t, postgres.Install(t.Context(), w.pool, ""))
 	eventually(t, "the new format", func() bool { return !asksForInstall() })
 	delivers()
@@ -334,4 +338,75 @@ func TestFormat3RelayBesideANewOne(t *testing.T) {
 	run(t, pool, `SELECT nearcache.relay_save_sweep(id, 'old', NULL, '0')
 		FROM nearcache.relay_lease_sweep($1, 'old', '1 hour', '{1}')`, held)
 	d.drain()
+}
+
+// Install succeeds while a transaction holds the outbox. A later run adds the column, and an old node's Install keeps it.
+func TestBusyOutboxIsUpgradedLater(t *testing.T) {
+	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2, "63f28d4c": format3} {
+		t.Run(release, func(t *testing.T) {
+			const products = 1200
+			const files = `SELECT pg_relation_filenode('nearcache.outbox') || ' ' || pg_relation_filenode('nearcache.unclaimed')`
+			pool := emptyDatabase(t)
+			run(t, pool, schema)
+			dump := begin(t, pool, `LOCK nearcache.outbox IN ACCESS SHARE MODE`)
+			check(t, postgres.Install(t.Context(), pool, ""))
+			s := shopIn(t, pool, products)
+			d := s.relay()
+			wantProblems := func(want int) {
+				t.Helper()
+				status, err := d.store.Status(t.Context())
+				if err != nil || len(status.Problems) != want {
+					t.Fatalf("the problems are %q, %v, want %d", status.Problems, err, want)
+				}
+			}
+			wantProblems(1)
+			run(t, pool, `UPDATE prices SET id = id`)
+			s.take(d)
+			check(t, dump.Commit(t.Context()))
+
+			before := value[string](t, pool, files)
+			script, err := postgres.SQL("")
+			check(t, err)
+			eventually(t, "the column", func() bool { // autovacuum may hold the outbox
+				run(t, pool, script)
+				return value[bool](t, pool, `SELECT nearcache.outbox_is_current()`)
+			})
+			wantProblems(0)
+			if value[string](t, pool, files) != before {
+				t.Error("the upgrade has rewritten a table")
+			}
+			s.drain(d, "outbox", products)
+
+			clear(s.first)
+			run(t, pool, schema)
+			run(t, pool, inExceptionBlock)
+			s.drain(d, "outbox", 1)
+
+			begin(t, pool, `SELECT nearcache.announce('user:1')`)
+			if !value[bool](t, pool, `SELECT nearcache.upgrade_outbox()`) {
+				t.Error("the upgrade of a current outbox has waited for a writer")
+			}
+		})
+	}
+}
+
+// The installer is the schema's owner or a member of it. One watched table is hidden from it, and one is dropped.
+func TestFormat3InstallerCanUpgrade(t *testing.T) {
+	for _, isMember := range []bool{false, true} {
+		pool := emptyDatabase(t)
+		owner, asInstaller := newRole(t, pool, "owner")
+		run(t, pool, `GRANT CREATE ON DATABASE `+pool.Config().ConnConfig.Database+` TO `+owner)
+		run(t, asInstaller, format3)
+		run(t, pool, usersTable+`; `+watchUsers+`; DROP TABLE users; CREATE SCHEMA hidden;
+			CREATE TABLE hidden.teams (id int); SELECT nearcache.watch('hidden.teams', 'team:{id}')`)
+		if isMember {
+			member, asMember := newRole(t, pool, "member")
+			run(t, pool, `GRANT `+owner+` TO `+member)
+			asInstaller = asMember
+		}
+		check(t, postgres.Install(t.Context(), asInstaller, ""))
+		if !value[bool](t, pool, `SELECT nearcache.outbox_is_current()`) {
+			t.Error("the outbox was not upgraded")
+		}
+	}
 }

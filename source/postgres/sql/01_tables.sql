@@ -4,12 +4,13 @@
 -- Each of them checks its caller, except the triggers, announce, announce_prefix and problems, which the EXECUTE privilege guards.
 CREATE SCHEMA IF NOT EXISTS nearcache;
 
--- The keys of committed changes, until a relay has invalidated them. Relays of format 1 read this table, so its columns never change.
+-- The keys of committed changes, until a relay has invalidated them. Relays of format 1 read this table, so its columns stay.
 CREATE TABLE IF NOT EXISTS nearcache.outbox (
 	id        bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
 	key       text NOT NULL,
 	prefix    boolean NOT NULL DEFAULT false, -- everything that begins with the key has changed
 	announced timestamptz NOT NULL DEFAULT clock_timestamp(),
+	txid      bigint DEFAULT txid_current(),  -- of the top-level transaction: see upgrade_outbox
 	CHECK (prefix OR key <> '')
 );
 

@@ -1,5 +1,28 @@
 -- A transaction's changes take effect in their order: see order.go. The origin of a row identifies its transaction.
--- In the outbox that is xmin, which costs writers nothing. A handoff keeps only the time of its statement.
+-- In the outbox that is the lower 32 bits of txid. A row from before upgrade_outbox has only xmin, which differs in
+-- each savepoint. A handoff keeps only the time of its statement.
+
+-- outbox_is_current reports whether the outbox has the column txid. It locks no table.
+CREATE OR REPLACE FUNCTION nearcache.outbox_is_current() RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'nearcache.outbox'::regclass AND attname = 'txid');
+END $$;
+
+-- upgrade_outbox adds the column txid to the outbox and the unclaimed changes, without a rewrite. Writers queue behind
+-- its two locks, so it waits only briefly. It returns false after a failure, and the schema works without the column.
+CREATE OR REPLACE FUNCTION nearcache.upgrade_outbox() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '125ms' AS $$
+BEGIN
+	IF NOT nearcache.outbox_is_current() THEN
+		ALTER TABLE nearcache.outbox ADD COLUMN IF NOT EXISTS txid bigint; -- existing rows must not get the default
+		ALTER TABLE nearcache.outbox ALTER COLUMN txid SET DEFAULT txid_current();
+	END IF;
+	RETURN true;
+EXCEPTION WHEN lock_not_available OR deadlock_detected OR insufficient_privilege THEN
+	RAISE WARNING 'nearcache: the outbox was not upgraded: %', SQLERRM USING HINT = 'SELECT nearcache.upgrade_outbox()';
+	RETURN false;
+END $$;
 
 -- add_sweep creates a sweep, and records its place among the changes of a transaction. The default is after all
 -- changes of the calling transaction. Further repetitions of a repeated sweep get no place, so that relays merge them.
@@ -10,7 +33,7 @@ DECLARE
 	place nearcache.sweep_places;
 BEGIN
 	INSERT INTO nearcache.sweeps AS s (prefix, pattern, announced) VALUES ($1, $2, $3)
-	RETURNING s.id, s.id, coalesce($4, s.xmin::text::bigint) INTO place.id, place.sweep, place.origin;
+	RETURNING s.id, s.id, coalesce($4, txid_current() & 4294967295) INTO place.id, place.sweep, place.origin;
 	place.keys := hashtextextended($1 || ' ' || $2, 0);
 	BEGIN
 		place.after_id := coalesce($5, currval('nearcache.outbox_id_seq'));
@@ -18,6 +41,11 @@ BEGIN
 		place.after_id := 0;
 	END;
 	IF (SELECT count(*) FROM nearcache.sweep_places p WHERE (p.origin, p.keys) = (place.origin, place.keys)) < 2 THEN
+		IF $5 IS NULL THEN -- a savepoint may have rolled back the last IDs; the bound is searchedIDs of order.go
+			SELECT coalesce(max(o.id), place.after_id) INTO place.after_id
+			FROM nearcache.origins('outbox', NULL, ARRAY[place.after_id - 8192], ARRAY[place.after_id]) o
+			WHERE o.origin = place.origin;
+		END IF;
 		INSERT INTO nearcache.sweep_places SELECT place.* ON CONFLICT DO NOTHING;
 	END IF;
 END $$;
@@ -46,7 +74,7 @@ BEGIN
 		EXCEPT
 		SELECT s.id FROM nearcache.sweeps s JOIN nearcache.sweep_places p ON p.id = s.id
 		WHERE s.id = ANY (candidates) AND s.service IS NULL AND (
-			EXISTS (SELECT FROM ONLY nearcache.outbox o WHERE o.id = p.after_id AND o.xmin::text::bigint = p.origin OFFSET 0)
+			p.origin IN (SELECT origin FROM nearcache.origins('outbox', NULL, ARRAY[p.after_id - 1], ARRAY[p.after_id]))
 			OR EXISTS (
 				SELECT FROM nearcache.sweep_places e JOIN nearcache.sweeps earlier ON earlier.id = e.sweep
 				WHERE e.origin = p.origin AND e.keys <> p.keys AND (e.after_id, e.id) < (p.after_id, p.id)
@@ -84,9 +112,10 @@ BEGIN
 		RETURN QUERY SELECT h.* FROM unnest(afters, lasts) r (after_id, last_id), unnest(held) w, LATERAL (
 			SELECT id, (extract(epoch FROM announced) * 1e6)::bigint, key FROM nearcache.handoffs
 			WHERE claim = w AND id > after_id AND id <= last_id OFFSET 0) h;
-	ELSE
-		RETURN QUERY SELECT o.* FROM unnest(afters, lasts) r (after_id, last_id), LATERAL (
-			SELECT id, xmin::text::bigint, key FROM ONLY nearcache.outbox WHERE id > after_id AND id <= last_id OFFSET 0) o;
+	ELSE -- txid is the outbox's column if that exists, and otherwise the outer null
+		RETURN QUERY SELECT o.* FROM unnest(afters, lasts) r (after_id, last_id), CAST(NULL AS bigint) absent (txid), LATERAL (
+			SELECT id, coalesce(txid & 4294967295, xmin::text::bigint), key FROM ONLY nearcache.outbox
+			WHERE id > after_id AND id <= last_id OFFSET 0) o;
 	END IF;
 END $$;
 

@@ -91,6 +91,9 @@ BEGIN
 		SELECT format('the watched table %s is not checked since a restore: SELECT nearcache.watch(%1$L, %s)',
 			relation, (SELECT string_agg(quote_literal(t), ', ') FROM unnest(templates) t))
 		FROM nearcache.unrecorded() LIMIT 100);
+	IF NOT nearcache.outbox_is_current() THEN
+		problems := problems || text 'the outbox keeps no order across savepoints: SELECT nearcache.upgrade_outbox()';
+	END IF;
 END $$;
 
 -- catalog_digest changes with each row that check_tables depends on, and costs far less than that check.
