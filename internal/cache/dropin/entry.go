@@ -12,12 +12,14 @@ import (
 // An entry holds all cached replies about one Redis key, because an invalidation names the key.
 // Readers take no lock. Writers hold the lock of the key.
 type entry struct {
+	more   atomic.Pointer[replyTable]
+	expiry expiry
+
+	// The usual hit reads only adjacent fields, from order.latest to the content of the first reply.
 	order     keyOrder
 	lastTouch uint32 // see touch.Reporter
 	waits     waitBudget
 	first     CachedReply // most keys are read by one command
-	more      atomic.Pointer[replyTable]
-	expiry    expiry
 }
 
 // A replyTable is a hash table with linear probing, at most half full. It holds the replies that were added after the

@@ -69,12 +69,13 @@ func (r *risingStamp) raise(to stamp) {
 
 // A keyOrder holds the stamps of one key. Writers hold the lock of the key.
 type keyOrder struct {
-	latest   atomic.Int64 // the arrival of the key's latest reply, or noLatest
-	observed risingStamp  // the last observation
+	observed risingStamp // the last observation
 
 	// changed leaves out the observations in which MGET has returned the cached value: see entry.refetched.
 	// All replies of the entry have been true since then.
 	changed risingStamp
+
+	latest atomic.Int64 // the arrival of the key's latest reply, or noLatest
 }
 
 // noLatest means that no cached reply is known to be the latest of its key.
@@ -149,7 +150,8 @@ func (c *Cache) observe(key string) {
 
 // inOrder reports whether a reply is already known to satisfy the rule. Otherwise the watermark decides: see confirm.
 func (c *Cache) inOrder(e *entry, reply *CachedReply) bool {
-	return reply.confirmed.get() >= e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
+	needed := e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
+	return needed == 0 || reply.confirmed.get() >= needed
 }
 
 // confirm reports whether L1 still holds the candidates at a watermark of s that is as new as needed.

@@ -20,11 +20,11 @@ type CachedReply struct {
 	command   string // see commandOf
 	deadline  localcache.Instant
 	arrived   atomic.Int64 // when Redis last returned it without being overtaken, or 0: see order.go
-	confirmed risingStamp  // a watermark at which L1 has held it
 	flags     atomic.Uint32
 	size      int32 // of message or value, in bytes, at most math.MaxInt32
 	value     any   // instead of message: the value of a go-redis command, or Absent
 	message   rueidis.RedisMessage
+	confirmed risingStamp // a watermark at which L1 has held it
 }
 
 // The flags of a reply.
@@ -55,8 +55,8 @@ func (r *CachedReply) cost() int64 { return int64(r.size) + int64(len(r.command)
 // Value returns the reply for go-redis. It is shared.
 func (r *CachedReply) Value() any { return r.value }
 
-// Message returns the reply for rueidis. Its bytes are shared.
-func (r *CachedReply) Message() rueidis.RedisMessage { return r.message }
+// Message returns the reply for rueidis. It is shared.
+func (r *CachedReply) Message() *rueidis.RedisMessage { return &r.message }
 
 // Messages are the operations that depend on how rueidis represents a reply. The cache holds a message inline, because
 // an interface value would add an allocation to each fill.

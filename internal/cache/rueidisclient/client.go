@@ -90,7 +90,7 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 	}
 	if at != 0 && !inLoader {
 		if reply := r.replies.Hit(parts, at); reply != nil {
-			return rueidis.NewResult(reply.Message(), nil)
+			return rueidis.NewResult(*reply.Message(), nil)
 		}
 	}
 	return r.doCacheWithRetries(ctx, command, at, ttl)
@@ -117,7 +117,7 @@ func (r *Client) read(
 	reply, err := r.replies.Lookup(ctx, parts, at, q)
 	switch {
 	case reply != nil:
-		return rueidis.NewResult(reply.Message(), nil)
+		return rueidis.NewResult(*reply.Message(), nil)
 	case err != nil:
 		return rueidis.NewErrorResult(err)
 	}

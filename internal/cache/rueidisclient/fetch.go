@@ -189,7 +189,7 @@ func (r *Client) deliver(ctx context.Context, read *remoteRead) {
 		held := r.deliverMessage(read.miss, &message, err, read.shard, r.replies.Stamp())
 		read.result, shared.message = rueidis.NewResult(message, nil), message
 		if held != nil {
-			shared.message = held.Message()
+			shared.message = *held.Message()
 		}
 	}
 	if f := read.flight; f != nil {

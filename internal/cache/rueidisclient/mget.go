@@ -59,7 +59,7 @@ func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 	return message
 }
 
-func cachedElement(reply *dropin.CachedReply) rueidis.RedisMessage { return element(reply.Message()) }
+func cachedElement(reply *dropin.CachedReply) rueidis.RedisMessage { return element(*reply.Message()) }
 
 // mget sends one command for all keys, because values from L1 or from another round trip would be from another moment.
 // It has one miss for each key, or none.

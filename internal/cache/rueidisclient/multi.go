@@ -105,7 +105,7 @@ func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (res
 			reply, err = r.replies.Lookup(ctx, parts, at, &q)
 		}
 		if reply != nil {
-			results[i] = rueidis.NewResult(reply.Message(), nil)
+			results[i] = rueidis.NewResult(*reply.Message(), nil)
 			hits++
 			continue
 		}
