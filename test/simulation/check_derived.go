@@ -69,11 +69,23 @@ func checkDerivedError(h *history, r *read) string {
 func checkCoalesced(h *history) string {
 	for _, m := range h.computations {
 		shared := h.computationsOf(m.caller)
-		if i := slices.Index(shared, m); i > 0 && m.began.before(shared[i-1].ended) && m.began.before(h.end) && !h.affected(m.node, m.began.at, m.began.at, reopenCache) {
-			return fmt.Sprintf("node %d computed %+v %v and %v", m.node, m.key, shared[i-1].span, m.span)
+		i := slices.Index(shared, m)
+		if i <= 0 || !m.began.before(h.end) || h.affected(m.node, m.began.at, m.began.at, reopenCache) {
+			continue
+		}
+		if earlier := shared[i-1]; m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) {
+			return fmt.Sprintf("node %d computed %+v %v and %v", m.node, m.key, earlier.span, m.span)
 		}
 	}
 	return ""
+}
+
+// mayOvertake reports whether a nested read started a computation while the earlier one had needed nested computations.
+func (h *history) mayOvertake(m, earlier *computation) bool {
+	return m.caller.within != nil && slices.ContainsFunc(h.computations, func(nested *computation) bool {
+		isInput := nested.node == m.node && nested.key.Level == m.key.Level-1
+		return isInput && nested.overlaps(earlier.began.at, m.began.at)
+	})
 }
 
 // checkSettles looks for one computation too many in a period in which no input changed or expired.

@@ -202,6 +202,14 @@ var nearMisses = []struct {
 			h.items[item{}].loads = append(h.items[item{}].loads, &second)
 		},
 	}},
+	{"an outermost read overtakes", "one computation per key", derivedReader, mutant{
+		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
+		func(h *history, _ []*read) { h.computations[0].ended = never },
+	}},
+	{"a computation without nested ones is overtaken", "one computation per key", derivedReader, mutant{
+		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
+		func(h *history, _ []*read) { h.computations[1].ended = never },
+	}},
 	{"a load that is not overdue", "one load per key", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, deadline: 200 * ms}}},
 		func(h *history, _ []*read) {

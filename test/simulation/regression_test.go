@@ -10,6 +10,20 @@ import (
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a nested read overtakes a delayed computation": {options: []string{"RequireBus without Redis", "MaxStaleness 400ms", "RemoteTimeout 200ms", "FailReads", "MaxAge 1s", "NegativeTTL", "LocalTTL", "Codec", "derived"}, steps: []step{
+		{after: 20 * ms, do: getItem, level: 3, side: 1, repeat: 2, every: 100 * ms},
+		{after: 300 * ms, do: cutBus, lasts: 1500 * ms},
+		{after: 300 * time.Microsecond, do: getItem, level: 3, side: 1, deadline: 20 * ms},
+		{do: getItem, level: 2, side: 1, bound: afterFence},
+		{after: 300 * time.Microsecond, do: invalidate, deadline: 20 * ms},
+		{after: 300 * time.Microsecond, do: getItem, level: 3, side: 1, bound: afterFence, bypass: nearcache.BypassL1, repeat: 2, every: 10 * ms},
+		{after: 700 * time.Microsecond, do: getItem, node: everyNode, level: 3, side: 2, bypass: nearcache.BypassL1, repeat: 2, every: 60 * ms},
+		{after: 410 * ms, do: getMany, keys: 3, level: 3, side: 1},
+		{after: 20 * ms, do: getItem, node: 1, key: 1, level: 3, side: 1, repeat: 2, every: 100 * ms},
+		{after: 300 * ms, do: loseMessages, node: 1, lasts: 1500 * ms},
+		{after: 20 * ms, do: invalidate, node: 2, key: 1},
+		{after: 1490 * ms, do: getItem, node: 1, key: 1, level: 2, side: 1, bound: bounded, repeat: 3, every: 210 * ms},
+	}},
 	"a load that hangs is probed and replaced": {steps: []step{
 		{do: get, key: 1}, {after: 200 * ms, do: hangSource, lasts: 50 * ms}, {after: ms, do: get},
 		{after: 250 * ms, do: get, deadline: 200 * ms},
