@@ -13,8 +13,8 @@ replace (
 )
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261228012717-7f87622dbef6
-	github.com/go-nearcache/nearcache/examples v0.0.0-20261228012717-7f87622dbef6
+	github.com/go-nearcache/nearcache v0.0.0-20261228041558-d746f0919c0a
+	github.com/go-nearcache/nearcache/examples v0.0.0-20261228041558-d746f0919c0a
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.313.5
