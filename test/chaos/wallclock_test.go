@@ -24,7 +24,7 @@ func TestOnlyMonotonicTime(t *testing.T) {
 	inWallTime := map[string]string{
 		"rueidisclient/message.go": "UnixMilli", // rueidis's interfaces report expiry in wall time
 		"rueidisclient/store.go":   "UnixMilli",
-		"node/switches.go":         "UnixNano", // of two bypass settings from two nodes, the later one holds
+		"node/bypass.go":           "UnixNano", // of two bypass settings from two nodes, the later one holds
 		"valuecodec/compare.go":    "Equal",    // times in users' values
 		"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
 		"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
