@@ -44,7 +44,7 @@ var commands = map[string]command{
 	"EXISTS":   {1, true, exists},
 	"TOUCH":    {1, true, exists},
 	"TYPE":     {1, false, typeOf},
-	"PTTL":     {1, false, func(c *connection, args []string) any { return c.server.left(c.place(args[0])) }},
+	"PTTL":     {1, false, func(c *connection, args []string) any { return c.left(args[0]) }},
 	"TTL":      {1, false, secondsLeft},
 	"PEXPIRE":  {2, false, func(c *connection, args []string) any { return expire(c, args, 1) }},
 	"EXPIRE":   {2, false, func(c *connection, args []string) any { return expire(c, args, 1000) }},
@@ -90,8 +90,21 @@ const (
 	version     = "7.4.0" // of the Redis that this one behaves like
 )
 
-func (c *connection) place(key string) place                 { return place{c.database, key} }
-func (c *connection) get(key string) (value string, ok bool) { return c.server.get(c.place(key)) }
+func (c *connection) place(key string) place { return place{c.database, key} }
+
+// get is a read of a key's value, which registers the key for tracking.
+func (c *connection) get(key string) (value string, ok bool) {
+	value, ok = c.server.get(c.place(key))
+	c.server.register(c, key)
+	return value, ok
+}
+
+// left is get for a key's TTL.
+func (c *connection) left(key string) int64 {
+	left := c.server.left(c.place(key))
+	c.server.register(c, key)
+	return left
+}
 
 func hello(c *connection, args []string) any {
 	if len(args) > 0 {
@@ -136,11 +149,7 @@ func client(c *connection, args []string) any {
 	case "TRACKING":
 		return track(c, args[1:])
 	case "TRACKINGINFO":
-		flags, redirect := []any{"off"}, -1
-		if c.tracking {
-			flags, redirect = []any{"on", "bcast"}, 0
-		}
-		return pairs{"flags", flags, "redirect", redirect, "prefixes", anys(c.prefixes)}
+		return trackingInfo(c)
 	default:
 		return failure(fmt.Sprintf("ERR unknown subcommand '%.40s': this Redis is in the memory of a test", printable(args[0])))
 	}
@@ -148,36 +157,6 @@ func client(c *connection, args []string) any {
 
 func anys(texts []string) []any {
 	return lists.Map(texts, func(text string) any { return text })
-}
-
-// track follows prefixes, or no longer.
-func track(c *connection, args []string) any {
-	if len(args) == 1 && strings.EqualFold(args[0], "OFF") {
-		c.tracking, c.prefixes = false, nil
-		return status("OK")
-	}
-	var broadcast bool
-	var prefixes []string
-	for rest := args; len(rest) > 0; rest = rest[1:] {
-		switch option := strings.ToUpper(rest[0]); {
-		case option == "ON":
-		case option == "BCAST":
-			broadcast = true
-		case option == "PREFIX" && len(rest) > 1:
-			prefixes, rest = append(prefixes, rest[1]), rest[1:]
-		default:
-			return failure("ERR this Redis is in the memory of a test and has CLIENT TRACKING ON BCAST PREFIX alone: set DisableCache in the options of rueidis")
-		}
-	}
-	if !broadcast {
-		return failure("ERR this Redis is in the memory of a test and tracks with BCAST alone: set DisableCache in the options of rueidis")
-	}
-	if prefixes == nil {
-		prefixes = []string{""}
-	}
-	c.tracking, c.prefixes = true, prefixes
-	c.wire.becomeLink()
-	return status("OK")
 }
 
 func selectDatabase(c *connection, args []string) any {
@@ -330,7 +309,7 @@ func remove(c *connection, args []string) any {
 }
 
 func exists(c *connection, args []string) any {
-	return count(c, args, func(p place) bool { return c.server.find(p) != nil })
+	return count(c, args, func(p place) bool { return c.left(p.key) != absent })
 }
 
 func typeOf(c *connection, args []string) any {
@@ -341,7 +320,7 @@ func typeOf(c *connection, args []string) any {
 }
 
 func secondsLeft(c *connection, args []string) any {
-	left := c.server.left(c.place(args[0]))
+	left := c.left(args[0])
 	if left < 0 {
 		return left
 	}

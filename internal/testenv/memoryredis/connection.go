@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
@@ -18,8 +17,11 @@ type connection struct {
 	protocol int
 	database int
 	name     string
-	tracking bool
+	tracking trackingMode
 	prefixes []string
+
+	answering bool   // a command of this connection is running
+	ownPushes []push // they follow its reply
 }
 
 // accept serves a new connection. The caller holds s.mu.
@@ -42,11 +44,21 @@ func (c *connection) serve() {
 		}
 		if len(command) > 0 { // Redis ignores an empty command
 			c.wire.received(command)
-			c.server.mu.Lock()
-			c.send(c.execute(command))
-			c.server.mu.Unlock()
+			c.answer(command)
 		}
 	}
+}
+
+func (c *connection) answer(command []string) {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	c.answering = true
+	c.send(c.execute(command))
+	for _, p := range c.ownPushes {
+		c.send(p)
+	}
+	c.answering, c.ownPushes = false, nil
+	c.server.trimTracked()
 }
 
 func (c *connection) close() {
@@ -61,6 +73,11 @@ func (c *connection) send(value any) {
 	c.wire.send(appendValue(nil, value, c.protocol), isPush)
 }
 
-func (c *connection) follows(key string) bool {
-	return c.tracking && lists.UnderOneOf(key, c.prefixes)
+// sendAfterReply sends a push. If the connection's own command has caused the push, the reply comes first.
+func (c *connection) sendAfterReply(p push) {
+	if c.answering {
+		c.ownPushes = append(c.ownPushes, p)
+	} else {
+		c.send(p)
+	}
 }

@@ -114,15 +114,6 @@ func (s *Server) expire(p place, ends int64) bool {
 	return true
 }
 
-// changed tells the connections that follow a key.
-func (s *Server) changed(key string) {
-	for c := range s.connections {
-		if c.follows(key) {
-			c.send(push{"invalidate", []any{key}})
-		}
-	}
-}
-
 // flush forgets everything, or one database.
 func (s *Server) flush(concerns func(place) bool) {
 	for p, i := range s.keys {
@@ -132,9 +123,5 @@ func (s *Server) flush(concerns func(place) bool) {
 			s.changes++
 		}
 	}
-	for c := range s.connections {
-		if c.tracking {
-			c.send(push{"invalidate", nil})
-		}
-	}
+	s.flushed()
 }

@@ -139,7 +139,7 @@ func touch(c *connection, key string, args []string) any {
 
 // setTombstone stores args[0] for that many milliseconds, even if the server is full.
 func setTombstone(c *connection, key string, args []string) any {
-	_, existed := c.get(key)
+	_, existed := c.server.get(c.place(key))
 	full := c.server.full
 	c.server.full = false
 	defer func() { c.server.full = full }()

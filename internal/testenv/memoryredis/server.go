@@ -1,4 +1,4 @@
-// Package memoryredis is an in-memory Redis for tests. It implements what nearcache uses: strings with TTLs, tracking in broadcast mode, and the
+// Package memoryredis is an in-memory Redis for tests. It implements what nearcache uses: strings with TTLs, tracking by prefix and by key, and the
 // scripts of package lua. It opens no socket, so it runs in a testing/synctest bubble. A [Route] injects network faults.
 //
 // The tests of this package send every command and script to a real server too, and compare replies, pushes and counters.
@@ -23,6 +23,8 @@ type Server struct {
 	keys        map[place]*item
 	connections map[*connection]struct{}
 	scripts     map[string]script // by SHA-1, once EVAL has sent the text
+	tracked     trackingTable
+	maxTracked  int
 	disabled    map[string]bool
 	dialled     int
 	changes     int
@@ -35,7 +37,7 @@ type Server struct {
 // New returns an empty server.
 func New() *Server {
 	return &Server{
-		run: rand.Text(), started: time.Now(),
+		run: rand.Text(), started: time.Now(), tracked: make(trackingTable),
 		keys: make(map[place]*item), connections: make(map[*connection]struct{}), scripts: make(map[string]script),
 	}
 }

@@ -24,6 +24,8 @@ type side struct {
 	commands, link rueidis.DedicatedClient
 	pushed         chan string // "everything" for a flush
 	setFull        func(bool)
+
+	limitTrackedKeys func(int)
 }
 
 func connect(t *testing.T, name string, option rueidis.ClientOption) *side {
@@ -92,6 +94,8 @@ func newPair(t *testing.T) *pair {
 	p.original.setFull = func(full bool) {
 		redis.Do(t, "CONFIG", "SET", "maxmemory", map[bool]string{false: "0", true: "1"}[full])
 	}
+	p.memory.limitTrackedKeys = server.LimitTrackedKeys
+	p.original.limitTrackedKeys = func(n int) { redis.Do(t, "CONFIG", "SET", "tracking-table-max-keys", fmt.Sprint(n)) }
 	_, p.changes[0] = p.memory.effects(t)
 	_, p.changes[1] = p.original.effects(t)
 	return p
