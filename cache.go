@@ -73,7 +73,9 @@ func (c *Cache[V]) close(ctx context.Context, prefixes ...string) error {
 }
 
 // emptyCacheBytes is what a cache takes from the budget of L1 besides its views. TestManyCachesAreSmall measures it.
-const emptyCacheBytes = int64(unsafe.Sizeof(readthrough.Pipeline[int]{})+unsafe.Sizeof(member[int]{})+unsafe.Sizeof(write.Writer[int]{})) + 1500
+// Any value type would do, and this package compiles the cache of generations anyway.
+const emptyCacheBytes = 1500 + int64(unsafe.Sizeof(readthrough.Pipeline[tags.Generation]{})+
+	unsafe.Sizeof(member[tags.Generation]{})+unsafe.Sizeof(write.Writer[tags.Generation]{}))
 
 // openCache validates the config, assembles the cache and registers it with the client.
 func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRole) error {

@@ -39,8 +39,15 @@ import (
 // All methods may be called from any goroutine.
 type Tagged[V any] struct {
 	items       *Cache[V] // by location
-	generations *Cache[tags.Generation]
+	generations generationCache
 	index       *tags.Index
+}
+
+// generationCache is a Cache[tags.Generation]. Naming that type in Tagged would make every package that uses a Tagged
+// compile the whole cache once more.
+type generationCache interface {
+	Close(ctx context.Context) error
+	close(ctx context.Context, prefixes ...string) error
 }
 
 // A tagRole is the part that a cache plays in a Tagged. Other caches have the zero value.
@@ -115,7 +122,7 @@ func openTagged[V any](client *Client, config Config[V], tagsOf func(key string)
 }
 
 // openGenerations makes the cache of generations, and connects the index to it.
-func openGenerations(client *Client, index *tags.Index) (*Cache[tags.Generation], error) {
+func openGenerations(client *Client, index *tags.Index) (generationCache, error) {
 	c := new(Cache[tags.Generation])
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,

@@ -19,5 +19,3 @@ type ReaderFunc[V any] func(ctx context.Context, key string) (V, error)
 func (f ReaderFunc[V]) Get(ctx context.Context, key string, _ ...nearcache.ReadOption) (V, error) {
 	return f(ctx, key)
 }
-
-var _ Reader[string] = (*nearcache.Cache[string])(nil)

@@ -20,10 +20,10 @@ func (*opaque[T]) ProtoMessage() {}
 func TestTypesThatWouldComeBackEmptyAreRefused(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		Mentions(t, refusalOf[*opaque[string]](t), "proto.Marshal", "proto.Unmarshal")
-		Mentions(t, refusalOf[map[string][]*opaque[string]](t), "proto.Marshal")
+		Mentions(t, refusalOf[*map[string][]*opaque[string]](t), "proto.Marshal")
 		Mentions(t, refusalOf[struct{ name string }](t), "export")
-		Check(t, refusalOf[map[string]struct{}](t))
-		Check(t, refusalOf[[]netip.Addr](t))
+		Check(t, refusalOf[*map[string]struct{}](t))
+		Check(t, refusalOf[*[]netip.Addr](t))
 		Check(t, refusalOf[struct{ Optional *opaque[string] }](t))
 	})
 }

@@ -48,14 +48,14 @@ func TestWarningsReachTheDefaultLoggerOnce(t *testing.T) {
 		Tags []string `json:",omitempty"`
 		At   time.Time
 	}
-	if log := defaultLog(t, healthy{"hash", []string{}, time.Now()}, nil); log != "" {
+	if log := defaultLog(t, &healthy{"hash", []string{}, time.Now()}, nil); log != "" {
 		t.Errorf("a healthy program printed:\n%s", log)
 	}
 	for want, log := range map[string]string{
 		"forgotten":  defaultLog(t, struct{ Kept, forgotten int }{1, 2}, nil),
-		"oneof":      defaultLog(t, struct{ Kind fmt.Stringer }{}, nil),
-		"no table":   defaultLog(t, 1, func() error { return errors.New("no table") }),
-		"with a str": defaultLog(t, 1, func() error { panic("secret") }),
+		"oneof":      defaultLog(t, &struct{ Kind fmt.Stringer }{}, nil),
+		"no table":   defaultLog(t, "", func() error { return errors.New("no table") }),
+		"with a str": defaultLog(t, "", func() error { panic("secret") }),
 	} {
 		if strings.Count(log, "\n") != 1 || !strings.Contains(log, want) || strings.Contains(log, "secret") {
 			t.Errorf("want one line with %q:\n%s", want, log)
