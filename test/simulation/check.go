@@ -86,6 +86,7 @@ var guarantees = []guarantee{
 	// check_mirror.go
 	{name: "Len counts the keys", readers: mirrorReader | derivedReader, ofCall: checkLen},
 	{name: "errors of mirrors have a cause", readers: mirrorReader, ofRead: checkMirrorError},
+	{name: "errors in listings have a cause", readers: mirrorReader, ofCall: checkUnlisted},
 	{name: "a mirror's Get asks Redis", readers: mirrorReader, ofRead: checkMirrorAsks},
 	{name: "mirrors answer at once", readers: mirrorReader, ofRead: checkMirrorIsLocal},
 	{name: "Watch does not go back", readers: watchReader, ofRead: checkWatchOrder},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -116,9 +117,7 @@ func checkCallError(h *history, c *call) string {
 	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].loads, func(l *load) bool {
 		return l.caller == c && (l.outcome != succeeded || l.staleInput || during(untrack))
 	}):
-	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].writes, func(w *write) bool {
-		return w.do == garble && w.began.before(c.ended) && strings.Contains(c.err.Error(), "decode")
-	}): // without a loader, Update fails on a value that does not decode
+	case c.do == update && h.metGarbled(c):
 	case c.do == touch && errors.Is(c.err, nearcache.ErrNotFound):
 	case errors.Is(c.err, nearcache.ErrInvalidValue) && slices.ContainsFunc(c.items(), func(i item) bool { return !h.fits(i) }):
 	default:
@@ -127,14 +126,57 @@ func checkCallError(h *history, c *call) string {
 	return ""
 }
 
+// metGarbled reports whether Update has refused a garbled value that Redis may still have held. Without a loader,
+// it replaces no value that it cannot read. To a cache with a version, such a value is of another version.
+func (h *history) metGarbled(c *call) bool {
+	refusal := "decode"
+	if h.config.Version != "" {
+		refusal = "another Config.Version"
+	}
+	met := &read{call: c, item: c.items()[0], answer: answer{found: true, garbled: true}}
+	overwritten := h.missed(met, func(w *write) bool { return w.acked.before(c.began) }) != nil
+	return strings.Contains(c.err.Error(), refusal) && len(h.origins(met)) > 0 && !overwritten
+}
+
+// askedAt returns the earliest time at which the node of a read may have asked for its answer.
+func (h *history) askedAt(r *read) time.Duration {
+	if l := h.loadOf(r); l != nil && l.node == r.node {
+		return min(l.wanted(), r.began.at)
+	}
+	return r.began.at
+}
+
+// sawGap reports whether a fault has made the bus of a node report lost messages within a period.
+func (h *history) sawGap(node int, from, to time.Duration) bool {
+	return slices.ContainsFunc(h.events, func(e *event) bool {
+		seen := e.do == busGap && e.node == node && e.overlaps(from, to)
+		return seen && h.affected(everyNode, 0, e.began.at, cutBus, loseMessages, cut, cutLink)
+	})
+}
+
+// deletedWhileFull reports whether a full Redis may have got a deletion in a cache within a period. The deletion then
+// writes one tombstone for the whole cache. A write that Redis refuses becomes a deletion.
+func (h *history) deletedWhileFull(cache int, from, to time.Duration) bool {
+	from -= h.options.RemoteTimeout + h.margin() // a tombstone covers the time that its deletion may take
+	for _, c := range h.calls {
+		i := slices.IndexFunc(c.writes, func(w *write) bool { return w.item.cache == cache })
+		if i < 0 || c.do == writeDirectly || c.do == flushRedis {
+			continue
+		}
+		first, last := max(from, c.began.at), min(to, c.writes[i].delivered.at)
+		full := func(e *event) bool { return e.do == fillRedis && e.overlaps(first, last) }
+		if first <= last && slices.ContainsFunc(h.events, full) {
+			return true
+		}
+	}
+	return false
+}
+
 // lastGood returns the first read that gave the node of r a last good value of the item, if nothing can have removed that value since.
 func (h *history) lastGood(r *read) *read {
 	t := h.items[r.item]
 	if h.config.FailSafe.MaxAge <= r.ended.at || !h.fits(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
 		return nil
-	}
-	if !h.redis && h.affected(everyNode, 0, r.ended.at, cutBus, loseMessages, cut, cutLink) {
-		return nil // a lost message may have been a deletion
 	}
 	// With a source nobody may have written the item. Without one, it was written once and Redis still holds it.
 	last := t.writes[len(t.writes)-1]
@@ -144,6 +186,9 @@ func (h *history) lastGood(r *read) *read {
 	for _, earlier := range t.reads {
 		expired := h.config.Entry != nil && earlier.ended.at > h.expiry(earlier.value)-h.margin()
 		tainted := h.loadOf(earlier) != nil && h.loadOf(earlier).staleInput
+		if !h.redis && h.sawGap(r.node, h.askedAt(earlier), r.ended.at) {
+			continue // a lost message may have been a deletion
+		}
 		if earlier.node == r.node && earlier.ended.before(r.began) && earlier.found && earlier.ordinary() && !expired && !tainted &&
 			(h.sourced() || last.acked.at < earlier.began.at-h.margin()) && h.keptBy(earlier) <= r.began.at {
 			return earlier
@@ -160,8 +205,8 @@ func checkFailSafe(h *history, r *read) string {
 	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
 		return (e.node == r.node || e.node == everyNode) && (e.do == untrack && e.began.before(r.ended) || slices.Contains(networkFaults, e.do) && e.ended.before(r.ended))
 	})
-	// In a full Redis, a deletion writes one tombstone for the whole cache.
-	if mayMissDeletions && (r.bypassed&nearcache.BypassRedis != 0 || h.affected(everyNode, 0, r.ended.at, fillRedis)) {
+	allDeleted := h.deletedWhileFull(r.cache, h.askedAt(h.lastGood(r)), r.ended.at)
+	if mayMissDeletions && (r.bypassed&nearcache.BypassRedis != 0 || allDeleted) {
 		return ""
 	}
 	soft := h.config.FailSafe.SoftTimeout

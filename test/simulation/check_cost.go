@@ -72,11 +72,7 @@ func checkConvoy(h *history, r *read) string {
 
 // checkSingleLoad looks for a load of an item that another load was about to store, or had stored.
 func checkSingleLoad(h *history) string {
-	// Under a limit, a loader's read does not join a batch that waits for its turn. Without Redis, no lease tells that batch of the result.
-	twice := h.config.MaxConcurrentLoads > 0 && (h.nested || h.recursive)
-	// Without Redis, a generation that no watermark confirms is replaced. A loader's read needs a watermark from after its load began.
-	twice = twice || h.tagged && h.requiresBus() && (h.nested || h.recursive)
-	if h.config.Shadow.SampleRate > 0 || h.degraded() || !h.redis && twice {
+	if h.config.Shadow.SampleRate > 0 || h.degraded() {
 		return ""
 	}
 	for _, i := range h.sortedItems() {
@@ -108,6 +104,8 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 		return false
 	case first.node != second.node && h.mayHedge(second, i), h.mayHedge(first, i), second.mayProbe(first):
 		return false
+	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
+		return false
 	case h.writesWithin(i, first.began.at-h.leaseTTL(), second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
 		return false
 	}
@@ -116,6 +114,21 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	missedFill := second.began.at == first.ended.at || second.caller != nil && second.caller.began.at == first.ended.at
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
+	})
+}
+
+// passedInQueue reports whether a loader's read has loaded while an earlier read waited for its turn. It does not join
+// such a read, and without Redis no lease tells that read of the result.
+func (h *history) passedInQueue(first, second *load) bool {
+	nested := first.caller != nil && first.caller.ofLoader()
+	return h.config.MaxConcurrentLoads > 0 && nested && second.wanted() <= first.ended.at
+}
+
+// mayReplaceGeneration reports whether a loader has read a Tagged between two loads of that cache. Such a read needs a
+// new watermark, and without Redis a generation that no watermark confirms is replaced.
+func (h *history) mayReplaceGeneration(first, second *load) bool {
+	return h.tagged && h.requiresBus() && slices.ContainsFunc(h.calls, func(c *call) bool {
+		return c.ofLoader() && c.node == second.node && c.cache == second.cache && c.overlaps(first.wanted(), second.began.at)
 	})
 }
 

@@ -109,7 +109,7 @@ func (h *history) undisturbed(series []*computation) bool {
 	// On a bus, a node's first write under a generation announces it, so all nodes evict it.
 	evicts := h.of(first.key.Cache).tagged && slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.node == first.node && c.overlaps(from-h.leaseTTL(), to) && slices.ContainsFunc(c.writes, func(w *write) bool { return w.acked == never }) ||
-			h.requiresBus() && c.overlaps(from-h.margin()-pushDelay, to) && slices.Contains(writeActions, c.do)
+			h.requiresBus() && c.overlaps(from-h.margin()-pushDelay, to) && h.mayAnnounce(c, first.key)
 	})
 	harmful := slices.Clone(disturbances) // with late pushes, for which no read waits
 	if first.key.Cache == mirrored {
@@ -125,12 +125,58 @@ func (h *history) undisturbed(series []*computation) bool {
 	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || h.affected(first.node, from, to, bypassCache, bypassFleet) {
 		return false
 	}
+	if h.mayRememberCold(series[1], first) {
+		return false
+	}
 	for _, m := range series[:len(series)-1] {
 		if m.failed() || slices.ContainsFunc(m.input.reads, func(r *read) bool { return !h.lasts(r, first, to) }) {
 			return false
 		}
 	}
 	return true
+}
+
+// mayRememberCold reports whether the outermost read of m had read a lower value before a cold computation ended. A read
+// computes each value once, so m may get that result again. The result was not kept, so that of m is not kept either.
+func (h *history) mayRememberCold(m, cold *computation) bool {
+	return slices.ContainsFunc(h.calls, func(c *call) bool {
+		lower := c.level > 0 && c.level < m.key.Level
+		return lower && c.outermost() == m.caller.outermost() && c.began.before(cold.ended) && !c.descendsFrom(m)
+	})
+}
+
+// mayAnnounce reports whether a call may be its node's first write under a generation that a derived value rests on.
+func (h *history) mayAnnounce(c *call, value derivation) bool {
+	if !slices.Contains(writeActions, c.do) || c.cache != value.Cache && !h.nested {
+		return false
+	}
+	announced := h.announcedTags(c, value.Cache)
+	if len(announced) == 0 {
+		return true // one generation is common to all items
+	}
+	return slices.ContainsFunc(c.tags(), func(tag string) bool {
+		return slices.Contains(value.step().tags(), tag) && !slices.Contains(announced, tag)
+	})
+}
+
+// announcedTags returns the tags of a cache whose present generations the node of a call has certainly announced.
+func (h *history) announcedTags(c *call, cache int) (tags []string) {
+	for _, earlier := range h.calls {
+		ofCache := slices.Contains([]action{set, update, remove, invalidate}, earlier.do)
+		if earlier.node != c.node || !ofCache || h.affected(everyNode, earlier.began.at, c.ended.at, evictions...) {
+			continue
+		}
+		for _, w := range earlier.writes {
+			if w.item.cache == cache && w.acked.before(c.began) {
+				tags = append(tags, tagOf(w.item.key))
+			}
+		}
+	}
+	return tags
+}
+
+func (s step) tags() []string {
+	return lists.Map(s.items(), func(i item) string { return tagOf(i.key) })
 }
 
 // lasts reports whether an input certainly stays valid on its node, from the end of a computation until some time.
@@ -144,7 +190,7 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 	}
 	reloaded := slices.ContainsFunc(t.loads, func(l *load) bool {
 		// A node evicts what it has stored once more at the reply. Without latency, a whole computation can fit between the push and that.
-		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && l.caller != first.input
+		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && !l.caller.descendsFrom(first)
 		return l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin())
 	})
 	ttl := h.config.LocalTTL

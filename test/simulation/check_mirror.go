@@ -86,6 +86,18 @@ func checkMirrorError(h *history, r *read) string {
 	return ""
 }
 
+// checkUnlisted is checkMirrorError for the oversized key, which is no item.
+func checkUnlisted(h *history, c *call) string {
+	if c.unlisted == nil || !c.ended.before(h.end) {
+		return ""
+	}
+	r := &read{call: c, item: c.reads[0].item, err: c.unlisted}
+	if h.affected(c.node, 0, c.ended.at, overfillMirror) && checkMirrorError(h, r) == "" {
+		return ""
+	}
+	return fmt.Sprintf("no fault explains the error %.200q for the oversized key", c.unlisted)
+}
+
 // isGet reports whether a read of a mirror is Get or GetItem.
 func (r *read) isGet() bool { return r.do == get || r.do == getItem }
 

@@ -95,7 +95,7 @@ var mutants = map[string]mutant{
 	"stuck loads are abandoned":                {repeated(0), func(h *history, _ []*read) { h.loads[0].outcome = stuck }},
 	"errors have a cause":                      {repeated(0), func(_ *history, reads []*read) { reads[0].err = errors.New("no cause") }},
 	"errors of writes and fences have a cause": {scenario{steps: []step{{do: invalidate}}}, func(h *history, _ []*read) { h.calls[0].err = nearcache.ErrPending }},
-	"FailSafe answers":                         {repeated(60*ms, "FailSafe"), func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource }},
+	"FailSafe answers":                         {repeated(60*ms, "FailSafe"), failRead(1)},
 	"BypassRedis does not wait for Redis":      {scenario{steps: []step{{do: get, bypass: nearcache.BypassRedis}}}, slowRead(0)},
 	"the later bypass holds": {
 		scenario{steps: []step{{do: bypassFleet, bypass: nearcache.BypassL1, lasts: 50 * ms}}},
@@ -165,6 +165,10 @@ var mutants = map[string]mutant{
 
 	"Len counts the keys":            {scenario{options: []string{"mirror", "TTL 1m"}, steps: slices.Concat(losingPushes(step{}).steps[1:3], []step{{after: 1100 * ms, do: count}})}, nil},
 	"errors of mirrors have a cause": {repeated(0), func(_ *history, reads []*read) { reads[0].found, reads[0].err = false, mirror.ErrLeased }},
+	"errors in listings have a cause": {
+		scenario{steps: []step{{do: overfillMirror, lasts: 50 * ms}, {after: 7000 * ms, do: getMany, keys: hotKeys}}},
+		func(_ *history, reads []*read) { reads[0].unlisted = nearcache.ErrUnavailable },
+	},
 	"a mirror's Get asks Redis": {
 		scenario{options: []string{"TTL 1m"}, steps: []step{{do: cutLink, lasts: 3000 * ms}, {after: 2000 * ms, do: getItem}}},
 		func(_ *history, reads []*read) { reads[0].found, reads[0].err = false, nearcache.ErrUnavailable },
@@ -276,7 +280,7 @@ var nearMisses = []struct {
 	}},
 	{"well after a batch", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"FailSafe"}, steps: []step{{do: getMany, keys: hotKeys}, {after: 100 * ms, do: get}}},
-		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource },
+		failRead(1),
 	}},
 	{"a stale answer to a read that can wait", "errors of mirrors have a cause", mirrorReader, mutant{
 		scenario{options: []string{"mirror with StaleLimit"}, steps: []step{{do: getItem, bound: afterFence, deadline: 100 * ms}}},
@@ -299,7 +303,7 @@ var nearMisses = []struct {
 	}},
 	{"RequestScoped, with a failed load", "FailSafe answers", cacheReader, mutant{
 		repeated(60*ms, "SoftTimeout", "RequestScoped"),
-		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errSource },
+		failRead(1),
 	}},
 	{"RequestScoped, with a single hit", "due items are refreshed", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, repeat: 1, every: 100 * ms}, {after: 1600 * ms, do: getItem}}},
@@ -313,13 +317,178 @@ var nearMisses = []struct {
 		scenario{steps: []step{{do: cut, lasts: 50 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
 		computeAgain,
 	}},
+	{"a gap before the value", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"bus only", "FailSafe"}, steps: []step{
+			{do: cutBus, lasts: 50 * ms}, {after: 100 * ms, do: get, repeat: 1, every: 100 * ms},
+		}},
+		failRead(1),
+	}},
+	{"a gap of another node", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
+		step{do: cutLink, node: 1, lasts: 50 * ms, trimmed: true})},
+	{"a cut with a replay", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
+		step{do: cutLink, lasts: 50 * ms})},
+	{"a gap, with Redis", "FailSafe answers", cacheReader, losingLastGood("RequireBus", step{do: cutBus, lasts: 50 * ms})},
+	{"a deletion after Redis was full", "FailSafe answers", cacheReader, losingLastGood("RequireBus",
+		step{do: fillRedis, lasts: 50 * ms}, step{after: 60 * ms, do: invalidate, node: 1, key: 2})},
+	{"a deletion in another cache of a full Redis", "FailSafe answers", cacheReader, losingLastGood("RequireBus",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, cache: 1})},
+	{"a deletion in a full Redis, with tracking", "FailSafe answers", cacheReader, losingLastGood("tracking",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2})},
+	{"BypassRedis after a cut of another node", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"FailSafe"}, steps: []step{
+			{after: ms, do: get}, {after: 100 * ms, do: cut, node: 1}, {after: 100 * ms, do: get, bypass: nearcache.BypassRedis},
+		}},
+		failRead(1),
+	}},
+	{"a read after a nested load under a limit", "one load per key", cacheReader, mutant{
+		scenario{options: []string{"bus only", "nested loader", "MaxConcurrentLoads"}, steps: []step{
+			{do: get, cache: 1}, {after: 200 * ms, do: get},
+		}},
+		loadAgain(1),
+	}},
+	{"a nested read of a Tagged on another node", "one load per key", cacheReader, mutant{
+		scenario{options: []string{"RequireBus without Redis", "nested loader", "Tagged"}, steps: []step{
+			{do: get, repeat: 1, every: 200 * ms}, {do: get, node: 1, cache: 1, key: 2},
+		}},
+		loadAgain(1),
+	}},
+	{"a node's second write under a generation", "derived values settle", derivedReader, mutant{
+		scenario{options: []string{"RequireBus", "Tagged"}, steps: []step{
+			{do: invalidate, key: 2}, {after: 300 * ms, do: getItem, repeat: 3, every: 100 * ms},
+			{after: 150 * ms, do: invalidate, key: 2},
+		}},
+		computeAgain,
+	}},
+	{"a node's first write under another tag", "derived values settle", derivedReader, mutant{
+		scenario{options: []string{"RequireBus", "Tagged"}, steps: []step{
+			{do: invalidate, key: 2}, {after: 300 * ms, do: getItem, repeat: 3, every: 100 * ms},
+			{after: 150 * ms, do: invalidate, key: 1},
+		}},
+		computeAgain,
+	}},
+	{"its own load, without latency", "derived values settle", derivedReader, mutant{
+		repeated(100*ms, "latency 0"), computeAgain,
+	}},
+	{"another reader's load, with latency", "derived values settle", derivedReader, mutant{
+		repeated(100 * ms),
+		func(h *history, reads []*read) {
+			h.loads[0].caller = &call{span: h.loads[0].caller.span}
+			computeAgain(h, reads)
+		},
+	}},
+	{"a diamond whose second read follows the cold one", "derived values settle", derivedReader, mutant{
+		scenario{steps: []step{{do: getItem, level: 3, side: 1, repeat: 2, every: 200 * ms}}},
+		func(h *history, reads []*read) {
+			third := *h.computationsOf(h.computations[0].input)[1]
+			third.span = reads[2].span
+			h.computations = append(h.computations, &third)
+		},
+	}},
+	{"later reads of a Tagged under a limit", "a read waits for few loads", cacheReader, mutant{
+		repeated(20*ms, "Tagged", "MaxConcurrentLoads"),
+		func(h *history, reads []*read) {
+			repeatLoad(h, reads)
+			for _, l := range h.items[item{}].loads[1:] {
+				l.caller = reads[1].call
+			}
+		},
+	}},
+	{"an earlier failure, and no wait for a slot", "errors have a cause", cacheReader, mutant{
+		scenario{options: []string{"bus only", "MaxConcurrentLoads"}, steps: []step{
+			{do: failSource, lasts: 50 * ms}, {do: get, repeat: 2, every: 100 * ms},
+		}},
+		failRead(2),
+	}},
+	{"BypassL1 without tags, under ServeStale", "bounded staleness", cacheReader,
+		servingStale("Cache", step{bypass: nearcache.BypassL1})},
+	{"Fresh with tags, under ServeStale", "bounded staleness", cacheReader, servingStale("Tagged", step{bound: fresh})},
+	{"a loader's read on a bus, a moment after the write", "Fresh", cacheReader, mutant{
+		scenario{options: []string{"bus only", "nested loader"}, steps: []step{
+			{do: get, cache: 1}, {after: 200 * ms, do: invalidate, node: 1}, {after: ms, do: get, cache: 1, bound: fresh},
+		}},
+		returnFirst(1),
+	}},
+	{"a loader's read under RequireBus, in the instant of the write", "Fresh", cacheReader, mutant{
+		scenario{options: []string{"RequireBus without Redis", "nested loader", "latency 0"}, steps: []step{
+			{do: get, cache: 1}, {after: 200 * ms, do: invalidate, node: 1}, {do: get, cache: 1, bound: fresh},
+		}},
+		returnFirst(1),
+	}},
+	{"without Redis, while another node's bus lags", "deleted data stays deleted", cacheReader,
+		servingDeleted("RequireBus without Redis", step{do: lagBus, node: 1})},
+	{"with Redis, while the bus lags", "deleted data stays deleted", cacheReader,
+		servingDeleted("RequireBus", step{do: lagBus})},
+	{"a lagging bus, and no next value", "values expire", cacheReader, mutant{
+		scenario{options: []string{"RequireBus"}, steps: []step{
+			{do: get}, {after: 100 * ms, do: lagBus, lasts: 50 * ms}, {after: 2100 * ms, do: get},
+		}},
+		returnFirst(1),
+	}},
+	{"another node's bus is frozen", "the later bypass holds", cacheReader,
+		keepingBypass(step{do: freezeLink, node: 1, lasts: 300 * ms})},
+	{"an earlier setting has arrived", "the later bypass holds", cacheReader,
+		keepingBypass(step{do: bypassByClock, bypass: nearcache.NoStore, lasts: 300 * ms})},
+	{"a garbled value that was replaced", "errors of writes and fences have a cause", cacheReader,
+		failingUpdate("cannot decode", step{do: garble}, step{do: set})},
+	{"a garbled value, and a cache without a version", "errors of writes and fences have a cause", cacheReader,
+		failingUpdate("another Config.Version", step{do: garble})},
+}
+
+func failRead(n int) func(*history, []*read) {
+	return func(_ *history, reads []*read) { reads[n].found, reads[n].err = false, errSource }
+}
+
+// loadAgain gives a read a load of its own, which follows the item's first load.
+func loadAgain(n int) func(*history, []*read) {
+	return func(h *history, reads []*read) {
+		t := h.items[reads[n].item]
+		second := *t.loads[0]
+		second.caller, second.span = reads[n].call, reads[n].span
+		t.loads = slices.Insert(t.loads, 1, &second)
+	}
+}
+
+// losingLastGood fails the second of two reads with FailSafe.
+func losingLastGood(mode string, between ...step) mutant {
+	between[0].after = 100 * ms
+	steps := slices.Concat([]step{{after: ms, do: get}}, between, []step{{after: 200 * ms, do: get}})
+	return mutant{scenario{[]string{mode, "FailSafe"}, steps}, failRead(1)}
+}
+
+// servingStale gives a read a value that only ServeStale may return.
+func servingStale(kind string, last step) mutant {
+	last.after, last.do = 1100*ms, get
+	steps := []step{{do: get}, {after: 100 * ms, do: cutLink, lasts: 3000 * ms}, {do: invalidate, node: 1}, last}
+	return mutant{scenario{[]string{kind, "ServeStale", "TTL 1m"}, steps}, returnFirst(1)}
+}
+
+// servingDeleted gives a read with FailSafe a value that was deleted during a fault.
+func servingDeleted(mode string, fault step) mutant {
+	fault.after, fault.lasts = 100*ms, 3000*ms
+	steps := []step{{do: get}, fault, {do: remove, node: 1}, {after: 1100 * ms, do: get}}
+	return mutant{scenario{[]string{mode, "FailSafe"}, steps}, returnFirst(1)}
+}
+
+// keepingBypass makes SetBypass fail to take effect under RequireBus.
+func keepingBypass(before step) mutant {
+	steps := []step{before, {after: 5 * ms, do: bypassFleet, bypass: nearcache.BypassL1, lasts: 50 * ms}}
+	return mutant{scenario{[]string{"RequireBus"}, steps}, func(h *history, _ []*read) { h.calls[0].bypassed = 0 }}
+}
+
+// failingUpdate gives an error to an Update of the mirrored cache.
+func failingUpdate(text string, before ...step) mutant {
+	steps := slices.Concat(before, []step{{after: 60 * ms, do: update}})
+	return mutant{scenario{[]string{"mirror"}, steps}, func(h *history, _ []*read) {
+		h.calls[slices.IndexFunc(h.calls, func(c *call) bool { return c.do == update })].err = errors.New(text)
+	}}
 }
 
 func answerAbsent(n int) func(*history, []*read) {
 	return func(_ *history, reads []*read) { reads[n].answer = answer{} }
 }
 
-// through sends the steps of a mutant to another reader. Derived values have two levels, so a bound that adds up would allow twice the staleness.
+// through sends the steps of a mutant to another reader. Derived values have two levels or more, so a bound that adds
+// up would allow twice the staleness.
 func (m mutant) through(r reader) mutant {
 	s := scenario{slices.Clone(m.scenario.options), slices.Clone(m.scenario.steps)}
 	if r == derivedReader {
@@ -330,7 +499,7 @@ func (m mutant) through(r reader) mutant {
 	}
 	for i := range s.steps {
 		if r == derivedReader && slices.Contains(readActions, s.steps[i].do) {
-			s.steps[i].level = 2
+			s.steps[i].level = max(2, s.steps[i].level)
 		}
 		if settingsOf(s.options).mirrors {
 			s.steps[i].cache = mirrored

@@ -62,6 +62,11 @@ func (c *call) outermost() *call {
 	return c
 }
 
+// descendsFrom reports whether a computation has made the call, itself or through nested ones. c may be nil.
+func (c *call) descendsFrom(m *computation) bool {
+	return c != nil && c.within != nil && (c.within == m || c.within.caller.descendsFrom(m))
+}
+
 // judged returns the read as the checks see it. A nested read of a derived value may share any computation of its outermost read,
 // so it counts as having begun with that.
 func (r *read) judged() *read {

@@ -73,6 +73,7 @@ type call struct {
 	within   *computation     // the computation that made the call, or nil
 	limit    time.Duration    // the time that the context of a read had left at its start, or 0
 	count    int              // the result of Mirror.Len
+	unlisted error            // what Mirror.All yielded for oversizedKey
 	left     bool             // the context of the read had ended when it returned
 	audit    bool             // the call was made after all faults had ended
 	panicked string           // the value and the stack
@@ -249,6 +250,9 @@ func (l *load) shared() bool { return l.caller == nil || l.caller.stores() }
 const storeless = nearcache.BypassRedis | nearcache.NoStore
 
 func (c *call) stores() bool { return c.bypassed&storeless == 0 }
+
+// ofLoader reports whether a loader made the call.
+func (c *call) ofLoader() bool { return c.inner && c.within == nil }
 
 // cannotWait reports whether a read must do with what its node holds.
 func (c *call) cannotWait() bool { return c.bypassed&nearcache.BypassRedis != 0 || c.left }

@@ -131,6 +131,7 @@ func (c *call) list(all iter.Seq2[mirror.Item[value], error]) error {
 	var keys []string
 	for got, err := range all {
 		if err != nil && prefixOf(mirrored)+got.Key == oversizedKey { // its push has arrived, but Redis has not returned it
+			c.unlisted = err
 			continue
 		}
 		if slices.Contains(keys, got.Key) {

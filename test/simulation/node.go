@@ -93,6 +93,9 @@ func (w *world) openNode(id int) (err error) {
 		return err
 	}
 	err = errors.Join(w.openCache(n, 0), w.openCache(n, 1), w.openCounter(n, options))
+	if !w.redis {
+		err = errors.Join(err, w.recordGaps(n))
+	}
 	if w.mirrors {
 		err = errors.Join(err, w.of(mirrored).openCache(n, mirrored))
 	}
@@ -102,6 +105,19 @@ func (w *world) openNode(id int) (err error) {
 	if w.derives {
 		err = errors.Join(err, w.openDerived(n, 0), w.openDerived(n, 1))
 	}
+	return err
+}
+
+// recordGaps subscribes beside the node's client, and so gets the same gaps.
+func (w *world) recordGaps(n *node) error {
+	_, err := n.bus.Subscribe(w.ctx, nearcache.BusTopic, broadcast.Handler{
+		Message: func(context.Context, broadcast.Message) error { return nil },
+		Gap: func(_ context.Context, gap broadcast.Gap) {
+			if gap.MustFlush() {
+				w.beginEvent(busGap, n.id)()
+			}
+		},
+	})
 	return err
 }
 

@@ -24,6 +24,13 @@ var regressions = map[string]scenario{
 		{after: 20 * ms, do: invalidate, node: 2, key: 1},
 		{after: 1490 * ms, do: getItem, node: 1, key: 1, level: 2, side: 1, bound: bounded, repeat: 3, every: 210 * ms},
 	}},
+	"Update without a loader refuses a value of another version": {options: []string{"Version", "mirror"}, steps: []step{
+		{do: garble, cache: mirrored}, {after: 20 * ms, do: update, cache: mirrored},
+	}},
+	"a value that rests on a remembered cold result is not kept": {options: []string{"derived"}, steps: []step{
+		{after: 1100 * ms, do: getItem, level: 2, side: 1},
+		{do: get, level: 3, side: 1, bound: afterFence, repeat: 2, every: 10 * ms},
+	}},
 	"a load that hangs is probed and replaced": {steps: []step{
 		{do: get, key: 1}, {after: 200 * ms, do: hangSource, lasts: 50 * ms}, {after: ms, do: get},
 		{after: 250 * ms, do: get, deadline: 200 * ms},

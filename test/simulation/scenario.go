@@ -111,6 +111,7 @@ const (
 	loseMessages   action = "loseMessages"   // the broker accepts them, and delivers none
 	refuseMessages action = "refuseMessages" // the broker accepts none, and answers fences
 	refusedFrame   action = "refusedFrame"   // is no step: from a node's first refused frame to the end of refuseMessages
+	busGap         action = "busGap"         // is no step: the bus of a node without Redis reports lost messages
 	overfillMirror action = "overfillMirror"
 	dropPushes     action = "dropPushes" // breaks the guarantees, so only tests of the checker use it
 
