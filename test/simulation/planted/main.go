@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -24,7 +25,7 @@ import (
 var (
 	limit  = flag.Duration("duration", 2*time.Minute, "how long to search for each fault")
 	seed   = flag.Int("seed", 0, "the first seed (default: a random one)")
-	option = flag.String("option", "", "search only the seeds with an option whose name begins with this")
+	option = flag.String("option", "", "search only the seeds with an option whose name begins with this (default: the fault's own)")
 	only   = flag.String("run", "", "a regular expression that selects faults by name")
 )
 
@@ -61,7 +62,7 @@ func measure() error {
 		return err
 	}
 	fmt.Printf("seeds from %d\n\n%-56s %6s %7s %7s  %s\n", *seed, "fault", "runs", "time", "CPU", "violated guarantee")
-	control, err := search(binary, "none", min(*limit, controlTime))
+	control, err := search(binary, "none", *option, min(*limit, controlTime))
 	if err != nil {
 		return err
 	} else if control.guarantee != "" {
@@ -69,7 +70,7 @@ func measure() error {
 	}
 	found := 0
 	for _, f := range selected {
-		r, err := search(binary, f.name, *limit)
+		r, err := search(binary, f.name, cmp.Or(*option, f.option()), *limit)
 		if err != nil {
 			return err
 		} else if r.guarantee != "" {
@@ -81,6 +82,21 @@ func measure() error {
 		return errors.New("a fault has survived: improve the generator or the checks of test/simulation")
 	}
 	return nil
+}
+
+// featureOptions are the options of the simulation that turn on a feature.
+var featureOptions = []string{
+	"RequireKeyTracking", "RequireBus", "FailSafe", "Tagged", "SourceLag", "ServeStale", "derived", "mirror", "session",
+}
+
+// option returns the first feature in the fault's name or file, or "". The search skips the seeds without it.
+func (f fault) option() string {
+	for _, name := range featureOptions {
+		if strings.Contains(strings.ToLower(f.name+" "+f.file), strings.ToLower(name)) {
+			return name
+		}
+	}
+	return ""
 }
 
 // build compiles the simulation with all faults. The working directory is that of the simulation.
@@ -117,10 +133,11 @@ var (
 )
 
 // search runs the simulation with one fault until the first violation, and prints a row of the table.
-func search(binary, name string, limit time.Duration) (result, error) {
+func search(binary, name, option string, limit time.Duration) (result, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit+time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.run", "^TestSimulate$", "-shrink=false", "-option", *option, "-duration", limit.String(), "-seed", strconv.Itoa(*seed))
+	cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.run", "^TestSimulate$", "-shrink=false",
+		"-option", option, "-duration", limit.String(), "-seed", strconv.Itoa(*seed))
 	cmd.Env = append(os.Environ(), switchVariable+"="+name)
 	began := time.Now()
 	r, err := interpret(cmd.CombinedOutput())
