@@ -122,7 +122,7 @@ func (ls *Leases) dropMarker(err error, key, marker string) {
 	}
 }
 
-var replaceScript = rueidis.NewLuaScript(lua.Replace)
+var replaceScript = lua.NewScript(lua.Replace)
 
 // Replace stores data if the key still holds expected, and reports whether it did. A ttl of 0 deletes the key. If Replace fails, it
 // removes both the old and the new marker.
@@ -160,7 +160,7 @@ func (ls *Leases) Release(ctx context.Context, key, lease string, over *Reply) {
 	}
 }
 
-var replaceDueScript = rueidis.NewLuaScript(lua.ReplaceDue)
+var replaceDueScript = lua.NewScript(lua.ReplaceDue)
 
 // ReplaceDue is Replace for a value whose TTL is at most left, plus rounding. A value with a longer TTL was written again.
 func (ls *Leases) ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (replaced bool, err error) {

@@ -144,7 +144,7 @@ func (r *Store) setManyAfter(ctx context.Context, keys []string, values []Settin
 	return failures
 }
 
-var touchScript = rueidis.NewLuaScript(lua.Touch)
+var touchScript = lua.NewScript(lua.Touch)
 
 // Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
 func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {

@@ -73,7 +73,7 @@ func (r *Refusals) endAttempted(ctx context.Context, a attempt) {
 	})
 }
 
-var replaceScript = rueidis.NewLuaScript(lua.Replace)
+var replaceScript = lua.NewScript(lua.Replace)
 
 // probe sends the commands of an operation for a key that does not exist.
 // Redis refuses them like any other, but they change and push nothing.

@@ -1,6 +1,7 @@
 package memoryredis
 
 import (
+	"crypto/fips140"
 	"crypto/sha1"
 	"fmt"
 	"strconv"
@@ -31,7 +32,9 @@ func eval(c *connection, args []string) any {
 	if !ok {
 		return failure("ERR this Redis is in the memory of a test and runs the scripts of nearcache alone: take a real server for others")
 	}
-	c.server.scripts[fmt.Sprintf("%x", sha1.Sum([]byte(args[0])))] = s
+	fips140.WithoutEnforcement(func() { // see lua.NewScript
+		c.server.scripts[fmt.Sprintf("%x", sha1.Sum([]byte(args[0])))] = s
+	})
 	return s.run(c, args[1:])
 }
 
