@@ -22,12 +22,15 @@ func TestExemptions(t *testing.T) {
 		false: {
 			"EVALSHA sha 1 rate:1 10 lock", "eval script 2 rate:1 rate:2", "FCALL f 1 rate:1", "SET rate:1 v NX", "BRPOP rate:1 rate:2 0", "LMOVE rate:1 rate:2 LEFT LEFT",
 			"BLMPOP 0 1 rate:1 LEFT", "ZMPOP 1 rate:1 MIN", "XREAD COUNT 1 STREAMS rate:1 0", "XREADGROUP GROUP streams me STREAMS rate:1 >", "XRANGE rate:1 - +",
+			"ZMOVE rate:1 rate:2 MIN", "BZMOVE rate:1 rate:2 MIN 0", "ZMOVEMEMBER rate:1 rate:2 m", "DELIFEQ rate:1 v",
 			"MULTI;INCR rate:1;EXPIRE rate:1 60;EXEC", "WATCH rate:1;MULTI;ZREMRANGEBYSCORE rate:1 0 9;DEL rate:2;EXEC",
 		},
 		true: {
 			"EVALSHA sha 0", "EVALSHA sha 0 rate:1", "EVALSHA sha 2 rate:1 lock", "EVALSHA sha 2 lock rate:1", "EVAL rate:1 1 lock", "EVAL", "EVAL script 2 rate:1", "EVAL script -1 rate:1",
 			"SET lock rate:1 NX", "BRPOP rate:1 jobs 0", "BRPOP", "LMOVE jobs rate:1 LEFT LEFT", "LMOVE rate:1 jobs LEFT LEFT", "MSETNX rate:1 rate:v lock v", "BLMPOP 0 2 rate:1 jobs LEFT",
 			"XREAD STREAMS rate:1 jobs 0 0", "XREADGROUP GROUP streams rate:me STREAMS jobs >",
+			"ZMOVE jobs rate:1 MIN", "BZMOVE rate:1 jobs MIN 0", "ZMOVEMEMBER jobs mine m",
+			"DELIFEQ lock v", "DELEX lock IFEQ v",
 			"EXEC", "MULTI;EXEC", "MULTI;INCR rate:1;INCR other;EXEC", "MULTI;INCR rate:1;PING;EXEC", "MULTI;INCR rate:1;EVAL script 0;EXEC", "MULTI;DEL rate:1 other;EXEC",
 			"WATCH other;MULTI;INCR rate:1;EXEC",
 		},
