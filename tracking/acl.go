@@ -23,19 +23,40 @@ func (s Server) filtersPushes() bool {
 	return err1 == nil && err2 == nil && (first > 8 || first == 8 && second >= 10)
 }
 
-// aclRequest reads one key, which need not exist, under each prefix. A cluster node checks the ACL before it checks the slots.
-func (tc *trackingConn) aclRequest() request {
-	command := []string{aclStep}
-	for _, prefix := range tc.prefixes {
-		command = append(command, prefix+"nearcache:rights")
+// aclKeys returns the keys whose permissions show that the user may read everything under the prefixes. A pattern that
+// matches a bare prefix and ends in a star matches all its keys. The second key exposes a pattern without that star.
+func aclKeys(prefixes []string) []string {
+	var keys []string
+	for _, prefix := range prefixes {
+		if prefix != "" { // even "*" does not match the empty key
+			keys = append(keys, prefix)
+		}
+		keys = append(keys, prefix+"\x00")
 	}
-	return request{step: aclStep, command: command, check: func(_ any, err error) error {
+	return keys
+}
+
+// aclRequest reads the ACL keys, which need not exist. A cluster node checks the ACL before it checks the slots.
+func (tc *trackingConn) aclRequest() request {
+	command := append([]string{aclStep}, tc.aclKeys...)
+	return request{step: aclStep, command: command, check: func(value any, err error) error {
 		switch {
 		case reply.IsDenied(err):
 			return tc.noTracking(aclStep, err, "grant the user +mget and read access to all keys under the prefixes (%R~prefix*): this server sends invalidations only for readable keys")
 		case reply.IsRefusal(err):
 			return nil
 		}
+		tc.avoidStoredKeys(value)
 		return err
 	}}
+}
+
+// avoidStoredKeys replaces the ACL keys that exist, so that heartbeats do not transfer their values.
+func (tc *trackingConn) avoidStoredKeys(mgetReply any) {
+	values, _ := mgetReply.([]any)
+	for i := range min(len(values), len(tc.aclKeys)) {
+		if _, exists := values[i].(string); exists {
+			tc.aclKeys[i] += "\xff"
+		}
+	}
 }

@@ -20,6 +20,9 @@ type changeCounter string
 // FLUSHALL resets that number, which the time of the last save reveals. The server does not count expiry and eviction as changes.
 var counterFields = []string{"run_id", "master_replid", "rdb_changes_since_last_save", "rdb_saves", "rdb_last_save_time", "expired_keys", "evicted_keys"}
 
+// optionalCounterFields count expired hash fields, from Redis 7.4 and Valkey 9.0.
+var optionalCounterFields = []string{"expired_subkeys", "expired_fields"}
+
 // counterInterval applies while a server is being written to. The counter rarely helps there, and 1,000 nodes must not add much load.
 const counterInterval = time.Second
 
@@ -31,7 +34,8 @@ type checkpoint struct {
 
 // counterRequest reads the change counter. Redis before 7.0 refuses the command, and an ACL may deny it. Nothing is resumed then.
 func (tc *trackingConn) counterRequest() request {
-	return request{step: "INFO", command: []string{"INFO", "server", "persistence", "stats", "replication"}, check: func(value any, err error) error {
+	command := []string{"INFO", "server", "persistence", "stats", "replication", "debug"}
+	return request{step: "INFO", command: command, check: func(value any, err error) error {
 		before, now := tc.counter, time.Now()
 		tc.counter = parseCounter(value)
 		switch {
@@ -47,7 +51,7 @@ func (tc *trackingConn) counterRequest() request {
 	}}
 }
 
-// refreshCounter reads the counter between two round trips, if it is due. The next reply confirms it, since the server pushes in between.
+// refreshCounter reads the counter between two round trips, if it is due. The next two heartbeats confirm it.
 func (tc *trackingConn) refreshCounter(ctx context.Context) error {
 	options := &tc.tracker.options
 	if options.Resumed == nil || time.Now().Before(tc.counterDue) {
@@ -62,9 +66,9 @@ func (tc *trackingConn) refreshCounter(ctx context.Context) error {
 }
 
 // confirmCounter records that every write up to the counter has been passed to the handler. The caller holds tracker.delivery.
-func (tc *trackingConn) confirmCounter() {
-	if tc.counter != "" {
-		tc.tracker.checkpoint = checkpoint{tc.counter, tc.prefixes}
+func (tc *trackingConn) confirmCounter(counter changeCounter) {
+	if counter != "" {
+		tc.tracker.checkpoint = checkpoint{counter, tc.prefixes}
 	}
 }
 
@@ -80,6 +84,10 @@ func (tc *trackingConn) resumes() bool {
 func parseCounter(value any) changeCounter {
 	text, _ := value.(string)
 	info := reply.Info(text)
+	// Valkey's reply blocking counts a write at once, but holds its push until the write is durable.
+	if info.Int("reply_blocking_enabled") > 0 {
+		return ""
+	}
 	var m strings.Builder
 	for _, name := range counterFields {
 		field := info.Field(name)
@@ -88,7 +96,9 @@ func parseCounter(value any) changeCounter {
 		}
 		m.WriteString(field + " ")
 	}
-	m.WriteString(info.Field("expired_subkeys")) // Redis 7.4 and later
+	for _, name := range optionalCounterFields {
+		m.WriteString(info.Field(name) + " ")
+	}
 	// Another save within the same second as the last one would be undetectable.
 	if info.Int("rdb_last_save_time") >= info.Int("server_time_usec")/1e6 {
 		return ""

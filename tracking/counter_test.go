@@ -2,13 +2,16 @@ package tracking
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -17,9 +20,11 @@ type data struct {
 	mu      sync.Mutex
 	changes int
 	process string
-	saves   bool // all the time
-	refuses bool // INFO
-	early   bool // a push comes before the link is live
+	saves   bool   // all the time
+	refuses bool   // INFO
+	extra   string // further lines of INFO
+	debug   string // the lines of its section "debug"
+	early   bool   // a push comes before the link is live
 }
 
 func (d *data) change(what func(*data)) {
@@ -44,6 +49,10 @@ func (d *data) answer(c *fakeConnection, command []string) (string, bool) {
 		}
 		text := fmt.Sprintf("# Server\r\nrun_id:%s\r\nserver_time_usec:%d\r\nrdb_changes_since_last_save:%d\r\nrdb_saves:0\r\nrdb_last_save_time:%d\r\nexpired_keys:0\r\nevicted_keys:0\r\nmaster_replid:a\r\n",
 			d.process, now.UnixMicro(), d.changes, saved)
+		text += d.extra
+		if slices.Contains(command, "debug") {
+			text += d.debug
+		}
 		return "$" + strconv.Itoa(len(text)) + "\r\n" + text + "\r\n", true
 	}
 	return "", false
@@ -63,6 +72,22 @@ func TestResumed(t *testing.T) {
 			d.change(func(d *data) { d.changes++ })
 			time.Sleep(100 * millisecond) // a heartbeat, and no second one: the push may come between the two
 		}},
+		{name: "a counted write with one later reply", meanwhile: func(d *data, _ *Tracker) {
+			d.change(func(d *data) { d.changes++ })
+			time.Sleep(200 * millisecond)
+		}},
+		{name: "a counted write with two later replies", resumes: true, meanwhile: func(d *data, _ *Tracker) {
+			d.change(func(d *data) { d.changes++ })
+			time.Sleep(300 * millisecond)
+		}},
+		{name: "an expired field on Redis", meanwhile: func(d *data, _ *Tracker) {
+			d.change(func(d *data) { d.extra = "expired_subkeys:1\r\n" })
+		}},
+		{name: "an expired field on Valkey", meanwhile: func(d *data, _ *Tracker) {
+			d.change(func(d *data) { d.extra = "expired_fields:1\r\n" })
+		}},
+		{name: "pushes wait for the disk", first: func(d *data) { d.debug = "reply_blocking_enabled:1\r\n" }},
+		{name: "pushes do not wait", resumes: true, first: func(d *data) { d.debug = "reply_blocking_enabled:0\r\n" }},
 		{name: "a push before the link is live", meanwhile: func(d *data, _ *Tracker) { d.change(func(d *data) { d.early = true }) }},
 		{name: "another process", meanwhile: func(d *data, _ *Tracker) { d.change(func(d *data) { d.process = "b" }) }},
 		{name: "other prefixes", meanwhile: func(_ *data, tracker *Tracker) { _ = tracker.Follow([]string{"o:"}) }},
@@ -135,8 +160,8 @@ func TestFact07InfoCountsChanges(t *testing.T) {
 		return
 	}
 	ask := func() changeCounter {
-		reply := s.Do(t, "INFO", "server", "persistence", "stats", "replication")
-		text, err := reply.ToString()
+		message := s.Do(t, "INFO", "server", "persistence", "stats", "replication")
+		text, err := message.ToString()
 		check(t, err)
 		return parseCounter(text)
 	}
@@ -165,15 +190,25 @@ func TestFact07InfoCountsChanges(t *testing.T) {
 	for left := int64(0); left <= 0; { // else the key has ended before the mark was taken
 		s.Do(t, "SET", "k", "v", "PX", "100")
 		before = known()
-		reply := s.Do(t, "PTTL", "k")
-		left, _ = reply.AsInt64()
+		message := s.Do(t, "PTTL", "k")
+		left, _ = message.AsInt64()
 	}
 	for exists := int64(1); exists != 0; {
-		reply := s.Do(t, "EXISTS", "k")
-		exists, _ = reply.AsInt64()
+		message := s.Do(t, "EXISTS", "k")
+		exists, _ = message.AsInt64()
 	}
 	if ask() == before {
 		t.Error("the end of a key's life leaves the mark as it was")
+	}
+
+	s.Do(t, "HSET", "h", "stays", "v", "expires", "v")
+	s.Do(t, "DEBUG", "SET-ACTIVE-EXPIRE", "0")
+	err := s.Command(t.Context(), "HPEXPIRE", "h", "50", "FIELDS", "1", "expires").Error()
+	if reply.Classify(err) != reply.UnknownCommand { // from Redis 7.4 and Valkey 9.0
+		check(t, err)
+		before = known()
+		s.Do(t, "DEBUG", "SET-ACTIVE-EXPIRE", "1")
+		testutil.Eventually(t, "an expired field changes the counter", func() bool { return known() != before })
 	}
 
 	before = known()

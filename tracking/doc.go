@@ -18,8 +18,8 @@
 // All times come from this process's monotonic clock, never from the server's clock.
 //
 // One round trip is not enough. The server collects invalidations and pushes them once per iteration of its event loop. With I/O
-// threads, a reply can overtake the push for a write that was acknowledged before the command was sent. A full iteration lies
-// between two consecutive round trips, so a tracking connection has at most one in flight. Each reply confirms the writes before
+// threads, a reply can overtake the push for a write that was acknowledged before the command was sent. The reply of the
+// following round trip cannot, so a tracking connection has at most one in flight. Each reply confirms the writes before
 // the start of the previous round trip. A fence waits for two round trips that start after the call.
 //
 // Ordering. The methods of a Handler are called one at a time. Invalidations arrive in the order in which the server sent them.

@@ -17,7 +17,7 @@ type fenceQueue struct {
 
 	mu      sync.Mutex
 	started uint64
-	groups  []fenceGroup // sorted by after; at most three
+	groups  []fenceGroup // sorted by after; at most four
 }
 
 type fenceGroup struct {
@@ -68,7 +68,7 @@ func (f *fenceQueue) pending() bool {
 
 // Fence returns nil once every write that the server acknowledged before the call has been passed to the handler. It takes two
 // round trips on the tracking connection, both started after the call. Simultaneous callers share them, and callers that arrive
-// while they are in flight wait for later ones.
+// while they are in flight wait for later ones. With Options.Replica and Options.Position, it takes three.
 //
 // If the connection is down or goes down, Fence returns an error that wraps [ErrLinkDown] as soon as Handler.Lost has returned.
 // It returns [ErrClosed] if the tracker is closed, and the cause of ctx if ctx ends first. After an error, the writes may still

@@ -59,7 +59,9 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 	if tc.tracker.options.Resumed != nil {
 		requests = append(requests, tc.counterRequest())
 	}
-	if tc.filtered = tc.server.filtersPushes(); tc.filtered {
+	tc.filtered = tc.server.filtersPushes()
+	if tc.filtered {
+		tc.aclKeys = aclKeys(tc.prefixes)
 		requests = append(requests, tc.aclRequest())
 	}
 	requests = append(requests, tc.roleRequest())

@@ -15,11 +15,21 @@ import (
 // busyRetryDelay is the delay before a retry on a busy server, unless the heartbeat interval is shorter.
 const busyRetryDelay = 20 * time.Millisecond
 
+// A heartbeat is a round trip, with what the server had reported before it was sent. The reply to the next heartbeat
+// confirms it: every write executed before it was sent has then been pushed (fact 3 of docs/coherence.md). That need
+// not hold for a write that only its own reply reports.
+type heartbeat struct {
+	number   uint64
+	sent     time.Time
+	counter  changeCounter
+	position Position
+}
+
 // heartbeatLoop makes one round trip per heartbeat, and back-to-back round trips while a fence waits. Between round trips it renews
 // the credentials when they are due. It returns when the connection is down.
 func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
-	heartbeat := tc.tracker.options.Heartbeat
-	timer := time.NewTimer(heartbeat)
+	interval := tc.tracker.options.Heartbeat
+	timer := time.NewTimer(interval)
 	defer timer.Stop()
 	renewal := tc.newRenewal()
 	defer renewal.stop()
@@ -53,7 +63,7 @@ func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
 			tc.fail(err)
 			return
 		}
-		timer.Reset(heartbeat - time.Since(tc.answered.sent))
+		timer.Reset(interval - time.Since(tc.answered.sent))
 	}
 }
 
@@ -96,13 +106,10 @@ func (tc *trackingConn) roundTrip(ctx context.Context) error {
 	ctx, cancel := options.withDeadline(ctx)
 	defer cancel()
 	for {
-		number, sent, position := tc.fences.begin(), time.Now(), tc.position
+		current := heartbeat{number: tc.fences.begin(), sent: time.Now(), counter: tc.counter, position: tc.position}
 		err := tc.sendHeartbeat(ctx)
 		if err == nil {
-			if !options.Replica {
-				position = tc.position
-			}
-			tc.confirm(number, sent, position)
+			tc.confirm(current)
 			return nil
 		}
 		if !reply.IsBusy(err) {
@@ -135,30 +142,46 @@ func (tc *trackingConn) heartbeatError(ctx context.Context, err error) error {
 	return tc.transient(conn.StepHeartbeat, err, "")
 }
 
-// confirm records a completed round trip and advances the watermark. A primary's position comes from a command sent at or after the
-// watermark. A replica's position comes from the previous reply, so the pushes for all writes up to that position have arrived.
-func (tc *trackingConn) confirm(number uint64, sent time.Time, position Position) {
-	before := tc.answered
-	tc.answered.number, tc.answered.sent = number, sent
-	tc.answered.took[number%uint64(len(tc.answered.took))] = max(time.Since(sent), 1)
-	if before.number == 0 {
+// confirm records a completed round trip, and advances the watermark to the start of the previous one.
+func (tc *trackingConn) confirm(current heartbeat) {
+	options := &tc.tracker.options
+	previous, fenced := tc.answered, tc.answered.number
+	if options.Replica && options.Position != nil {
+		fenced = tc.confirmed.number // a fence also waits for a position that was requested after its call
+	}
+	tc.confirmed, tc.answered = previous, current
+	tc.took[current.number%uint64(len(tc.took))] = max(time.Since(current.sent), 1)
+	if previous.number == 0 {
 		return
 	}
 	tc.deliver(func(h Handler) {
-		tc.tracker.recordWatermark(before.sent, sent, tc.minRoundTrip())
-		if tc.tracker.options.Position != nil {
-			tc.tracker.options.Position(before.sent, position)
+		tc.tracker.recordWatermark(previous.sent, current.sent, tc.minRoundTrip())
+		if options.Position != nil {
+			options.Position(previous.sent, tc.watermarkPosition())
 		}
-		tc.confirmCounter()
-		h.Confirm(before.sent)
-		tc.fences.release(before.number) // under the lock, so that a fence cannot succeed on a lost connection
+		tc.confirmCounter(previous.counter)
+		h.Confirm(previous.sent)
+		tc.fences.release(fenced) // under the lock, so that a fence cannot succeed on a lost connection
 	})
+}
+
+// watermarkPosition returns the position for Options.Position. A replica's is the last one received before the
+// watermark. A primary's is the first one requested at or after the watermark, which replicas reach soonest.
+func (tc *trackingConn) watermarkPosition() Position {
+	switch {
+	case tc.tracker.options.Replica:
+		return tc.confirmed.position
+	case tc.slotsDue: // the confirmed heartbeat asked for the slots instead
+		return tc.position
+	default:
+		return tc.answered.position
+	}
 }
 
 // minRoundTrip returns the shortest recent round trip, which estimates the network latency.
 func (tc *trackingConn) minRoundTrip() time.Duration {
 	shortest := time.Duration(math.MaxInt64)
-	for _, took := range tc.answered.took {
+	for _, took := range tc.took {
 		if took > 0 {
 			shortest = min(shortest, took)
 		}

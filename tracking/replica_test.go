@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 // positions keeps what Options.Position is told.
@@ -62,6 +64,42 @@ func TestPositions(t *testing.T) {
 			t.Fatalf("of %d writes the handler was told of %d", i+1, handler.count("invalidate"))
 		}
 	}
+}
+
+// Valkey with I/O threads may answer one more command before it pushes a write that INFO has counted. Here every
+// reply counts a new write.
+func TestReplicaPositionAwaitsLatePushes(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		f, r := newFakeServer(t), newRecorder(t)
+		var executed, delivered atomic.Int64
+		f.answer = func(c *fakeConnection, command []string) (string, bool) {
+			if command[0] != "INFO" {
+				return "", false
+			}
+			offset := executed.Add(1)
+			if offset > 2 {
+				c.send(pushOf(fmt.Sprint("k:", offset-2)))
+			}
+			info := fmt.Sprintf("role:slave\r\nmaster_link_status:up\r\nmaster_replid:a\r\nslave_repl_offset:%d\r\n", offset)
+			return fmt.Sprintf("$%d\r\n%s\r\n", len(info), info), true
+		}
+		o := timed(f, r)
+		o.Replica = true
+		o.Position = func(_ time.Time, at Position) {
+			delivered.Store(at.Offset)
+			if pushed := int64(r.count("invalidate")); at.Offset > pushed {
+				t.Errorf("position %d after %d pushes", at.Offset, pushed)
+			}
+		}
+		tracker := open(t, o)
+		for range 3 {
+			before := executed.Load()
+			fence(t, tracker)
+			if got := delivered.Load(); got <= before {
+				t.Errorf("after a fence, position %d is from before the call", got)
+			}
+		}
+	})
 }
 
 func TestReplicaIsNoPrimary(t *testing.T) {

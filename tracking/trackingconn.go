@@ -25,6 +25,7 @@ type trackingConn struct {
 	topology     Topology      // the latest
 	slotsDue     bool          // the next heartbeat requests the slots
 	filtered     bool          // the server filters pushes by the user's ACL
+	aclKeys      []string      // the keys that the ACL check reads
 	aclDue       bool          // the next heartbeat checks the ACL
 	position     Position      // the latest, if Options.Position is set
 	refusedRoles int           // how many of roleCommands the server has refused
@@ -41,12 +42,10 @@ type trackingConn struct {
 	live       bool // between Live and Lost
 	missedPush bool // a push arrived before the connection was live, and was dropped
 
-	// The last completed round trip. Only heartbeatLoop uses it.
-	answered struct {
-		number uint64
-		sent   time.Time
-		took   [8]time.Duration // durations of the most recent round trips
-	}
+	// Only heartbeatLoop uses these fields.
+	answered  heartbeat        // the last completed round trip
+	confirmed heartbeat        // the one before it
+	took      [8]time.Duration // durations of the most recent round trips
 }
 
 // goLive tells the handler that the connection is live, unless it is already down.

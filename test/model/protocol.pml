@@ -66,6 +66,7 @@ mtype = { PUSH, PUSH_ALL, PONG }; /* what the server sends on the link */
 byte value;                   /* the number of writes executed so far */
 bool connected;               /* pushes are sent on the connection, and it is not broken */
 bool due, dueAll;             /* what the next broadcast pushes */
+bool dueAtSend;               /* ... which was due when the latest PING was sent */
 bool overdue;                 /* ... which must come before the next PING is processed */
 bool ping;                    /* a PING is on its way or waits */
 byte counted;                 /* the number of changes that the latest PONG has with it */
@@ -145,14 +146,14 @@ end:	do
 			:: dueAll -> link!PUSH_ALL
 			:: else -> link!PUSH
 			fi;
-			due = false; dueAll = false; overdue = false
+			due = false; dueAll = false; overdue = false; dueAtSend = false
 		}
-	/* But a connection has one command processed a turn, so a whole broadcast lies between one PING and the next. */
+	/* What was due when a PING was sent is pushed before the next PING. A later write may not be, although the PONG counts it. */
 	:: connected && nfull(link) && ping && !overdue ->
-		atomic { ping = false; overdue = due || dueAll; counted = value; link!PONG }
+		atomic { ping = false; overdue = dueAtSend; dueAtSend = false; counted = value; link!PONG }
 
 	:: cuts > 0 && connected ->
-		d_step { cuts--; connected = false; behind = true; due = false; dueAll = false; ping = false; overdue = false }
+		d_step { cuts--; connected = false; behind = true; due = false; dueAll = false; ping = false; overdue = false; dueAtSend = false }
 	od
 }
 
@@ -164,6 +165,7 @@ active proctype Link() {
 	byte fences = FENCES, fenceCalled, fenceLeft;
 	byte neighbours = NEIGHBOURS;
 	byte mark, covered;       /* the changes that the latest answer has counted, and those of which every push has been applied */
+	byte markBefore;          /* the changes that the answer before the latest has counted */
 	bool early;               /* a push has come before the link was live, and nobody was told */
 
 end:	do
@@ -205,7 +207,7 @@ end:	do
 			:: else ->
 				epoch = lastEpoch
 			fi;
-			paused = 0; early = false; covered = mark;
+			paused = 0; early = false; covered = mark; markBefore = mark;
 #endif
 			sentBefore = sent;
 			live = true;
@@ -235,7 +237,7 @@ end:	do
 
 	:: live && !waiting ->
 		d_step {
-			sentBefore = sent; sent = value; waiting = true; ping = connected
+			sentBefore = sent; sent = value; waiting = true; ping = connected; dueAtSend = due || dueAll
 		}
 	/* Fence: counts round trips that begin after the call. */
 	:: live && !waiting && fences > 0 && fenceLeft == 0 ->
@@ -254,8 +256,13 @@ end:	do
 #ifdef MARK_OF_LAST_ANSWER
 			covered = (RESUMES -> counted : 0);
 #else
-			covered = mark; /* a broadcast lies between that answer and this one */
+#ifdef MARK_AFTER_ONE_ANSWER
+			covered = mark;
+#else
+			covered = markBefore; /* it was known when the previous PING was sent */
 #endif
+#endif
+			markBefore = (CUTS > 0 -> mark : 0);
 			mark = (RESUMES -> counted : 0); counted = 0;
 #ifdef AS_OF_LAST_REQUEST
 			asOf = later(sent, asOf);

@@ -11,7 +11,7 @@
 //
 //   - The primary's heartbeat is INFO replication. With each watermark t, the node records an offset requested at t or later, and the replication ID.
 //     No write acknowledged before t exceeds that offset.
-//   - The replica's heartbeat is the same. At reply n, all pushes up to the offset in reply n − 1 have been applied (fact 3 of docs/coherence.md).
+//   - The replica's heartbeat is the same. At reply n, all pushes up to the offset in reply n − 2 have been applied (fact 3 of docs/coherence.md).
 //   - The replica's watermark is the latest t whose offset it has delivered, under the same replication ID.
 //
 // A read goes to the replica only if that watermark satisfies it beforehand. ROLE or INFO precedes the read, and its offset must not be below the
@@ -19,11 +19,11 @@
 //
 //   - Reads go only to the server of the tracking connection, even if the address leads to several replicas. Another one may not yet have applied
 //     a write that was already pushed, and nothing would invalidate its reply.
-//   - A fence asks the primary, and then the replica. If the replica has not caught up by its second reply, L1 does not serve its entries until it
+//   - A fence asks the primary, and then the replica. If the replica has not caught up after two fences, L1 does not serve its entries until it
 //     has.
 //   - Read-your-writes and monotonic reads. The node records, by key hash, when it wrote a key or read it at the primary. A replica must reach that
 //     instant before the key is read there. The same applies to a replacement replica.
-//   - A full resynchronization drops the replica's entries. Reads resume after two more replies under the primary's replication ID.
+//   - A full resynchronization drops the replica's entries. Reads resume with the fourth reply, under the primary's replication ID.
 //   - In a cluster, a replica reports migrated keys as absent, so the primary confirms each absence.
 //   - A replica must mirror its primary, because it pushes nothing for a write that it rejects or a key that it has evicted. The node checks each
 //     INFO reply before confirming anything. An offset or replication heartbeat counts only with a later reply, so a rejection shows before the

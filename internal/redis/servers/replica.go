@@ -37,10 +37,14 @@ type replicaState struct {
 	slots           atomic.Pointer[topology.SlotSet]  // the primary's, if the heartbeats confirm them
 	logged          errs.Repeats                      // the writer's failures
 
-	mu           sync.Mutex // also held to change replicaSelector.followed to or from this replica
-	up           bool       // the connection is live, and the replica is wanted
-	skipPosition bool       // the next position may be from before a flush
+	mu             sync.Mutex // also held to change replicaSelector.followed to or from this replica
+	up             bool       // the connection is live, and the replica is wanted
+	stalePositions int        // how many of the next positions may be from before a flush
 }
+
+// positionsInTransit is how many positions a tracker may have received but not reported. Two await their confirmation,
+// and a third is in a reply that it has not handled yet.
+const positionsInTransit = 3
 
 func (r *replicaState) isFollowed() bool { return r.selector.followed.Load() == r }
 
@@ -51,7 +55,7 @@ func (r *replicaState) Live(time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.server.markReachable()
-	r.up, r.skipPosition = true, false
+	r.up, r.stalePositions = true, 0
 	r.since.Store(int64(localcache.Now()))
 	r.delivered.Store(nil)
 }
@@ -93,7 +97,7 @@ func (r *replicaState) Flush() { r.flush(FlushAll) }
 func (r *replicaState) flush(why FlushReason) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.skipPosition = true
+	r.stalePositions = positionsInTransit
 	r.since.Store(int64(localcache.Now()))
 	if !r.clock.Confirms(r.slots.Load()) {
 		r.slots.Store(nil) // before the flush, so that no later fill sees the old slots
@@ -141,8 +145,8 @@ func (r *replicaState) Confirm(asOf time.Time) {
 func (r *replicaState) onPosition(_ time.Time, at tracking.Position) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.skipPosition {
-		r.skipPosition = false
+	if r.stalePositions > 0 {
+		r.stalePositions--
 		return
 	}
 	r.delivered.Store(&at)
