@@ -127,13 +127,23 @@ var replaceScript = lua.NewScript(lua.Replace)
 // Replace stores data if the key still holds expected, and reports whether it did. A ttl of 0 deletes the key. If Replace fails, it
 // removes both the old and the new marker.
 func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (replaced bool, err error) {
-	value := rueidis.BinaryString(data)
+	p := Replacement{Key: key, Expected: expected, Data: data, TTL: ttl}
+	return ls.replace(ctx, p, ls.declaredTombstone(p))
+}
+
+// replace implements Replace. tombstone is a further key for the script to declare, or nil.
+func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string) (replaced bool, err error) {
+	key, expected, value, ttl := p.Key, p.Expected, rueidis.BinaryString(p.Data), p.TTL
 	dropMarkers := func(err error) {
 		ls.dropMarker(err, key, value)
 		ls.dropMarker(nil, key, expected)
 	}
 	args := append([]string{expected, value, milliseconds(ttl)}, secondLagTombstone(key)...)
-	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", script(replaceScript, "+get +set +del", key, args...), dropMarkers)
+	run := scriptOn(replaceScript, "+get +set +del", append([]string{key}, tombstone...), args)
+	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", run, dropMarkers)
+	if tombstone != nil && reply.Is(err, reply.TryAgain) {
+		return ls.replaceInMigration(ctx, p)
+	}
 	if err != nil {
 		dropMarkers(err)
 	} else if replaced && ttl > 0 { // the script has run SET
@@ -207,7 +217,7 @@ func (ls *Leases) acquireMany(ctx context.Context, leases []Lease, ttl time.Dura
 	keys := lists.Map(leases, func(l Lease) string { return l.Key })
 	for i, result := range ls.store.each(ctx, false, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		if l := leases[i]; l.Over != nil {
-			return replaceCommand(redis, Replacement{Key: l.Key, Expected: rueidis.BinaryString(l.Over.Data), Data: []byte(l.Marker), TTL: ttl})
+			return replaceCommand(redis, Replacement{Key: l.Key, Expected: rueidis.BinaryString(l.Over.Data), Data: []byte(l.Marker), TTL: ttl}, nil)
 		}
 		return leaseCommand(redis, keys[i], leases[i].Marker, ttl)
 	}) {
@@ -252,20 +262,26 @@ type Replacement struct {
 // ReplaceMany is Replace for several keys, in as few round trips as their size allows.
 func (ls *Leases) ReplaceMany(ctx context.Context, replacements []Replacement) {
 	keys := lists.Map(replacements, func(p Replacement) string { return p.Key })
+	var migrating []*Replacement
 	for i, result := range ls.store.each(ctx, false, "PIPELINE EVAL", keys, func(redis rueidis.Client, i int) rueidis.Completed {
-		return replaceCommand(redis, replacements[i])
+		return replaceCommand(redis, replacements[i], ls.declaredTombstone(replacements[i]))
 	}) {
 		p := &replacements[i]
 		n, err := result.AsInt64()
 		p.Replaced, p.Err = n == 1, err
-		if err != nil {
+		if reply.Is(err, reply.TryAgain) {
+			migrating = append(migrating, p)
+		} else if err != nil {
 			ls.dropMarker(err, p.Key, p.Expected)
 		}
+	}
+	if len(migrating) > 0 {
+		ls.replaceManyInMigration(ctx, migrating)
 	}
 }
 
 // replaceCommand sends the whole script, because a pipeline cannot react to NOSCRIPT.
-func replaceCommand(redis rueidis.Client, p Replacement) rueidis.Completed {
-	return redis.B().Eval().Script(lua.Replace).Numkeys(1).Key(p.Key).Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).
-		Arg(secondLagTombstone(p.Key)...).Build()
+func replaceCommand(redis rueidis.Client, p Replacement, tombstone []string) rueidis.Completed {
+	return redis.B().Eval().Script(lua.Replace).Numkeys(int64(1+len(tombstone))).Key(p.Key).Key(tombstone...).
+		Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).Arg(secondLagTombstone(p.Key)...).Build()
 }
