@@ -123,11 +123,20 @@ func (c *dedicatedConn) do(ctx context.Context, command ...string) (any, error) 
 
 // doThen is do with a second command in the same round trip. It returns the first command's reply, unless either fails.
 func (c *dedicatedConn) doThen(ctx context.Context, command []string, then string) (any, error) {
-	results := c.dedicated.DoMulti(ctx, c.dedicated.B().Arbitrary(command...).Build(), c.dedicated.B().Arbitrary(then).Build())
-	if err := results[1].Error(); err != nil {
-		return nil, err
+	first, second := c.doBoth(ctx, command, []string{then})
+	if second.err != nil {
+		return nil, second.err
 	}
-	return results[0].ToAny()
+	return first.value, first.err
+}
+
+// doBoth sends two commands in one round trip.
+func (c *dedicatedConn) doBoth(ctx context.Context, first, second []string) (a, b response) {
+	builder := c.dedicated.B()
+	results := c.dedicated.DoMulti(ctx, builder.Arbitrary(first...).Build(), builder.Arbitrary(second...).Build())
+	a.value, a.err = results[0].ToAny()
+	b.value, b.err = results[1].ToAny()
+	return a, b
 }
 
 // A response is the reply to a command, or an error.

@@ -66,7 +66,11 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 	}
 	requests = append(requests, tc.roleRequest())
 	if tc.tracker.options.Topology != nil {
-		requests = append(requests, tc.nodeIDRequest(), tc.slotsRequest(&tc.topology))
+		requests = append(requests, tc.nodeIDRequest())
+		if tc.watchesMigrations() {
+			requests = append(requests, tc.migrationsRequest(&tc.migrating))
+		}
+		requests = append(requests, tc.slotsRequest(&tc.topology))
 	}
 	tc.opened = time.Now()
 	return tc.sendAll(ctx, requests)

@@ -87,15 +87,10 @@ func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
 		tc.aclDue = tc.filtered
 		return nil
 	}
-	var topology Topology
-	if err := tc.send(ctx, tc.slotsRequest(&topology)); err != nil {
+	if err := tc.refreshSlots(ctx); err != nil {
 		return err
 	}
 	tc.slotsDue = false
-	if !topology.Equal(tc.topology) {
-		tc.topology = topology
-		tc.deliver(func(Handler) { tc.tracker.options.Topology(topology) })
-	}
 	return nil
 }
 

@@ -23,6 +23,8 @@ type trackingConn struct {
 
 	// These fields belong to the goroutine that opens the connection and then runs heartbeatLoop.
 	topology     Topology      // the latest
+	migrating    []int         // the latest, for a slotWatcher
+	nodesRefused bool          // the server has refused CLUSTER NODES
 	slotsDue     bool          // the next heartbeat requests the slots
 	filtered     bool          // the server filters pushes by the user's ACL
 	aclKeys      []string      // the keys that the ACL check reads
@@ -67,6 +69,7 @@ func (tc *trackingConn) goLive() error {
 	t.current.Store(tc)
 	tc.live = true
 	if t.options.Topology != nil {
+		tc.reportSlots()
 		t.options.Topology(tc.topology)
 	}
 	live(asOf)
@@ -125,6 +128,15 @@ func (tc *trackingConn) send(ctx context.Context, req request) error {
 		a.value, a.err = tc.conn.doThen(ctx, req.command, req.then)
 	}
 	return tc.check(ctx, req, a)
+}
+
+// sendBoth sends two requests in one round trip, and checks their replies.
+func (tc *trackingConn) sendBoth(ctx context.Context, first, second request) error {
+	a, b := tc.conn.doBoth(ctx, first.command, second.command)
+	if err := tc.check(ctx, first, a); err != nil {
+		return err
+	}
+	return tc.check(ctx, second, b)
 }
 
 // check checks the response to a request, or sends the request's fallback.

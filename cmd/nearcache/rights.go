@@ -52,7 +52,7 @@ var rights = []right{
 	{name: "touch", command: "TOUCH KEY", without: noRecency, level: note},
 	{name: "scan", command: "SCAN 0 COUNT 1", without: noClear, level: note},
 	{name: "unlink", command: "UNLINK KEY", without: noClear, level: note},
-	{name: "cluster|nodes", command: "CLUSTER NODES", without: "mirror.New fails", level: note, cluster: true},
+	{name: "cluster|nodes", command: "CLUSTER NODES", without: "mirror.New fails, and a cached absence can be stale while its slot migrates", level: note, cluster: true},
 	{name: "cluster|getkeysinslot", command: "CLUSTER GETKEYSINSLOT 0 1", without: "a mirror scans a whole primary after a slot move", level: note, cluster: true},
 	{name: "type", command: "TYPE KEY", without: onlyLog, level: note},
 	{name: "client|trackinginfo", command: "CLIENT TRACKINGINFO", without: onlyLog, level: note},

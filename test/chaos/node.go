@@ -154,7 +154,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 		}
 	}
 	configs := [classes]nearcache.Config[*item]{
-		plain:    {TTL: longLife},
+		plain:    {TTL: longLife, NegativeTTL: longLife},
 		mirrored: {TTL: longLife},
 		expiring: {TTL: expiringLife},
 		sourced:  {TTL: sourcedLife, NegativeTTL: negativeLife, LoadTimeout: loadTimeout, Load: load(sourced)},

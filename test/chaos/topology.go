@@ -569,6 +569,12 @@ func (d clusterDeployment) faults() []topologyFault {
 					return nil // it was moved a moment ago
 				}
 				home[slot] = from
+				if len(home) == 1 { // no node tracks the target yet, and new keys of the slot are created there
+					if _, err := d.BeginMigration(ctx, slot, added); err != nil {
+						return err
+					}
+					time.Sleep(time.Second)
+				}
 				return d.MigrateSlot(ctx, slot, added)
 			}); err != nil {
 				return err

@@ -49,7 +49,8 @@
 // replication ID. When that changes, the node drops its entries, because the server may briefly have been a replica.
 //
 // Slots. In a cluster the writer asks for the primary's slots after taking the send time, and includes their checksum. On a new checksum, a node
-// drops the primary's entries, and keeps none until it has fetched the slots.
+// drops the primary's entries, and keeps none until it has fetched the slots. A user with +cluster|nodes leaves out the migrating
+// slots. If the writer and a follower differ in that, the follower may keep nothing of the primary until the migration ends.
 //
 // The writer holds a 300 ms lease that each heartbeat renews. No guarantee rests on the lease, since a late heartbeat is still true. A writer whose
 // round trips exceed 200 ms for two seconds pauses for 700 ms, so that another takes over. Each database has its own lease, so a replica may have

@@ -55,7 +55,8 @@ type Writer struct {
 
 	term      string // "" while this node does not write
 	number    int64
-	hasLease  bool               // at the last reply
+	hasLease  bool // at the last reply
+	slots     topology.StableSlots
 	skipTags  int                // hash tags whose slots were migrating
 	slowSince localcache.Instant // 0 after a quick heartbeat
 }
@@ -137,7 +138,7 @@ func (w *Writer) send(ctx context.Context) error {
 	}
 	name := w.Replica + ":" + h.replica
 	if w.Primary.ID != "" {
-		owned, err := topology.AskSlots(ctx, w.Conn.FailFast(), w.Primary)
+		owned, err := w.slots.Ask(ctx, w.Conn.FailFast(), w.Primary)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,6 @@
 //   - L1 keeps a reply only under the shard of the server that sent it: see [Server.ShardFor].
 //   - A shard is live only while a tracking connection or the bus protects it, or while its server is degraded and
 //     every entry has a short TTL.
-//   - When a server loses slots, L1 flushes that server's shard before its watermark advances.
+//   - When a slot leaves a server or begins to migrate, L1 flushes that server's shard before its watermark advances.
 //   - The methods of a tracking.Handler run on the goroutine that reads pushes, and must not block.
 package servers

@@ -122,7 +122,7 @@ func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	s.pool.Refresh()
 	ctx, cancel := context.WithTimeout(ctx, s.pool.RemoteTimeout)
 	defer cancel()
-	slots, err := topology.AskSlots(ctx, s.Send.Redis, s.Node)
+	slots, err := r.stableSlots.Ask(ctx, s.Send.Redis, s.Node)
 	if err != nil {
 		return false
 	}

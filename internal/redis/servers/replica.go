@@ -35,6 +35,7 @@ type replicaState struct {
 	delivered       atomic.Pointer[tracking.Position] // up to which it has pushed; nil while unknown
 	since           atomic.Int64                      // the localcache.Instant since which it has skipped no push
 	slots           atomic.Pointer[topology.SlotSet]  // the primary's, if the heartbeats confirm them
+	stableSlots     topology.StableSlots              // asks the primary for them
 	logged          errs.Repeats                      // the writer's failures
 
 	mu             sync.Mutex // also held to change replicaSelector.followed to or from this replica

@@ -173,7 +173,8 @@ func (s *Server) claims(prefix, key string) bool {
 	return !s.inCluster() || s.pool.protocol.claims(s, prefix, key)
 }
 
-// slots returns the slots that the server's source of invalidations has reported, or nil.
+// slots returns the stable slots that the server's source of invalidations has reported, or nil.
+// A slot is stable if the server owns it, and it does not migrate.
 func (s *Server) slots() *topology.SlotSet {
 	if r := s.replicas.followed.Load(); r != nil {
 		return r.slots.Load()

@@ -40,7 +40,7 @@ type Tracking struct {
 
 	own         atomic.Pointer[InvalidationSource] // the server's own; a followed replica takes precedence
 	opening     sync.Mutex                         // serializes reopen
-	slots       atomic.Pointer[topology.SlotSet]   // as last reported on the own connection
+	slots       atomic.Pointer[topology.SlotSet]   // the stable ones, as last reported on the own connection
 	probes      testWrites
 	switchUntil atomic.Int64              // see Switching
 	checked     atomic.Pointer[time.Time] // on a bus: when the last answered check was sent
@@ -170,7 +170,7 @@ func (t *Tracking) open(ctx context.Context) error {
 	options := t.options(reportingPeer(s.pinned.TrackingOption(), t.setPeer), t)
 	options.Node = s.Node.ID
 	if s.inCluster() {
-		options.Topology = t.onTopology
+		options.Topology = s.pool.watch.report
 	}
 	switch {
 	case s.pool.readsReplicas():

@@ -123,13 +123,16 @@ func (t *Tracking) Confirm(asOf time.Time) {
 	}
 }
 
-// onTopology flushes if the server has lost a slot, whose keys may have been dropped without a push.
-// A gained slot does no harm.
-func (t *Tracking) onTopology(view tracking.Topology) {
-	slots := topology.OwnSlots(view)
+// SlotsChanged flushes if a slot has left the server or has begun to migrate, because its keys may then change without
+// a push. A gained slot does no harm.
+func (t *Tracking) SlotsChanged(view tracking.Topology, migrating []int) {
+	var leaving topology.SlotSet
+	for _, slot := range migrating {
+		leaving.Add(slot, slot)
+	}
+	slots := topology.OwnSlots(view).Without(&leaving)
 	before := t.slots.Swap(slots)
 	if before != nil && !slots.Contains(before) {
 		t.flushShards(FlushTopology)
 	}
-	t.pool.watch.report(view)
 }

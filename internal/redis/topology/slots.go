@@ -3,9 +3,11 @@ package topology
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -91,4 +93,28 @@ func AskSlots(ctx context.Context, redis rueidis.Client, node tracking.Node) (*S
 		}
 	}
 	return owned, err
+}
+
+// StableSlots asks one cluster node for the slots that it owns and that do not migrate. The zero value is ready.
+type StableSlots struct{ nodesRefused atomic.Bool }
+
+// Ask returns the stable slots. Once the node has refused CLUSTER NODES, all its slots count as stable.
+func (s *StableSlots) Ask(ctx context.Context, redis rueidis.Client, node tracking.Node) (*SlotSet, error) {
+	if s.nodesRefused.Load() {
+		return AskSlots(ctx, redis, node)
+	}
+	report, err := AskNodes(ctx, redis, node)
+	if reply.IsRefusal(err) {
+		unsupported := reply.IsDenied(err) || reply.Is(err, reply.UnknownCommand)
+		s.nodesRefused.Store(unsupported)
+		return AskSlots(ctx, redis, node)
+	}
+	if err != nil {
+		return nil, err
+	}
+	stable := &report.Owned
+	for _, migrating := range report.Targets {
+		stable = stable.Without(migrating)
+	}
+	return stable, nil
 }
