@@ -188,7 +188,7 @@ func (id *identity) serverOf(p proof) verdict {
 		}
 	case p.role != nil:
 		role, err := p.role.Result()
-		id.role.noteError(err)
+		id.role.noteReply(p.role)
 		if err == nil || adapter.IsRefusal(err) {
 			return trackedIf(!isReplica(role))
 		}

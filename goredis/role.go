@@ -22,12 +22,12 @@ const suspicionTime = time.Minute
 // A roleCheck decides when and how the reads of one client ask for the server's role.
 type roleCheck struct {
 	cache          adapter.Cache
-	roleRefused    atomic.Bool
+	usesRole       atomic.Bool         // otherwise HELLO, whose reply is longer
 	process        atomic.Pointer[any] // see adapter.Cache.Process
 	suspectedUntil atomic.Int64        // a localcache.Instant
 }
 
-// start finds out whether the server offers ROLE. If Redis is unavailable, the first question for the role does.
+// start finds out whether the server offers ROLE. Until that is known, reads ask with HELLO.
 // It waits only briefly, because during a write pause the probe of Open still blocks the connection.
 func (r *roleCheck) start() {
 	r.noteProcess()
@@ -36,7 +36,8 @@ func (r *roleCheck) start() {
 		defer close(answered)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		r.noteError(r.cache.SendRole(ctx))
+		err := r.cache.SendRole(ctx)
+		r.usesRole.Store(err == nil)
 	}()
 	select {
 	case <-answered:
@@ -82,16 +83,16 @@ func (r *roleCheck) suspectFailover() {
 
 // command returns a command whose reply names the role.
 func (r *roleCheck) command(ctx context.Context) *redis.Cmd {
-	if r.roleRefused.Load() {
-		return redis.NewCmd(ctx, "hello") // no ACL denies it
+	if r.usesRole.Load() {
+		return redis.NewCmd(ctx, "role")
 	}
-	return redis.NewCmd(ctx, "role")
+	return redis.NewCmd(ctx, "hello") // no ACL denies it
 }
 
-// noteError takes the error of such a command.
-func (r *roleCheck) noteError(err error) {
-	if adapter.IsRefusal(err) {
-		r.roleRefused.Store(true)
+// noteReply takes such a command after its reply. If the server has refused it, later reads use the other command.
+func (r *roleCheck) noteReply(cmd *redis.Cmd) {
+	if adapter.IsRefusal(cmd.Err()) {
+		r.usesRole.Store(cmd.Name() == "hello")
 	}
 }
 
@@ -136,7 +137,7 @@ func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error 
 		all := append([]redis.Cmder{role}, batch...)
 		err := x.nextPipeline(ctx, retryable(all))
 		role.SetErr(role.Err()) // in case go-redis has not called it
-		x.role.noteError(role.Err())
+		x.role.noteReply(role.Cmd)
 		if replicas > 0 {
 			x.role.suspectFailover()
 		}

@@ -193,3 +193,21 @@ func TestOrdinaryUsers(t *testing.T) {
 		}
 	}
 }
+
+// Attach could not find out that the user may not run ROLE, because Redis was unavailable.
+func TestFirstReadWithoutROLEAvoidsAReplica(t *testing.T) {
+	t.Parallel()
+	demoted := redistest.Start(t, redistest.Config{})
+	demoted.Do(t, "SET", "test:a", "old")
+	demoted.Do(t, "ACL", "SETUSER", "default", "-role")
+	demoted.Do(t, "REPLICAOF", "127.0.0.1", strconv.Itoa(ports.ForTest(t).Number))
+	name := redistest.StartName(t)
+	rdb := redis.NewClient(&redis.Options{Addr: name.Addr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	attachWith(t, rdb, nearcache.Options{StartWithoutRedis: true})
+
+	name.Lead(demoted)
+	if value, err := rdb.Get(goredis.Fresh(t.Context()), "test:a").Result(); err == nil {
+		t.Errorf("a replica has answered a fresh read with %q", value)
+	}
+}
