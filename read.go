@@ -63,7 +63,8 @@ type Item[V any] struct {
 	Value V
 
 	// Stale means that the value is served beyond every bound, by Config.FailSafe or by Options.OnDisconnect: ServeStale.
-	// A value is also stale if its loader read such a value from another cache.
+	// A value is also stale if its loader read such a value from another cache, or if one of its tags is stale.
+	// GetItem also sets Stale beside ErrNotFound, if the absence is stale.
 	Stale bool
 
 	// Revalidating means that Config.StaleWhileRevalidate serves the value past its TTL while it is reloaded. The value is as
@@ -92,7 +93,7 @@ func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOptio
 // Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, a few running loads
 // finish for later readers. Other loads that no reader waits for are cancelled or dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	items, failures := c.reads.GetMany(ctx, keys, readOptions(options))
+	items, failures, _ := c.reads.GetMany(ctx, keys, readOptions(options))
 	var failed keyErrors
 	for _, failure := range failures {
 		failed.add(c.reads.Keys.User(failure.Key), failure.Err)
@@ -114,7 +115,7 @@ func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bulk
 		if err := background.Cause(ctx); err != nil {
 			return errors.Join(failed.orNil(), err)
 		}
-		_, failures := c.reads.GetMany(ctx, batch, readthrough.Options{Flags: readthrough.Warming})
+		_, failures, _ := c.reads.GetMany(ctx, batch, readthrough.Options{Flags: readthrough.Warming})
 		for _, failure := range failures {
 			switch {
 			case errors.Is(failure.Err, ErrClosed):

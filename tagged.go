@@ -212,11 +212,16 @@ func (t *Tagged[V]) GetFunc(ctx context.Context, key string, load func(ctx conte
 // GetItem is [Cache.GetItem].
 func (t *Tagged[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
 	options = t.pinBypass(options)
-	location, err := t.index.Locate(ctx, key, t.reader(options, false))
+	location, tag, err := t.index.LocateItem(ctx, key, t.reader(options, false))
 	if err != nil {
 		return Item[V]{}, err
 	}
-	return t.items.GetItem(ctx, location, options...)
+	item, err := t.items.GetItem(ctx, location, options...)
+	tagIsStaler := tag.Reason != nil && tag.Age >= item.Age
+	if tagIsStaler && errs.Failure(err) == nil {
+		item.Stale, item.Age, item.Reason = true, tag.Age, tag.Reason
+	}
+	return item, err
 }
 
 // GetMany is [Cache.GetMany].
@@ -230,7 +235,7 @@ func (t *Tagged[V]) GetMany(ctx context.Context, keys []string, options ...ReadO
 			located = append(located, locations[i])
 		}
 	}
-	found, failures := t.items.reads.GetMany(ctx, located, reader.Options)
+	found, failures, _ := t.items.reads.GetMany(ctx, located, reader.Options)
 	for _, failure := range failures {
 		failed.add(tags.KeyOf(failure.Key), failure.Err)
 	}

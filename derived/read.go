@@ -90,7 +90,7 @@ func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, opti
 	}
 	if a.stale != nil {
 		inflight.CallOf(ctx).Taint(*a.stale)
-		if err == nil {
+		if errs.Failure(err) == nil {
 			item.Stale, item.Age, item.Reason = true, a.stale.Age, a.stale.Reason
 		}
 	}

@@ -89,7 +89,6 @@ func (h *history) mayBeStale(r *read) bool {
 	if r.told {
 		return r.stale
 	}
-	// ServeStale also serves the absence of an item, and the generations of tags. GetItem reports neither.
 	outage := h.staleLimit(r) > 0 && h.affected(r.node, r.began.at, r.ended.at, with(networkFaults, untrack)...)
 	return outage || r.cache == mirrored && h.mirrorStaleLimit > 0 && r.cannotWait() || h.config.FailSafe.MaxAge > 0 && r.found
 }
@@ -171,7 +170,7 @@ func checkOwnWrites(h *history, r *read) string {
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.node == r.node && w.binding.before(r.began) }))
 }
 
-// checkMonotonic covers reads without options on one node. Those of a mirror also follow its strict reads. While Redis is away a loader may show a commit whose invalidation is still to come, so with
+// checkMonotonic covers reads without options on one node. They also follow reads with Fresh or MaxStaleness. While Redis is away a loader may show a commit whose invalidation is still to come, so with
 // a source the check needs a period in which only pushes were late.
 func checkMonotonic(h *history, r *read) string {
 	counts := func(r *read) bool { return r.ordinary() && r.err == nil && !h.mayBeStale(r) }
@@ -181,7 +180,8 @@ func checkMonotonic(h *history, r *read) string {
 	}
 	return h.goesBack(r, h.items[r.item].reads, func(earlier *read) bool {
 		outdates := !h.redis && earlier.bound == fresh && earlier.stores() && earlier.err == nil // its answer evicts the entry in L1
-		return counts(earlier) || outdates || earlier.reader() == mirrorReader && earlier.strict() && earlier.err == nil
+		hasOwnBound := earlier.strict() && earlier.bypassed == 0 && earlier.within == nil && earlier.err == nil
+		return counts(earlier) || outdates || hasOwnBound || earlier.reader() == mirrorReader && earlier.strict() && earlier.err == nil
 	})
 }
 

@@ -270,6 +270,12 @@ var nearMisses = []struct {
 		scenario{options: []string{"SourceLag"}, steps: []step{{do: invalidate}, {after: 5 * ms, do: get, repeat: 1, every: 200 * ms}}},
 		returnFirst(1),
 	}},
+	{"a plain read after a fresh one", "monotonic reads", cacheReader, mutant{
+		scenario{options: []string{"no loader", "TTL 1m"}, steps: []step{
+			{do: get}, {after: 100 * ms, do: set, node: 1}, {after: 20 * ms, do: get, bound: fresh}, {after: 60 * ms, do: get},
+		}},
+		returnFirst(2),
+	}},
 	{"BypassL1", "Fresh", cacheReader, mutant{
 		scenario{steps: []step{{do: get}, {after: 100 * ms, do: invalidate, node: 1}, {after: 5 * ms, do: get, bypass: nearcache.BypassL1}}},
 		returnFirst(1),

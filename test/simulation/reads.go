@@ -137,7 +137,7 @@ func (w *world) ask(ctx context.Context, c *call, cache *cache) (err error) {
 	if r.value, r.stale, r.found, r.err = got.Value, got.Stale, err == nil, err; errors.Is(err, nearcache.ErrNotFound) {
 		r.err = nil
 	}
-	r.told = c.do == getItem && r.found && !w.tagged // see mayBeStale
+	r.told = c.do == getItem && r.err == nil // see mayBeStale
 	return err
 }
 

@@ -113,7 +113,7 @@ func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
 		return Result[V]{Err: r.staleInput(o.stale)}
 	}
 	r.plan.call.Taint(*o.stale)
-	return Result[V]{Value: o.value, Err: o.err, Stale: o.err == nil, Age: o.stale.Age, Reason: o.stale.Reason}
+	return Result[V]{Value: o.value, Err: o.err, Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason}
 }
 
 // maySteal reports whether this read may load a flight that waits in another read's queue. Both need a loader.

@@ -78,7 +78,7 @@ func (p *Pipeline[V]) serve(ctx context.Context, s *slot[V], q Query, caller Loa
 	p.Served(ctx, s.Lookup, q, caller)
 	if s.Found.Absent {
 		p.Counts.LocalNegatives.Add(1)
-		s.setAnswer(Result[V]{Err: errs.ErrNotFound})
+		s.answered, s.answer.Err = true, errs.ErrNotFound
 		return
 	}
 	s.answered, s.answer.Value = true, s.Found.Value
@@ -245,8 +245,8 @@ func (degradedError) Unwrap() error { return tracking.ErrNoTracking }
 
 func (p *Pipeline[V]) markStale(pl *plan[V], s *slot[V], age time.Duration, reason error) {
 	pl.call.Taint(inflight.Staleness{Age: age, Reason: reason})
+	s.answer.Stale, s.answer.Age, s.answer.Reason = true, age, reason
 	if !s.Found.Absent {
 		p.Counts.LocalStale.Add(1)
-		s.answer.Stale, s.answer.Age, s.answer.Reason = true, age, reason
 	}
 }

@@ -108,8 +108,11 @@ func (p *Pipeline[V]) Cached(ctx context.Context, key string, o Options) (value 
 	return l.Found.Value, true
 }
 
-// GetMany reads several items. A key without an item is in neither result.
-func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (items map[string]V, failures []Failure) {
+// GetMany reads several items. A key without an item is neither in items nor in failures.
+// stale describes the oldest stale answer. Its Reason is nil if there is none.
+func (p *Pipeline[V]) GetMany(
+	ctx context.Context, keys []string, o Options,
+) (items map[string]V, failures []Failure, stale inflight.Staleness) {
 	q := p.Query(ctx, o)
 	items = make(map[string]V, len(keys))
 	var batch []slot[V]
@@ -139,6 +142,9 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 	p.refreshInCall(ctx, due, nil)
 	for i := range batch {
 		s := &batch[i]
+		if s.answer.Stale && s.answer.Age >= stale.Age {
+			stale = inflight.Staleness{Age: s.answer.Age, Reason: s.answer.Reason}
+		}
 		if s.answer.Err == nil {
 			items[s.Key] = p.CopyForReader(s.answer.Value)
 			continue
@@ -150,7 +156,7 @@ func (p *Pipeline[V]) GetMany(ctx context.Context, keys []string, o Options) (it
 			inflight.NoteAbsence(ctx)
 		}
 	}
-	return items, failures
+	return items, failures, stale
 }
 
 // readMany answers a batch after the first look at L1.

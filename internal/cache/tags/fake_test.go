@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -72,7 +73,9 @@ func (f *fake) Cached(_ context.Context, name string, _ readthrough.Options) (Ge
 	return g, err == nil && !f.unseen[tagPrefix+name]
 }
 
-func (f *fake) GetMany(ctx context.Context, names []string, o readthrough.Options) (found map[string]Generation, failures []readthrough.Failure) {
+func (f *fake) GetMany(
+	ctx context.Context, names []string, o readthrough.Options,
+) (found map[string]Generation, failures []readthrough.Failure, _ inflight.Staleness) {
 	for _, name := range names {
 		if g, ok := f.Cached(ctx, name, o); ok {
 			lists.Put(&found, name, g)
@@ -80,7 +83,7 @@ func (f *fake) GetMany(ctx context.Context, names []string, o readthrough.Option
 			failures = append(failures, readthrough.Failure{Key: name, Err: f.down})
 		}
 	}
-	return found, failures
+	return found, failures, inflight.Staleness{}
 }
 
 func (f *fake) FetchMany(_ context.Context, keys []string) []l2.Reply { return lists.Map(keys, f.get) }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -27,7 +28,9 @@ const (
 // Generations is the cache of generations, by tag name. A readthrough.Pipeline implements it.
 type Generations interface {
 	Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool)
-	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, []readthrough.Failure)
+	GetMany(
+		ctx context.Context, names []string, o readthrough.Options,
+	) (map[string]Generation, []readthrough.Failure, inflight.Staleness)
 	Query(context.Context, readthrough.Options) readthrough.Query
 	EvictIf(name string, matches func(Generation) bool)
 	Changes() uint64

@@ -26,14 +26,22 @@ func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedi
 // Locate returns where an item is stored now, within the reader's freshness bound.
 // It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
+	location, _, err = x.LocateItem(ctx, key, r)
+	return location, err
+}
+
+// LocateItem is Locate that also reports a generation from beyond the bound. Otherwise stale.Reason is nil.
+func (x *Index) LocateItem(
+	ctx context.Context, key string, r Reader,
+) (location string, stale inflight.Staleness, err error) {
 	x.record(ctx, key)
 	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
-		location, err = x.locate(ctx, key, tagOptions(r.Options))
+		location, stale, err = x.locate(ctx, key, tagOptions(r.Options))
 	}
 	if err != nil && r.Loads && errors.Is(err, errs.ErrUnavailable) {
-		return x.throwaway().Locate(key), nil
+		return x.throwaway().Locate(key), inflight.Staleness{}, nil
 	}
-	return location, err
+	return location, stale, err
 }
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
@@ -81,10 +89,10 @@ func tagOptions(o readthrough.Options) readthrough.Options {
 }
 
 // locate is the hit path of locateMany.
-func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (string, error) {
+func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (string, inflight.Staleness, error) {
 	names, err := x.namesOf(key)
 	if err != nil {
-		return "", err
+		return "", inflight.Staleness{}, err
 	}
 	if x.Redis == nil {
 		o = x.localOptions(o)
@@ -96,40 +104,53 @@ func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (
 		sum.add(g)
 	}
 	if cached {
-		return sum.Locate(key), nil
+		return sum.Locate(key), inflight.Staleness{}, nil
 	}
-	locations, failures, _ := x.locateMany(ctx, []string{key}, o)
-	return locations[0], failures[0]
+	locations, failures, read := x.locateMany(ctx, []string{key}, o)
+	return locations[0], read.stale, failures[0]
 }
 
-func (x *Index) locateMany(ctx context.Context, keys []string, o readthrough.Options) (locations []string, failures []error, found map[string]Generation) {
+// A reading has a generation or an error for each of some tags.
+type reading struct {
+	found  map[string]Generation
+	failed map[string]error
+	stale  inflight.Staleness // its Reason is nil if all generations are within the reader's bound
+}
+
+func (x *Index) locateMany(
+	ctx context.Context, keys []string, o readthrough.Options,
+) (locations []string, failures []error, read reading) {
 	locations, failures = make([]string, len(keys)), make([]error, len(keys))
 	names := make([][]string, len(keys))
 	for i, key := range keys {
 		names[i], failures[i] = x.namesOf(key)
 		names[i] = append([]string{all}, names[i]...)
 	}
-	found, failed := x.generationsOf(ctx, distinct(slices.Concat(names...)), o)
+	read = x.generationsOf(ctx, distinct(slices.Concat(names...)), o)
 	for i, key := range keys {
 		var sum Generation
 		for _, name := range names[i] {
-			sum.add(found[name])
-			failures[i] = cmp.Or(failures[i], failed[name])
+			sum.add(read.found[name])
+			failures[i] = cmp.Or(failures[i], read.failed[name])
 		}
 		locations[i] = sum.Locate(key)
 	}
-	return locations, failures, found
+	return locations, failures, read
 }
 
-// generationsOf returns a generation or an error for each tag. It creates the generations that do not exist yet.
-func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough.Options) (found map[string]Generation, failed map[string]error) {
+// generationsOf reads the generations of tags. It creates those that do not exist yet.
+func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough.Options) reading {
 	if x.Redis == nil {
 		o = x.localOptions(o)
 		x.outdateUnconfirmed(ctx, o)
 	}
-	found, failed = make(map[string]Generation, len(names)), make(map[string]error)
+	var stale inflight.Staleness
+	found, failed := make(map[string]Generation, len(names)), make(map[string]error)
 	read := func(names []string) (missing []string) {
-		generations, failures := x.Generations.GetMany(ctx, names, o)
+		generations, failures, oldest := x.Generations.GetMany(ctx, names, o)
+		if stale.Reason == nil {
+			stale = oldest
+		}
 		maps.Copy(found, generations)
 		for _, failure := range failures {
 			failed[failure.Key] = failure.Err
@@ -141,7 +162,7 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 		for _, name := range missing {
 			found[name] = NewGeneration() // Redis has no item with this tag, and the reader must not change that
 		}
-		return found, failed
+		return reading{found, failed, stale}
 	}
 	if len(missing) > 0 {
 		err := x.create(ctx, missing)
@@ -157,7 +178,7 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 	for name, current := range found {
 		x.Generations.EvictIf(name, func(held Generation) bool { return held != current })
 	}
-	return found, failed
+	return reading{found, failed, stale}
 }
 
 // create gives tags their first generation. If another node was faster, its generation stays. It returns the first error.
