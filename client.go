@@ -82,6 +82,7 @@ func (o Options) nodeConfig() node.Config {
 		Servers: servers.Config{
 			Redis: o.Redis, Canary: o.Canary, FollowReplicas: o.FollowReplicas,
 			Degrade: o.Tracking == Degrade, Freeze: o.OnDisconnect == ServeStale,
+			TrackKeys: o.Tracking == RequireKeyTracking,
 		},
 		Telemetry: telemetry.Options{
 			Name: o.Name, Namespace: strconv.Itoa(o.Redis.SelectDB),

@@ -300,6 +300,7 @@ func (c Config[V]) validate(client Options) error {
 		{c.MaxValueBytes < 0 || c.MaxValueBytes > valuecodec.MaxBytes, "MaxValueBytes", c.MaxValueBytes, "must be from 0 to 512 MB"},
 		{!(c.Jitter >= 0 && c.Jitter < 1), "Jitter", c.Jitter, "must be at least 0 and less than 1: it is a share of TTL"},
 		{c.SourceLag != 0 && !loads, "SourceLag", c.SourceLag, "needs Config.Load or LoadMany, which are nil: nothing else reads the source"},
+		{c.SourceLag != 0 && client.Tracking == RequireKeyTracking, "SourceLag", c.SourceLag, needsBroadcast},
 		within("SourceLag", c.SourceLag, time.Millisecond, 10*time.Minute).unless(c.SourceLag == 0),
 		{len(c.Version) > valuecodec.MaxVersionLength, "Version", fmt.Sprintf("%q", c.Version), fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength)},
 		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "half a codec", "must have both Encode and Decode, or neither"},

@@ -104,6 +104,7 @@ type Options struct {
 	// to it once it has seen the invalidation of a write.
 	//
 	// With [RequireBus], Bus takes the place of tracking, with or without Redis.
+	// With [RequireKeyTracking], Redis pushes only the keys that this node has read.
 	Tracking TrackingPolicy
 
 	// DegradedTTL limits how long L1 keeps a value in ModeBroadcast and ModeTTL. In ModeTTL it is also the staleness bound.
@@ -207,9 +208,17 @@ const (
 	// Open waits for the broker, and fails if the transport has no fence: see [broadcast.Subscription.Fence]. Mirrors, drop-in clients,
 	// replicas, Canary, Verify and SetUntracked need tracking.
 	RequireBus
+	// RequireKeyTracking is RequireTracking for a large fleet: Redis pushes a key only to the nodes that have read it.
+	// The guarantees and the stored formats are the same, so a fleet can switch one node at a time.
+	// Redis needs about 110 bytes for each key that was read, and the node refills L1 after every reconnect.
+	//
+	// Mirrors, drop-in clients, replicas and Config.SourceLag need RequireTracking.
+	RequireKeyTracking
 )
 
-func (p TrackingPolicy) String() string { return nameOf(p, "RequireTracking", "Degrade", "RequireBus") }
+func (p TrackingPolicy) String() string {
+	return nameOf(p, "RequireTracking", "Degrade", "RequireBus", "RequireKeyTracking")
+}
 
 // NoLocal as Options.DegradedTTL turns L1 off while there is no tracking.
 const NoLocal time.Duration = -1
@@ -301,6 +310,10 @@ func (o Options) heartbeat() time.Duration {
 	return min(o.MaxStaleness/4, time.Second)
 }
 
+// needsBroadcast is the rule for a setting that relies on the pushes of keys that the node has not read.
+const needsBroadcast = "conflicts with RequireKeyTracking: it needs the invalidations of all keys, " +
+	"so leave it out, or set Options.Tracking to RequireTracking"
+
 func (o Options) validate() error {
 	without, onBus, redis := o.withoutRedis(), o.Tracking == RequireBus, o.Redis
 	// The addresses come first: later errors quote them, and an invalid one may contain a password.
@@ -332,7 +345,11 @@ func (o Options) validate() error {
 			"Prefixes", fmt.Sprintf("%q", o.Prefixes), "must have none that begins with " + replica.HeartbeatPrefix + ", which FollowReplicas uses"},
 		{redis.Standalone.EnableRedirect, "Redis.Standalone.EnableRedirect", true, "must be false: name the primary, sentinels or nodes of a cluster"},
 		within("MaxStaleness", o.MaxStaleness, 5*time.Millisecond, 10*time.Minute),
-		{o.Tracking < RequireTracking || o.Tracking > RequireBus, "Tracking", o.Tracking, "must be RequireTracking, Degrade or RequireBus"},
+		{o.Tracking < RequireTracking || o.Tracking > RequireKeyTracking, "Tracking", o.Tracking,
+			"must be RequireTracking, Degrade, RequireBus or RequireKeyTracking"},
+		{o.Tracking == RequireKeyTracking && without, "Tracking", o.Tracking, "needs Redis: leave it out"},
+		{o.Tracking == RequireKeyTracking && o.readsReplicas(), "Redis.ReadNodeSelector", "set", needsBroadcast},
+		{o.Tracking == RequireKeyTracking && o.FollowReplicas, "FollowReplicas", true, needsBroadcast},
 		{onBus && o.Bus == nil, "Tracking", o.Tracking, "can be RequireBus only with Bus: set that, on a transport with a fence such as Redis Streams"},
 		{onBus && o.readsReplicas(), "Redis.ReadNodeSelector", "set", "conflicts with RequireBus: a replica may lag behind an announcement, so leave it out"},
 		{onBus && o.FollowReplicas, "FollowReplicas", true, "conflicts with RequireBus: it needs tracking, so leave it out"},

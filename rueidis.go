@@ -66,8 +66,8 @@ const rueidisName = "rueidis"
 // Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later
 // calls fail with rueidis.ErrClosing.
 //
-// The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus. Rueidis also fails if the
-// client has a cache named "rueidis".
+// The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus or RequireKeyTracking.
+// Rueidis also fails if the client has a cache named "rueidis".
 func (c *Client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
 
 // dropIn returns the drop-in client. The first call makes it, with its settings.
@@ -79,6 +79,9 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	case !n.Servers.Capabilities().SeesOtherWriters:
 		return nil, fmt.Errorf("%w: a drop-in client needs it, and Options.Tracking is RequireBus: "+
 			"use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
+	case !n.Servers.Capabilities().PushesUnreadKeys:
+		return nil, fmt.Errorf("%w: a drop-in client needs those of all keys, and Options.Tracking is RequireKeyTracking: "+
+			"use typed caches, or set it to RequireTracking", ErrNoTracking)
 	case n.Closed():
 		return nil, ErrClosed
 	}

@@ -74,8 +74,11 @@ func (c Config[V]) validate(n *node.Node) error {
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
 	case n.NoRedis:
 		return fmt.Errorf("%w: the mirror %q needs one: set Options.Redis, or use nearcachetest.NewRedis in a test", errs.ErrNoRedis, c.Name)
-	case !n.Servers.Capabilities().SeesOtherWriters, !n.Servers.Capabilities().PushesUnreadKeys:
+	case !n.Servers.Capabilities().SeesOtherWriters:
 		return fmt.Errorf("%w: the mirror %q needs it, and Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
+	case !n.Servers.Capabilities().PushesUnreadKeys:
+		return fmt.Errorf("%w: the mirror %q needs those of all keys, and Options.Tracking is RequireKeyTracking: "+
+			"use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case c.Prefix == "":
 		return errs.Config(c.Name, "Prefix", `""`, "is required: without one the mirror would hold every key of the server")
 	case !lists.UnderOneOf(c.Prefix, prefixes):

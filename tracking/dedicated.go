@@ -15,9 +15,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A dedicatedConn is one RESP3 connection to one server. It carries only this package's commands: there is no shared pipeline, no
-// retry, no background PING and no automatic reconnect.
+// A dedicatedConn is one RESP3 connection to one server. It has no retry,
+// no background PING and no automatic reconnect.
 type dedicatedConn struct {
+	readsKeys bool // it also carries the reads of a keyHandler
+
 	client    rueidis.Client
 	dedicated rueidis.DedicatedClient
 	socket    *socket    // nil if the dial failed
@@ -57,6 +59,10 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 		WriteBufferEachConn: 4096,
 		DisableCache:        true,
 		DisableRetry:        true, // a retry would put a second command in flight
+	}
+	if c.readsKeys {
+		option.SelectDB, option.ClientNoTouch = redis.SelectDB, redis.ClientNoTouch
+		option.RingScaleEachConn, option.WriteBufferEachConn = readRingScale, 32<<10
 	}
 	option.Dialer.Timeout = redis.Dialer.Timeout
 	option.Dialer.KeepAlive = -1 // disables rueidis's background PING, which would also be a second command in flight
@@ -197,14 +203,16 @@ func (c *dedicatedConn) discard() {
 // A socket reports a broken connection immediately, on the goroutine that detects it. rueidis reports it only after its cleanup.
 type socket struct {
 	net.Conn
-	onError func(error)
-	closed  atomic.Bool
+	onError  func(error)
+	closed   atomic.Bool
+	received atomic.Int64 // bytes
 }
 
 var errUnreadable = errors.New("the connection was closed: the server sent something that is not RESP3")
 
 func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
+	s.received.Add(int64(n))
 	if err != nil {
 		s.onError(err)
 	}

@@ -58,7 +58,11 @@ func (e *LinkError) Unwrap() []error { return []error{e.Kind, e.Cause} }
 
 // withTimeout returns a context whose cause names the option that sets the timeout.
 func withTimeout(ctx context.Context, timeout time.Duration, option string) (context.Context, context.CancelFunc) {
-	return background.WithTimeoutCause(ctx, timeout, fmt.Errorf("no reply within %v (Options.%s)", timeout, option))
+	return background.WithTimeoutCause(ctx, timeout, noReplyError(timeout, option))
+}
+
+func noReplyError(timeout time.Duration, option string) error {
+	return fmt.Errorf("no reply within %v (Options.%s)", timeout, option)
 }
 
 // A deadlineNamer is a Handler of the root package. Its users set Options.Deadline through an option with another name.
@@ -66,12 +70,16 @@ type deadlineNamer interface {
 	DeadlineOption() string
 }
 
-// withDeadline returns the context for one round trip on a live connection.
+// withDeadline returns a context that ends after Deadline.
 func (o *Options) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	return withTimeout(ctx, o.Deadline, o.deadlineOption())
+}
+
+func (o *Options) deadlineOption() string {
 	if namer, ok := o.Handler.(deadlineNamer); ok {
-		return withTimeout(ctx, o.Deadline, namer.DeadlineOption())
+		return namer.DeadlineOption()
 	}
-	return withTimeout(ctx, o.Deadline, "Deadline")
+	return "Deadline"
 }
 
 // causeOf returns the cause of ctx if ctx has ended, and otherwise err.

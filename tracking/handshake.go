@@ -14,7 +14,10 @@ import (
 func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
 	ctx, cancel := withTimeout(ctx, t.options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
-	tc := &trackingConn{tracker: t, prefixes: t.followed(), conn: new(dedicatedConn), down: make(chan struct{}), reported: make(chan struct{})}
+	tc := &trackingConn{
+		tracker: t, prefixes: t.followed(), conn: &dedicatedConn{readsKeys: t.options.tracksKeys()},
+		down: make(chan struct{}), reported: make(chan struct{}),
+	}
 	tc.fences.wakeup = background.NewSignal()
 	detach := tc.conn.connect(ctx, t.options.Redis, tc.fail)
 	err := tc.handshake(ctx)
@@ -94,11 +97,14 @@ func (tc *trackingConn) sendAll(ctx context.Context, requests []request) error {
 	return nil
 }
 
-// enableTracking makes the server push invalidations for the prefixes.
+// enableTracking makes the server push invalidations for the prefixes, or for the keys that the connection reads.
 func (tc *trackingConn) enableTracking() request {
-	command := []string{"CLIENT", "TRACKING", "ON", "BCAST"}
-	for _, prefix := range tc.prefixes {
-		command = append(command, "PREFIX", prefix)
+	command := []string{"CLIENT", "TRACKING", "ON"}
+	if !tc.conn.readsKeys {
+		command = append(command, "BCAST")
+		for _, prefix := range tc.prefixes {
+			command = append(command, "PREFIX", prefix)
+		}
 	}
 	const step = "CLIENT TRACKING"
 	return request{step: step, command: command, check: func(value any, err error) error {
@@ -117,7 +123,7 @@ func (tc *trackingConn) verifyTracking() request {
 	const step = "CLIENT TRACKINGINFO"
 	return request{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, check: func(value any, err error) error {
 		if err == nil {
-			if err := checkTracking(value, tc.prefixes); err != nil {
+			if err := tc.checkMode(value); err != nil {
 				return tc.noTracking(step, err, "connect to the server itself, without a proxy")
 			}
 			return nil
@@ -127,6 +133,13 @@ func (tc *trackingConn) verifyTracking() request {
 		}
 		return err
 	}}
+}
+
+func (tc *trackingConn) checkMode(trackingInfo any) error {
+	if tc.conn.readsKeys {
+		return checkKeyTracking(trackingInfo)
+	}
+	return checkTracking(trackingInfo, tc.prefixes)
 }
 
 func (tc *trackingConn) handshakeError(ctx context.Context, step string, err error) error {

@@ -98,12 +98,14 @@ func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
 // of the previous round trip.
 func (tc *trackingConn) roundTrip(ctx context.Context) error {
 	options := &tc.tracker.options
-	ctx, cancel := options.withDeadline(ctx)
+	ctx, cancel := tc.withDeadline(ctx)
 	defer cancel()
 	for {
 		current := heartbeat{number: tc.fences.begin(), sent: time.Now(), counter: tc.counter, position: tc.position}
+		lastRead := tc.reads.last()
 		err := tc.sendHeartbeat(ctx)
 		if err == nil {
+			tc.reads.settle(lastRead)
 			tc.confirm(current)
 			return nil
 		}

@@ -51,7 +51,7 @@ func (r *renewal) fetch() {
 // connection is lost.
 func (tc *trackingConn) authenticate(ctx context.Context, r *renewal, c rueidis.AuthCredentials) error {
 	if c.Username != "" || c.Password != "" {
-		ctx, cancel := tc.tracker.options.withDeadline(ctx)
+		ctx, cancel := tc.withDeadline(ctx)
 		defer cancel()
 		if _, err := tc.conn.do(ctx, "AUTH", cmp.Or(c.Username, "default"), c.Password); reply.IsError(err) {
 			conn.Rejected(tc.conn.socket.RemoteAddr(), err)

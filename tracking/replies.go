@@ -54,6 +54,19 @@ func checkTracking(value any, prefixes []string) error {
 	return nil
 }
 
+// checkKeyTracking returns an error unless a reply of CLIENT TRACKINGINFO shows that every read registers its keys.
+func checkKeyTracking(value any) error {
+	fields, err := asMap(value)
+	if err != nil {
+		return fmt.Errorf("reply of CLIENT TRACKINGINFO: %w", err)
+	}
+	flags := asStrings(fields["flags"])
+	if !slices.Contains(flags, "on") || slices.Contains(flags, "optin") {
+		return fmt.Errorf("the server does not track this connection's reads: its flags are %s", excerpt(flags))
+	}
+	return nil
+}
+
 // asMap accepts a map, or the flat array that represents one in RESP2.
 func asMap(value any) (map[string]any, error) {
 	switch value := value.(type) {

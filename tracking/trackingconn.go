@@ -19,7 +19,8 @@ type trackingConn struct {
 	conn     *dedicatedConn
 	server   Server
 	fences   fenceQueue
-	node     string // the server's cluster node ID, if Options.Topology is set
+	reads    backlog // of a keyHandler
+	node     string  // the server's cluster node ID, if Options.Topology is set
 
 	// These fields belong to the goroutine that opens the connection and then runs heartbeatLoop.
 	topology     Topology      // the latest
@@ -71,6 +72,9 @@ func (tc *trackingConn) goLive() error {
 	if t.options.Topology != nil {
 		tc.reportSlots()
 		t.options.Topology(tc.topology)
+	}
+	if handler, ok := t.options.Handler.(keyHandler); ok {
+		handler.ReadOn(tc)
 	}
 	live(asOf)
 	return nil

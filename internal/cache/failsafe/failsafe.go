@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -35,6 +36,7 @@ type entry[V any] struct {
 	key     string
 	value   V
 	fetched localcache.Instant
+	notes   node.Registration
 	failure *atomic.Pointer[failure] // of the last load
 }
 
@@ -86,7 +88,10 @@ func (s *Store[V]) Observe(o readthrough.Observation[V]) {
 }
 
 func (s *Store[V]) remember(o readthrough.Observation[V]) {
-	e := entry[V]{key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched, failure: new(atomic.Pointer[failure])}
+	e := entry[V]{
+		key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched, notes: o.Notes,
+		failure: new(atomic.Pointer[failure]),
+	}
 	twin, cost := o.Hash.Twin(), o.Bytes+int64(len(o.Key))+failureBytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +105,7 @@ func (s *Store[V]) remember(o readthrough.Observation[V]) {
 func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
 	if e := s.get(hash); e != nil {
 		now := localcache.Now()
-		last.Value, last.Age = &e.value, now.Sub(e.fetched)
+		last.Value, last.Age, last.Notes = &e.value, now.Sub(e.fetched), e.notes
 		if failed := e.failure.Load(); failed != nil && now < failed.until {
 			last.Backoff = failed.err
 		}

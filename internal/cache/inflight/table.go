@@ -85,6 +85,7 @@ func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
 //
 // A local write also ends the token, so a reader never joins a flight from before its own write.
 // Without a tracking connection no push ends the token, so a reader joins no flight from before the last fence either.
+// Under per-key tracking the flight may not have registered its key, so it must have begun after both instants.
 func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.Instant, prepare func(*T)) (f *Flight[T], leads bool) {
 	s := t.lock(name.Key)
 	defer s.Unlock()
@@ -96,6 +97,9 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	old := s.flights[name]
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
+		if from.TracksKeys() {
+			byFetch = byFetch && old.began >= max(notBefore, from.LastFence())
+		}
 		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
 		if !old.ended && (byFetch || byLoad) {
 			old.wanted = max(old.wanted, wanted)

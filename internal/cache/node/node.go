@@ -64,6 +64,7 @@ type Node struct {
 	Caches  Directory
 	Mirrors Mirrors
 	Pushes  Pushes
+	Notes   Notes
 	Deleter Deleter
 	Watcher Watcher
 
@@ -132,6 +133,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		Settings: n.Settings, Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType,
 	})
 	n.Deleter = Deleter{node: n, remote: n.Remote}
+	n.Notes = Notes{servers: n.Servers}
 	n.Pushes = Pushes{
 		servers: n.Servers, caches: &n.Caches, tombstones: &n.Remote.Tombstones,
 		maxStaleness: n.MaxStaleness, noRedis: n.NoRedis,

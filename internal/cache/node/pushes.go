@@ -40,14 +40,14 @@ func (p *Pushes) tracks(key string) bool {
 // ArriveAtOnce reports whether a key's primary itself pushes the key's changes to this node.
 func (p *Pushes) ArriveAtOnce(full string) bool {
 	s := p.servers.Of("", full)
-	return s.Pushes() && p.tracks(full) && s.FollowedReplica() == ""
+	return s.PushesAll() && p.tracks(full) && s.FollowedReplica() == ""
 }
 
 // Poll intervals for a lease whose end may not be pushed.
 const (
 	shortestPoll = time.Millisecond
 	unpushedPoll = 50 * time.Millisecond
-	followedPoll = 5 * unpushedPoll // a replica pushes, and may hang or lag
+	unsurePoll   = 5 * unpushedPoll // a replica may hang or lag, and a fetch may have failed to register its key
 )
 
 // PollInterval returns when a waiter that began at since must read a key again to notice a change, at most limit.
@@ -55,8 +55,8 @@ func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.
 	switch s := p.servers.Of("", full); {
 	case !s.Pushes() || !p.tracks(full): // the interval grows with the wait, so a short load is noticed soon
 		return min(limit, unpushedPoll, max(localcache.Now().Sub(since)/2, shortestPoll))
-	case s.FollowedReplica() != "":
-		return min(limit, followedPoll)
+	case s.FollowedReplica() != "" || s.TracksKeys():
+		return min(limit, unsurePoll)
 	}
 	return limit
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -39,6 +40,7 @@ type FailSafe[V any] interface {
 type LastGood[V any] struct {
 	Value   *V // nil if there is none
 	Age     time.Duration
+	Notes   node.Registration
 	Backoff error // the last failure, while the loader is to be spared
 }
 
@@ -47,6 +49,7 @@ type Observation[V any] struct {
 	Key              string
 	Hash             localcache.Key
 	Token            uint64
+	Notes            node.Registration
 	Value            V
 	Bytes            int64 // that Value references
 	Absent           bool
@@ -256,7 +259,12 @@ func (r *read[V]) checkDeletions() {
 	}
 	var hashes []localcache.Key
 	for i := range r.waiting.batch {
-		if s := &r.waiting.batch[i]; r.plan.asksRedis && r.fallbackReason(s) != nil && r.FailSafe.Peek(s.Hash).Value != nil {
+		s := &r.waiting.batch[i]
+		if !r.plan.asksRedis || r.fallbackReason(s) == nil {
+			continue
+		}
+		last := r.FailSafe.Peek(s.Hash)
+		if last.Value != nil && !r.Node.Notes.Arrive(r.Keys.Prefix, s.Key, last.Notes) {
 			hashes = append(hashes, s.Hash)
 		}
 	}
@@ -308,7 +316,7 @@ func (r *read[V]) fallBack() {
 		}
 		// A read that must not ask Redis gets no value that needs the check.
 		last := r.FailSafe.Peek(s.Hash)
-		if last.Value != nil && (r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, s.Key, localcache.Now().Add(-last.Age))) {
+		if last.Value != nil && (r.plan.asksRedis || !r.mustCheck(s.Key, last)) {
 			r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
 			r.watch.Check(s.Hash, *last.Value)
 			r.Counts.FailSafe.Add(1)

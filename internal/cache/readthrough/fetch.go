@@ -51,6 +51,9 @@ func (r *read[V]) leaseWithoutFetch(f *flight[V]) {
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
 func (r *read[V]) mayPresume(f *flight[V]) bool {
 	j := &f.Data
+	if j.from.TracksKeys() { // the lease's connection registers no key, and the guess needs all pushes
+		return false
+	}
 	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Healthy(j.from) &&
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
@@ -82,9 +85,9 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 			return true
 		}
 	}
-	remote, asking := r.Node.Remote, ctx
+	remote, asking := r.Node.Remote, r.registerNotes(ctx, flights)
 	if slices.ContainsFunc(flights, func(f *flight[V]) bool { return !f.Confirmed }) {
-		asking = conn.FromPrimary(ctx)
+		asking = conn.FromPrimary(asking)
 	}
 	if single {
 		j := &flights[0].Data

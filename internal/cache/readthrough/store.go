@@ -307,6 +307,8 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 	}
 	var reason string
 	switch {
+	case reply.Shard == nil && f.Data.from.TracksKeys():
+		reason = "its key was not registered: the tracking connection was down or late, or does not cover the key"
 	case !f.Token.Of(reply.Shard):
 		reason = "the reply came from another server than the tracking connection's"
 	case f.Data.maxTTL == 0:
@@ -352,6 +354,6 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 	}
 	r.FailSafe.Observe(Observation[V]{
 		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,
-		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
+		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl), Notes: f.Data.notes,
 	})
 }

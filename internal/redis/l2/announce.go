@@ -69,7 +69,7 @@ func (h helping) announceLater(keys ...string)                 { h.later(keys) }
 // evictUnpushed follows a command that has ended after its caller left. This node may have fetched the old values again.
 func (r *Store) evictUnpushed(keys ...string) {
 	for _, key := range keys {
-		if !r.Servers.Of("", key).Pushes() {
+		if !r.Servers.Of("", key).PushesAll() {
 			r.Caches.Announced(key) // a bus does not bring a node its own announcement
 		}
 	}

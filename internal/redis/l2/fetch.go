@@ -159,7 +159,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	switch {
 	case !f.Value.IsNil():
 		answer := classify(f.Value, f.PTTL, f.Began)
-		answer.Shard = s.ShardFor(key, !f.Redirected)
+		answer.Shard = s.ShardFor(key, f.Direct)
 		return answer
 	case f.PTTL != AbsentKey: // the key was created between the two commands, or is not a string
 		replies := []Reply{{State: Missing, Fetched: f.Began}}
@@ -170,7 +170,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 		replies[0].Unsure = err != nil
 		return replies[0]
 	}
-	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, !f.Redirected)}
+	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, f.Direct)}
 }
 
 // Special results of PTTL. unknownKey means that PTTL was not sent.

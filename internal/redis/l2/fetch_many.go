@@ -114,7 +114,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 // fetchEach sends one GET per key, because the ACL may deny only some of the keys.
 func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string, replies []Reply) {
 	began := localcache.Now()
-	results, direct := s.Send.Each(ctx, s.Send.Redis, "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
+	results, direct := s.Send.Each(ctx, s.Send.ValueReader(), "PIPELINE GET", len(keys), func(redis rueidis.Client, n int) rueidis.Completed {
 		return redis.B().Get().Key(keys[n]).Build()
 	})
 	for n, key := range keys {

@@ -44,6 +44,9 @@ type Config struct {
 	CacheOf      func(key string) (prefix string)
 	AbsentKey    func(key string) string // returns a key that does not exist, with the same slot and prefix
 	Router       Router
+
+	// Registers reports whether reads of a key register it. It is nil without per-key tracking: see registrar.go.
+	Registers func(key string) bool
 }
 
 // A Client sends commands to one server. All methods may be called from any goroutine.
@@ -54,6 +57,7 @@ type Client struct {
 	Refusals Refusals
 	Batches  Sizer
 
+	registrar *registrar // nil without per-key tracking
 	batcher   batcher
 	fetches   fetchQueue
 	inFlight  atomic.Int32  // round trips
@@ -73,6 +77,9 @@ func New(config Config) *Client {
 	c.fetches = fetchQueue{send: c.fetchQueued}
 	if c.Pinned != nil {
 		c.batcher = batcher{Client: c.Redis}
+	}
+	if c.Registers != nil {
+		c.registrar = &registrar{Client: c.Redis, owner: c}
 	}
 	return c
 }
@@ -104,7 +111,7 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 	if ctx.Done() != nil {
 		ctx = conn.WithPromptCancel(ctx)
 	}
-	timeout := withLazyTimeout(ctx, c.timeoutFor(ctx))
+	timeout := withLazyTimeout(ctx, TimeLimit(ctx, c.RemoteTimeout))
 	defer timeout.cancel()
 	traced, span := c.Telemetry.StartRedis(timeout, operation, c.Name, commands)
 	began := localcache.Now()

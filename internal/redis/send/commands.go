@@ -72,7 +72,7 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 }
 
 // Values reads keys in one round trip. A value is nil if its key holds no string.
-// direct says which replies came from this server.
+// direct is Fetched.Direct for each key.
 func (c *Client) Values(
 	ctx context.Context, keys []string, exclusive bool,
 ) (values []*rueidis.RedisMessage, direct []bool, err error) {
@@ -84,6 +84,7 @@ func (c *Client) Values(
 		return c.getEach(ctx, keys, exclusive)
 	}
 	var messages []rueidis.RedisMessage
+	var registered bool
 	err = c.readValues(ctx, "MGET", 1, exclusive, func(ctx context.Context, exclusive bool) (err error) {
 		var command rueidis.Completed
 		if b := c.Redis.B(); exclusive {
@@ -91,7 +92,9 @@ func (c *Client) Values(
 		} else {
 			command = b.Mget().Key(keys...).Build()
 		}
-		messages, err = c.Redis.DoMulti(ctx, command)[0].ToArray()
+		var results []rueidis.RedisResult
+		results, registered = doMulti(ctx, c.ValueReader(), command)
+		messages, err = results[0].ToArray()
 		return err
 	})
 	if err == nil && len(messages) != len(keys) {
@@ -107,7 +110,7 @@ func (c *Client) Values(
 			c.noteReply(values[i])
 		}
 	}
-	return values, slices.Repeat([]bool{true}, len(keys)), nil
+	return values, slices.Repeat([]bool{registered}, len(keys)), nil
 }
 
 // getEach is Values for a cluster, where one command cannot span slots.
@@ -115,7 +118,8 @@ func (c *Client) getEach(
 	ctx context.Context, keys []string, exclusive bool,
 ) (values []*rueidis.RedisMessage, direct []bool, err error) {
 	get := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Get().Key(keys[i]).Build() }
-	results, direct, err := c.pipeline(ctx, c.Redis, "PIPELINE GET", c.buildAll(len(keys), get), exclusive, get)
+	commands := c.buildAll(len(keys), get)
+	results, direct, err := c.pipeline(ctx, c.ValueReader(), "PIPELINE GET", commands, exclusive, get)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -13,11 +13,11 @@ import (
 
 // Fetched is a key's value and TTL.
 type Fetched struct {
-	Value      rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
-	PTTL       int64                // as PTTL replies
-	Began      localcache.Instant   // before the request was sent
-	Redirected bool                 // another server has answered
-	Err        error
+	Value  rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
+	PTTL   int64                // as PTTL replies
+	Began  localcache.Instant   // before the request was sent
+	Direct bool                 // this server has answered, and has registered the key if it tracks single keys
+	Err    error
 }
 
 // A fetch is one call of Fetch.
@@ -34,7 +34,7 @@ type fetch struct {
 // The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 	fromPrimary := conn.IsFromPrimary(ctx)
-	if !fromPrimary && c.batcher.active() && !c.expectsLarge() {
+	if !fromPrimary && c.registrar == nil && c.batcher.active() && !c.expectsLarge() {
 		return c.fetchOne(ctx, fetch{key: key, batched: true})
 	}
 	f := c.fetches.enter(key, fromPrimary)
@@ -97,14 +97,16 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 		var moved []*fetch
 		for _, f := range batch {
 			c.noteReply(&f.Value)
-			f.Redirected = c.Redirects(f.Err)
-			if f.Redirected {
+			if c.Redirects(f.Err) {
 				moved = append(moved, f)
 			}
 		}
 		if len(moved) > 0 {
 			if err := c.fetchEach(ctx, c.Router.Redirector(), moved, false); err != nil {
 				return err
+			}
+			for _, f := range moved {
+				f.Direct = false
 			}
 		}
 		if len(batch) == 1 {
@@ -122,7 +124,7 @@ func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) 
 	case batch[0].batched:
 		return c.fetchEach(ctx, &c.batcher, batch, false)
 	case len(batch) == 1 || c.Router.Slotted():
-		return c.fetchEach(ctx, c.Redis, batch, exclusive)
+		return c.fetchEach(ctx, c.ValueReader(), batch, exclusive)
 	}
 	return c.fetchMerged(ctx, batch, exclusive)
 }
@@ -132,7 +134,8 @@ func (c *Client) fetchAlone(ctx context.Context, f *fetch) error {
 	began, b := localcache.Now(), c.Redis.B()
 	get := b.Arbitrary("GET").Args(f.key).Blocking() // Args saves the hashing that Keys does for the slot
 	pttl := b.Arbitrary("PTTL").Args(f.key).Build()
-	return f.take(c.Redis.DoMulti(ctx, get, pttl), began)
+	results, registered := doMulti(ctx, c.ValueReader(), get, pttl)
+	return f.take(results, began, registered)
 }
 
 // fetchMerged sends one MGET, and PTTL for each key.
@@ -148,16 +151,16 @@ func (c *Client) fetchMerged(ctx context.Context, batch []*fetch, exclusive bool
 	if exclusive {
 		commands[0] = c.blocking(commands[0])
 	}
-	results := c.Redis.DoMulti(ctx, commands...)
+	results, registered := doMulti(ctx, c.ValueReader(), commands...)
 	values, err := results[0].ToArray()
 	switch {
 	case reply.IsNetworkError(err):
 		return err
 	case err != nil || len(values) != len(batch): // the ACL may deny a single key
-		return c.fetchEach(ctx, c.Redis, batch, exclusive)
+		return c.fetchEach(ctx, c.ValueReader(), batch, exclusive)
 	}
 	for i, f := range batch {
-		f.Value, f.Began = values[i], began
+		f.Value, f.Began, f.Direct = values[i], began, registered
 		f.PTTL, f.Err = results[1+i].AsInt64()
 		if reply.IsNetworkError(f.Err) {
 			return f.Err
@@ -175,9 +178,9 @@ func (c *Client) fetchEach(ctx context.Context, redis rueidis.Client, batch []*f
 	if exclusive {
 		commands[0] = c.blocking(commands[0])
 	}
-	results := redis.DoMulti(ctx, commands...)
+	results, registered := doMulti(ctx, redis, commands...)
 	for i, f := range batch {
-		if err := f.take(results[2*i:], began); err != nil {
+		if err := f.take(results[2*i:], began, registered); err != nil {
 			return err
 		}
 	}
@@ -185,11 +188,11 @@ func (c *Client) fetchEach(ctx context.Context, redis rueidis.Client, batch []*f
 }
 
 // take stores the replies to GET and PTTL. It returns only errors that a retry might cure.
-func (f *fetch) take(results []rueidis.RedisResult, began localcache.Instant) error {
+func (f *fetch) take(results []rueidis.RedisResult, began localcache.Instant, direct bool) error {
 	var getErr, pttlErr error
 	f.Value, getErr = results[0].ToMessage()
 	f.PTTL, pttlErr = results[1].AsInt64()
-	f.Began, f.Err = began, reply.FirstError(getErr, pttlErr)
+	f.Began, f.Direct, f.Err = began, direct, reply.FirstError(getErr, pttlErr)
 	if unanswered(f.Err) {
 		return f.Err
 	}

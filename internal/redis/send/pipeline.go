@@ -22,7 +22,7 @@ func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
 }
 
 // Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys.
-// direct says which replies came from this server.
+// direct says which replies came from this server. With ValueReader, it is Fetched.Direct.
 func (c *Client) Each(
 	ctx context.Context, redis rueidis.Client, operation string, n int, build Builder,
 ) (results []rueidis.RedisResult, direct []bool) {
@@ -73,7 +73,11 @@ func (c *Client) pipeline(
 		if exclusive {
 			commands[0] = c.blocking(commands[0])
 		}
-		results = c.redact(redis.DoMulti(ctx, commands...))
+		replies, registered := doMulti(ctx, redis, commands...)
+		if !registered {
+			clear(direct)
+		}
+		results = c.redact(replies)
 		return c.redirect(ctx, results, direct, build)
 	}
 	writes := slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return !command.IsReadOnly() })

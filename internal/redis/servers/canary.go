@@ -72,7 +72,7 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	connection, _ := s.mode.connection()
 	write := c.writes.begin(ctx, c.key)
 	defer c.writes.end()
-	direct, err := s.Send.Set(ctx, c.key, nil, canaryTTL+2*p.Canary)
+	direct, err := c.write(ctx)
 	p.warnOnce(ctx, &c.logged, "nearcache: the canary cannot be written", s.Node.Address, err)
 	if err != nil || !direct { // the key's slot has moved
 		return
@@ -90,4 +90,14 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 		}
 		source.Doubt(status.Epoch, evidence)
 	}
+}
+
+// write registers and sets the canary's key.
+func (c *canary) write(ctx context.Context) (direct bool, err error) {
+	sender := c.server.Send
+	err = sender.Register(ctx, c.key) // the heartbeat's deadline bounds it
+	if err != nil {
+		return false, err
+	}
+	return sender.Set(ctx, c.key, nil, canaryTTL+2*c.pool.Canary)
 }

@@ -24,6 +24,7 @@ type Config struct {
 	Degrade        bool          // a server without tracking is used too
 	Freeze         bool          // L1 may be served during a disconnect
 	FollowReplicas bool
+	TrackKeys      bool // per-key tracking replaces BCAST
 
 	// With PromptStart, a write pause or a silent node delays Open by about RemoteTimeout instead of Dialer.Timeout.
 	// LOADING then does not fail Open.

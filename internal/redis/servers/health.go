@@ -24,18 +24,20 @@ func (s *Server) Status() tracking.Status { return s.Tracking.Status() }
 // Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
 func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
 
-// Pushes reports whether a live tracking connection reports every change of the server's keys.
+// Pushes reports whether a live tracking connection reports the changes of the keys that this node has fetched.
 func (s *Server) Pushes() bool {
-	source := s.pool.Capabilities()
-	return source.SeesOtherWriters && source.PushesUnreadKeys && !s.Degraded() && s.Shard.Live()
+	return s.pool.Capabilities().SeesOtherWriters && !s.Degraded() && s.Shard.Live()
 }
+
+// PushesAll is Pushes for all of the server's keys under the prefixes.
+func (s *Server) PushesAll() bool { return s.pool.Capabilities().PushesUnreadKeys && s.Pushes() }
 
 // TrackedSince reports whether every write since an instant has been pushed, except those within the bound.
 func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) bool {
 	status := s.Status()
 	uptime := time.Since(status.Since)
 	now := localcache.Now()
-	return status.Live && s.Pushes() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
+	return status.Live && s.PushesAll() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
 }
 
 // Gaps counts the times when the server's keys may have changed without a push. It grows before the watermark passes

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -12,19 +13,14 @@ import (
 // A read of an item in L1 waits for a fence only to save a fetch. So it waits about as long as a few fetches take.
 // Pushes can be late while Redis answers reads at once.
 
-const (
-	fenceRoundTrips = 4  // a fence takes two, after the one in progress
-	minFenceShare   = 20 // of RemoteTimeout, which allows for a busy scheduler
-	loadFenceShare  = 2  // of RemoteTimeout, if the read would otherwise go to the loader
-)
+const loadFenceShare = 2 // of RemoteTimeout, if the read would otherwise go to the loader
 
 // fencePatience returns how long a read waits for a fence.
 func (s *Server) fencePatience() time.Duration {
-	limit := s.pool.RemoteTimeout
 	if s.Send.Redis == nil || s.Unreachable() {
-		return limit / loadFenceShare
+		return s.pool.RemoteTimeout / loadFenceShare
 	}
-	return min(max(fenceRoundTrips*s.Send.UsualRoundTrip(), limit/minFenceShare), limit)
+	return s.Send.Patience()
 }
 
 // FenceIsOverdue reports whether a fence that a read has given up on is still unanswered.
@@ -52,7 +48,7 @@ func (s *Server) FenceBriefly(ctx context.Context) error { return s.fenceBriefly
 // FenceUnlessLate is FenceBriefly for a derived value. Its computation is slower than a fence that takes the usual
 // time, so a short deadline does not cut that fence off.
 func (s *Server) FenceUnlessLate(ctx context.Context) error {
-	return s.fenceBriefly(ctx, fenceRoundTrips*s.Send.UsualRoundTrip())
+	return s.fenceBriefly(ctx, send.PatientRoundTrips*s.Send.UsualRoundTrip())
 }
 
 func (s *Server) fenceBriefly(ctx context.Context, atLeast time.Duration) error {

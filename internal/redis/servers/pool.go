@@ -24,7 +24,7 @@ type Pool struct {
 	Client rueidis.Client // finds a key's server by itself; nil without Redis
 
 	floors    *replica.Floors // nil unless replicas are read
-	protocol  protocol        // tracked, unless UseBus was called
+	protocol  protocol        // see Config.TrackKeys and UseBus
 	routing   atomic.Pointer[routing]
 	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
 	primaries *primaries // nil for a single server that answered Open
@@ -44,6 +44,9 @@ func New(config Config) *Pool {
 	config.customDial = config.Redis.DialCtxFn != nil || config.Redis.DialFn != nil
 	config.Redis = conn.ShareCredentials(conn.BoundDials(config.Redis), conn.Renewal{Logger: config.Logger})
 	p := &Pool{Config: config, protocol: tracked{}, seed: maphash.MakeSeed()}
+	if p.TrackKeys {
+		p.protocol = keyTracked{}
+	}
 	p.wanted.Store(&config.Prefixes)
 	p.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {

@@ -137,7 +137,10 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 	}
 	write := t.probes.begin(ctx, key)
 	defer t.probes.end()
-	err := p.Secrets.Redact(writeProbe(ctx, primary.Send.Redis, key))
+	err := s.Send.Register(ctx, key)
+	if err == nil {
+		err = p.Secrets.Redact(writeProbe(ctx, primary.Send.Redis, key))
+	}
 	switch {
 	case reply.IsError(err) && !reply.IsBusy(err):
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)

@@ -19,7 +19,7 @@ type Capabilities struct {
 }
 
 // A protocol gives each server of a pool its InvalidationSource, and supervises the server.
-// The implementations are in tracked.go and bus.go.
+// The implementations are in tracked.go, keys.go and bus.go.
 type protocol interface {
 	String() string
 	capabilities() Capabilities

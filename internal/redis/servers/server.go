@@ -73,6 +73,9 @@ func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 		if s.invalid == nil {
 			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
 		}
+		if p.TrackKeys {
+			config.Registers = p.registers
+		}
 	})
 }
 
@@ -155,7 +158,7 @@ func (s *Server) Process() Process {
 }
 
 // ShardFor returns the shard under which L1 may keep a reply about a key, or nil.
-// direct means that the reply was not redirected.
+// direct is send.Fetched.Direct.
 //
 // The server must still own the key.
 // After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.

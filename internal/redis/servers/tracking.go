@@ -173,6 +173,8 @@ func (t *Tracking) open(ctx context.Context) error {
 		options.Topology = s.pool.watch.report
 	}
 	switch {
+	case s.TracksKeys(): // registrations end with their connection, so no epoch resumes
+		options.Handler = keyHandler{t}
 	case s.pool.readsReplicas():
 		options.Position = s.replicas.onPrimaryPosition
 	case !s.MayFollowReplica(): // a fleet that follows replicas is too large to poll the primary's change counter

@@ -1,0 +1,170 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+)
+
+// A registrar routes the reads of values under per-key tracking. It sends them on the tracking connection, which
+// registers their keys. If that connection is down or late, a data connection answers, and L1 must not keep the reply.
+type registrar struct {
+	rueidis.Client // the data connections
+	owner          *Client
+	connection     atomic.Pointer[conn.KeyTracking] // the latest; nil before the first
+}
+
+// SetKeyTracking replaces the tracking connection. It must precede the start of that connection's epoch.
+func (c *Client) SetKeyTracking(connection conn.KeyTracking) { c.registrar.use(connection) }
+
+func (r *registrar) use(connection conn.KeyTracking) { r.connection.Store(&connection) }
+
+// ValueReader returns the client for reads whose replies L1 may keep. Pass it to Each.
+func (c *Client) ValueReader() rueidis.Client {
+	if c.registrar != nil {
+		return c.registrar
+	}
+	return c.Redis
+}
+
+// doMulti sends commands in one round trip. registered is false if their keys needed a registration and did not get it.
+func doMulti(
+	ctx context.Context, redis rueidis.Client, commands ...rueidis.Completed,
+) (results []rueidis.RedisResult, registered bool) {
+	if r, perKey := redis.(*registrar); perKey {
+		return r.read(ctx, commands)
+	}
+	return redis.DoMulti(ctx, commands...), true
+}
+
+// read sends commands whose arguments are all keys.
+func (r *registrar) read(
+	ctx context.Context, commands rueidis.Commands,
+) (results []rueidis.RedisResult, registered bool) {
+	connection := r.promptConnection()
+	switch {
+	case connection == nil || !slices.ContainsFunc(commands, r.readsTrackedKey):
+		return r.DoMulti(ctx, commands...), false
+	case r.owner.expectsLarge(): // a large reply would delay the pushes and all other reads
+		registered = r.owner.RegisterPromptly(ctx, keysOf(commands))
+		return r.DoMulti(ctx, commands...), registered
+	}
+	for i := range commands {
+		commands[i] = commands[i].Pin() // they may be sent twice
+	}
+	waiting, backup := r.scheduleBackup(ctx, commands)
+	results, registered = r.readOn(waiting, connection, commands)
+	backupResults := backup.stop()
+	switch {
+	case registered:
+		return results, true
+	case backupResults != nil:
+		connection.MarkLate()
+		return backupResults, false
+	case ctx.Err() != nil:
+		return conn.FailAll(ctx.Err(), len(commands)), false
+	}
+	return r.DoMulti(ctx, r.copyOf(commands)...), false
+}
+
+// promptConnection returns the tracking connection, or nil if it is down or late.
+func (r *registrar) promptConnection() conn.KeyTracking {
+	if latest := r.connection.Load(); latest != nil && (*latest).Prompt() {
+		return *latest
+	}
+	return nil
+}
+
+func (r *registrar) readsTrackedKey(command rueidis.Completed) bool {
+	return slices.ContainsFunc(command.Commands()[1:], r.owner.Registers)
+}
+
+func keysOf(commands rueidis.Commands) (keys []string) {
+	for _, command := range commands {
+		keys = append(keys, command.Commands()[1:]...)
+	}
+	return slices.Compact(keys)
+}
+
+func (r *registrar) copyOf(commands rueidis.Commands) rueidis.Commands {
+	return lists.Map(commands, func(command rueidis.Completed) rueidis.Completed {
+		return conn.Rebuild(r.B(), command.Commands(), conn.FlagsOf(command))
+	})
+}
+
+// readOn reads on the tracking connection. It reports false unless a primary has answered every command.
+func (r *registrar) readOn(
+	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands,
+) (results []rueidis.RedisResult, ok bool) {
+	if !conn.IsFromPrimary(ctx) {
+		results = connection.Read(ctx, commands...)
+		return results, allAnswered(results)
+	}
+	hello := r.B().Hello().Build() // it names the role, and needs no permission
+	results = connection.Read(ctx, append(rueidis.Commands{hello}, commands...)...)
+	role, err := results[0].ToAny()
+	isPrimary := err == nil && !reply.ParseRole(role).NotPrimary()
+	return results[1:], isPrimary && allAnswered(results)
+}
+
+func allAnswered(results []rueidis.RedisResult) bool {
+	for i := range results {
+		if err := results[i].Error(); err != nil && unanswered(err) {
+			return false
+		}
+	}
+	return true
+}
+
+var errNoTrackingConnection = errors.New("there is no tracking connection")
+
+// Register makes the server push the next change of each key. Without per-key tracking it does nothing.
+func (c *Client) Register(ctx context.Context, keys ...string) error {
+	if c.registrar == nil {
+		return nil
+	}
+	latest := c.registrar.connection.Load()
+	if latest == nil {
+		return errNoTrackingConnection
+	}
+	commands := lists.Map(keys, func(key string) rueidis.Completed { return c.Redis.B().Pttl().Key(key).Build() })
+	results := (*latest).Read(ctx, commands...)
+	return c.Secrets.Redact(reply.FirstError(lists.Map(results, rueidis.RedisResult.Error)...))
+}
+
+// RegisterPromptly is Register for a reader, who does not wait for a late connection. It reports whether all keys are
+// registered.
+func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
+	if c.registrar == nil || c.registrar.promptConnection() == nil {
+		return false
+	}
+	brief := withLazyTimeout(ctx, c.patienceWithin(ctx))
+	defer brief.cancel()
+	return c.Register(brief, keys...) == nil
+}
+
+// PatientRoundTrips is how many usual round trips Patience lasts. A fence takes two, after the one in progress.
+const PatientRoundTrips = 4
+
+const minPatienceShare = 20 // of RemoteTimeout, which allows for a busy scheduler
+
+// Patience returns how long a read waits for the tracking connection before it turns to a data connection.
+func (c *Client) Patience() time.Duration {
+	return min(max(PatientRoundTrips*c.UsualRoundTrip(), c.RemoteTimeout/minPatienceShare), c.RemoteTimeout)
+}
+
+// patienceWithin leaves the caller three quarters of its time.
+func (c *Client) patienceWithin(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(c.Patience(), time.Until(deadline)/4)
+	}
+	return c.Patience()
+}

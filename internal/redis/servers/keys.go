@@ -1,0 +1,26 @@
+package servers
+
+import (
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+)
+
+// keyTracked is the protocol in which a tracking connection reports only the keys that were read on it.
+// Package send routes those reads.
+type keyTracked struct{ tracked }
+
+func (keyTracked) capabilities() Capabilities {
+	return Capabilities{SeesOtherWriters: true, WatchesServers: true}
+}
+
+// A keyHandler makes its tracker leave BCAST off, and passes each connection to the server's reads.
+type keyHandler struct{ *Tracking }
+
+// ReadOn is called by package tracking.
+func (h keyHandler) ReadOn(connection conn.KeyTracking) { h.server.Send.SetKeyTracking(connection) }
+
+// registers implements send.Config.Registers.
+func (p *Pool) registers(key string) bool { return lists.UnderOneOf(key, p.wantedPrefixes()) }
+
+// TracksKeys reports whether the server pushes only registered keys.
+func (s *Server) TracksKeys() bool { return s.pool.TrackKeys }
