@@ -63,7 +63,7 @@ type committedCache interface {
 	Delete(ctx context.Context, key string) error
 }
 
-// recipes are the rows of the table in docs/recipes.md that survive what is done here.
+// recipes are the rows of the table of writes in docs/guide.md that survive what is done here.
 func recipes() []recipe {
 	return []recipe{
 		{name: "delete", change: func(ctx context.Context, c *commits, cache committedCache, item int) error {

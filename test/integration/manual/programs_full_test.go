@@ -64,6 +64,23 @@ func programsOf(page, text string) (programs []program) {
 	return programs
 }
 
+// guideProgram appends the Go blocks of the guide to testdata/guide.go, which declares the names that they use.
+// A block is either a function, or statements that change the settings.
+func guideProgram(t *testing.T) program {
+	t.Helper()
+	parts := []string{read(t, "test/integration/manual/testdata/guide.go")}
+	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "docs/guide.md"), -1) {
+		switch language, code := block[1], block[2]; {
+		case language != "go":
+		case strings.HasPrefix(code, "func "):
+			parts = append(parts, code)
+		default:
+			parts = append(parts, "func init() {\n"+code+"}\n")
+		}
+	}
+	return program{name: "guide", files: map[string]string{"main.go": strings.Join(parts, "\n")}}
+}
+
 // patientOpen is a file of every program. It replaces nearcache.Open, because a busy machine may exceed the default RemoteTimeout.
 const patientOpen = `package main
 
@@ -88,6 +105,7 @@ func TestPrograms(t *testing.T) {
 	if len(programs) < 2 {
 		t.Fatalf("found %d programs, but the README and the tutorial have one each", len(programs))
 	}
+	programs = append(programs, guideProgram(t))
 	module, commands := newModule(t), []string{}
 	for _, p := range programs {
 		address := redistest.Start(t, redistest.Config{}).Addr()
