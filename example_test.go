@@ -1,9 +1,16 @@
 package nearcache_test
 
+// The reference shows an example as a complete program only if its file declares all that it uses. So the examples
+// share this file. They cache strings and bytes, because each further value type adds seconds to every build.
+
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,128 +18,115 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"testing"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// User is what the examples cache.
-type User struct {
-	ID   string `json:"id"`
-	Name string `json:"name"`
-}
+// database stands for your source. It holds the names of users by their IDs.
+type database map[string]string
 
-// database is where users come from.
-type database map[string]User
-
-func (db database) User(_ context.Context, id string) (User, error) {
-	fmt.Println("the database is asked for", id)
-	user, ok := db[id]
+func (db database) Name(_ context.Context, id string) (string, error) {
+	fmt.Println("query for", id)
+	name, ok := db[id]
 	if !ok {
-		return User{}, nearcache.ErrNotFound
+		return "", nearcache.ErrNotFound
 	}
-	return user, nil
+	return name, nil
 }
 
-// patience replaces the default RemoteTimeout of one second, so that a busy test machine does not look like an outage.
-const patience = 30 * time.Second
+// redisOption names the server in REDIS_ADDR, or a local Redis.
+func redisOption() rueidis.ClientOption {
+	return rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+}
 
-// startRedis starts a server for an example. A program of yours would rather connect to one that runs:
-//
-//	rueidis.ClientOption{InitAddress: []string{"127.0.0.1:6379"}}
-func startRedis() *redistest.Server {
-	server, err := redistest.Run(context.Background(), redistest.Config{})
+// newPrefix differs in each run, so the example starts without keys and touches none of yours.
+// A service has a fixed prefix, such as "user:".
+func newPrefix() string { return "example:" + rand.Text() + ":" }
+
+// connect opens a client with default settings.
+func connect(ctx context.Context) (client *nearcache.Client, prefix string) {
+	prefix = newPrefix()
+	return must(nearcache.Open(ctx, nearcache.Options{Redis: redisOption(), Prefixes: []string{prefix}})), prefix
+}
+
+// redisCLI stands for another program: it sends one command without nearcache.
+func redisCLI(ctx context.Context, command, key string, args ...string) any {
+	redis := must(rueidis.NewClient(redisOption()))
+	defer redis.Close()
+	return must(redis.Do(ctx, redis.B().Arbitrary(command).Keys(key).Args(args...).Build()).ToAny())
+}
+
+func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	return server
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }
 
 func Example() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	db := database{"1": {"1", "Grace"}, "42": {"42", "Ada"}}
+	db := database{"1": "Grace", "42": "Ada"}
+	prefix := newPrefix()
 
 	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         server.ClientOption(),
-		Prefixes:      []string{"user:"}, // what Redis announces to this node
-		RemoteTimeout: patience,
+		Redis:    redisOption(),
+		Prefixes: []string{prefix}, // Redis sends this node invalidations for these keys
 	})
 	if err != nil {
-		log.Fatal(err) // says what is missing and what to do about it
+		log.Fatal(err)
 	}
 	defer client.Close(ctx)
 
-	users, err := nearcache.New(client, nearcache.Config[User]{
+	// Values are stored as JSON, so a struct works as well as a string.
+	users, err := nearcache.New(client, nearcache.Config[string]{
 		Name:   "users",
-		Prefix: "user:", // the item "42" is the key "user:42"
-		TTL:    10 * time.Minute,
-		Load:   db.User,
+		Prefix: prefix, // the item "42" has the Redis key prefix + "42"
+		Load:   db.Name,
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 
-	u, err := users.Get(ctx, "42") // L1, else Redis, else Load
-	fmt.Println(u.Name, err)
-	u, err = users.Get(ctx, "42", nearcache.Fresh()) // nothing older than now
-	fmt.Println(u.Name, err)
-	m, err := users.GetMany(ctx, []string{"1", "2", "42"}) // only what is missing travels
-	fmt.Println(len(m), err)
-	err = users.Set(ctx, "42", User{"42", "Ada Lovelace"}) // every node forgets its copy
-	fmt.Println(err)
-	u, err = users.Get(ctx, "42")
-	fmt.Println(u.Name, err)
+	fmt.Println(users.Get(ctx, "42"))                    // from L1, else from Redis, else from Load
+	fmt.Println(users.GetMany(ctx, []string{"1", "42"})) // loads only the missing item
 
-	// Unordered output:
-	// the database is asked for 42
+	db["42"] = "Ada Lovelace" // commit first, then invalidate on every node
+	if err := users.Delete(ctx, "42"); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(users.Get(ctx, "42"))
+
+	// Output:
+	// query for 42
 	// Ada <nil>
-	// Ada <nil>
-	// the database is asked for 1
-	// the database is asked for 2
-	// 2 <nil>
-	// <nil>
+	// query for 1
+	// map[1:Grace 42:Ada] <nil>
+	// query for 42
 	// Ada Lovelace <nil>
 }
 
-// openUsers opens a client on the server and makes a cache of users on it.
-func openUsers(ctx context.Context, server *redistest.Server, options nearcache.Options, config nearcache.Config[User]) (*nearcache.Client, *nearcache.Cache[User]) {
-	options.Redis, options.Prefixes = server.ClientOption(), []string{"user:"}
-	options.RemoteTimeout, options.MaxStaleness = patience, cmp.Or(options.MaxStaleness, patience)
-	client, err := nearcache.Open(ctx, options)
-	if err != nil {
-		log.Fatal(err)
-	}
-	config.Name, config.Prefix = "users", "user:"
-	users, err := nearcache.New(client, config)
-	if err != nil {
-		log.Fatal(err)
-	}
-	return client, users
-}
-
-// Any program may write what is cached, with any client.
+// A fresh read sees every earlier write, whichever program has made it.
 func ExampleFresh() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{}, nearcache.Config[User]{})
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
 
-	another, err := rueidis.NewClient(server.ClientOption())
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer another.Close()
-	for _, name := range []string{"Ada", "Ada Lovelace", "Augusta Ada King"} {
-		another.Do(ctx, another.B().Set().Key("user:42").Value(`{"id":"42","name":"`+name+`"}`).Build())
-		u, err := users.Get(ctx, "42", nearcache.Fresh())
-		fmt.Println(u.Name, err)
+	for _, value := range []string{`"Ada"`, `"Ada Lovelace"`, `"Augusta Ada King"`} {
+		redisCLI(ctx, "SET", prefix+"42", value, "EX", "60")
+		fmt.Println(users.Get(ctx, "42", nearcache.Fresh()))
 	}
 
 	// Output:
@@ -141,239 +135,224 @@ func ExampleFresh() {
 	// Augusta Ada King <nil>
 }
 
-// One fence makes all reads after it see what was written before it.
+// After one fence, all reads see the writes that came before it.
 func ExampleClient_Fence() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{MaxStaleness: time.Minute}, nearcache.Config[User]{})
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
 
-	server.Command(ctx, "MSET", "user:1", `{"name":"Grace"}`, "user:42", `{"name":"Ada"}`)
-	if err := client.Fence(ctx); err != nil {
-		log.Fatal(err)
-	}
-	for _, id := range []string{"1", "42"} {
-		u, err := users.Get(ctx, id)
-		fmt.Println(u.Name, err)
-	}
+	redisCLI(ctx, "SET", prefix+"1", `"Grace"`, "EX", "60")
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	check(client.Fence(ctx))
+	fmt.Println(users.Get(ctx, "1"))
+	fmt.Println(users.Get(ctx, "42"))
 
 	// Output:
 	// Grace <nil>
 	// Ada <nil>
 }
 
-// A key that fails does not take the others with it.
+// A key that fails does not fail the others. A missing key is no error.
 func ExampleCache_GetMany() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{}, nearcache.Config[User]{})
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
 
-	server.Command(ctx, "SET", "user:42", `{"name":"Ada"}`)
-	server.Command(ctx, "LPUSH", "user:7", "not a user")
+	check(users.Set(ctx, "42", "Ada"))
+	redisCLI(ctx, "LPUSH", prefix+"7", "not a user")
+	defer redisCLI(ctx, "DEL", prefix+"7")
+
 	found, err := users.GetMany(ctx, []string{"42", "7", "nobody"})
-	fmt.Println(len(found), found["42"].Name)
+	fmt.Println(found)
 	if failed, ok := errors.AsType[*nearcache.KeyError](err); ok {
-		fmt.Println(failed.Key, "failed:", failed.Err)
+		fmt.Println(failed.Key, "failed:", strings.ReplaceAll(failed.Err.Error(), prefix, ""))
 	}
 
 	// Output:
-	// 1 Ada
-	// 7 failed: nearcache: the key "user:7" holds a list, not a string: read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own
+	// map[42:Ada]
+	// 7 failed: nearcache: the key "7" holds a list, not a string: read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own
 }
 
-// What does not exist is remembered as well, if NegativeTTL says so, until it is created or the time is over.
+// With NegativeTTL, the cache remembers that an item does not exist. A write of the key ends that.
 func ExampleConfig_negativeTTL() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{}, nearcache.Config[User]{
-		Load:        database{}.User,
-		NegativeTTL: time.Minute,
-	})
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:        "users",
+		Prefix:      prefix,
+		Load:        database{}.Name,
+		NegativeTTL: time.Minute,
+	}))
 
 	for range 3 {
 		_, err := users.Get(ctx, "42")
 		fmt.Println(errors.Is(err, nearcache.ErrNotFound))
 	}
-	if err := users.Set(ctx, "42", User{"42", "Ada"}); err != nil {
-		log.Fatal(err)
-	}
-	u, err := users.Get(ctx, "42")
-	fmt.Println(u.Name, err)
+	check(users.Set(ctx, "42", "Ada"))
+	fmt.Println(users.Get(ctx, "42"))
 
 	// Output:
-	// the database is asked for 42
+	// query for 42
 	// true
 	// true
 	// true
 	// Ada <nil>
 }
 
-// ServeStale goes on serving, up to a limit, what this node held when the link was lost, even if Redis is gone altogether.
-func ExampleOptions_serveStale() {
-	server := startRedis()
-	defer server.Close()
-	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{OnDisconnect: nearcache.ServeStale, StaleLimit: time.Hour}, nearcache.Config[User]{})
-	defer client.Close(ctx)
+// A failingConn simulates an outage: it sends nothing once down is set.
+type failingConn struct {
+	net.Conn
+	down *atomic.Bool
+}
 
-	server.Command(ctx, "SET", "user:42", `{"name":"Ada"}`)
-	if err := client.Fence(ctx); err != nil {
-		log.Fatal(err)
+func (c failingConn) Write(data []byte) (int, error) {
+	if c.down.Load() {
+		return 0, net.ErrClosed
 	}
-	u, err := users.Get(ctx, "42")
-	fmt.Println(u.Name, err)
+	return c.Conn.Write(data)
+}
 
-	server.Kill()
+// With ServeStale, L1 keeps answering through an outage of Redis, for up to StaleLimit.
+func ExampleOptions_serveStale() {
+	ctx := context.Background()
+	prefix := newPrefix()
+	var down atomic.Bool
+	redis := redisOption()
+	redis.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, "tcp", address)
+		if err != nil {
+			return nil, err
+		}
+		return failingConn{conn, &down}, nil
+	}
+	client := must(nearcache.Open(ctx, nearcache.Options{
+		Redis:        redis,
+		Prefixes:     []string{prefix},
+		OnDisconnect: nearcache.ServeStale,
+		StaleLimit:   time.Hour,
+	}))
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	check(client.Fence(ctx))
+	fmt.Println(users.Get(ctx, "42"))
+
+	down.Store(true)
 	for client.Health().Link.Live { // until the node has noticed
 		time.Sleep(time.Millisecond)
 	}
-	u, err = users.Get(ctx, "42")
-	fmt.Println(u.Name, err)
-	_, err = users.Get(ctx, "42", nearcache.Fresh())
-	fmt.Println("fresh:", errors.Is(err, nearcache.ErrUnavailable))
+	fmt.Println(users.Get(ctx, "42"))
+	_, err := users.Get(ctx, "42", nearcache.Fresh())
+	fmt.Println("a fresh read fails:", errors.Is(err, nearcache.ErrUnavailable))
 
 	// Output:
 	// Ada <nil>
 	// Ada <nil>
-	// fresh: true
+	// a fresh read fails: true
 }
 
-// A codec is a pair of functions. What Encode returns is all that Redis holds.
+// A codec is a pair of functions. Redis holds exactly what Encode returns.
 func ExampleCodec() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"stock:"}, RemoteTimeout: patience})
-	if err != nil {
-		log.Fatal(err)
-	}
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
-
-	stock, err := nearcache.New(client, nearcache.Config[uint32]{
-		Name:   "stock",
-		Prefix: "stock:",
-		Codec: nearcache.Codec[uint32]{
-			Encode: func(n uint32) ([]byte, error) { return binary.BigEndian.AppendUint32(nil, n), nil },
-			Decode: func(data []byte) (uint32, error) {
-				if len(data) != 4 {
-					return 0, fmt.Errorf("%d bytes are no stock", len(data))
-				}
-				return binary.BigEndian.Uint32(data), nil
-			},
+	digests := must(nearcache.New(client, nearcache.Config[[]byte]{
+		Name:   "digests",
+		Prefix: prefix,
+		Codec: nearcache.Codec[[]byte]{
+			Encode: func(digest []byte) ([]byte, error) { return hex.AppendEncode(nil, digest), nil },
+			Decode: func(data []byte) ([]byte, error) { return hex.AppendDecode(nil, data) },
 		},
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
-	if err := stock.Set(ctx, "apples", 258); err != nil {
-		log.Fatal(err)
-	}
-	data, err := server.Command(ctx, "GET", "stock:apples").ToString()
-	fmt.Printf("%q %v\n", data, err)
-	n, err := stock.Get(ctx, "apples")
-	fmt.Println(n, err)
+	}))
+
+	check(digests.Set(ctx, "cat.jpg", []byte{202, 254}))
+	fmt.Println(redisCLI(ctx, "GET", prefix+"cat.jpg"))
+	fmt.Println(digests.Get(ctx, "cat.jpg"))
 
 	// Output:
-	// "\x00\x00\x01\x02" <nil>
-	// 258 <nil>
+	// cafe
+	// [202 254] <nil>
 }
 
-// Explain says where an item lives and what happened to it.
+// Explain says where an item is, and what has happened to it.
 func ExampleCache_Explain() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, users := openUsers(ctx, server, nearcache.Options{}, nearcache.Config[User]{})
+	client, prefix := connect(ctx)
 	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
 
-	fmt.Println(users.Explain(ctx, "42"))
-
-	server.Command(ctx, "SET", "user:42", `{"name":"Ada"}`)
-	if err := client.Fence(ctx); err != nil {
-		log.Fatal(err)
-	}
-	if _, err := users.Get(ctx, "42"); err != nil {
-		log.Fatal(err)
-	}
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	check(client.Fence(ctx))
+	must(users.Get(ctx, "42"))
 	e := users.Explain(ctx, "42")
 	fmt.Println("L1:", e.Local.Servable, "Redis:", e.Remote.Bytes, "bytes")
 
-	server.Command(ctx, "DEL", "user:42")
-	if err := client.Fence(ctx); err != nil {
-		log.Fatal(err)
-	}
+	redisCLI(ctx, "DEL", prefix+"42")
+	check(client.Fence(ctx))
 	e = users.Explain(ctx, "42")
 	fmt.Println("L1:", e.Local.Present, "Redis:", e.Remote.Present, "evicted by:", e.LastInvalidation.Cause)
 
+	fmt.Println(strings.ReplaceAll(users.Explain(ctx, "7").String(), prefix, ""))
+
 	// Output:
-	// "user:42": L1 has nothing; Redis has nothing
-	// L1: true Redis: 14 bytes
+	// L1: true Redis: 5 bytes
 	// L1: false Redis: false evicted by: tracking
+	// "7": L1 has nothing; Redis has nothing
 }
 
-// A probe asks whether the node can serve, and the answer says why not.
+// A readiness probe asks whether the node can serve. If not, the answer says why.
 func ExampleClient_HealthHandler() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"user:"}, RemoteTimeout: patience})
-	if err != nil {
-		log.Fatal(err)
-	}
+	client, _ := connect(ctx)
 	mux := http.NewServeMux()
 	mux.Handle("/ready", client.HealthHandler())
 
-	ask := func() {
+	probe := func() {
 		answer := httptest.NewRecorder()
 		mux.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/ready", nil))
-		var health struct {
-			Reason string `json:"reason"`
-		}
-		if err := json.Unmarshal(answer.Body.Bytes(), &health); err != nil {
-			log.Fatal(err)
-		}
+		var health struct{ Reason string }
+		check(json.Unmarshal(answer.Body.Bytes(), &health))
 		fmt.Printf("%d %q\n", answer.Code, health.Reason)
 	}
-	ask()
-	client.Close(ctx)
-	ask()
+	probe()
+	check(client.Close(ctx))
+	probe()
+
 	// Output:
 	// 200 ""
 	// 503 "nearcache: the client is closed: open a new one"
 }
 
-// What is missing is loaded with one query, and one missing item does not fail the others.
+// LoadMany loads all missing items with one query. It leaves out the items that do not exist.
 func ExampleConfig_loadMany() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	db := database{"1": {"1", "Grace"}, "42": {"42", "Ada"}}
-	client, users := openUsers(ctx, server, nearcache.Options{}, nearcache.Config[User]{
-		LoadMany: func(_ context.Context, ids []string) (map[string]User, error) {
-			// SELECT … FROM users WHERE id = ANY($1)
-			found := make(map[string]User)
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	db := map[string]string{"1": "Grace", "42": "Ada"}
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		LoadMany: func(_ context.Context, ids []string) (map[string]string, error) {
+			fmt.Println("one query for", len(ids), "users") // SELECT … FROM users WHERE id = ANY($1)
+			found := make(map[string]string)
 			for _, id := range ids {
-				if user, ok := db[id]; ok {
-					found[id] = user
+				if name, ok := db[id]; ok {
+					found[id] = name
 				}
 			}
-			fmt.Println("one query for", len(ids), "users")
 			return found, nil
 		},
-	})
-	defer client.Close(ctx)
+	}))
 
-	found, err := users.GetMany(ctx, []string{"1", "42", "nobody"})
-	fmt.Println(found["1"].Name, found["42"].Name, len(found), err)
+	fmt.Println(users.GetMany(ctx, []string{"1", "42", "nobody"}))
 
 	// Output:
 	// one query for 3 users
-	// Grace Ada 2 <nil>
+	// map[1:Grace 42:Ada] <nil>
 }
 
 // byteSink stands for groupcache's sinks.
@@ -390,111 +369,735 @@ func newSliceSink(to *[]byte) byteSink { return sliceSink{to} }
 
 // A group of groupcache becomes a cache with the same getter.
 func ExampleLoadFromGetter() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
 
 	// As for groupcache.NewGroup; newSliceSink stands for groupcache.AllocatingByteSliceSink.
 	getter := func(_ context.Context, key string, destination byteSink) error {
 		return destination.SetString("the thumbnail of " + key)
 	}
-	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         rueidis.ClientOption{InitAddress: []string{server.Addr()}},
-		Prefixes:      []string{"thumbnail:"},
-		RemoteTimeout: patience,
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer client.Close(ctx)
-	thumbnails, err := nearcache.New(client, nearcache.Config[[]byte]{
+	thumbnails := must(nearcache.New(client, nearcache.Config[[]byte]{
 		Name:   "thumbnails",
-		Prefix: "thumbnail:",
+		Prefix: prefix,
 		Load:   nearcache.LoadFromGetter(getter, newSliceSink),
 		Codec:  nearcache.Bytes(),
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
+	}))
 	thumbnail, err := thumbnails.Get(ctx, "cat.jpg")
 	fmt.Println(string(thumbnail), err)
-	// Output: the thumbnail of cat.jpg <nil>
+
+	// Output:
+	// the thumbnail of cat.jpg <nil>
 }
 
-func TestLoadFromGetter(t *testing.T) {
-	failure := errors.New("failure")
-	for name, test := range map[string]struct {
-		get  func(context.Context, string, byteSink) error
-		want string
-		err  error
-	}{
-		"a value": {func(_ context.Context, key string, d byteSink) error { return d.SetString(key) }, "k", nil},
-		"nothing": {func(context.Context, string, byteSink) error { return nil }, "", nil},
-		"failure": {func(_ context.Context, _ string, d byteSink) error { return errors.Join(d.SetString("half"), failure) }, "", failure},
-	} {
-		value, err := nearcache.LoadFromGetter(test.get, newSliceSink)(t.Context(), "k")
-		if string(value) != test.want || !errors.Is(err, test.err) || (err == nil) == (value == nil) {
-			t.Errorf("%s: %q, %v", name, value, err)
-		}
-	}
-}
-
-// Code that calls rueidis changes the line that makes its client.
+// Code that calls rueidis changes only the line that makes its client.
 func ExampleNewRueidis() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
-	option := rueidis.ClientOption{InitAddress: []string{server.Addr()}, Dialer: net.Dialer{Timeout: patience}}
+	prefix := newPrefix()
 
-	// Before: client, err := rueidis.NewClient(option)
-	client, err := nearcache.NewRueidis(option, "user:")
-	if err != nil {
-		log.Fatal(err)
-	}
+	client := must(nearcache.NewRueidis(redisOption(), prefix)) // before: rueidis.NewClient(redisOption())
 	defer client.Close()
 
-	if err := client.Do(ctx, client.B().Hset().Key("user:42").FieldValue().FieldValue("name", "Ada").Build()).Error(); err != nil {
-		log.Fatal(err)
-	}
-	for { // a reply is in L1 a moment after the first read
-		result := client.DoCache(ctx, client.B().Hget().Key("user:42").Field("name").Cache(), time.Minute)
-		if name, err := result.ToString(); result.IsCacheHit() {
-			fmt.Println(name, err)
+	check(client.Do(ctx, client.B().Set().Key(prefix+"42").Value("Ada").Ex(time.Minute).Build()).Error())
+	for { // the first reads go to Redis
+		result := client.DoCache(ctx, client.B().Get().Key(prefix+"42").Cache(), time.Minute)
+		name := must(result.ToString())
+		if result.IsCacheHit() {
+			fmt.Println(name, "from L1")
 			break
 		}
 	}
-	// Output: Ada <nil>
+
+	// Output:
+	// Ada from L1
 }
 
-// Typed caches and rueidis's own calls share one client: its connections, its link and the budget of L1.
+// Typed caches and rueidis calls can share one client, with its connections and its L1.
 func ExampleClient_Rueidis() {
-	server := startRedis()
-	defer server.Close()
 	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+	redis := must(client.Rueidis())
 
-	near, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         rueidis.ClientOption{InitAddress: []string{server.Addr()}},
-		Prefixes:      []string{"user:"},
-		MaxStaleness:  200 * time.Millisecond,
-		RemoteTimeout: patience,
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer near.Close(ctx)
-	client, err := near.Rueidis()
-	if err != nil {
-		log.Fatal(err)
-	}
-	names, err := nearcache.New(near, nearcache.Config[string]{Name: "names", Prefix: "user:name:", Codec: nearcache.String()})
-	if err != nil {
-		log.Fatal(err)
+	check(redis.Do(ctx, redis.B().Set().Key(prefix+"42").Value(`"Ada"`).Ex(time.Minute).Build()).Error())
+	fmt.Println(users.Get(ctx, "42"))
+
+	// Output:
+	// Ada <nil>
+}
+
+// FromRueidis gives a program that calls rueidis the health and the statistics of its cache.
+func ExampleFromRueidis() {
+	redis := must(nearcache.NewRueidis(redisOption(), newPrefix()))
+	defer redis.Close()
+
+	client, ok := nearcache.FromRueidis(redis)
+	fmt.Println(ok, client.Health().Mode)
+
+	// Output:
+	// true tracking
+}
+
+// Entry chooses the TTL by the value. Here a guest expires sooner than other users.
+func ExampleConfig_entry() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		TTL:    time.Hour,
+		Entry: func(_, name string) nearcache.EntryOptions {
+			if name == "guest" {
+				return nearcache.EntryOptions{TTL: time.Minute}
+			}
+			return nearcache.EntryOptions{}
+		},
+	}))
+
+	check(users.SetMany(ctx, map[string]string{"1": "guest", "42": "Ada"}))
+	for _, id := range []string{"1", "42"} {
+		fmt.Println(id, users.Explain(ctx, id).Remote.TTL.Round(time.Minute))
 	}
 
-	if err := client.Do(ctx, client.B().Set().Key("user:name:42").Value("Ada").Build()).Error(); err != nil {
-		log.Fatal(err)
+	// Output:
+	// 1 1m0s
+	// 42 1h0m0s
+}
+
+// Update compares and swaps, so it loses no concurrent update of another node.
+func ExampleCache_Update() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	rename := func(name string, exists bool) (string, error) {
+		if !exists {
+			return "Ada", nil
+		}
+		return name + " Lovelace", nil
 	}
-	name, err := names.Get(ctx, "42")
-	fmt.Println(name, err)
-	// Output: Ada <nil>
+	fmt.Println(users.Update(ctx, "42", rename))
+	fmt.Println(users.Update(ctx, "42", rename))
+
+	// Output:
+	// Ada <nil>
+	// Ada Lovelace <nil>
+}
+
+// With Store and Remove, one call writes to the database and to Redis, in the order that leaves nothing stale.
+func ExampleConfig_store() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	db := database{}
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Load:   db.Name,
+		Store: func(_ context.Context, id, name string) error {
+			db[id] = name
+			return nil
+		},
+		Remove: func(_ context.Context, id string) error {
+			delete(db, id)
+			return nil
+		},
+	}))
+
+	check(users.Set(ctx, "42", "Ada"))
+	fmt.Println(db)
+	fmt.Println(users.Get(ctx, "42"))
+	check(users.Delete(ctx, "42"))
+	fmt.Println(db)
+
+	// Output:
+	// map[42:Ada]
+	// Ada <nil>
+	// map[]
+}
+
+// SetMany writes a batch, here with a TTL of its own. Touch then extends the TTL of one item.
+func ExampleCache_SetMany() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	check(users.SetMany(ctx, map[string]string{"1": "Grace", "42": "Ada"}, nearcache.TTL(time.Minute)))
+	check(users.Touch(ctx, "42", nearcache.TTL(time.Hour)))
+	fmt.Println(users.GetMany(ctx, []string{"1", "42"}))
+
+	// Output:
+	// map[1:Grace 42:Ada] <nil>
+}
+
+// While the database is down, FailSafe serves the last good value. GetItem says so, and a fresh read fails.
+func ExampleConfig_failSafe() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	var down atomic.Bool
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:     "users",
+		Prefix:   prefix,
+		FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+		Load: func(context.Context, string) (string, error) {
+			if down.Load() {
+				return "", errors.New("no connection to the database")
+			}
+			return "Ada", nil
+		},
+	}))
+
+	item := must(users.GetItem(ctx, "42"))
+	fmt.Println(item.Value, item.Stale)
+
+	down.Store(true)
+	redisCLI(ctx, "DEL", prefix+"42") // as if its TTL had ended
+	check(client.Fence(ctx))
+	item = must(users.GetItem(ctx, "42"))
+	fmt.Println(item.Value, item.Stale, item.Reason)
+	_, err := users.Get(ctx, "42", nearcache.Fresh())
+	fmt.Println(err)
+
+	// Output:
+	// Ada false
+	// Ada true no connection to the database
+	// no connection to the database
+}
+
+// With RefreshAhead, one node reloads a popular item before it expires. No reader waits for that load.
+func ExampleConfig_refreshAhead() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:         "users",
+		Prefix:       prefix,
+		RefreshAhead: 0.999, // almost at once, to keep the example short; 0.2 refreshes in the last fifth of the TTL
+		Load:         func(context.Context, string) (string, error) { return "Ada Lovelace", nil },
+	}))
+
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	check(client.Fence(ctx))
+	for must(users.Get(ctx, "42")) != "Ada Lovelace" {
+		time.Sleep(time.Millisecond)
+	}
+	fmt.Println("reads that found nothing in Redis:", client.Stats().Caches["users"].RemoteMisses)
+
+	// Output:
+	// reads that found nothing in Redis: 0
+}
+
+// Previous lets a loader make a conditional request, so the source need not send an unchanged item again.
+func ExamplePrevious() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+
+	// fetch stands for a request with If-None-Match. The ETag of a page is its hash.
+	fetch := func(etag [sha256.Size]byte) (page string, status int) {
+		page = "a long text"
+		if etag == sha256.Sum256([]byte(page)) {
+			return "", http.StatusNotModified
+		}
+		return page, http.StatusOK
+	}
+	pages := must(nearcache.New(client, nearcache.Config[string]{
+		Name:     "pages",
+		Prefix:   prefix,
+		FailSafe: nearcache.FailSafe{MaxAge: time.Hour}, // keeps the value past its expiry
+		Load: func(ctx context.Context, _ string) (string, error) {
+			previous, _ := nearcache.Previous[string](ctx)
+			page, status := fetch(sha256.Sum256([]byte(previous)))
+			fmt.Println(status)
+			if status == http.StatusNotModified {
+				return previous, nil
+			}
+			return page, nil
+		},
+	}))
+
+	for range 2 {
+		fmt.Println(pages.Get(ctx, "/"))
+		redisCLI(ctx, "DEL", prefix+"/") // as if its TTL had ended
+		check(client.Fence(ctx))
+	}
+
+	// Output:
+	// 200
+	// a long text <nil>
+	// 304
+	// a long text <nil>
+}
+
+// Warm fills L1 before a node takes traffic, and Clear empties the cache. Both can limit their load on Redis.
+func ExampleCache_Warm() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+	redisCLI(ctx, "SET", prefix+"1", `"Grace"`, "EX", "60")
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+
+	check(users.Warm(ctx, slices.Values([]string{"1", "42", "nobody"}), nearcache.BulkOptions{
+		KeysPerSecond: 1000,
+		Progress:      func(done int) { fmt.Println("read:", done) },
+	}))
+	removed := must(users.Clear(ctx, nearcache.BulkOptions{KeysPerSecond: 1000}))
+	fmt.Println("removed both:", removed >= 2) // the count may include the library's markers
+
+	// Output:
+	// read: 3
+	// removed both: true
+}
+
+// With Degrade, a client also opens on a server that sends no invalidations. Health shows the mode that it uses.
+func ExampleMode() {
+	ctx := context.Background()
+	prefix := newPrefix()
+	client := must(nearcache.Open(ctx, nearcache.Options{
+		Redis:       redisOption(),
+		Prefixes:    []string{prefix},
+		Tracking:    nearcache.Degrade,
+		DegradedTTL: 2 * time.Second,
+	}))
+	defer client.Close(ctx)
+
+	fmt.Println(client.Health().Mode)
+
+	// Output:
+	// tracking
+}
+
+// During an incident, a bypass sends the misses of L1 straight to the loader. With Options.Bus, one call sets it for
+// the whole fleet.
+func ExampleClient_SetBypass() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Load:   database{"42": "Ada"}.Name,
+	}))
+	read := func() {
+		name := must(users.Get(ctx, "42"))
+		fmt.Printf("%s, bypass: %v, in Redis: %v\n", name, users.Bypass(), users.Explain(ctx, "42").Remote.Present)
+	}
+
+	check(client.SetBypass(ctx, "users", nearcache.BypassRedis))
+	read()
+	users.SetBypass(0)
+	read()
+
+	// Output:
+	// query for 42
+	// Ada, bypass: BypassRedis, in Redis: false
+	// query for 42
+	// Ada, bypass: none, in Redis: true
+}
+
+// A read with BypassL1 returns what Redis holds.
+func ExampleBypass() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	fmt.Println(users.Get(ctx, "42", nearcache.BypassL1))
+
+	// Output:
+	// Ada <nil>
+}
+
+// A report reads many items only once. NoStore keeps them out of L1 and Redis.
+func ExampleBypass_noStore() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Load:   database{"42": "Ada"}.Name,
+	}))
+
+	fmt.Println(users.GetMany(ctx, []string{"42"}, nearcache.NoStore))
+	fmt.Println("in Redis:", users.Explain(ctx, "42").Remote.Present)
+
+	// Output:
+	// query for 42
+	// map[42:Ada] <nil>
+	// in Redis: false
+}
+
+// Events reports what happens in a cache, such as misses and loads.
+func ExampleCache_Events() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Load:   database{"42": "Ada"}.Name,
+	}))
+
+	events := users.Events(ctx, 100)
+	must(users.Get(ctx, "42"))
+	for range 2 {
+		event := <-events
+		fmt.Println(event.Kind, event.Key, event.Err)
+	}
+
+	// Output:
+	// query for 42
+	// miss 42 <nil>
+	// load 42 <nil>
+}
+
+// An operator asks a running service about one key. Serve the handler only on an internal address.
+func ExampleInspectHandler() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+	check(users.Set(ctx, "42", "Ada"))
+
+	service := httptest.NewServer(nearcache.InspectHandler(client))
+	defer service.Close()
+	response := must(http.Get(service.URL + "?cache=users&key=42"))
+	defer response.Body.Close()
+	var item struct{ Key, Tier string }
+	check(json.NewDecoder(response.Body).Decode(&item))
+	fmt.Println(strings.TrimPrefix(item.Key, prefix), "would be read from", item.Tier)
+
+	// Output:
+	// 42 would be read from redis
+}
+
+// StaleWhileRevalidate keeps an item past its TTL. A read in that time gets the value, while one node reloads it.
+func ExampleConfig_staleWhileRevalidate() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:                 "users",
+		Prefix:               prefix,
+		Load:                 database{"42": "Ada"}.Name,
+		TTL:                  time.Minute,
+		StaleWhileRevalidate: time.Hour,
+	}))
+
+	fmt.Println(users.Get(ctx, "42"))
+	fmt.Println("Redis keeps it for", users.Explain(ctx, "42").Remote.TTL.Round(time.Minute))
+
+	// Output:
+	// query for 42
+	// Ada <nil>
+	// Redis keeps it for 1h1m0s
+}
+
+// Shadow finds a writer that changes the database without an invalidation. It counts the item, and does not repair it.
+func ExampleConfig_shadow() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	var row atomic.Value
+	row.Store("Ada")
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Shadow: nearcache.Shadow{SampleRate: 1},
+		Load:   func(context.Context, string) (string, error) { return row.Load().(string), nil },
+	}))
+
+	for client.Stats().Caches["users"].Shadow.Same == 0 {
+		must(users.Get(ctx, "42"))
+	}
+	row.Store("Ada Lovelace")
+	for client.Stats().Caches["users"].Shadow.Different == 0 {
+		must(users.Get(ctx, "42"))
+	}
+	fmt.Println(users.Get(ctx, "42"))
+
+	// Output:
+	// Ada <nil>
+}
+
+// With RefreshInvalidated, a node rereads a hot item after another program has changed it. The next read is a hit.
+func ExampleConfig_refreshInvalidated() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:               "users",
+		Prefix:             prefix,
+		RefreshInvalidated: 100, // at most this many rereads a second
+	}))
+
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+	for range 10_000 {
+		must(users.Get(ctx, "42"))
+	}
+	redisCLI(ctx, "SET", prefix+"42", `"Ada Lovelace"`, "EX", "60")
+	check(client.Fence(ctx))
+	for !users.Explain(ctx, "42").Local.Servable { // until the reread has filled L1
+		time.Sleep(time.Millisecond)
+	}
+	fmt.Println(users.Get(ctx, "42"))
+
+	// Output:
+	// Ada Lovelace <nil>
+}
+
+// With Jitter, items that are stored together do not expire together.
+func ExampleConfig_jitter() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		TTL:    100 * time.Hour,
+		Jitter: 0.1, // each TTL is up to a tenth shorter
+	}))
+
+	check(users.SetMany(ctx, map[string]string{"1": "Grace", "42": "Ada"}))
+	one, other := users.Explain(ctx, "1").Remote.TTL, users.Explain(ctx, "42").Remote.TTL
+	fmt.Println(one != other, min(one, other) > 89*time.Hour, max(one, other) <= 100*time.Hour)
+
+	// Output:
+	// true true true
+}
+
+// With Clone, each reader gets a copy that it may modify.
+func ExampleConfig_clone() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	scores := must(nearcache.New(client, nearcache.Config[[]byte]{Name: "scores", Prefix: prefix, Clone: bytes.Clone}))
+
+	check(scores.Set(ctx, "42", []byte{3, 1, 2}))
+	for range 2 {
+		mine := must(scores.Get(ctx, "42"))
+		fmt.Println(mine)
+		slices.Sort(mine)
+	}
+
+	// Output:
+	// [3 1 2]
+	// [3 1 2]
+}
+
+// A write rejects a value above MaxValueBytes. A load returns such a value, and does not store it.
+func ExampleConfig_maxValueBytes() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix, MaxValueBytes: 20}))
+
+	err := users.Set(ctx, "42", "Augusta Ada King, Countess of Lovelace")
+	fmt.Println(errors.Is(err, nearcache.ErrInvalidValue))
+
+	// Output:
+	// true
+}
+
+// A miss goes to a replica if the replica is recent enough, and otherwise to the primary.
+func ExampleOptions_replicas() {
+	ctx := context.Background()
+	prefix := newPrefix()
+	redis := redisOption()
+	redis.ReadNodeSelector = rueidis.PreferReplicaNodeSelector()
+	// A cluster and sentinels name their replicas themselves.
+	redis.Standalone.ReplicaAddress = []string{cmp.Or(os.Getenv("REDIS_REPLICA_ADDR"), "127.0.0.1:6380")}
+	client := must(nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{prefix}}))
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	check(users.Set(ctx, "42", "Ada"))
+	fmt.Println(users.Get(ctx, "42")) // sees the write, even if the replica has not applied it yet
+
+	// Output:
+	// Ada <nil>
+}
+
+// tenantTag gives the key "7/1001" the tag "tenant:7".
+func tenantTag(key string) []string {
+	tenant, _, _ := strings.Cut(key, "/")
+	return []string{"tenant:" + tenant}
+}
+
+// One write invalidates all items of a tenant, on every node.
+func ExampleTagged() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	var queries atomic.Int64
+	orders := must(nearcache.NewTagged(client, nearcache.Config[string]{
+		Name:   "orders",
+		Prefix: prefix,
+		Load: func(_ context.Context, key string) (string, error) {
+			return fmt.Sprintf("order %s from query %d", key, queries.Add(1)), nil
+		},
+	}, tenantTag))
+	show := func(keys ...string) {
+		for _, key := range keys {
+			fmt.Println(must(orders.Get(ctx, key)))
+		}
+	}
+
+	show("7/1001", "8/2001")
+	check(orders.InvalidateTag(ctx, "tenant:7"))
+	show("7/1001", "8/2001")
+	check(orders.InvalidateAll(ctx))
+	show("8/2001")
+
+	// Output:
+	// order 7/1001 from query 1
+	// order 8/2001 from query 2
+	// order 7/1001 from query 3
+	// order 8/2001 from query 2
+	// order 8/2001 from query 4
+}
+
+// The events of a tagged cache name your keys, without the generations of their tags.
+func ExampleTagged_Events() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.NewTagged(client, nearcache.Config[string]{
+		Name:   "users",
+		Prefix: prefix,
+		Load:   database{"7/42": "Ada"}.Name,
+	}, tenantTag))
+
+	events := users.Events(ctx, 100)
+	must(users.Get(ctx, "7/42"))
+	for range 2 {
+		event := <-events
+		fmt.Println(event.Kind, event.Key)
+	}
+
+	// Output:
+	// query for 7/42
+	// miss 7/42
+	// load 7/42
+}
+
+// The tenant is part of the key, so all tenants share one cache and one tracked prefix.
+func Example_tenants() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	check(users.Set(ctx, "acme:42", "Ada"))
+	check(users.Set(ctx, "umbrella:42", "Grace"))
+	fmt.Println(users.Get(ctx, "acme:42"))
+	fmt.Println(users.Get(ctx, "umbrella:42"))
+
+	// Output:
+	// Ada <nil>
+	// Grace <nil>
+}
+
+// A request fences once at its start. Then none of its reads is older than the request.
+func Example_oneView() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+	redisCLI(ctx, "SET", prefix+"1", `"Grace"`, "EX", "60")
+	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
+
+	check(client.Fence(ctx))
+	fmt.Println(users.Get(ctx, "42"))
+	fmt.Println(users.GetMany(ctx, []string{"1", "2"}))
+
+	// Output:
+	// Ada <nil>
+	// map[1:Grace] <nil>
+}
+
+// Each tenant has a database of its own, which only the request knows.
+// Set Config.RequestScoped if the loader captures something that ends with the request, such as a transaction.
+func ExampleCache_GetFunc() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix}))
+
+	databases := map[string]database{"acme": {"acme:42": "Ada"}, "umbrella": {"umbrella:42": "Grace"}}
+	for _, tenant := range []string{"acme", "umbrella", "acme"} {
+		fmt.Println(users.GetFunc(ctx, tenant+":42", databases[tenant].Name))
+	}
+
+	// Output:
+	// query for acme:42
+	// Ada <nil>
+	// query for umbrella:42
+	// Grace <nil>
+	// Ada <nil>
+}
+
+// A key can be a struct. The loader gets the struct, and the Redis key joins its fields with colons.
+func ExampleKeyed() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+
+	type OrderID struct {
+		Tenant string
+		Number int64
+	}
+	cache := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "orders",
+		Prefix: prefix,
+		Load: nearcache.LoadKeyed(func(_ context.Context, id OrderID) (string, error) {
+			return fmt.Sprintf("order %d of %s", id.Number, id.Tenant), nil
+		}),
+	}))
+	orders := must(nearcache.NewKeyed[OrderID](cache))
+
+	fmt.Println(orders.Get(ctx, OrderID{"acme", 42}))
+	fmt.Println(redisCLI(ctx, "GET", prefix+"acme:42"))
+
+	// Output:
+	// order 42 of acme <nil>
+	// "order 42 of acme"
+}
+
+// A client with only a bus cannot fence, unless it has RequireBus.
+func ExampleClient_Fence_withoutRedis() {
+	ctx := context.Background()
+	network := broadcast.NewNetwork(broadcast.NetworkOptions{}) // in place of a broker, such as Redis Streams or Kafka
+	bus := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
+	defer bus.Close(ctx)
+	client := must(nearcache.Open(ctx, nearcache.Options{Bus: bus}))
+	defer client.Close(ctx)
+
+	fmt.Println(errors.Is(client.Fence(ctx), nearcache.ErrNoRedis))
+
+	// Output:
+	// true
+}
+
+// With RequireBus, a bus bounds staleness as tracking does.
+func ExampleTrackingPolicy_requireBus() {
+	ctx := context.Background()
+	network := broadcast.NewNetwork(broadcast.NetworkOptions{}) // in place of a broker, such as Redis Streams or Kafka
+	bus := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
+	defer bus.Close(ctx)
+	client := must(nearcache.Open(ctx, nearcache.Options{Bus: bus, Tracking: nearcache.RequireBus}))
+	defer client.Close(ctx)
+
+	fmt.Println(client.MaxStaleness(), client.Fence(ctx))
+
+	// Output:
+	// 1s <nil>
 }

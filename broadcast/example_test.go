@@ -1,15 +1,18 @@
 package broadcast_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
+	"os"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // must ends an example that cannot go on.
@@ -138,26 +141,24 @@ func ExampleBus_Request() {
 	// missing: 0
 }
 
-// Over a real Redis.
+// Two nodes exchange a message through the server in REDIS_ADDR, or a local Redis.
 func ExampleNewRedisPubSub() {
 	ctx := context.Background()
-	server := must(redistest.Run(ctx, redistest.Config{}))
-	defer server.Close()
-
-	options := broadcast.RedisOptions{Client: server.ClientOption()} // rueidis.ClientOption{InitAddress: []string{"127.0.0.1:6379"}}
+	address := cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")
+	options := broadcast.RedisOptions{Client: rueidis.ClientOption{InitAddress: []string{address}}}
 	here := must(broadcast.New(broadcast.Options{Transport: must(broadcast.NewRedisPubSub(options))}))
 	there := must(broadcast.New(broadcast.Options{Transport: must(broadcast.NewRedisPubSub(options))}))
 	defer here.Close(ctx)
 	defer there.Close(ctx)
 
 	arrived := make(chan string)
-	must(there.Subscribe(ctx, "invalidate", broadcast.Handler{
+	must(there.Subscribe(ctx, "example-evictions", broadcast.Handler{
 		Message: func(_ context.Context, m broadcast.Message) error {
 			arrived <- string(m.Payload)
 			return nil
 		},
 	}))
-	if err := here.Publish(ctx, broadcast.Message{Topic: "invalidate", Payload: []byte("user:42")}); err != nil {
+	if err := here.Publish(ctx, broadcast.Message{Topic: "example-evictions", Payload: []byte("user:42")}); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println("evict", <-arrived)

@@ -1,88 +1,88 @@
 package derived_test
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log"
-	"time"
+	"os"
+	"strings"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// openShop starts a Redis server, and opens a client with a cache of prices in cents.
-func openShop(ctx context.Context) (_ *nearcache.Client, _ *nearcache.Cache[int], stop func()) {
-	server, err := redistest.Run(ctx, redistest.Config{})
-	must(err)
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"price:"}, RemoteTimeout: 30 * time.Second})
-	must(err)
-	prices, err := nearcache.New(client, nearcache.Config[int]{Name: "prices", Prefix: "price:"})
-	must(err)
-	must(prices.SetMany(ctx, map[string]int{"tea": 300, "cake": 450}))
-	must(client.Fence(ctx))
-	return client, prices, func() {
-		_ = client.Close(ctx)
-		_ = server.Close()
-	}
+// connect opens a client with default settings, on the server in REDIS_ADDR or a local Redis.
+// The prefix is new in each run, so the example starts without keys and touches none of yours.
+func connect(ctx context.Context) (client *nearcache.Client, prefix string) {
+	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+	prefix = "example:" + rand.Text() + ":"
+	return must(nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{prefix}})), prefix
 }
 
-func must(err error) {
+func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func Example() {
-	ctx := context.Background()
-	client, prices, stop := openShop(ctx)
-	defer stop()
-
-	menus := map[string][]string{"afternoon": {"tea", "cake"}}
-	totals, err := derived.New(client, derived.Config[string, int]{
-		Name: "totals", Timeout: time.Minute,
-		Compute: func(ctx context.Context, menu string) (total int, err error) {
-			items, err := prices.GetMany(ctx, menus[menu]) // each price is an input
-			for _, price := range items {
-				total += price
-			}
-			return total, err
-		},
-	})
-	must(err)
-
-	fmt.Println(totals.Get(ctx, "afternoon"))
-	must(prices.Set(ctx, "tea", 350)) // on any node, or with any program
-	fmt.Println(totals.Get(ctx, "afternoon"))
-	// Output:
-	// 750 <nil>
-	// 800 <nil>
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }
 
+// A menu is computed from the names of its dishes. A change of any of those names invalidates the menu.
+func Example() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	dishes := must(nearcache.New(client, nearcache.Config[string]{Name: "dishes", Prefix: prefix}))
+	check(dishes.SetMany(ctx, map[string]string{"drink": "tea", "dessert": "cake"}))
+
+	menus := must(derived.New(client, derived.Config[string, string]{
+		Name: "menus",
+		Compute: func(ctx context.Context, day string) (string, error) {
+			found, err := dishes.GetMany(ctx, []string{"drink", "dessert"}) // each read with ctx is an input
+			return fmt.Sprintf("%s: %s and %s", day, found["drink"], found["dessert"]), err
+		},
+	}))
+
+	fmt.Println(menus.Get(ctx, "Monday"))
+	check(dishes.Set(ctx, "drink", "coffee")) // on any node, or with any program
+	fmt.Println(menus.Get(ctx, "Monday"))
+
+	// Output:
+	// Monday: tea and cake <nil>
+	// Monday: coffee and cake <nil>
+}
+
+// Explain names the inputs of a value, and the input that has invalidated it.
 func ExampleCache_Explain() {
 	ctx := context.Background()
-	client, prices, stop := openShop(ctx)
-	defer stop()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix + "user:"}))
+	check(users.Set(ctx, "42", "Ada"))
+	check(client.Fence(ctx))
 
-	type order struct {
-		Item  string
-		Count int
-	}
-	totals, err := derived.New(client, derived.Config[order, int]{
-		Name: "totals", Timeout: time.Minute,
-		Compute: func(ctx context.Context, o order) (int, error) {
-			price, err := prices.Get(ctx, o.Item)
-			return o.Count * price, err
+	greetings := must(derived.New(client, derived.Config[string, string]{
+		Name: "greetings",
+		Compute: func(ctx context.Context, id string) (string, error) {
+			name, err := users.Get(ctx, id)
+			return "Hello, " + name, err
 		},
-	})
-	must(err)
+	}))
 
-	fmt.Println(totals.Get(ctx, order{"tea", 2}))
-	must(prices.Delete(ctx, "tea"))
-	fmt.Println(totals.Explain(order{"tea", 2}))
+	fmt.Println(greetings.Get(ctx, "42"))
+	check(users.Delete(ctx, "42"))
+	fmt.Println(strings.ReplaceAll(greetings.Explain("42").String(), prefix, ""))
+
 	// Output:
-	// 600 <nil>
-	// not kept: the input "price:tea" has changed
-	// last invalidated by "price:tea"
-	// inputs: ["price:tea"]
+	// Hello, Ada <nil>
+	// not kept: the input "user:42" has changed
+	// last invalidated by "user:42"
+	// inputs: ["user:42"]
 }

@@ -10,11 +10,12 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { Main(exampletest.With(m, exampletest.Redis)) }
 
 type (
 	pageCache = derived.Cache[string, string]

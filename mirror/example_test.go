@@ -1,22 +1,27 @@
 package mirror_test
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
-// connect starts a server for an example. Your program would call nearcache.Open with the address of its own.
-func connect(ctx context.Context, prefix string) (client *nearcache.Client, stop func()) {
-	server := must(redistest.Run(ctx, redistest.Config{}))
-	client = must(nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{prefix}, RemoteTimeout: 30 * time.Second}))
-	return client, func() { check(errors.Join(client.Close(ctx), server.Close())) }
+// connect opens a client with default settings, on the server in REDIS_ADDR or a local Redis.
+// The prefix is new in each run, so the example starts without keys and touches none of yours.
+func connect(ctx context.Context) (client *nearcache.Client, prefix string) {
+	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+	prefix = "example:" + rand.Text() + ":"
+	return must(nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{prefix}})), prefix
 }
 
 func check(err error) {
@@ -33,11 +38,11 @@ func must[T any](value T, err error) T {
 // A revocation list lets a token pass only if it is certainly not there.
 func Example() {
 	ctx := context.Background()
-	client, stop := connect(ctx, "revoked:")
-	defer stop()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
 
-	revoked := must(mirror.New(ctx, client, mirror.Config[string]{Name: "revoked", Prefix: "revoked:"}))
-	writer := must(nearcache.New(client, nearcache.Config[string]{Name: "revoked", Prefix: "revoked:", TTL: time.Hour}))
+	revoked := must(mirror.New(ctx, client, mirror.Config[string]{Name: "revoked", Prefix: prefix}))
+	writer := must(nearcache.New(client, nearcache.Config[string]{Name: "revoked", Prefix: prefix, TTL: time.Hour}))
 	check(writer.Set(ctx, "token-1", "stolen"))
 
 	for _, token := range []string{"token-1", "token-2"} {
@@ -61,14 +66,14 @@ func Example() {
 
 func ExampleMirror_Watch() {
 	ctx := context.Background()
-	client, stop := connect(ctx, "flag:")
-	defer stop()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
 
-	writer := must(nearcache.New(client, nearcache.Config[bool]{Name: "flags", Prefix: "flag:"}))
-	check(writer.Set(ctx, "dark-mode", true))
+	writer := must(nearcache.New(client, nearcache.Config[string]{Name: "flags", Prefix: prefix}))
+	check(writer.Set(ctx, "dark-mode", "on"))
 
 	// Flags should outlast an outage, so reads get the last state for up to an hour.
-	flags := must(mirror.New(ctx, client, mirror.Config[bool]{Name: "flags", Prefix: "flag:", StaleLimit: time.Hour}))
+	flags := must(mirror.New(ctx, client, mirror.Config[string]{Name: "flags", Prefix: prefix, StaleLimit: time.Hour}))
 	for item, err := range flags.Watch(ctx) {
 		check(err)
 		if item.Deleted {
@@ -79,6 +84,6 @@ func ExampleMirror_Watch() {
 		check(writer.Delete(ctx, item.Key))
 	}
 	// Output:
-	// dark-mode is true
+	// dark-mode is on
 	// dark-mode is deleted
 }

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { Main(exampletest.With(m, exampletest.Redis)) }
 
 const bound = nearcache.DefaultMaxStaleness
 

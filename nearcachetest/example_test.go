@@ -1,8 +1,13 @@
 package nearcachetest_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
+	"log"
+	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -11,7 +16,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
@@ -41,7 +45,31 @@ func (g *Greeter) Greet(ctx context.Context, id string) string {
 	return "Hello, " + name
 }
 
-// The body of inTest is what a test function would be.
+// exampleT stands for the *testing.T that an example does not have.
+type exampleT struct {
+	testing.TB
+	cleanups []func()
+}
+
+func (t *exampleT) Cleanup(f func())                { t.cleanups = append(t.cleanups, f) }
+func (*exampleT) Context() context.Context          { return context.Background() }
+func (*exampleT) Errorf(format string, args ...any) { log.Fatalf(format, args...) }
+func (*exampleT) Failed() bool                      { return false }
+func (*exampleT) Fatal(args ...any)                 { log.Fatal(args...) }
+func (*exampleT) Fatalf(format string, args ...any) { log.Fatalf(format, args...) }
+func (*exampleT) Helper()                           {}
+func (*exampleT) Output() io.Writer                 { return os.Stderr }
+
+// inTest stands for go test. Copy the body of its argument into your test function.
+func inTest(test func(t testing.TB)) {
+	t := new(exampleT)
+	test(t)
+	for _, cleanup := range slices.Backward(t.cleanups) {
+		cleanup()
+	}
+}
+
+// A unit test gives the program a client that needs no server.
 func ExampleNewClient() {
 	inTest(func(t testing.TB) {
 		client := nearcachetest.NewClient(t, nearcache.Options{})
@@ -64,10 +92,9 @@ func ExampleNewClient() {
 func ExampleRedis() {
 	inTest(func(t testing.TB) {
 		redis := nearcachetest.NewRedis(t)
-		newNode := func() *nearcache.Tagged[int] {
-			// Outside a synctest bubble a busy machine can exceed the default timeout.
-			client := redis.NewClient(t, nearcache.Options{Prefixes: []string{"stock:"}, RemoteTimeout: 30 * time.Second})
-			stock, err := nearcache.NewTagged(client, nearcache.Config[int]{Name: "stock", Prefix: "stock:"},
+		newNode := func() *nearcache.Tagged[string] {
+			client := redis.NewClient(t, nearcache.Options{Prefixes: []string{"stock:"}})
+			stock, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "stock", Prefix: "stock:"},
 				func(key string) []string { return []string{"fruit"} })
 			if err != nil {
 				t.Fatal(err)
@@ -75,22 +102,25 @@ func ExampleRedis() {
 			return stock
 		}
 		a, b := newNode(), newNode()
-		if err := a.Set(t.Context(), "apples", 3); err != nil {
+		if err := a.Set(t.Context(), "apples", "ripe"); err != nil {
 			t.Fatal(err)
 		}
 		fmt.Println(b.Get(t.Context(), "apples"))
-		fmt.Println(b.Update(t.Context(), "apples", func(now int, _ bool) (int, error) { return now - 1, nil }))
+		fmt.Println(b.Update(t.Context(), "apples", func(now string, _ bool) (string, error) {
+			return "over" + now, nil
+		}))
 		fmt.Println(a.Get(t.Context(), "apples", nearcache.Fresh()))
 		if err := a.InvalidateTag(t.Context(), "fruit"); err != nil {
 			t.Fatal(err)
 		}
-		fmt.Println(b.Get(t.Context(), "apples", nearcache.Fresh()))
+		_, err := b.Get(t.Context(), "apples", nearcache.Fresh())
+		fmt.Println(err)
 	})
 	// Output:
-	// 3 <nil>
-	// 2 <nil>
-	// 2 <nil>
-	// 0 nearcache: not found
+	// ripe <nil>
+	// overripe <nil>
+	// overripe <nil>
+	// nearcache: not found
 }
 
 // Several clients on one network are several nodes.
@@ -121,25 +151,33 @@ func ExampleNewClientOn() {
 	// Output: both know the new price
 }
 
-// startRedis stands for what the program's tests have to get a Redis: a container, a server on the machine.
-func startRedis(t testing.TB) (address string, direct rueidis.Client) {
-	server := redistest.Start(t, redistest.Config{})
-	return server.Addr(), server.Client(t)
+// redisOption names the server in REDIS_ADDR, or a local Redis.
+func redisOption() rueidis.ClientOption {
+	return rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
 }
 
-// openNames opens a node on a Redis through a Faults.
-func openNames(t testing.TB, address string, faults *nearcachetest.Faults, bound time.Duration) (*nearcache.Client, *nearcache.Cache[string]) {
-	client, err := nearcache.Open(t.Context(), nearcache.Options{
-		Redis:         rueidis.ClientOption{InitAddress: []string{address}, DialCtxFn: faults.Dial},
-		Prefixes:      []string{"name:"},
-		MaxStaleness:  bound,
-		RemoteTimeout: 30 * time.Second,
-	})
+// plainClient returns a client for writes without nearcache.
+func plainClient(t testing.TB) rueidis.Client {
+	client, err := rueidis.NewClient(redisOption())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	return client
+}
+
+// openNames opens a node whose connections go through faults.
+func openNames(t testing.TB, faults *nearcachetest.Faults) (*nearcache.Client, *nearcache.Cache[string]) {
+	options := nearcache.Options{Redis: redisOption(), Prefixes: []string{"example:name:"}}
+	options.Redis.DialCtxFn = faults.Dial
+	client, err := nearcache.Open(t.Context(), options)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Close(context.Background()) })
-	names, err := nearcache.New(client, nearcache.Config[string]{Name: "names", Prefix: "name:", Codec: nearcache.String()})
+	names, err := nearcache.New(client, nearcache.Config[string]{
+		Name: "names", Prefix: "example:name:", Codec: nearcache.String(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,11 +187,11 @@ func openNames(t testing.TB, address string, faults *nearcachetest.Faults, bound
 // A push that is held back while the link lives on shows what the program does with a value that is stale.
 func ExampleFaults() {
 	inTest(func(t testing.TB) {
-		address, redis := startRedis(t)
+		redis := plainClient(t)
 		faults := nearcachetest.NewFaults(t)
-		client, names := openNames(t, address, faults, time.Minute) // a late heartbeat must not send a read to Redis
+		client, names := openNames(t, faults)
 		set := func(name string) {
-			if err := redis.Do(t.Context(), redis.B().Set().Key("name:1").Value(name).Build()).Error(); err != nil {
+			if err := redis.Do(t.Context(), redis.B().Set().Key("example:name:1").Value(name).Build()).Error(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -168,7 +206,7 @@ func ExampleFaults() {
 		}
 		show()
 
-		faults.HoldPushes("name:1")
+		faults.HoldPushes("example:name:1")
 		set("Bea")
 		fmt.Println("held:", faults.AwaitHeld(1)[0].Keys)
 		show()
@@ -179,7 +217,7 @@ func ExampleFaults() {
 	})
 	// Output:
 	// Ann <nil>
-	// held: [name:1]
+	// held: [example:name:1]
 	// Ann <nil>
 	// Bea <nil>
 }
@@ -187,19 +225,22 @@ func ExampleFaults() {
 // A link that is cut, again and again, costs no more than the bound.
 func ExampleAssertNotStalerThan() {
 	inTest(func(t testing.TB) {
-		address, redis := startRedis(t)
+		redis := plainClient(t)
 		faults := nearcachetest.NewFaults(t)
-		_, a := openNames(t, address, faults, nearcache.DefaultMaxStaleness)
-		_, b := openNames(t, address, faults, nearcache.DefaultMaxStaleness)
+		_, a := openNames(t, faults)
+		_, b := openNames(t, faults)
 
-		staleness := nearcachetest.AssertNotStalerThan(t, nearcache.DefaultMaxStaleness, "1", a, b)
+		if err := a.Delete(t.Context(), "2"); err != nil { // an earlier run may have left a value
+			t.Fatal(err)
+		}
+		staleness := nearcachetest.AssertNotStalerThan(t, nearcache.DefaultMaxStaleness, "2", a, b)
 		for version := range 100 {
 			if version%25 == 10 {
 				faults.Cut(nearcachetest.Links)
 			}
 			name := "version " + strconv.Itoa(version)
 			err := staleness.Write(name, func() error {
-				return redis.Do(t.Context(), redis.B().Set().Key("name:1").Value(name).Build()).Error()
+				return redis.Do(t.Context(), redis.B().Set().Key("example:name:2").Value(name).Build()).Error()
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -214,9 +255,8 @@ func ExampleAssertNotStalerThan() {
 // Two nodes on one Redis come to agree, whoever wrote.
 func ExampleEventuallyCoherent() {
 	inTest(func(t testing.TB) {
-		address, _ := startRedis(t)
-		_, a := openNames(t, address, nearcachetest.NewFaults(t), nearcache.DefaultMaxStaleness)
-		_, b := openNames(t, address, nearcachetest.NewFaults(t), nearcache.DefaultMaxStaleness)
+		_, a := openNames(t, nearcachetest.NewFaults(t))
+		_, b := openNames(t, nearcachetest.NewFaults(t))
 		if err := a.Set(t.Context(), "1", "Ann"); err != nil {
 			t.Fatal(err)
 		}

@@ -14,13 +14,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(exampletest.With(m, exampletest.Redis)) }
 
 const patience = testutil.Patience
 
@@ -83,12 +84,8 @@ type recorder struct {
 // record runs do as a test of its own and returns what it reported.
 func record(t testing.TB, do func(testing.TB)) string {
 	t.Helper()
-	return recordIn(t.Context(), do)
-}
-
-func recordIn(ctx context.Context, do func(testing.TB)) string {
 	r := new(recorder)
-	r.ctx, r.cancel = context.WithCancel(ctx)
+	r.ctx, r.cancel = context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -130,13 +127,6 @@ func (r *recorder) Log(...any)          {}
 func (r *recorder) Fatalf(format string, args ...any) {
 	r.Errorf(format, args...)
 	runtime.Goexit()
-}
-
-// inTest is what go test does with a test function, for examples.
-func inTest(do func(t testing.TB)) {
-	if report := recordIn(context.Background(), do); report != "" {
-		fmt.Println("FAIL:", report)
-	}
 }
 
 // mentions fails unless a report says all of the words.

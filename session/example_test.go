@@ -1,41 +1,37 @@
 package session_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"time"
+	"os"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/session"
 )
 
-// openCarts starts a Redis server, and opens a client with a cache of shopping carts.
-func openCarts(ctx context.Context) (_ *nearcache.Client, _ *nearcache.Cache[[]string], stop func()) {
-	server, err := redistest.Run(ctx, redistest.Config{})
+// openCarts opens a client with a cache of shopping carts, on the server in REDIS_ADDR or a local Redis.
+func openCarts(ctx context.Context) (*nearcache.Client, *nearcache.Cache[string]) {
+	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+	client, err := nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{"example:cart:"}})
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"cart:"}, RemoteTimeout: 30 * time.Second})
+	carts, err := nearcache.New(client, nearcache.Config[string]{Name: "carts", Prefix: "example:cart:"})
 	if err != nil {
 		log.Fatal(err)
 	}
-	carts, err := nearcache.New(client, nearcache.Config[[]string]{Name: "carts", Prefix: "cart:"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	return client, carts, func() {
-		_ = client.Close(ctx)
-		_ = server.Close()
-	}
+	return client, carts
 }
 
 func Example() {
-	client, carts, stop := openCarts(context.Background())
-	defer stop()
+	client, carts := openCarts(context.Background())
+	defer client.Close(context.Background())
 
 	guard, err := session.New(session.Options{Clients: []*nearcache.Client{client}})
 	if err != nil {
@@ -43,7 +39,7 @@ func Example() {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /cart/{item}", func(w http.ResponseWriter, r *http.Request) {
-		if err := carts.Set(r.Context(), "ada", []string{r.PathValue("item")}); err != nil {
+		if err := carts.Set(r.Context(), "ada", r.PathValue("item")); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -57,10 +53,11 @@ func Example() {
 	// Output: nearcache_wrote=1000; Path=/; Max-Age=2; HttpOnly; SameSite=Lax
 }
 
-// The token travels in a message of a queue. With gRPC it travels in metadata, and an interceptor makes the same two calls.
+// The token travels in a message of a queue.
+// With gRPC it travels in metadata, and an interceptor makes the same two calls.
 func ExampleGuard_Begin() {
-	client, carts, stop := openCarts(context.Background())
-	defer stop()
+	client, carts := openCarts(context.Background())
+	defer client.Close(context.Background())
 	guard, err := session.New(session.Options{Clients: []*nearcache.Client{client}})
 	if err != nil {
 		log.Fatal(err)
@@ -69,7 +66,7 @@ func ExampleGuard_Begin() {
 
 	// The producer writes, and adds the token to its job.
 	ctx, _ := guard.Begin(context.Background(), "") // without a token it cannot fail
-	if err := carts.Set(ctx, "ada", []string{"book"}); err != nil {
+	if err := carts.Set(ctx, "ada", "book"); err != nil {
 		log.Fatal(err)
 	}
 	checkout := job{user: "ada", token: guard.Token(ctx)}
@@ -80,5 +77,5 @@ func ExampleGuard_Begin() {
 		log.Fatal(err) // or deliver the job again later
 	}
 	fmt.Println(carts.Get(ctx, checkout.user))
-	// Output: [book] <nil>
+	// Output: book <nil>
 }

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/session"
 )
 
-func TestMain(m *testing.M) { Main(m) }
+func TestMain(m *testing.M) { Main(exampletest.With(m, exampletest.Redis)) }
 
 // pushDelay is well within the default MaxStaleness, so a node without a fence serves the old value.
 const pushDelay = 100 * time.Millisecond

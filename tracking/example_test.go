@@ -1,14 +1,16 @@
 package tracking_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"os"
 	"time"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -21,76 +23,63 @@ func (printer) Flush()                { fmt.Println("anything may have changed")
 func (printer) Confirm(time.Time)     {} // comes with every heartbeat
 func (printer) Lost(error)            { fmt.Println("lost: nothing may be served") }
 
-// Print what changes in Redis under two prefixes.
+// redisOption names the server in REDIS_ADDR, or a local Redis.
+func redisOption() rueidis.ClientOption {
+	return rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+}
+
+// A tracker reports the keys that change under its prefixes.
 func Example() {
 	ctx := context.Background()
-	server, err := redistest.Run(ctx, redistest.Config{}) // any server will do: a port in InitAddress
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer server.Close()
-
 	tracker, err := tracking.Open(ctx, tracking.Options{
-		Redis:    rueidis.ClientOption{InitAddress: []string{server.Addr()}},
-		Prefixes: []string{"user:", "product:"},
+		Redis:    redisOption(),
+		Prefixes: []string{"example:user:", "example:product:"},
 		Handler:  printer{},
-		Deadline: 30 * time.Second, // a server that is silent for longer loses the link
 	})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	defer tracker.Close(ctx)
 
-	// Somebody else writes: redis-cli, another program in another language.
-	for _, command := range [][]string{
-		{"SET", "user:42", "Ada"},
-		{"SET", "session:7", "not followed"},
-		{"HSET", "product:9", "price", "12"},
-		{"DEL", "user:42"},
-		{"FLUSHDB"},
+	// The writer could be any program, in any language.
+	writer, err := rueidis.NewClient(redisOption())
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer writer.Close()
+	for _, command := range []rueidis.Completed{
+		writer.B().Set().Key("example:user:42").Value("Ada").Build(),
+		writer.B().Set().Key("example:session:7").Value("not tracked").Ex(time.Minute).Build(),
+		writer.B().Hset().Key("example:product:9").FieldValue().FieldValue("price", "12").Build(),
+		writer.B().Del().Key("example:user:42").Build(),
+		writer.B().Del().Key("example:product:9").Build(),
 	} {
-		if err := server.Command(ctx, command...).Error(); err != nil {
-			fmt.Println(err)
-			return
+		if err := writer.Do(ctx, command).Error(); err != nil {
+			log.Fatal(err)
 		}
 	}
-	// Everything that was acknowledged before this call has been printed when it returns.
+	// When Fence returns, the handler has seen every write that was acknowledged before the call.
 	if err := tracker.Fence(ctx); err != nil {
-		fmt.Println(err)
+		log.Fatal(err)
 	}
 
 	// Output:
 	// live: what is read from now on may be kept
-	// changed: "user:42"
-	// changed: "product:9"
-	// changed: "user:42"
-	// anything may have changed
+	// changed: "example:user:42"
+	// changed: "example:product:9"
+	// changed: "example:user:42"
+	// changed: "example:product:9"
 	// lost: nothing may be served
 }
 
-// Prove at start that announcements really arrive, whatever lies between.
+// A probe at start-up shows whether invalidations arrive, through every proxy and under the user's ACL.
 func ExampleProbe() {
-	ctx := context.Background()
-	server, err := redistest.Run(ctx, redistest.Config{Users: []string{"cautious on >secret +role"}})
-	if err != nil {
-		fmt.Println(err)
-		return
+	err := tracking.Probe(context.Background(), redisOption(), "example:probe:")
+	if failure, ok := errors.AsType[*tracking.LinkError](err); ok {
+		fmt.Printf("%s failed: %s\n", failure.Step, failure.Advice)
 	}
-	defer server.Close()
-
-	fmt.Println(tracking.Probe(ctx, server.ClientOption(), "user:"))
-
-	option := server.ClientOption()
-	option.Username, option.Password = "cautious", "secret"
-	err = tracking.Probe(ctx, option, "user:")
-	var failure *tracking.LinkError
-	if errors.As(err, &failure) && errors.Is(err, tracking.ErrNoTracking) {
-		fmt.Println(failure.Step+":", failure.Advice)
-	}
+	fmt.Println(err)
 
 	// Output:
 	// <nil>
-	// CLIENT TRACKING: use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/redis/rueidis"
 	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func TestMain(m *testing.M) {
 	testutil.Parallel(4)
-	goleak.VerifyTestMain(m)
+	goleak.VerifyTestMain(exampletest.With(m, exampletest.Redis))
 }
 
 // patience bounds every wait for something that must happen. It only has to be long enough for a loaded machine.

@@ -1,8 +1,10 @@
 package rabbitmq_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/rabbitmq"
@@ -23,7 +25,7 @@ func newBus(url, node string) *broadcast.Bus {
 
 func ExampleNewFanout() {
 	ctx := context.Background()
-	url := broker().URL() // "amqp://user:password@rabbit:5672/"
+	url := cmp.Or(os.Getenv("AMQP_URL"), "amqp://guest:guest@127.0.0.1:5672/")
 	london, tokyo := newBus(url, "london"), newBus(url, "tokyo")
 	defer london.Close(ctx)
 	defer tokyo.Close(ctx)

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	"github.com/go-nearcache/nearcache/internal/testenv/rabbittest"
 )
 
@@ -25,10 +26,15 @@ var broker = sync.OnceValue(func() *rabbittest.Server {
 
 var cleanup = func() {}
 
+// exampleBroker lends the examples the broker of the tests.
+func exampleBroker(context.Context) (env []string, stop func() error, err error) {
+	return []string{"AMQP_URL=" + broker().URL()}, func() error { return nil }, nil
+}
+
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	code := m.Run()
+	code := exampletest.With(m, exampleBroker).Run()
 	cleanup()
 	if code == 0 {
 		if err := goleak.Find(); err != nil {

@@ -1,17 +1,18 @@
 package codecs_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
-	"time"
+	"os"
 
+	"github.com/redis/rueidis"
 	"github.com/vmihailenco/msgpack/v5"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // messagePack stores any value that has fields.
@@ -40,23 +41,23 @@ type user struct{ ID, Name string }
 
 func Example() {
 	ctx := context.Background()
-	server, err := redistest.Run(ctx, redistest.Config{})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer server.Close()
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: server.ClientOption(), Prefixes: []string{"user:", "name:"}, RemoteTimeout: time.Minute})
+	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
+	client, err := nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{"example:"}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close(ctx)
 
-	users, err := nearcache.New(client, nearcache.Config[user]{Name: "users", Prefix: "user:", Codec: messagePack[user]()})
+	users, err := nearcache.New(client, nearcache.Config[user]{
+		Name: "users", Prefix: "example:user:", Codec: messagePack[user](),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	// In place of wrapperspb.StringValue, a message of yours.
-	names, err := nearcache.New(client, nearcache.Config[*wrapperspb.StringValue]{Name: "names", Prefix: "name:", Codec: protobuf[wrapperspb.StringValue]()})
+	names, err := nearcache.New(client, nearcache.Config[*wrapperspb.StringValue]{
+		Name: "names", Prefix: "example:name:", Codec: protobuf[wrapperspb.StringValue](),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package harness
 import (
 	"fmt"
 	"os"
-	"testing"
 	"time"
 
 	"go.uber.org/goleak"
@@ -12,7 +11,7 @@ import (
 )
 
 // Main is the TestMain of every package that uses the harness. It fails the run if a goroutine outlives the tests.
-func Main(m *testing.M) {
+func Main(m goleak.TestingM) {
 	if os.Getenv(childVariable) != "" {
 		os.Exit(runChild())
 	}
