@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -9,59 +8,62 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"regexp"
+	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A fleet is a run of the program that serves.
-type fleet struct {
-	urls []string
-	stop func() error // ends it as Ctrl-C does, and returns what run returned
+// A node is one run of the program.
+type node struct {
+	API, Admin string       // URLs, from its log
+	signal     func()       // as SIGTERM does
+	wait       func() error // returns what run has returned
 }
 
-func serve(t *testing.T, redis string, latency time.Duration) *fleet {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	reader, writer := io.Pipe()
-	done := make(chan struct{})
-	var result error
-	go func() {
-		defer close(done)
-		o := options{address: "127.0.0.1:0", nodes: 2, redis: redis, latency: latency}
-		result = run(ctx, o, writer, slog.New(slog.NewTextHandler(t.Output(), nil)))
-		_ = writer.Close()
-	}()
-	f := &fleet{stop: func() error {
-		cancel()
-		<-done
-		return result
-	}}
-	t.Cleanup(func() {
-		if err := f.stop(); err != nil {
-			t.Errorf("run = %v", err)
-		}
-	})
-	for lines := bufio.NewScanner(reader); len(f.urls) < 2; {
-		if !lines.Scan() {
-			t.Fatal("the service ended before it served")
-		}
-		if url := regexp.MustCompile(`http://[^/]+`).FindString(lines.Text()); url != "" {
-			f.urls = append(f.urls, url)
-		}
+// A startLog passes on the log line that has a node's URLs.
+type startLog chan []byte
+
+func (l startLog) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(`"msg":"serving"`)) {
+		l <- bytes.Clone(line)
 	}
-	return f
+	return len(line), nil
+}
+
+func testConfig(redis *redistest.Server) config {
+	return config{
+		redis: redis.ClientOption(), redisTimeout: 5 * time.Second, httpAddr: "127.0.0.1:0", adminAddr: "127.0.0.1:0",
+	}
+}
+
+func serve(t *testing.T, cfg config, db database) *node {
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	started, result := make(startLog, 1), make(chan error, 1)
+	logger := slog.New(slog.NewJSONHandler(io.MultiWriter(t.Output(), started), nil))
+	go func() { result <- run(ctx, cfg, db, logger) }()
+	n := &node{signal: cancel, wait: sync.OnceValue(func() error { return <-result })}
+	select {
+	case err := <-result:
+		t.Fatalf("the service ended before it served: %v", err)
+	case line := <-started:
+		testutil.Check(t, json.Unmarshal(line, n))
+	}
+	t.Cleanup(func() {
+		n.signal()
+		testutil.Check(t, n.wait())
+	})
+	return n
 }
 
 // A curl is a client of the service.
@@ -114,11 +116,12 @@ func (c curl) send(method, url, body string, header ...string) (*http.Response, 
 
 func TestService(t *testing.T) {
 	redis := redistest.Start(t, redistest.Config{})
-	f := serve(t, redis.Addr(), 5*time.Millisecond)
-	a, b := f.urls[0], f.urls[1]
+	db := fileDatabase{t.TempDir()}
+	first, second := serve(t, testConfig(redis), db), serve(t, testConfig(redis), db)
+	a, b := first.API, second.API
 	c := newCurl(t)
 
-	var airport data.Airport
+	var airport Airport
 	header := c.do("GET", a+"/airports/SIN", "", 200, &airport)
 	if airport.City != "Singapore" || !strings.HasPrefix(header.Get("Server-Timing"), "cache;dur=") {
 		t.Errorf("GET SIN = %+v, Server-Timing %q", airport, header.Get("Server-Timing"))
@@ -126,7 +129,7 @@ func TestService(t *testing.T) {
 	testutil.Eventually(t, "L1 answers", func() bool {
 		c.do("GET", a+"/airports/sin", "", 200, nil)
 		var stats nearcache.Stats
-		c.do("GET", a+"/stats", "", 200, &stats)
+		c.do("GET", first.Admin+"/stats", "", 200, &stats)
 		return stats.Caches["airports"].LocalHits > 0
 	})
 	c.do("GET", b+"/airports/SIN", "", 200, nil)
@@ -137,7 +140,7 @@ func TestService(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.do("PUT", b+"/airports/SIN", string(body), 200, nil)
-	var got data.Airport
+	var got Airport
 	if c.do("GET", b+"/airports/SIN", "", 200, &got); got != airport {
 		t.Errorf("the node that wrote returns %+v", got)
 	}
@@ -149,7 +152,7 @@ func TestService(t *testing.T) {
 	}
 
 	// An airport that does not exist yet: all nodes remember that, and forget it when it is made.
-	for _, node := range f.urls {
+	for _, node := range []string{a, b} {
 		c.do("GET", node+"/airports/QQQ", "", 404, nil)
 	}
 	c.do("PUT", a+"/airports/QQQ", `{"name":"Nowhere"}`, 200, nil)
@@ -175,117 +178,120 @@ func TestService(t *testing.T) {
 
 func TestServiceWithoutRedis(t *testing.T) {
 	redis := redistest.Start(t, redistest.Config{})
-	node := serve(t, redis.Addr(), time.Millisecond).urls[0]
-	c := newCurl(t)
-	var health nearcache.Health
-	if c.do("GET", node+"/health", "", 200, &health); !health.Ready {
-		t.Errorf("health = %+v", health)
-	}
-
 	redis.Kill()
-	testutil.Eventually(t, "the link is down, and the node serves", func() bool {
-		response, answer := c.send("GET", node+"/health", "")
-		return response.StatusCode == http.StatusOK && bytes.Contains(answer, []byte("tracking connection is down"))
-	})
-	var airport data.Airport
-	if c.do("GET", node+"/airports/SIN", "", 200, &airport); airport.City != "Singapore" {
-		t.Errorf("without Redis, SIN = %+v", airport)
-	}
-	if header := c.do("PUT", node+"/airports/SIN", `{"name":"Changi"}`, 503, nil); header.Get("Retry-After") == "" {
-		t.Error("the client is not told to repeat its request")
-	}
-
-	if err := redis.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	testutil.Eventually(t, "the node is ready again", func() bool {
-		_, answer := c.send("GET", node+"/health", "")
-		return bytes.Contains(answer, []byte(`"ready":true`))
-	})
-	testutil.Eventually(t, "the repeated request succeeds", func() bool { // the connections for data recover apart from the link
-		response, _ := c.send("PUT", node+"/airports/SIN", `{"name":"Changi"}`)
-		return response.StatusCode == http.StatusOK
-	})
-}
-
-// A request that has begun is answered although the service ends.
-func TestGracefulEnd(t *testing.T) {
-	redis := redistest.Start(t, redistest.Config{})
-	f := serve(t, redis.Addr(), 200*time.Millisecond)
+	n := serve(t, testConfig(redis), fileDatabase{t.TempDir()})
 	c := newCurl(t)
-	answered := make(chan error)
-	go func() {
-		answered <- send(t.Context(), c.client, "GET", f.urls[0]+"/airports/SIN", nil, nil)
-	}()
-	testutil.Eventually(t, "the database is asked", func() bool {
-		var stats nearcache.Stats
-		c.do("GET", f.urls[0]+"/stats", "", 200, &stats)
-		return stats.Caches["airports"].Loads == 1
-	})
-	stopped := make(chan error)
-	go func() { stopped <- f.stop() }()
-	if err := <-answered; err != nil {
-		t.Errorf("the request that had begun: %v", err)
-	}
-	if err := <-stopped; err != nil {
-		t.Errorf("run = %v", err)
-	}
-}
-
-func TestLoad(t *testing.T) {
-	redis := redistest.Start(t, redistest.Config{})
-	quick := load{duration: 300 * time.Millisecond, workers: 4, writes: 0.05}
-	discard := slog.New(slog.DiscardHandler)
-	figures := regexp.MustCompile(`(?s)p99\.9.*GET +[1-9].*PUT .*hit ratio [0-9.]+ %`)
-
-	measures := func(t *testing.T, o options) {
-		var output bytes.Buffer
-		var err error
-		testutil.Eventually(t, "a request is answered within the duration", func() bool {
-			output.Reset()
-			err = run(t.Context(), o, &output, discard)
-			return !errors.Is(err, errNoAnswer)
+	awaitReady := func(ready bool) {
+		testutil.Eventually(t, "the probe shows the state of Redis", func() bool {
+			var health struct{ Ready bool }
+			c.do("GET", n.Admin+"/readyz", "", 200, &health)
+			return health.Ready == ready
 		})
-		if err != nil || !figures.Match(output.Bytes()) {
-			t.Errorf("run = %v:\n%s", err, output.String())
-		}
 	}
-	t.Run("on itself", func(t *testing.T) {
-		measures(t, options{address: "127.0.0.1:0", nodes: 2, redis: redis.Addr(), load: quick})
-	})
-	t.Run("on others", func(t *testing.T) {
-		measures(t, options{target: strings.Join(serve(t, redis.Addr(), 0).urls, ","), load: quick})
-	})
-	t.Run("on nobody", func(t *testing.T) {
-		if err := run(t.Context(), options{target: "http://" + ports.ForTest(t).Addr(), load: quick}, io.Discard, discard); err == nil {
-			t.Error("no error")
+
+	for _, outage := range []string{"at the start", "later"} {
+		redis.Kill()
+		awaitReady(false)
+		c.do("GET", n.Admin+"/livez", "", 200, nil)
+		c.do("PUT", n.API+"/airports/SIN", `{"name":"`+outage+`"}`, 202, nil)
+		var airport Airport
+		c.do("GET", n.API+"/airports/SIN", "", 200, &airport)
+		if airport.Name != outage {
+			t.Errorf("in an outage %s, SIN = %+v", outage, airport)
 		}
-	})
-	t.Run("of no workers", func(t *testing.T) {
-		if err := run(t.Context(), options{target: "http://" + ports.ForTest(t).Addr(), load: load{duration: time.Second}}, io.Discard, discard); err == nil {
-			t.Error("no error")
-		}
-	})
+
+		testutil.Check(t, redis.Restart(t.Context()))
+		awaitReady(true)
+		testutil.Eventually(t, "Redis accepts invalidations", func() bool {
+			response, _ := c.send("PUT", n.API+"/airports/SIN", `{"name":"Changi"}`)
+			return response.StatusCode == http.StatusOK
+		})
+	}
 }
 
-func TestAddresses(t *testing.T) {
-	for _, c := range []struct {
-		address string
-		i       int
-		want    string
-	}{
-		{"localhost:8080", 0, "localhost:8080"},
-		{"localhost:8080", 2, "localhost:8082"},
-		{":8080", 1, ":8081"},
-		{"[::1]:0", 1, "[::1]:0"},
-	} {
-		if got, err := nextPort(c.address, c.i); err != nil || got != c.want {
-			t.Errorf("nextPort(%q, %d) = %q, %v; want %q", c.address, c.i, got, err, c.want)
+// A hookedDatabase calls a function after each commit, and returns its error.
+type hookedDatabase struct {
+	fileDatabase
+	committed func() error
+}
+
+func (db hookedDatabase) save(ctx context.Context, airport Airport) error {
+	return errors.Join(db.fileDatabase.save(ctx, airport), db.committed())
+}
+
+func TestFailedSaveInvalidates(t *testing.T) {
+	db := hookedDatabase{fileDatabase{t.TempDir()}, func() error { return io.ErrUnexpectedEOF }}
+	url := serve(t, testConfig(redistest.Start(t, redistest.Config{})), db).API + "/airports/SIN"
+	c := newCurl(t)
+	c.do("GET", url, "", 200, nil)
+	header := c.do("PUT", url, `{"name":"Changi"}`, 503, nil)
+	var airport Airport
+	c.do("GET", url, "", 200, &airport)
+	if airport.Name != "Changi" || header.Get("Retry-After") == "" {
+		t.Errorf("SIN = %+v after a response with %v", airport, header)
+	}
+}
+
+// A request that has committed can still invalidate after the signal.
+func TestGracefulEnd(t *testing.T) {
+	committed := make(chan struct{})
+	held, release := context.WithCancel(t.Context())
+	db := hookedDatabase{fileDatabase{t.TempDir()}, func() error {
+		close(committed)
+		<-held.Done()
+		return nil
+	}}
+	n := serve(t, testConfig(redistest.Start(t, redistest.Config{})), db)
+	c := newCurl(t)
+	var request sync.WaitGroup
+	defer request.Wait()
+	defer release()
+	request.Go(func() { c.do("PUT", n.API+"/airports/SIN", "{}", 200, nil) })
+
+	<-committed
+	n.signal()
+	c.do("GET", n.Admin+"/readyz", "", 503, nil)
+	c.do("GET", n.Admin+"/livez", "", 200, nil)
+}
+
+func TestTelemetry(t *testing.T) {
+	var spans bytes.Buffer
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = spans.ReadFrom(r.Body)
+	}))
+	defer collector.Close()
+	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", collector.URL)
+	cfg := testConfig(redistest.Start(t, redistest.Config{}))
+	cfg.exportTraces = true
+	n := serve(t, cfg, fileDatabase{t.TempDir()})
+	c := newCurl(t)
+
+	c.do("GET", n.API+"/airports/SIN", "", 200, nil)
+	c.do("GET", n.Admin+"/nearcache?cache=airports&key=SIN", "", 200, nil)
+	c.do("GET", n.API+"/nearcache", "", 404, nil)
+	_, metrics := c.send("GET", n.Admin+"/metrics", "")
+	if !bytes.Contains(metrics, []byte("nearcache_requests_total{")) {
+		t.Errorf("the metrics lack the cache's requests:\n%s", metrics)
+	}
+
+	n.signal()
+	testutil.Check(t, n.wait())
+	collector.Close()
+	for _, name := range []string{"GET /airports/{code}", "load airports", "service.instance.id"} {
+		if !strings.Contains(spans.String(), name) {
+			t.Errorf("after the shutdown, the collector lacks %q", name)
 		}
 	}
-	for _, bad := range []string{"localhost", "localhost:http", "localhost:65536"} {
-		if _, err := nextPort(bad, 0); err == nil {
-			t.Errorf("nextPort(%q): no error", bad)
+}
+
+func TestInvalidConfiguration(t *testing.T) {
+	for variable, value := range map[string]string{
+		"REDIS_ADDR": "redis://user:secret@host:port", "REDIS_TIMEOUT": "1", "DRAIN_DELAY": "soon",
+	} {
+		env := map[string]string{variable: value}
+		_, err := readConfig(func(name string) string { return env[name] })
+		if err == nil || !strings.Contains(err.Error(), variable) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s=%s: %v", variable, value, err)
 		}
 	}
 }

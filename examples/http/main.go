@@ -1,191 +1,91 @@
-// Command http is a small service that reads airports through a near cache, and a load generator for it.
+// Command http is a service with the set-up that we recommend for production. One process is one node.
 //
-//	go run ./http                                  two nodes, on localhost:8080 and localhost:8081
-//	curl -i localhost:8080/airports/SIN            three times: see Server-Timing
-//	curl -s localhost:8080/airports/SIN | sed 's/Changi/Paya Lebar/' | curl -X PUT localhost:8081/airports/SIN -d @-
-//	curl localhost:8080/airports/SIN               has heard of it
-//	curl localhost:8080/health
-//	curl localhost:8080/stats
+//	go run ./http
+//	curl -i localhost:8080/airports/SIN
+//	curl localhost:9464/readyz
 //
-//	go run ./http -load 5s                         serves, and puts load on itself
-//	go run ./http -load 5s -target http://localhost:8080,http://localhost:8081
-//
-// The nodes of one process stand for processes of their own: service.go is what each of those would have. They share a database that exists
-// in the memory of this process only. The Redis is the one of -redis or REDIS_ADDR, or one that is started and ends with the program.
+// Read cache.go first. This file has the order of start-up and shutdown, and config.go lists the environment variables.
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"flag"
-	"fmt"
-	"io"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"os/signal"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
-
-	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 )
 
-// options are the flags.
-type options struct {
-	address string
-	nodes   int
-	redis   string
-	latency time.Duration
-	target  string
-	load    load
-}
+// shutdownTimeout bounds each of the four steps of the shutdown. Their sum and DRAIN_DELAY must fit into the grace
+// period of your platform, which is 30 s by default in Kubernetes.
+const shutdownTimeout = 5 * time.Second
 
 func main() {
-	var o options
-	flag.StringVar(&o.address, "addr", "", "address of the first node; each further one has the next port (default localhost:8080; with -load, free ports)")
-	flag.IntVar(&o.nodes, "nodes", 2, "how many nodes to run")
-	flag.StringVar(&o.redis, "redis", "", "host:port or URL of Redis; empty starts a redis-server (default $REDIS_ADDR)")
-	flag.DurationVar(&o.latency, "latency", 20*time.Millisecond, "how long each query of the database takes")
-	flag.DurationVar(&o.load.duration, "load", 0, "put load on the nodes for this long, print figures and end (default $EXAMPLE_DURATION)")
-	flag.StringVar(&o.target, "target", "", "with -load: URLs, separated by commas, of nodes that run already")
-	flag.IntVar(&o.load.workers, "workers", 16, "with -load: how many requests are under way at a time")
-	flag.Float64Var(&o.load.writes, "writes", 0.01, "with -load: the fraction of requests that change an airport")
-	flag.Parse()
-	o.redis = cmp.Or(o.redis, os.Getenv("REDIS_ADDR")) // not as the flag's default, which -help prints: it may hold a password
-	if text := os.Getenv("EXAMPLE_DURATION"); text != "" && o.load.duration == 0 {
-		var err error
-		if o.load.duration, err = time.ParseDuration(text); err != nil {
-			fmt.Fprintln(os.Stderr, "http: EXAMPLE_DURATION:", err)
-			os.Exit(2)
-		}
-	}
-	if o.address == "" {
-		o.address = "localhost:8080"
-		if o.load.duration > 0 {
-			o.address = "localhost:0"
-		}
+	logger := slog.New(slog.NewJSONHandler(os.Stderr, nil))
+	slog.SetDefault(logger)
+	cfg, err := readConfig(os.Getenv)
+	if err != nil {
+		logger.Error("invalid configuration", "error", err)
+		os.Exit(2)
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C does not wait for a graceful end
-	err := run(ctx, o, os.Stdout, slog.New(slog.NewTextHandler(os.Stderr, nil)))
-	stop()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "http:", err)
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	if err := run(ctx, cfg, fileDatabase{cfg.dataDir}, logger); err != nil {
+		logger.Error("the service failed", "error", err)
 		os.Exit(1)
 	}
 }
 
-// run serves until ctx ends or the load has been put, and leaves nothing running.
-func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (err error) {
-	if o.target != "" {
-		o.load.targets = strings.Split(o.target, ",")
-		return o.load.run(ctx, out)
+// run serves until ctx ends. The deferred calls then stop the parts in reverse order. So running requests finish while
+// the cache still works, and the cache delivers its pending invalidations while telemetry still works.
+func run(ctx context.Context, cfg config, db database, logger *slog.Logger) (err error) {
+	// Each step gets its own deadline, because ctx has ended by then, and a slow step must not starve the next.
+	shutDown := func(step func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+		defer cancel()
+		err = errors.Join(err, step(ctx))
 	}
-	if o.nodes < 1 {
-		return fmt.Errorf("-nodes is %d: it must be at least 1", o.nodes)
-	}
-	redis, err := demoserver.Open(ctx, o.redis)
+
+	otel, err := newTelemetry(ctx, cfg.exportTraces)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, redis.Close()) }()
-	fmt.Fprintf(out, "Redis at %v\n", redis)
+	defer shutDown(otel.shutdown)
 
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	database := data.NewDatabase(o.latency)
-	for i := range o.nodes {
-		address, err := nextPort(o.address, i)
-		if err != nil {
-			return err
-		}
-		n, err := startNode(ctx, address, redis.Option, database, logger, fail)
-		if err != nil {
-			return err
-		}
-		defer n.stop(logger)
-		o.load.targets = append(o.load.targets, n.url)
-		fmt.Fprintf(out, "node %d serves %s/airports/SIN\n", i+1, n.url)
-	}
-	if o.load.duration > 0 {
-		return o.load.run(ctx, out)
-	}
-	<-ctx.Done()
-	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
-		return cause
-	}
-	return nil
-}
-
-// nextPort adds i to the port of an address; port 0, which means any free one, stays.
-func nextPort(address string, i int) (string, error) {
-	host, text, err := net.SplitHostPort(address)
+	client, err := openClient(ctx, cfg, otel, logger)
 	if err != nil {
-		return "", fmt.Errorf("-addr: %w", err)
+		return err
 	}
-	port, err := strconv.ParseUint(text, 10, 16)
+	defer shutDown(client.Close)
+	airports, err := newAirportCache(client, db)
 	if err != nil {
-		return "", fmt.Errorf("-addr: port: %w", err)
+		return err
 	}
-	if port != 0 {
-		port += uint64(i)
-	}
-	return net.JoinHostPort(host, strconv.FormatUint(port, 10)), nil
-}
 
-// A node is a service and what serves it.
-type node struct {
-	service *service
-	server  *http.Server
-	url     string
-	done    chan struct{} // closed when the server has returned
-}
-
-// startNode returns once the node is ready. If its server fails later, it calls fail.
-func startNode(ctx context.Context, address string, redis rueidis.ClientOption, database *data.Database, logger *slog.Logger, fail func(error)) (*node, error) {
-	listener, err := net.Listen("tcp", address)
+	admin, err := startServer(cfg.adminAddr, adminHandler(ctx.Done(), client, otel.metricsHandler()))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	service, err := newService(ctx, redis, database, logger)
-	if err != nil {
-		return nil, errors.Join(err, listener.Close())
-	}
-	n := &node{
-		service: service,
-		server: &http.Server{
-			Handler:           service.handler(),
-			ReadHeaderTimeout: 5 * time.Second,
-			ReadTimeout:       10 * time.Second,
-			WriteTimeout:      10 * time.Second,
-			IdleTimeout:       time.Minute,
-		},
-		url:  "http://" + listener.Addr().String(),
-		done: make(chan struct{}),
-	}
-	go func() {
-		defer close(n.done)
-		if err := n.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			fail(err)
-		}
-	}()
-	return n, nil
-}
+	defer shutDown(admin.shutdown)
 
-// stop lets the requests finish that have begun, and then closes the client: in this order, since they need it.
-func (n *node) stop(logger *slog.Logger) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := errors.Join(n.server.Shutdown(ctx), n.server.Close(), n.service.client.Close(ctx)); err != nil {
-		logger.Error("the end was not graceful", "node", n.url, "error", err)
+	routes := &api{airports: airports, database: db, logger: logger}
+	public, err := startServer(cfg.httpAddr, otel.traced(routes.handler()))
+	if err != nil {
+		return err
 	}
-	<-n.done
+	defer shutDown(public.shutdown)
+
+	logger.Info("serving", "api", public.url, "admin", admin.url)
+	select {
+	case err := <-public.ended:
+		return err
+	case err := <-admin.ended:
+		return err
+	case <-ctx.Done():
+		logger.Info("shutting down")
+		time.Sleep(cfg.drainDelay) // /readyz fails now, but requests arrive until the load balancer has noticed
+		return nil
+	}
 }

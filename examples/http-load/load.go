@@ -9,13 +9,12 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"sync"
 	"text/tabwriter"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 var errNoAnswer = errors.New("no request was answered in time")
@@ -23,7 +22,8 @@ var errNoAnswer = errors.New("no request was answered in time")
 // A load is a closed loop: each worker sends its next request when it has the answer to the last. So a service that slows down gets fewer
 // requests, and the percentiles are those of the requests that were sent, not of those that a public would have sent.
 type load struct {
-	targets  []string
+	targets  []string // the URLs of the API
+	admins   []string // the URLs of the same nodes' admin servers
 	duration time.Duration
 	workers  int
 	writes   float64
@@ -34,7 +34,7 @@ const popularity = 1.1
 
 // tally is what one worker has seen.
 type tally struct {
-	reads, writes measure.Samples
+	reads, writes []time.Duration
 	failures      int
 	failure       error // the first
 }
@@ -42,12 +42,15 @@ type tally struct {
 // run puts the load on the targets and prints what came of it.
 func (l load) run(ctx context.Context, out io.Writer) error {
 	if l.duration <= 0 || l.workers <= 0 || l.writes < 0 || l.writes > 1 {
-		return fmt.Errorf("-load %v and -workers %d must be positive, and -writes %v from 0 to 1", l.duration, l.workers, l.writes)
+		return fmt.Errorf("-duration %v and -workers %d must be positive, and -writes %v from 0 to 1", l.duration, l.workers, l.writes)
 	}
 	transport := &http.Transport{MaxIdleConnsPerHost: l.workers}
 	defer transport.CloseIdleConnections()
 	client := &http.Client{Transport: transport}
-	airports := data.Airports()
+	airports, err := l.create(ctx, client)
+	if err != nil {
+		return err
+	}
 	fmt.Fprintf(out, "load for %v on %d nodes: %d workers, %.1f %% writes, %d airports by Zipf (s = %v)\n\n",
 		l.duration, len(l.targets), l.workers, 100*l.writes, len(airports), popularity)
 
@@ -77,17 +80,28 @@ func (l load) run(ctx context.Context, out io.Writer) error {
 	return report(out, took, tallies, before, after)
 }
 
+// create saves the airports XAA to XZZ, and returns their codes.
+func (l load) create(ctx context.Context, client *http.Client) (codes []string, err error) {
+	for i := range 26 * 26 {
+		code := fmt.Sprintf("X%c%c", 'A'+i/26, 'A'+i%26)
+		if err := send(ctx, client, http.MethodPut, l.targets[0]+"/airports/"+code, []byte("{}"), nil); err != nil {
+			return nil, err
+		}
+		codes = append(codes, code)
+	}
+	return codes, nil
+}
+
 // work sends requests until ctx ends.
-func (l load) work(ctx context.Context, client *http.Client, airports []data.Airport, random *rand.Rand, t *tally) {
+func (l load) work(ctx context.Context, client *http.Client, airports []string, random *rand.Rand, t *tally) {
 	zipf := rand.NewZipf(random, popularity, 1, uint64(len(airports)-1))
 	for ctx.Err() == nil {
-		airport := airports[zipf.Uint64()]
-		target := l.targets[random.IntN(len(l.targets))] + "/airports/" + airport.IATA
+		code := airports[zipf.Uint64()]
+		target := l.targets[random.IntN(len(l.targets))] + "/airports/" + code
 		samples, method, body := &t.reads, http.MethodGet, []byte(nil)
 		if random.Float64() < l.writes {
-			airport.Elevation += float64(random.IntN(100))
 			samples, method = &t.writes, http.MethodPut
-			body, _ = json.Marshal(airport) // a struct of strings and finite numbers
+			body = fmt.Appendf(nil, `{"name":"Terminal %d"}`, random.IntN(100))
 		}
 		began := time.Now()
 		err := send(ctx, client, method, target, body, nil)
@@ -120,7 +134,7 @@ func send(ctx context.Context, client *http.Client, method, url string, body []b
 	switch {
 	case err != nil:
 		return err
-	case response.StatusCode != http.StatusOK:
+	case response.StatusCode != http.StatusOK && response.StatusCode != http.StatusAccepted:
 		return fmt.Errorf("%s %s: %s: %s", method, url, response.Status, bytes.TrimSpace(answer))
 	case result != nil:
 		return json.Unmarshal(answer, result)
@@ -130,7 +144,7 @@ func send(ctx context.Context, client *http.Client, method, url string, body []b
 
 // counts adds up what the targets say of their caches.
 func (l load) counts(ctx context.Context, client *http.Client) (sum nearcache.CacheStats, err error) {
-	for _, target := range l.targets {
+	for _, target := range l.admins {
 		var stats nearcache.Stats
 		if err := send(ctx, client, http.MethodGet, target+"/stats", nil, &stats); err != nil {
 			return sum, err
@@ -143,6 +157,13 @@ func (l load) counts(ctx context.Context, client *http.Client) (sum nearcache.Ca
 		sum.Loads += cache.Loads
 	}
 	return sum, nil
+}
+
+func quantile(sorted []time.Duration, q float64) time.Duration {
+	if len(sorted) == 0 {
+		return 0
+	}
+	return sorted[int(q*float64(len(sorted)-1))].Round(time.Microsecond)
 }
 
 func report(out io.Writer, took time.Duration, tallies []tally, before, after nearcache.CacheStats) error {
@@ -159,11 +180,12 @@ func report(out io.Writer, took time.Duration, tallies []tally, before, after ne
 	fmt.Fprintln(table, "\trequests\ta second\tp50\tp90\tp99\tp99.9\tmax\t")
 	for _, row := range []struct {
 		name    string
-		samples measure.Samples
+		samples []time.Duration
 	}{{"GET", all.reads}, {"PUT", all.writes}} {
 		fmt.Fprintf(table, "%s\t%d\t%.0f\t", row.name, len(row.samples), float64(len(row.samples))/took.Seconds())
+		slices.Sort(row.samples)
 		for _, q := range []float64{0.5, 0.9, 0.99, 0.999, 1} {
-			fmt.Fprintf(table, "%v\t", measure.Round(row.samples.Quantile(q)))
+			fmt.Fprintf(table, "%v\t", quantile(row.samples, q))
 		}
 		fmt.Fprintln(table)
 	}
