@@ -9,9 +9,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/examples/transports"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 const (
@@ -20,16 +17,16 @@ const (
 )
 
 // showBound updates a row while the broker lags. One reader has RequireBus, and the other does not.
-func showBound(ctx context.Context, out io.Writer, system *transports.System, database *data.Database) (err error) {
+func showBound(ctx context.Context, out io.Writer, broker *broker, database *database) (err error) {
 	var f fleet
 	defer func() { err = errors.Join(err, f.close(context.WithoutCancel(ctx))) }()
-	var wires []*transports.Wire
+	slow := &wire{mayLag: true}
 	for _, role := range []struct {
 		name  string
 		bound time.Duration
-	}{{"writer", bound}, {"bounded-reader", bound}, {"plain-reader", 0}} {
-		wire := &transports.Wire{MayLag: true}
-		transport, err := system.Transport(wire)
+		wire  *wire
+	}{{"writer", bound, new(wire)}, {"bounded-reader", bound, slow}, {"plain-reader", 0, slow}} {
+		transport, err := broker.connect(role.wire)
 		if err != nil {
 			return err
 		}
@@ -41,18 +38,18 @@ func showBound(ctx context.Context, out io.Writer, system *transports.System, da
 		if err != nil {
 			return err
 		}
-		f, wires = append(f, n), append(wires, wire)
+		f = append(f, n)
 	}
 	writer, bounded, plain := f[0], f[1], f[2]
 	const name = "renamed while the broker lags"
-	code := f.codes(1)[0]
+	code := codes[0]
 	// A node may flush L1 when it first hears of another. So the writer speaks before the readers fill theirs.
 	if _, err := f.update(ctx, 0, code, "before the lag"); err != nil {
 		return err
 	}
 
-	system.Lag(lag, wires[1:]...)
-	defer system.Lag(0, wires[1:]...)
+	broker.slowDown(slow, lag)
+	defer broker.slowDown(slow, 0)
 	if _, err := writer.rename(ctx, code, name); err != nil {
 		return err
 	}
@@ -62,14 +59,15 @@ func showBound(ctx context.Context, out io.Writer, system *transports.System, da
 	var reading sync.WaitGroup
 	reading.Go(func() { plainStale, plainErr = plain.staleFor(ctx, code, name, acknowledged) })
 	stale, err := bounded.staleFor(ctx, code, name, acknowledged)
-	if reading.Wait(); err != nil || plainErr != nil {
+	reading.Wait()
+	if err != nil || plainErr != nil {
 		return errors.Join(err, plainErr)
 	}
 	if stale > bound {
 		return fmt.Errorf("a node with RequireBus read the old row %v after the update, and its bound is %v", stale, bound)
 	}
 	fmt.Fprintf(out, "  the broker lags %v: a node read the old row for %v; with RequireBus for %v, within its bound of %v\n",
-		lag, measure.Round(plainStale), measure.Round(stale), bound)
+		lag, round(plainStale), round(stale), bound)
 	return nil
 }
 
@@ -77,11 +75,11 @@ func showBound(ctx context.Context, out io.Writer, system *transports.System, da
 func (n *node) staleFor(ctx context.Context, code, name string, updated time.Time) (stale time.Duration, err error) {
 	err = fleet{n}.await(ctx, func(n *node) (bool, error) {
 		age := time.Since(updated)
-		airport, err := n.airports.Get(ctx, code)
-		if airport.Name != name {
+		got, err := n.airports.Get(ctx, code)
+		if got != name {
 			stale = age
 		}
-		return airport.Name == name, err
+		return got == name, err
 	})
 	return stale, err
 }

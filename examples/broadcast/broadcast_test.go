@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestEachTransport(t *testing.T) {
-	for _, name := range transports.Names {
+	for _, name := range transportNames {
 		if name != "rabbitmq" { // needs its own server: see TestRabbitMQ
 			t.Run(name, func(t *testing.T) { testTransport(t, name) })
 		}
@@ -25,8 +25,17 @@ func TestEachTransport(t *testing.T) {
 
 func testTransport(t *testing.T, name string) {
 	t.Parallel()
+	system, err := transports.Open(t.Context(), name, transports.Brokers{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := system.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
 	var output bytes.Buffer
-	if err := run(t.Context(), &output, name, transports.Brokers{}, 3, 10); err != nil {
+	if err := run(t.Context(), &output, name, system.Address, 3, 10); err != nil {
 		t.Fatalf("run: %v\n%s", err, output.String())
 	}
 	t.Log(output.String())
@@ -42,7 +51,7 @@ func testTransport(t *testing.T, name string) {
 }
 
 func TestUnknownTransport(t *testing.T) {
-	err := run(t.Context(), t.Output(), "pigeon", transports.Brokers{}, 2, 1)
+	err := run(t.Context(), t.Output(), "pigeon", "", 2, 1)
 	if err == nil || !strings.Contains(err.Error(), `"pigeon"`) || !strings.Contains(err.Error(), "gossip") {
 		t.Errorf("run = %v", err)
 	}

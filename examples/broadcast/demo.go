@@ -5,53 +5,43 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/examples/transports"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 const (
-	longest  = 3 * time.Minute        // for one transport, its broker's start included
+	longest  = 3 * time.Minute        // for one transport
 	patience = 30 * time.Second       // for a node to read what was written
 	glance   = 100 * time.Microsecond // between two reads of a node that waits for it
-
-	databaseLatency = 2 * time.Millisecond
 )
 
 // run shows one transport.
-func run(ctx context.Context, out io.Writer, transport string, brokers transports.Brokers, nodes, updates int) (err error) {
+func run(ctx context.Context, out io.Writer, transport, address string, nodes, updates int) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	system, err := transports.Open(ctx, transport, brokers)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, system.Close()) }()
-	database := data.NewDatabase(databaseLatency)
-	fleet, err := openFleet(ctx, system, database, nodes)
+	broker, database := newBroker(transport, address), newDatabase()
+	fleet, err := openFleet(ctx, broker, database, nodes)
 	defer func() { err = errors.Join(err, fleet.close(context.WithoutCancel(ctx))) }()
 	if err != nil {
 		return err
 	}
 
-	fmt.Fprintf(out, "\n%s: %d nodes, a database that takes %v, %s\n", transport, nodes, databaseLatency, system.Where)
-	codes := fleet.codes(updates)
+	fmt.Fprintf(out, "\n%s: %d nodes, a database that takes %v\n", transport, nodes, databaseLatency)
 	// A node that has just started may still flush its cache. The fleet is warm when a whole pass loads nothing.
 	var loads int64
 	for pass := 0; pass == 0 || loads > 0 && pass < 20; pass++ {
-		before := database.Queries()
+		before := database.queryCount()
 		if err := fleet.warm(ctx, codes); err != nil {
 			return err
 		}
-		loads = database.Queries() - before
+		loads = database.queryCount() - before
 	}
 	fmt.Fprintf(out, "  every node has read %d rows; reading them again asked the database %d times\n", len(codes), loads)
 
-	var seen measure.Samples
+	var seen []time.Duration
 	for i := range updates {
 		took, err := fleet.update(ctx, i%nodes, codes[i%len(codes)], fmt.Sprintf("name %d", i))
 		if err != nil {
@@ -59,8 +49,9 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 		}
 		seen = append(seen, took...)
 	}
+	slices.Sort(seen)
 	fmt.Fprintf(out, "  %d updates, each on one node; the others forgot the old row after %v (median), %v (99 %%), %v (longest)\n",
-		updates, measure.Round(seen.Median()), measure.Round(seen.Quantile(0.99)), measure.Round(seen.Quantile(1)))
+		updates, round(seen[len(seen)/2]), round(seen[len(seen)*99/100]), round(seen[len(seen)-1]))
 
 	if err := fleet[0].client.Flush(ctx); err != nil {
 		return err
@@ -82,16 +73,18 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 		}
 	}
 	fmt.Fprintf(out, "  losses reported: %d\n", gaps)
-	return showBound(ctx, out, system, database)
+	return showBound(ctx, out, broker, database)
 }
+
+func round(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 
 // fleet is all nodes.
 type fleet []*node
 
-func openFleet(ctx context.Context, system *transports.System, database *data.Database, nodes int) (fleet, error) {
+func openFleet(ctx context.Context, broker *broker, database *database, nodes int) (fleet, error) {
 	var f fleet
 	for i := range nodes {
-		transport, err := system.Transport(new(transports.Wire))
+		transport, err := broker.connect(new(wire))
 		if err != nil {
 			return f, err
 		}
@@ -102,15 +95,6 @@ func openFleet(ctx context.Context, system *transports.System, database *data.Da
 		f = append(f, n)
 	}
 	return f, nil
-}
-
-// codes are the keys of some rows.
-func (f fleet) codes(most int) []string {
-	var codes []string
-	for _, airport := range data.Airports()[:min(most, 20)] {
-		codes = append(codes, airport.IATA)
-	}
-	return codes
 }
 
 // warm has every node read every row.
@@ -129,7 +113,7 @@ func (f fleet) warm(ctx context.Context, codes []string) error {
 }
 
 // update has one node rename an airport, and returns how long after that each of the others forgot the old row. All must read the new one.
-func (f fleet) update(ctx context.Context, writer int, code, name string) (took measure.Samples, err error) {
+func (f fleet) update(ctx context.Context, writer int, code, name string) (took []time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	forgot := make([]time.Time, len(f))
@@ -148,9 +132,9 @@ func (f fleet) update(ctx context.Context, writer int, code, name string) (took 
 		return nil, err
 	}
 	for i, n := range f {
-		airport, err := n.airports.Get(ctx, code)
-		if err != nil || airport.Name != name {
-			return nil, errors.Join(err, fmt.Errorf("node %d reads %q, and node %d wrote %q %v ago", i, airport.Name, writer, name, time.Since(updated)))
+		got, err := n.airports.Get(ctx, code)
+		if err != nil || got != name {
+			return nil, errors.Join(err, fmt.Errorf("node %d reads %q, and node %d wrote %q %v ago", i, got, writer, name, time.Since(updated)))
 		}
 		if i != writer {
 			took = append(took, forgot[i].Sub(updated))

@@ -3,24 +3,22 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/examples/data"
 )
 
 // A node is what a process of your service would be: a bus, a client on it, and a typed cache for each kind of row.
 type node struct {
 	bus      *broadcast.Bus
 	client   *nearcache.Client
-	airports *nearcache.Cache[data.Airport]
-	database *data.Database
+	airports *nearcache.Cache[string]
+	database *database
 }
 
 // openNode opens a node. With a bound above 0, no read is staler than that, however slow the broker is.
-func openNode(ctx context.Context, name string, transport broadcast.Transport, database *data.Database, bound time.Duration) (_ *node, err error) {
+func openNode(ctx context.Context, name string, transport broadcast.Transport, database *database, bound time.Duration) (_ *node, err error) {
 	n := &node{database: database}
 	if n.bus, err = broadcast.New(broadcast.Options{Transport: transport, Origin: name}); err != nil {
 		return nil, errors.Join(err, transport.Close(ctx))
@@ -32,16 +30,10 @@ func openNode(ctx context.Context, name string, transport broadcast.Transport, d
 	if n.client, err = nearcache.Open(ctx, options); err != nil {
 		return nil, errors.Join(err, n.close(ctx))
 	}
-	n.airports, err = nearcache.New(n.client, nearcache.Config[data.Airport]{
+	n.airports, err = nearcache.New(n.client, nearcache.Config[string]{
 		Name:   "airports",
 		Prefix: "airport:",
-		Load: func(ctx context.Context, code string) (data.Airport, error) {
-			airport, err := database.Airport(ctx, code)
-			if errors.Is(err, data.ErrNotFound) {
-				err = fmt.Errorf("%w: %w", nearcache.ErrNotFound, err)
-			}
-			return airport, err
-		},
+		Load:   database.name,
 	})
 	if err != nil {
 		return nil, errors.Join(err, n.close(ctx))
@@ -49,19 +41,12 @@ func openNode(ctx context.Context, name string, transport broadcast.Transport, d
 	return n, nil
 }
 
-// rename updates a row, and tells every node. The order matters: who hears of it before it is in the database would load the old row again.
-// It returns when the row was in the database.
+// rename updates a row, and then invalidates it on every node. In the other order, a node could load the old row again.
+// It returns the time of the commit.
 func (n *node) rename(ctx context.Context, code, name string) (updated time.Time, err error) {
-	airport, err := n.database.Airport(ctx, code) // past the cache: a row that is written back must be the latest
-	if err != nil {
-		return updated, err
-	}
-	airport.Name = name
-	if err := n.database.Update(ctx, airport); err != nil {
-		return updated, err
-	}
+	n.database.rename(code, name)
 	updated = time.Now()
-	// If this fails the row is updated and the others have not been told: try again, or let the time to live end what they hold.
+	// If Delete fails, other nodes may keep the old row until its TTL ends. So repeat it.
 	return updated, n.airports.Delete(ctx, code)
 }
 

@@ -10,42 +10,38 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/examples/transports"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // patience ends the demonstration when something that must come does not.
 const patience = time.Minute
 
-func run(ctx context.Context, out io.Writer, transport string, brokers transports.Brokers) (err error) {
-	if transport == "memory" {
-		return errors.New("memory has no connection that can be cut: choose another transport")
-	}
+func run(ctx context.Context, out io.Writer, transport, address string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	system, err := transports.Open(ctx, transport, brokers)
+	server, err := nearcache.ParseURL(redisURL(address))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, system.Close()) }()
 	settings := &store{settings: Settings{Version: 1, RateLimit: 100}}
 	var nodes []*node
-	var wires []*transports.Wire
+	var wires []*wire
 	defer func() {
 		for _, n := range nodes {
 			err = errors.Join(err, n.bus.Close(context.WithoutCancel(ctx)))
 		}
 	}()
 	join := func() error {
-		wire := new(transports.Wire)
-		t, err := system.Transport(wire)
+		w, redis := new(wire), server.Redis
+		redis.DialCtxFn = w.dial
+		t, err := newTransport(transport, redis)
 		if err != nil {
 			return err
 		}
 		n, err := openNode(ctx, fmt.Sprintf("node-%d", len(nodes)), t, settings)
 		if n != nil && n.bus != nil {
-			nodes, wires = append(nodes, n), append(wires, wire)
+			nodes, wires = append(nodes, n), append(wires, w)
 		}
 		return err
 	}
@@ -58,7 +54,7 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 		return nil
 	}
 
-	fmt.Fprintf(out, "%s, %s\n", transport, system.Where)
+	fmt.Fprintf(out, "%s, Redis at %s\n", transport, server.Redis.InitAddress[0])
 	for range 3 {
 		if err := join(); err != nil {
 			return err
@@ -74,13 +70,13 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "node-0 lowers the rate limit to %d: all have version %d after %v\n", now.RateLimit, now.Version, measure.Round(time.Since(began)))
+	fmt.Fprintf(out, "node-0 lowers the rate limit to %d: all have version %d after %v\n", now.RateLimit, now.Version, since(began))
 
 	if err := rollCall(ctx, out, nodes[0], len(nodes)); err != nil {
 		return err
 	}
 
-	wires[2].Cut()
+	wires[2].cut()
 	now, err = nodes[1].change(ctx, func(s *Settings) { s.Maintenance = true })
 	if err == nil {
 		err = awaitAll(nodes[:2], now.Version)
@@ -90,12 +86,12 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 	}
 	missed, _, _ := nodes[2].state()
 	fmt.Fprintf(out, "node-2 is cut off; node-1 announces maintenance: node-2 is at version %d, the others at %d\n", missed.Version, now.Version)
-	wires[2].Mend()
+	wires[2].mend()
 	began = time.Now()
 	if err := awaitAll(nodes, now.Version); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "node-2 is back: it has version %d after %v\n", now.Version, measure.Round(time.Since(began)))
+	fmt.Fprintf(out, "node-2 is back: it has version %d after %v\n", now.Version, since(began))
 
 	if err := join(); err != nil {
 		return err
@@ -116,6 +112,8 @@ func run(ctx context.Context, out io.Writer, transport string, brokers transport
 	}
 	return errors.Join(err, table.Flush())
 }
+
+func since(t time.Time) time.Duration { return time.Since(t).Round(10 * time.Microsecond) }
 
 // rollCall asks all nodes for their version. Who asks knows from heartbeats who is there, and does not wait for more once it has heard of all.
 func rollCall(ctx context.Context, out io.Writer, asking *node, nodes int) error {

@@ -1,33 +1,31 @@
-// Command config-reload shows nodes that follow a configuration: whoever changes it stores it and tells the others, over whichever transport you
-// choose. A node that was cut off finds out that it may have missed something, and reads it again; one that starts later reads it once it listens.
+// Command config-reload shows nodes that follow a configuration. A node that changes the configuration stores it and
+// tells the others. A node that was cut off learns that it may have missed a change, and reads the store again.
 //
-//	go run ./config-reload                      Redis Pub/Sub, on a redis-server that it starts
-//	go run ./config-reload -transport streams   or sharded, kafka, rabbitmq, gossip
+//	go run ./config-reload                      over Redis Pub/Sub
+//	go run ./config-reload -transport streams   or sharded
 //
-// REDIS_ADDR names a Redis that runs. node.go is what each process of a service would have. The exit code is 0 only if every node ends with the
-// configuration that is stored.
+// It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
+// node.go is what each process of a service would have. The exit code is 0 if all nodes end with the stored version.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
-	"strings"
-
-	"github.com/go-nearcache/nearcache/examples/transports"
 )
 
 func main() {
-	transport := flag.String("transport", "pubsub", "one of "+strings.Join(transports.Names, ", "))
+	transport := flag.String("transport", "pubsub", "pubsub, sharded or streams")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Stdout, *transport, transports.Brokers{Redis: os.Getenv("REDIS_ADDR")})
+	err := run(ctx, os.Stdout, *transport, cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379"))
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "config-reload:", err)

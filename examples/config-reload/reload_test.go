@@ -7,16 +7,17 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/go-nearcache/nearcache/examples/transports"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestEveryNodeFollows(t *testing.T) {
+	redis := redistest.Start(t, redistest.Config{}).Addr()
 	for _, transport := range []string{"pubsub", "streams"} {
 		t.Run(transport, func(t *testing.T) {
 			var out bytes.Buffer
-			if err := run(t.Context(), &out, transport, transports.Brokers{}); err != nil {
+			if err := run(t.Context(), &out, transport, redis); err != nil {
 				t.Fatalf("%v\n%s", err, out.String())
 			}
 			t.Log(out.String())
@@ -34,8 +35,9 @@ func TestEveryNodeFollows(t *testing.T) {
 }
 
 func TestTransportsThatWillNotDo(t *testing.T) {
+	redis := redistest.Start(t, redistest.Config{}).Addr()
 	for transport, word := range map[string]string{"pigeon": `"pigeon"`, "memory": "choose another"} {
-		if err := run(t.Context(), t.Output(), transport, transports.Brokers{}); err == nil || !strings.Contains(err.Error(), word) {
+		if err := run(t.Context(), t.Output(), transport, redis); err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%s: %v", transport, err)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package data is what the examples keep in their database: real airports, and a database that answers as slowly as asked.
+// Package data is the sample database of the quickstart: real airports, with a configurable latency.
 //
 // SOURCE.md says where the records come from and under which licence.
 package data

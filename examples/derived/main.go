@@ -2,9 +2,12 @@
 // although no code says which carts contain the product.
 //
 //	go run ./derived
+//
+// It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,25 +19,23 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 )
 
 func main() {
-	if err := run(context.Background(), os.Getenv("REDIS_ADDR"), os.Stdout); err != nil {
+	if err := run(context.Background(), cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379"), os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "derived:", err)
 		os.Exit(1)
 	}
 }
 
 func run(ctx context.Context, address string, out io.Writer) (err error) {
-	server, err := demoserver.Open(ctx, address)
+	server, err := nearcache.ParseURL(redisURL(address))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, server.Close()) }()
 	prefix := "derived:" + rand.Text() + ":" // no other program's
 	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         server.Option,
+		Redis:         server.Redis,
 		Prefixes:      []string{prefix},
 		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
@@ -94,4 +95,12 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	fmt.Fprintln(out, "inputs:", strings.ReplaceAll(strings.Join(explained.Inputs, " "), prefix, ""))
 	fmt.Fprintln(out, "last invalidated by:", strings.TrimPrefix(explained.InvalidatedBy, prefix))
 	return nil
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -16,8 +18,9 @@ tea costs 3: Ada pays 9 (computations: 2)
 inputs: cart:ada price:cake price:tea
 last invalidated by: price:tea
 `
+	address := redistest.Start(t, redistest.Config{}).Addr()
 	var out strings.Builder
-	if err := run(t.Context(), "", &out); err != nil || out.String() != want {
+	if err := run(t.Context(), address, &out); err != nil || out.String() != want {
 		t.Errorf("run = %v, and printed:\n%swant:\n%s", err, &out, want)
 	}
 }

@@ -28,14 +28,13 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/data"
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 )
 
 func main() {
 	address := flag.String("url", "", "where the service has nearcache.InspectHandler; empty starts a service to look at")
-	redis := flag.String("redis", "", "without -url: host:port or URL of Redis; empty starts a redis-server (default $REDIS_ADDR)")
+	redis := flag.String("redis", "", "without -url: host:port or URL of Redis (default $REDIS_ADDR, or 127.0.0.1:6379)")
 	flag.Parse()
+	*redis = cmp.Or(*redis, os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, *address, *redis, flag.Args(), os.Stdout); err != nil {
@@ -84,14 +83,13 @@ func ask(ctx context.Context, address string, about url.Values, out io.Writer) e
 
 // demonstrate looks at a service that lives as long as the call: at an item in L1, and at one that nobody has.
 func demonstrate(ctx context.Context, redis string, out io.Writer) (err error) {
-	server, err := demoserver.Open(ctx, cmp.Or(redis, os.Getenv("REDIS_ADDR")))
+	server, err := nearcache.ParseURL(redisURL(redis))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, server.Close()) }()
 	prefix := "inspect:" + rand.Text() + ":" // no other program's
 	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         server.Option,
+		Redis:         server.Redis,
 		Prefixes:      []string{prefix},
 		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
@@ -99,11 +97,11 @@ func demonstrate(ctx context.Context, redis string, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, client.Close(context.WithoutCancel(ctx))) }()
-	airports, err := nearcache.New(client, nearcache.Config[data.Airport]{Name: "airports", Prefix: prefix, TTL: time.Minute})
+	airports, err := nearcache.New(client, nearcache.Config[string]{Name: "airports", Prefix: prefix, TTL: time.Minute})
 	if err != nil {
 		return err
 	}
-	if err := airports.Set(ctx, "SIN", data.Airport{Name: "Singapore Changi Airport"}); err != nil {
+	if err := airports.Set(ctx, "SIN", "Singapore Changi Airport"); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, airports.Delete(context.WithoutCancel(ctx), "SIN")) }()
@@ -133,4 +131,12 @@ func demonstrate(ctx context.Context, redis string, out io.Writer) (err error) {
 		}
 	}
 	return nil
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

@@ -8,13 +8,16 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestRun(t *testing.T) {
 	var out bytes.Buffer
-	if err := run(t.Context(), "", "", nil, &out); err != nil {
+	redis := redistest.Start(t, redistest.Config{}).Addr()
+	if err := run(t.Context(), "", redis, nil, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	for _, part := range []string{`"ready": true`, `"airports": {`, `"holds": "value"`, `"holds": "nothing"`, `"tier": "source"`} {

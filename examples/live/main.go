@@ -7,6 +7,9 @@
 //
 // The nodes stand for four processes. The Redis is the one of -redis or REDIS_ADDR, or one that is started and ends with the program; only the
 // latter can be frozen and flushed.
+//
+// This is a demonstration, which uses the repository's fixtures so that it needs no set-up. For code to copy, see the
+// examples "basic" and "http".
 package main
 
 import (

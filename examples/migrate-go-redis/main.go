@@ -1,30 +1,32 @@
 // Command migrate-go-redis runs a shop that calls go-redis, adds one line, and prints what the line brought. The shop is in shop.go; the line is in this file.
 //
-//	go run .                            starts a redis-server of its own
-//	REDIS_ADDR=localhost:6379 go run .  uses one that runs, under a key prefix of its own
+//	go run .
+//
+// It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Getenv("REDIS_ADDR"), os.Stdout)
+	err := run(ctx, cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379"), os.Stdout)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "migrate-go-redis:", err)
@@ -43,13 +45,12 @@ const (
 func run(ctx context.Context, address string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	server, err := demoserver.Open(ctx, address)
+	server, err := nearcache.ParseURL(redisURL(address))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, server.Close()) }()
 
-	option := server.Option
+	option := server.Redis
 	options := &redis.Options{
 		Addr: option.InitAddress[0], Username: option.Username, Password: option.Password, DB: option.SelectDB, TLSConfig: option.TLSConfig,
 	}
@@ -64,7 +65,7 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 			return err
 		}
 	}
-	fmt.Fprintf(out, "one shop, %d prices, %d reads one after the other, Redis at %v\n", items, reads, server)
+	fmt.Fprintf(out, "one shop, %d prices, %d reads one after the other, Redis at %v\n", items, reads, options.Addr)
 	before, err := try(ctx, s, other)
 	if err != nil {
 		return err
@@ -82,8 +83,8 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "\tbefore the line\tafter")
-	fmt.Fprintf(w, "a read, median\t%v\t%v\n", measure.Round(before.times.Median()), measure.Round(after.times.Median()))
-	fmt.Fprintf(w, "a read, 99th percentile\t%v\t%v\n", measure.Round(before.times.Quantile(0.99)), measure.Round(after.times.Quantile(0.99)))
+	fmt.Fprintf(w, "a read, median\t%v\t%v\n", before.percentile(50), after.percentile(50))
+	fmt.Fprintf(w, "a read, 99th percentile\t%v\t%v\n", before.percentile(99), after.percentile(99))
 	fmt.Fprintf(w, "GET commands that Redis carried out\t%d\t%d\n", before.sent, after.sent)
 	if err := w.Flush(); err != nil {
 		return err
@@ -93,7 +94,7 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "a price that another program wrote was read by the shop %v later\n", measure.Round(seen))
+	fmt.Fprintf(out, "a price that another program wrote was read by the shop %v later\n", seen.Round(time.Microsecond))
 	return nil
 }
 
@@ -101,9 +102,11 @@ func name(i int) string { return fmt.Sprint("item-", i) }
 
 // seen is what was measured of the shop.
 type seen struct {
-	times measure.Samples
+	times []time.Duration // sorted
 	sent  int
 }
+
+func (s seen) percentile(p int) time.Duration { return s.times[len(s.times)*p/100] }
 
 // try reads all prices again and again. Other programs' GETs on a shared server are counted with its own.
 func try(ctx context.Context, s shop, admin *redis.Client) (result seen, err error) {
@@ -122,6 +125,7 @@ func try(ctx context.Context, s shop, admin *redis.Client) (result seen, err err
 			return result, fmt.Errorf("%s costs %d", name(i%items), cents)
 		}
 	}
+	slices.Sort(result.times)
 	after, err := gets(ctx, admin)
 	result.sent = after - before
 	return result, err
@@ -159,4 +163,12 @@ func clean(ctx context.Context, client *redis.Client) error {
 		keys[i] = prefix + name(i)
 	}
 	return client.Del(ctx, keys...).Err()
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

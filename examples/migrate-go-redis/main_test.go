@@ -7,13 +7,16 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestRun(t *testing.T) {
+	address := redistest.Start(t, redistest.Config{}).Addr()
 	var out bytes.Buffer
-	if err := run(t.Context(), "", &out); err != nil {
+	if err := run(t.Context(), address, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	row := regexp.MustCompile(`(?m)^GET commands .* (\d+) +(\d+)$`).FindSubmatch(out.Bytes())

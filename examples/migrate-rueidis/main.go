@@ -1,30 +1,32 @@
 // Command migrate-rueidis runs one service on a client of rueidis and on one of nearcache, and prints what differs. The service is in
 // service.go and does not change; what changes is one line, from before.go to after.go.
 //
-//	go run ./migrate-rueidis                            starts a redis-server of its own
-//	REDIS_ADDR=localhost:6379 go run ./migrate-rueidis  uses one that runs, under a key prefix of its own
+//	go run ./migrate-rueidis
+//
+// It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
-	"github.com/go-nearcache/nearcache/internal/testenv/forward"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+	"github.com/go-nearcache/nearcache"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Getenv("REDIS_ADDR"), os.Stdout)
+	err := run(ctx, cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379"), os.Stdout)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "migrate-rueidis:", err)
@@ -38,12 +40,11 @@ const longest = 5 * time.Minute
 func run(ctx context.Context, address string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	server, err := demoserver.Open(ctx, address)
+	server, err := nearcache.ParseURL(redisURL(address))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, server.Close()) }()
-	outside := server.Option
+	outside := server.Redis
 	outside.DisableCache = true
 	admin, err := rueidis.NewClient(outside)
 	if err != nil {
@@ -56,10 +57,10 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 		}
 	}()
 
-	fmt.Fprintf(out, "one service, two clients, Redis at %v\n", server)
+	fmt.Fprintf(out, "one service, two clients, Redis at %v\n", server.Redis.InitAddress[0])
 	var columns [2]results
 	for i, connect := range []func(rueidis.ClientOption) (rueidis.Client, error){before, after} {
-		if columns[i], err = try(ctx, server.Option, connect, admin); err != nil {
+		if columns[i], err = try(ctx, server.Redis, connect, admin); err != nil {
 			return err
 		}
 	}
@@ -80,21 +81,18 @@ func (r *results) add(what, format string, args ...any) {
 
 // try runs the service on one client.
 func try(ctx context.Context, option rueidis.ClientOption, connect func(rueidis.ClientOption) (rueidis.Client, error), admin rueidis.Client) (r results, err error) {
-	network, err := forward.New(option.InitAddress[0])
-	if err != nil {
-		return nil, err
-	}
-	option.InitAddress = []string{network.Addr()}
+	network := new(wire)
+	option.DialCtxFn = network.dial
 	option.DisableCache = false
 	option.ForceSingleClient = true
 	client, err := connect(option)
 	if err != nil {
-		network.Close()
+		network.cut()
 		return nil, err
 	}
 	defer func() {
 		// The network first: what waits for an answer through it gives up.
-		network.Close()
+		network.cut()
 		client.Close()
 	}()
 	s := &service{client}
@@ -105,11 +103,11 @@ func try(ctx context.Context, option rueidis.ClientOption, connect func(rueidis.
 		return nil, err
 	}
 
-	times, err := timeHits(ctx, s)
+	median, err := timeHits(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	r.add("a hit, with the building of its command", "%v", measure.Round(times.Median()))
+	r.add("a hit, with the building of its command", "%v", median)
 
 	if err := admin.Do(ctx, admin.B().Set().Key(prefix+"text").Value("abcdefghijklmnopqrstuvwxyz").Build()).Error(); err != nil {
 		return nil, err
@@ -160,19 +158,21 @@ func warm(ctx context.Context, s *service, want string) error {
 	}
 }
 
-func timeHits(ctx context.Context, s *service) (measure.Samples, error) {
+// timeHits returns the median time of a hit.
+func timeHits(ctx context.Context, s *service) (time.Duration, error) {
 	const rounds, reads = 25, 500
-	var all measure.Samples
+	var all []time.Duration
 	for range rounds {
 		began := time.Now()
 		for range reads {
 			if _, _, err := s.name(ctx, "JFK"); err != nil {
-				return nil, err
+				return 0, err
 			}
 		}
 		all = append(all, time.Since(began)/reads)
 	}
-	return all, nil
+	slices.Sort(all)
+	return all[rounds/2], nil
 }
 
 const ownWrites = 2000
@@ -197,9 +197,9 @@ func writeAndRead(ctx context.Context, s *service) (stale int, err error) {
 
 // halfOpen stops the network, has somebody else write, and reads for as long as the old value is served, at most a few seconds. A read that gets
 // no answer in time fails, and ends it too: the old value is not served.
-func halfOpen(ctx context.Context, s *service, network *forward.Forwarder, admin rueidis.Client) (served time.Duration, ended bool, err error) {
+func halfOpen(ctx context.Context, s *service, network *wire, admin rueidis.Client) (served time.Duration, ended bool, err error) {
 	const most, patience = 4 * time.Second, 100 * time.Millisecond
-	network.BlackHole()
+	network.silence()
 	if err := admin.Do(ctx, admin.B().Hset().Key(prefix+"JFK").FieldValue().FieldValue("name", "John F. Kennedy").Build()).Error(); err != nil {
 		return 0, false, err
 	}
@@ -216,4 +216,12 @@ func halfOpen(ctx context.Context, s *service, network *forward.Forwarder, admin
 		}
 		time.Sleep(time.Millisecond)
 	}
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

@@ -1,9 +1,12 @@
 // Command mirror keeps a list of revoked tokens in memory. It checks tokens without the network, lists them, and watches the list change.
 //
 //	go run ./mirror
+//
+// It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -11,15 +14,15 @@ import (
 	"io"
 	"iter"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
 func main() {
-	if err := run(context.Background(), os.Getenv("REDIS_ADDR"), os.Stdout); err != nil {
+	if err := run(context.Background(), cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379"), os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "mirror:", err)
 		os.Exit(1)
 	}
@@ -28,14 +31,13 @@ func main() {
 func run(ctx context.Context, address string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	server, err := demoserver.Open(ctx, address)
+	server, err := nearcache.ParseURL(redisURL(address))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, server.Close()) }()
 	prefix := "revoked:" + rand.Text() + ":" // no other program's
 	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:         server.Option,
+		Redis:         server.Redis,
 		Prefixes:      []string{prefix},
 		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
@@ -97,4 +99,12 @@ func check(ctx context.Context, revoked *mirror.Mirror[string], token string) st
 	default:
 		return "is refused: " + reason
 	}
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

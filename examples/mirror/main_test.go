@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -17,8 +19,9 @@ check: token-1 is accepted
 check: token-2 is refused: logged out
 list: token-2 "logged out"
 `
+	address := redistest.Start(t, redistest.Config{}).Addr()
 	var out strings.Builder
-	if err := run(t.Context(), "", &out); err != nil || out.String() != want {
+	if err := run(t.Context(), address, &out); err != nil || out.String() != want {
 		t.Errorf("run = %v, and printed:\n%swant:\n%s", err, &out, want)
 	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -12,28 +11,23 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/data"
 )
 
 // prefix is what Redis announces to the nodes. The example has it to itself.
 const prefix = "nearcache-observability:"
 
-// databaseLatency is what a load takes at least.
-const databaseLatency = 8 * time.Millisecond
-
 // A node is what each process of a service would have.
 type node struct {
 	client   *nearcache.Client
-	airports *nearcache.Cache[data.Airport]
+	airports *nearcache.Cache[Airport]
 }
 
 type fleet []*node
 
 func openFleet(ctx context.Context, redis rueidis.ClientOption, p *providers, logger *slog.Logger) (fleet, error) {
-	database := data.NewDatabase(databaseLatency)
 	var f fleet
 	for _, name := range []string{"node-1", "node-2"} {
-		n, err := openNode(ctx, name, redis, database, p, logger)
+		n, err := openNode(ctx, name, redis, p, logger)
 		if err != nil {
 			return nil, errors.Join(err, f.close(ctx))
 		}
@@ -42,7 +36,7 @@ func openFleet(ctx context.Context, redis rueidis.ClientOption, p *providers, lo
 	return f, nil
 }
 
-func openNode(ctx context.Context, name string, redis rueidis.ClientOption, database *data.Database, p *providers, logger *slog.Logger) (*node, error) {
+func openNode(ctx context.Context, name string, redis rueidis.ClientOption, p *providers, logger *slog.Logger) (*node, error) {
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:          redis,
 		Prefixes:       []string{prefix},
@@ -58,17 +52,11 @@ func openNode(ctx context.Context, name string, redis rueidis.ClientOption, data
 	if err != nil {
 		return nil, err
 	}
-	airports, err := nearcache.New(client, nearcache.Config[data.Airport]{
+	airports, err := nearcache.New(client, nearcache.Config[Airport]{
 		Name:        "airports",
 		Prefix:      prefix + "airport:",
 		NegativeTTL: 10 * time.Second,
-		Load: func(ctx context.Context, code string) (data.Airport, error) {
-			airport, err := database.Airport(ctx, code)
-			if errors.Is(err, data.ErrNotFound) {
-				err = fmt.Errorf("%w: %w", nearcache.ErrNotFound, err)
-			}
-			return airport, err
-		},
+		Load:        loadAirport,
 	})
 	if err != nil {
 		return nil, errors.Join(err, client.Close(ctx))
@@ -86,7 +74,7 @@ func (f fleet) close(ctx context.Context) error {
 
 // work reads and writes on all nodes until ctx ends: mostly hits, as a cache is for, and some of everything else.
 func (f fleet) work(ctx context.Context) {
-	airports := data.Airports()
+	airports := allAirports()
 	var all sync.WaitGroup
 	for _, n := range f {
 		for range 2 {
@@ -98,7 +86,7 @@ func (f fleet) work(ctx context.Context) {
 }
 
 // read asks for some airports far more often than for others, and now and then for one that does not exist.
-func (n *node) read(ctx context.Context, airports []data.Airport) {
+func (n *node) read(ctx context.Context, airports []Airport) {
 	popular := rand.NewZipf(rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), 1.2, 1, uint64(len(airports)-1)) //nolint:gosec // no secret
 	for i := 0; ctx.Err() == nil; i++ {
 		code := airports[popular.Uint64()].IATA
@@ -116,7 +104,7 @@ func (n *node) read(ctx context.Context, airports []data.Airport) {
 	}
 }
 
-func (n *node) write(ctx context.Context, airports []data.Airport) {
+func (n *node) write(ctx context.Context, airports []Airport) {
 	for ctx.Err() == nil {
 		airport := airports[rand.IntN(20)] //nolint:gosec // no secret
 		if rand.IntN(2) == 0 {             //nolint:gosec // no secret

@@ -4,17 +4,8 @@ go 1.26.0
 
 replace github.com/go-nearcache/nearcache => ../..
 
-replace github.com/go-nearcache/nearcache/examples => ..
-
-replace (
-	github.com/go-nearcache/nearcache/broadcast/gossip => ../../broadcast/gossip
-	github.com/go-nearcache/nearcache/broadcast/kafka => ../../broadcast/kafka
-	github.com/go-nearcache/nearcache/broadcast/rabbitmq => ../../broadcast/rabbitmq
-)
-
 require (
 	github.com/go-nearcache/nearcache v0.0.0-20261228041558-d746f0919c0a
-	github.com/go-nearcache/nearcache/examples v0.0.0-20261228041558-d746f0919c0a
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.313.5

@@ -7,8 +7,8 @@
 //	curl localhost:9464/ready                     200 or 503, with the reason
 //	go run . -otlp http://localhost:4318          metrics and traces to a collector, too
 //
-// Two nodes, each with a Client of its own, stand for two processes. The Redis is the one of REDIS_ADDR, or one that is started and ends with the
-// program.
+// Two nodes, each with a Client of its own, stand for two processes.
+// The program connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
 package main
 
 import (
@@ -23,10 +23,11 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
+	"github.com/go-nearcache/nearcache"
 )
 
 const defaultListen = "localhost:9464"
@@ -44,7 +45,7 @@ func main() {
 	flag.StringVar(&o.otlp, "otlp", "", "URL of an OpenTelemetry collector, such as http://localhost:4318; empty sends nothing")
 	flag.DurationVar(&o.duration, "duration", 10*time.Second, "how long to work; 0 is until Ctrl-C (default $EXAMPLE_DURATION)")
 	flag.Parse()
-	o.redis = os.Getenv("REDIS_ADDR")
+	o.redis = cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")
 	if text := os.Getenv("EXAMPLE_DURATION"); text != "" {
 		var err error
 		if o.duration, err = time.ParseDuration(text); err != nil {
@@ -69,11 +70,10 @@ func main() {
 const endTime = 10 * time.Second
 
 func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (err error) {
-	redis, err := demoserver.Open(ctx, o.redis)
+	server, err := nearcache.ParseURL(redisURL(o.redis))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, redis.Close()) }()
 
 	providers, err := newProviders(ctx, o.otlp)
 	if err != nil {
@@ -81,7 +81,7 @@ func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (er
 	}
 	defer func() { err = errors.Join(err, atTheEnd(ctx, providers.shutdown)) }()
 
-	fleet, err := openFleet(ctx, redis.Option, providers, logger)
+	fleet, err := openFleet(ctx, server.Redis, providers, logger)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (er
 		return err
 	}
 	defer stop()
-	fmt.Fprintf(out, "Redis at %v\n%s/metrics for Prometheus, %s/ready for a probe\n", redis, url, url)
+	fmt.Fprintf(out, "Redis at %v\n%s/metrics for Prometheus, %s/ready for a probe\n", server.Redis.InitAddress[0], url, url)
 
 	working := ctx
 	if o.duration > 0 {
@@ -136,4 +136,12 @@ func serve(address string, handler http.Handler) (url string, stop func(), err e
 		_ = server.Close()
 		<-done
 	}, nil
+}
+
+// redisURL accepts "host:port" in place of a URL.
+func redisURL(address string) string {
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }

@@ -7,12 +7,11 @@ import (
 	"os/exec"
 	"strconv"
 	"syscall"
-
-	"github.com/jackc/pgx/v5"
 )
 
-// The environment of a process that is to crash: the URL of the database, and the balance that it commits before.
+// The environment of a process that is to crash: the server's URL, the database, and the balance to commit.
 const (
+	crashURL      = "EXAMPLE_CRASH_URL"
 	crashDatabase = "EXAMPLE_CRASH_DATABASE"
 	crashBalance  = "EXAMPLE_CRASH_BALANCE"
 )
@@ -24,7 +23,11 @@ func (d *demo) crash(ctx context.Context) error {
 		return err
 	}
 	command := exec.CommandContext(ctx, program)
-	command.Env = append(os.Environ(), crashDatabase+"="+d.database, crashBalance+"="+strconv.FormatInt(d.balance, 10))
+	config := d.pool.Config()
+	command.Env = append(os.Environ(),
+		crashURL+"="+config.ConnString(),
+		crashDatabase+"="+config.ConnConfig.Database,
+		crashBalance+"="+strconv.FormatInt(d.balance, 10))
 	output, err := command.CombinedOutput()
 	if status, ok := command.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() {
 		return fmt.Errorf("the process that was to be killed was not: %w: %s", err, output)
@@ -49,11 +52,11 @@ func commitAndCrash(ctx context.Context, database string) error {
 	if err != nil {
 		return err
 	}
-	conn, err := pgx.Connect(ctx, database)
+	pool, err := openPool(ctx, os.Getenv(crashURL), database)
 	if err != nil {
 		return err
 	}
-	if err := update(ctx, conn, balance, "id = 1"); err != nil {
+	if err := update(ctx, pool, balance, "id = 1"); err != nil {
 		return err
 	}
 	// Here it would call cache.Delete.

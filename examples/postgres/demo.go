@@ -12,9 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
-	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
+	"github.com/go-nearcache/nearcache"
 )
 
 const (
@@ -24,30 +22,27 @@ const (
 )
 
 type demo struct {
-	pool     *pgxpool.Pool
-	database string // its URL
-	redis    *demoserver.Server
-	nodes    []*node
-	balance  int64 // that was committed last
+	pool    *pgxpool.Pool
+	wire    wire // between the nodes and Redis
+	nodes   []*node
+	balance int64 // that was committed last
 }
 
-func run(ctx context.Context, redisAddress string, out io.Writer) (err error) {
+func run(ctx context.Context, redisAddress, databaseURL string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	database, err := postgrestest.Run(ctx)
+	server, err := nearcache.ParseURL(redisURL(redisAddress))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, database.Close()) }()
-	d := &demo{database: database.URL()}
-	if d.pool, err = pgxpool.New(ctx, d.database); err != nil {
+	pool, drop, err := openScratch(ctx, databaseURL)
+	if err != nil {
 		return err
 	}
-	defer d.pool.Close()
-	if d.redis, err = demoserver.Open(ctx, redisAddress); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, d.redis.Close()) }()
+	defer func() { err = errors.Join(err, drop()) }()
+	defer pool.Close()
+	d := &demo{pool: pool}
+	server.Redis.DialCtxFn = d.wire.dial
 	prefix := "postgres-example:" + rand.Text() + ":"
 	if err := createTables(ctx, d.pool, prefix); err != nil {
 		return err
@@ -58,13 +53,14 @@ func run(ctx context.Context, redisAddress string, out io.Writer) (err error) {
 		}
 	}()
 	for range 2 {
-		n, err := openNode(ctx, d.redis.Option, d.pool, prefix)
+		n, err := openNode(ctx, server.Redis, d.pool, prefix)
 		if err != nil {
 			return err
 		}
 		d.nodes = append(d.nodes, n)
 	}
-	fmt.Fprintf(out, "two nodes · PostgreSQL at %v · Redis at %v\n\n", d.pool.Config().ConnConfig.Port, d.redis)
+	fmt.Fprintf(out, "two nodes · database %s · Redis at %s\n\n",
+		pool.Config().ConnConfig.Database, server.Redis.InitAddress[0])
 	return d.show(ctx, out)
 }
 
@@ -85,12 +81,7 @@ func (d *demo) show(ctx context.Context, out io.Writer) error {
 			return err
 		}
 		d.balance++
-		err := step.do(ctx)
-		if errors.Is(err, errLeftOut) {
-			fmt.Fprintf(table, "%s\tleft out: %v\t\n", step.title, err)
-			continue
-		}
-		if err != nil {
+		if err := step.do(ctx); err != nil {
 			return fmt.Errorf("%s: %w", step.title, err)
 		}
 		took, err := d.await(ctx)
@@ -105,7 +96,7 @@ func (d *demo) show(ctx context.Context, out io.Writer) error {
 		if other != d.balance {
 			without = "old, until its TTL ends"
 		}
-		fmt.Fprintf(table, "%s\tnew on both nodes after %v\t%s\n", step.title, measure.Round(took), without)
+		fmt.Fprintf(table, "%s\tnew on both nodes after %v\t%s\n", step.title, took.Round(10*time.Microsecond), without)
 	}
 	return table.Flush()
 }
@@ -146,10 +137,8 @@ func (d *demo) await(ctx context.Context) (time.Duration, error) {
 }
 
 // update changes both tables in one transaction.
-func update(ctx context.Context, conn interface {
-	Begin(context.Context) (pgx.Tx, error)
-}, balance int64, where string) error {
-	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+func update(ctx context.Context, pool *pgxpool.Pool, balance int64, where string) error {
+	return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		for _, table := range []string{"watched", "unwatched"} {
 			if _, err := tx.Exec(ctx, `UPDATE `+table+` SET balance = $1 WHERE `+where, balance); err != nil {
 				return err
@@ -163,20 +152,14 @@ func (d *demo) commit(ctx context.Context) error { return update(ctx, d.pool, d.
 
 func (d *demo) commitAll(ctx context.Context) error { return update(ctx, d.pool, d.balance, "true") }
 
-var errLeftOut = errors.New("this Redis is not the example's own")
-
 // commitWithoutRedis commits while Redis does not answer, and returns when Redis does again.
 func (d *demo) commitWithoutRedis(ctx context.Context) error {
-	if !d.redis.Private {
-		return errLeftOut
-	}
-	if err := d.redis.Pause(); err != nil {
-		return err
-	}
+	d.wire.pause()
+	defer d.wire.resume()
 	err := d.commit(ctx)
 	select {
 	case <-time.After(outage):
 	case <-ctx.Done():
 	}
-	return errors.Join(err, d.redis.Resume())
+	return err
 }

@@ -4,11 +4,13 @@ package main
 
 import (
 	"bytes"
-	"os"
 	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) {
@@ -17,8 +19,9 @@ func TestMain(m *testing.M) {
 }
 
 func TestEveryNodeReadsWhatWasCommitted(t *testing.T) {
+	redis, database := redistest.Start(t, redistest.Config{}), postgrestest.Start(t)
 	var output bytes.Buffer
-	if err := run(t.Context(), os.Getenv("REDIS_ADDR"), &output); err != nil {
+	if err := run(t.Context(), redis.Addr(), database.URL(), &output); err != nil {
 		t.Fatalf("%v\n%s", err, output.String())
 	}
 	t.Log(output.String())

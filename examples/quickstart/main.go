@@ -7,6 +7,9 @@
 //
 // The three nodes are three clients in this one process; node.go is what each process of a service would have. The exit code is 0 only if
 // everything promised was seen.
+//
+// This is a demonstration, which uses the repository's fixtures so that it needs no set-up. For code to copy, see the
+// examples "basic" and "http".
 package main
 
 import (

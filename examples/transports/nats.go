@@ -31,6 +31,7 @@ func openNATS(name, url string, connect func(natsbus.Options) (broadcast.Transpo
 		}
 		system.Broker, system.Where, system.close = broker, broker.address()+", a nats-server started for this program", broker.Close
 		url = "nats://" + broker.address()
+		system.Address = url
 	}
 	system.connect = func(wire *Wire) (broadcast.Transport, error) {
 		return connect(natsbus.Options{URLs: []string{url}, Client: []nats.Option{nats.SetCustomDialer(natsDialer{wire})}})

@@ -1,5 +1,5 @@
-// Package transports gives an example each transport of the bus by its name, with a broker that the user names or else one that is
-// started for the example.
+// Package transports is a fixture, not an example. It starts the broker of each transport for the tests of the examples
+// and for bench/patterns. To see how a service connects to a broker, read examples/broadcast/transport.go.
 package transports
 
 import (
@@ -46,9 +46,10 @@ type Brokers struct {
 
 // A System is one transport with its broker. Its methods may be called from any goroutine, except Close.
 type System struct {
-	Name   string
-	Where  string // the broker, for people
-	Broker Broker // nil if there is none, or if it is the user's
+	Name    string
+	Where   string // the broker, for people
+	Address string // of a broker that Open has started, in the form of [Brokers]
+	Broker  Broker // nil if there is none, or if it is the user's
 
 	connect func(*Wire) (broadcast.Transport, error)
 	close   func() error
@@ -134,7 +135,7 @@ func openRedis(
 			return nil, fmt.Errorf("no address of a Redis is given, and none can be started: %w", err)
 		}
 		system.Where, option, system.close = server.Addr()+", started for this program", server.ClientOption(), server.Close
-		system.Broker = redisBroker{server}
+		system.Broker, system.Address = redisBroker{server}, server.Addr()
 	}
 	system.connect = func(wire *Wire) (broadcast.Transport, error) {
 		return connect(broadcast.RedisOptions{Client: through(option, wire)})
@@ -202,6 +203,7 @@ func openKafka(name string, addresses []string) (*System, error) {
 			return nil, errors.Join(err, broker.Close())
 		}
 		addresses = broker.live.ListenAddrs()
+		system.Address = addresses[0]
 		system.Broker, system.Where = broker, addresses[0]+", kfake in this process: Kafka's protocol without Kafka's work"
 	}
 	system.connect = func(wire *Wire) (broadcast.Transport, error) {
@@ -259,6 +261,7 @@ func openRabbitMQ(ctx context.Context, name, url string) (*System, error) {
 			return nil, fmt.Errorf("no URL of a RabbitMQ is given, and none can be started: %w", err)
 		}
 		url = server.URL()
+		system.Address = url
 		system.Where, system.Broker = server.Addr()+", started for this program", rabbitBroker{server}
 		system.close = func() error { server.Close(); return nil }
 	}

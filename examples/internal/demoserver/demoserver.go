@@ -1,4 +1,4 @@
-// Package demoserver gives an example its Redis: the one the user names, or else one that lives as long as the example.
+// Package demoserver gives a demonstration its Redis: the user's, or else one that lives as long as the program.
 package demoserver
 
 import (

@@ -1,0 +1,56 @@
+// Command basic reads a user through a near cache, and invalidates the user after a change.
+// It connects to REDIS_ADDR (host:port), or to a local Redis. The example "http" has a production set-up.
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+)
+
+type user struct{ Name, City string }
+
+var database = map[string]user{"42": {"Ada", "London"}}
+
+// loadUser runs when neither this process nor Redis has the user.
+func loadUser(_ context.Context, id string) (user, error) {
+	fmt.Println("query for user", id)
+	if u, ok := database[id]; ok {
+		return u, nil
+	}
+	return user{}, nearcache.ErrNotFound
+}
+
+func main() {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+
+	options := nearcache.Options{Prefixes: []string{"basic:"}} // Redis sends invalidations for these keys
+	options.Redis.InitAddress = []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}
+	client, err := nearcache.Open(ctx, options)
+	check(err)
+	defer client.Close(ctx)
+
+	users, err := nearcache.New(client, nearcache.Config[user]{Name: "users", Prefix: "basic:user:", Load: loadUser})
+	check(err)
+
+	fmt.Println(users.Get(ctx, "42")) // from the database
+	fmt.Println(users.Get(ctx, "42")) // from the cache
+
+	database["42"] = user{"Ada", "Turin"} // commit first,
+	check(users.Delete(ctx, "42"))        // then invalidate on every node
+	fmt.Println(users.Get(ctx, "42"))
+
+	check(users.Delete(ctx, "42")) // the next run starts with an empty cache
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
