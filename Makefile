@@ -91,14 +91,14 @@ docs: ## regenerate docs/configuration.md from the source
 api: ## compare the exported API with each release, and fail on what is gone or changed
 	@scripts/api
 
-test-go-get: ## install every module from a git URL of this repository, and run the program of README.md
+test-go-get: ## install every module from a git URL of this repository, and run the program of README.md and copies of the examples
 	@scripts/test-go-get
 
 fuzz: ## fuzz each target for FUZZTIME (default 10s)
 	@scripts/fuzz
 
-examples: ## build and run every example
-	@scripts/examples
+examples: ## build and run the examples, on servers that are started for them: ONLY (names with spaces)
+	@scripts/examples $(ONLY)
 
 ci: ## what the continuous integration runs
 	@.ci/run
