@@ -103,7 +103,8 @@ func (b *Bus) UseTelemetry(t *telemetry.Telemetry) {
 // Origin is this node's name on the bus.
 func (b *Bus) Origin() string { return b.options.Origin }
 
-// Epoch is this bus's incarnation. The ID of a message is made of Origin, Epoch and a sequence number.
+// Epoch distinguishes this bus from earlier ones with the same Origin. A message's ID consists of Origin, Epoch and a
+// sequence number.
 func (b *Bus) Epoch() uint64 { return b.epoch }
 
 // frameLimit is the size of the largest frame that can be sent now.
@@ -117,15 +118,15 @@ func (b *Bus) frameLimit(topic string) int {
 	return limit
 }
 
-// MaxPayload is the size in bytes of the largest payload that a message without headers can have now, with any type. It is less
-// than Options.MaxFrameBytes, and becomes smaller if the broker turns out to take less.
+// MaxPayload returns the largest payload, in bytes, of a message without headers. It is less than
+// Options.MaxFrameBytes, and decreases if the broker turns out to have a lower limit.
 func (b *Bus) MaxPayload(topic string) int {
 	overhead := frameOverhead(frameLead(kindData, b.options.Origin, b.epoch, topic)) + recordOverhead
 	return max(b.frameLimit(topic)-overhead-maxRecordLead, 0)
 }
 
-// Live reports whether messages pass on a topic, as far as this bus knows. They do if the broker has accepted the last frame that
-// was sent on it, heartbeats included, and the link is up if there is a subscription. Live does no I/O.
+// Live reports whether a topic works, as far as this bus knows. The broker must have accepted the topic's last frame,
+// which may be a heartbeat. If the topic has a subscription, its connection must be up. Live does no I/O.
 func (b *Bus) Live(topic string) bool {
 	if b.SendError(topic) != nil {
 		return false
@@ -148,23 +149,24 @@ func (b *Bus) SendError(topic string) error {
 	return nil
 }
 
-// Capabilities are those of the transport.
+// Capabilities returns the capabilities of the transport.
 func (b *Bus) Capabilities() Capabilities { return b.capabilities }
 
-// Publish sends a message to every node that listens on its topic, and returns when the broker has accepted it. While the broker
-// is away the message waits in the outbox and is tried again, until ctx ends or Options.OutboxTimeout is over. The payload and
-// the headers are not kept.
+// Publish sends a message to every subscriber of its topic, and returns when the broker has accepted it. While the
+// broker is unavailable, the message waits in the outbox and is retried, until ctx or Options.OutboxTimeout ends. The
+// caller may reuse the payload and the headers afterwards.
 //
-// If ctx ends while the message is being sent, Publish returns and the bus goes on sending it. So subscribers see no gap.
+// If ctx ends while the message is being sent, Publish returns and the bus goes on sending it. So subscribers see no
+// gap.
 //
-// Messages of one goroutine arrive in the order published. Messages of several arrive in the order in which the bus took them.
-// What several goroutines publish on a topic at the same time shares frames.
+// The messages of one goroutine arrive in the order of publishing. Concurrent messages on a topic arrive in the order
+// in which the bus took them, and share frames.
 //
-// A topic without a subscription stops its heartbeats about a minute (63 times Options.Heartbeat) after its last message. The bus
-// keeps its sequence number and less than 1 KiB until Close, so what differs by user or room belongs in the payload.
+// A topic without a subscription stops its heartbeats about a minute (63 times Options.Heartbeat) after its last
+// message. The bus keeps up to 1 KiB for each topic until Close, so put user IDs in the payload, not in the topic.
 //
-// If the message is not known to have been accepted, the error wraps [ErrUndelivered] and what the context or the transport says.
-// If it was not sent at all, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
+// If the outcome is unknown, the error wraps [ErrUndelivered] and the error of the context or the transport. If the
+// message was not sent, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
 func (b *Bus) Publish(ctx context.Context, m Message) error {
 	ctx, span, l, err := b.prepare(ctx, &m)
 	if err == nil {
@@ -177,11 +179,11 @@ func (b *Bus) Publish(ctx context.Context, m Message) error {
 	return err
 }
 
-// Enqueue leaves a message in the outbox and returns without waiting for the broker. It never blocks. Use it to send many
-// messages from one goroutine, since they are packed into few frames.
+// Enqueue leaves a message in the outbox and returns without waiting for the broker. It never blocks. Use it to send
+// many messages from one goroutine, since they are packed into few frames.
 //
-// A message that cannot be sent within Options.OutboxTimeout is dropped. The drop is logged, counted in [Stats], and told by
-// [Bus.Flush], and subscribers see it as a gap.
+// A message that cannot be sent within Options.OutboxTimeout is dropped. The bus logs that and counts it in [Stats].
+// [Bus.Flush] returns an error, and subscribers get a gap.
 //
 // If the message was not taken, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
 func (b *Bus) Enqueue(ctx context.Context, m Message) error {
@@ -251,9 +253,9 @@ func (b *Bus) Flush(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// Subscribe delivers a topic's messages to handler. It returns when the subscription is live: a message that is published after
-// that is delivered or reported as a gap. While the broker is away, Subscribe waits for it until ctx ends. Several subscriptions
-// on a topic share one listener of the transport. Each has its own queue and goroutine.
+// Subscribe delivers a topic's messages to handler. Every message that is published after it returns is delivered, or
+// reported as a gap. While the broker is unavailable, Subscribe waits until ctx ends. Subscriptions to one topic share
+// a listener of the transport, but each has its own queue and goroutine.
 func (b *Bus) Subscribe(
 	ctx context.Context, topic string, handler Handler, options ...SubscribeOption,
 ) (*Subscription, error) {
@@ -301,11 +303,12 @@ func (b *Bus) forget(s *Subscription) {
 	delete(b.subscriptions, s)
 }
 
-// Close sends what is in the outbox, says goodbye to the other nodes, ends every subscription and closes the transport. It
-// returns when no handler and no goroutine of the bus is running. A handler must not call it. Later calls wait for the first one.
+// Close sends the outbox, tells the other nodes that this one leaves, ends every subscription and closes the transport.
+// It returns when no handler or other goroutine of the bus is running, so a handler must not call it. Later calls wait
+// for the first.
 //
-// If ctx ends first, what is left in the outbox fails with [ErrUndelivered], and the error of Close says what did not end in
-// time.
+// If ctx ends first, the messages in the outbox fail with [ErrUndelivered], and the error of Close names the unfinished
+// work.
 func (b *Bus) Close(ctx context.Context) error {
 	b.mu.Lock()
 	first := !b.closing

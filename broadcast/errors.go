@@ -10,12 +10,12 @@ var (
 	// ErrClosed is returned when the bus, or the subscription, has been closed.
 	ErrClosed = errs.Sentinel("broadcast: closed")
 
-	// ErrOutboxFull is returned when as many messages as the outbox holds are waiting for the broker. The message was not
-	// sent. Wait (see [Bus.Flush]), publish less, or raise Options.OutboxMessages or Options.OutboxBytes.
+	// ErrOutboxFull means that too many messages are waiting for the broker. The message was not sent. Wait with
+	// [Bus.Flush], publish less, or raise Options.OutboxMessages and Options.OutboxBytes.
 	ErrOutboxFull = errs.Sentinel("broadcast: outbox full: the broker is unavailable or slower than the publishers")
 
-	// ErrUndelivered is returned when the broker did not accept a message in time. It wraps the last error of the transport, too.
-	// The message may have been delivered all the same. If it was not, subscribers are told of a gap.
+	// ErrUndelivered means that the broker did not accept a message in time. The error also wraps the transport's last
+	// error. The message may still have been delivered. Otherwise subscribers get a gap.
 	ErrUndelivered = errs.Sentinel("broadcast: the broker did not accept the message")
 
 	// ErrTooLarge is returned for a message that does not fit a frame. Send a reference to the data instead of the data.
@@ -24,7 +24,7 @@ var (
 	// ErrInvalidMessage is returned for a message that breaks a limit of [Message]; the text names it.
 	ErrInvalidMessage = errs.Sentinel("broadcast: invalid message")
 
-	// ErrRejected is wrapped by errors of a transport that do not go away by trying again, such as a missing permission.
+	// ErrRejected marks a transport's error that a retry cannot fix, such as a missing permission.
 	ErrRejected = errs.Sentinel("broadcast: rejected by the broker")
 
 	// ErrNoFence is wrapped by the error of [Subscription.Fence] if the transport, or this deployment of its broker, has no fence.

@@ -13,9 +13,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Network connects buses of one process without a broker: for tests, and for programs that run as a single process. It
-// delivers within Send, in order, and loses nothing, unless told otherwise by [Network.SetFaults] and [Network.Disconnect].
-// Its transports have a fence, which waits for delayed frames and reports lost ones as a gap.
+// A Network connects the buses of one process without a broker. Use it in tests, and in programs that run as a single
+// process. It delivers each frame in order before Send returns, unless [Network.SetFaults] or [Network.Disconnect]
+// interferes. Its transports have a fence, which waits for delayed frames and reports lost ones as a gap.
 type Network struct {
 	options NetworkOptions
 
@@ -29,8 +29,8 @@ type Network struct {
 
 // NetworkOptions configure a [Network].
 type NetworkOptions struct {
-	// Unordered makes the transports declare that frames may overtake each other and be lost without notice, as over
-	// gossip. Without it they declare order and signals, as over Redis Pub/Sub.
+	// Unordered makes the transports declare that frames may be reordered or silently lost, as with gossip. By default
+	// their [Capabilities] have Ordered and Signals, as with Redis Pub/Sub.
 	Unordered bool
 	// MaxFrame is the size of the largest frame in bytes. Default: no limit.
 	MaxFrame int
@@ -69,8 +69,7 @@ func (n *Network) SetFaults(faults Faults) {
 	n.faults = faults
 }
 
-// Disconnect cuts every node off, as a broker that goes away: Send fails, and listeners are told of an open gap. Connect
-// ends it.
+// Disconnect simulates an outage of the broker until Connect is called. Send fails, and listeners get an open gap.
 func (n *Network) Disconnect() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -80,7 +79,7 @@ func (n *Network) Disconnect() {
 	}
 }
 
-// Connect brings the nodes together again, and tells listeners that the gap is closed.
+// Connect ends a Disconnect, and listeners get a closed gap.
 func (n *Network) Connect() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

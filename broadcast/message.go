@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Message is one announcement to every node that listens on its topic. A publisher fills Topic, Type, Version, Headers and
-// Payload. The bus fills the other fields, and overwrites what it finds there.
+// A Message goes to every subscriber of its topic. The publisher sets Topic, Type, Version, Headers and Payload. The
+// bus overwrites the other fields.
 type Message struct {
 	// Origin names the bus that published the message ([Options.Origin]).
 	Origin string
-	// Epoch is the incarnation of the origin: it differs each time a bus is made, even under the same name.
+	// Epoch differs for each new bus, even if its Origin is the same.
 	Epoch uint64
 	// Seq counts the messages of one origin, epoch and topic, from 1, without holes.
 	Seq uint64
@@ -26,7 +26,8 @@ type Message struct {
 	// Headers carry the trace context (traceparent, tracestate, baggage) and what the publisher adds. At most 64,
 	// keys up to 255 bytes, values up to 8 KiB. Names beginning with "nearcache-" are the bus's own.
 	Headers map[string]string
-	// Payload is the body. A handler owns it and may keep it, but subscriptions on one topic share it: do not modify it.
+	// Payload is the body. A handler may keep it, but must not modify it, because the subscriptions to a topic share
+	// it.
 	Payload []byte
 }
 
@@ -35,28 +36,27 @@ func (m Message) ID() string {
 	return m.Origin + "/" + strconv.FormatUint(m.Epoch, 10) + "/" + strconv.FormatUint(m.Seq, 10)
 }
 
-// Gap says that messages may have been missed. A handler gets it exactly where the loss is: after every message before it and
-// before every message after it.
+// A Gap reports that messages may have been missed. A handler gets it in the position of the missing messages.
 type Gap struct {
-	// Reason says how the loss came about.
+	// Reason is the cause of the loss.
 	Reason Reason
-	// Open tells the state of the link. While it is true the link is down and messages are being missed: trust nothing that
-	// depends on them. When the link is live again, a Gap with Open false follows. Flush then, and not before: what is flushed at
-	// the loss could be refilled with stale data before the link is back.
+	// Open means that the connection is down, so distrust all state that depends on the messages. A Gap with Open false
+	// follows when the connection is up again. Flush only then, because state that is reloaded during the outage would
+	// miss later changes.
 	Open bool
 	// Topic is the subscription's topic.
 	Topic string
-	// Origin is whose messages are missing; empty means anybody's.
+	// Origin is the publisher of the missing messages. If it is empty, any publisher's messages may be missing.
 	Origin string
 	// From and To are the first and the last missing sequence number of Origin. 0 means unknown.
 	From, To uint64
 }
 
-// MustFlush reports whether state that depends on the topic's messages must be thrown away now. It is false for an open gap,
-// because the flush has to wait until the link is live again, and for [Resumed], after which nothing is missing.
+// MustFlush reports whether state that depends on the topic's messages must be dropped now. It is false for an open
+// gap, because the flush must wait for the reconnect. It is also false for [Resumed], because nothing is missing.
 func (g Gap) MustFlush() bool { return !g.Open && g.Reason != Resumed }
 
-// Covers reports whether the loss of message number seq of origin is what the gap announces.
+// Covers reports whether the gap includes the message of origin with the sequence number seq.
 func (g Gap) Covers(origin string, seq uint64) bool {
 	if g.Reason == Resumed {
 		return false
@@ -77,32 +77,33 @@ func (g Gap) String() string {
 	return fmt.Sprintf("%s (%s) on %q, %s, messages %d to %d", g.Reason, state, g.Topic, origin, g.From, g.To)
 }
 
-// Reason says how messages came to be missed.
+// A Reason is the cause of a [Gap].
 type Reason uint8
 
 const (
-	// Reconnect: the connection to the broker was lost. Open at the loss, then closed when it is live again.
+	// Reconnect means that the connection to the broker was lost. An open gap reports the loss, and a closed gap the
+	// recovery.
 	Reconnect Reason = iota + 1
-	// SeqHole: an origin's sequence numbers skip some, or a heartbeat told of messages that never came. Without an
-	// Origin, heartbeats were lost: a link between servers was down, and anybody's messages may be missing.
+	// SeqHole means that an origin's sequence numbers have a hole, or that its heartbeat counts messages that never
+	// arrived. Without an Origin, heartbeats were lost between the broker's servers, and any publisher's messages may
+	// be missing.
 	SeqHole
-	// Trimmed: the broker dropped stored messages before this node read them.
+	// Trimmed means that the broker dropped stored messages before this node read them.
 	Trimmed
-	// EpochChanged: an origin came back as a new incarnation without having closed cleanly, so the last messages of the
-	// old one may be missing.
+	// EpochChanged means that an origin has restarted without closing its bus, so its last messages may be missing.
 	EpochChanged
-	// Overflow: the subscription's queue was full, because its handler is slower than the messages come.
+	// Overflow means that the subscription's queue was full, because its handler is too slow.
 	Overflow
-	// NewOrigin: the first contact with an origin that may have published after Subscribe returned. From an origin that listens to the
-	// topic itself it comes within about a heartbeat, and from another within an idle one (16 times Options.Heartbeat).
+	// NewOrigin is the first contact with an origin that may have published after Subscribe returned. The gap comes
+	// within about Options.Heartbeat if that origin subscribes to the topic, and otherwise within 16 times as long.
 	NewOrigin
-	// OriginLost: an origin fell silent without saying goodbye, on a transport that can lose messages silently, or while the link was down.
-	// Its last messages may be missing.
+	// OriginLost means that an origin fell silent without closing its bus, so its last messages may be missing. It is
+	// reported only if the transport can lose messages silently, or if the connection was down.
 	OriginLost
-	// Unreadable: a frame could not be decoded: corrupted, or written by a newer version of this library.
+	// Unreadable means that a frame was corrupted, or written by a newer version of this library.
 	Unreadable
-	// Resumed closes a Reconnect on a transport with replay: the link is live again, everything that was published
-	// meanwhile has been delivered, nothing is missing and nothing need be flushed.
+	// Resumed closes a Reconnect gap on a transport with replay. All messages from the outage have been delivered, so
+	// no flush is needed.
 	Resumed
 
 	reasons = int(Resumed) + 1

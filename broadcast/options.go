@@ -17,43 +17,43 @@ type Options struct {
 	// Transport carries the frames. Required. The bus closes it.
 	Transport Transport
 
-	// Origin names this node on the bus, up to 255 bytes; two live nodes must not share one. Default: the host name and a
-	// random suffix, so that each process start is a new origin. With a name of your own that outlives restarts, a crash
-	// and restart is seen by others as a gap ([EpochChanged]).
+	// Origin names this node on the bus, in up to 255 bytes. It must be unique among running nodes. Default: the host
+	// name and a random suffix, so each start of the process is a new origin. With a fixed name, other nodes see a
+	// restart after a crash as an [EpochChanged] gap.
 	Origin string
 
-	// Heartbeat is how soon after the last message on a topic a heartbeat follows. The heartbeat carries the message's sequence
-	// number, so this is the time within which a lost last message is noticed. Each further one waits twice as long, up to 16
-	// times Heartbeat, until there is a message or a new listener again. Without a subscription they stop after the seventh.
-	// Default 1 s; at least 10 ms. A shorter one notices sooner and costs every node more.
+	// Heartbeat is the delay between a topic's last message and its first heartbeat. Subscribers notice the loss of
+	// that message within this time. The interval then doubles, up to 16 times Heartbeat, until the next message or new
+	// subscriber. Without a subscription, heartbeats stop after the seventh. Default 1 s; at least 10 ms. A shorter
+	// interval costs every node more traffic.
 	Heartbeat time.Duration
 
-	// ReorderWindow is how long a hole in an origin's sequence may wait for late messages before it is reported, on a
-	// transport that is not Ordered. The messages behind the hole wait with it. Default 250 ms.
+	// ReorderWindow is how long the bus waits for a late message before it reports a gap, on a transport that is not
+	// Ordered. The origin's later messages wait too. Default 250 ms.
 	ReorderWindow time.Duration
 
-	// QueueMessages and QueueBytes bound what one subscription may have waiting for its handler. Messages beyond that are dropped
-	// and reported as an [Overflow] gap. Defaults 8192 messages and 32 MiB of payload.
+	// QueueMessages and QueueBytes limit the messages that wait for one subscription's handler. Further messages are
+	// dropped and reported as an [Overflow] gap. Defaults 8192 messages and 32 MiB of payload.
 	QueueMessages int
 	QueueBytes    int
 
-	// OutboxMessages and OutboxBytes bound what waits to be accepted by the broker, all topics together. Beyond that, publishing
-	// fails with [ErrOutboxFull]. Defaults 16384 messages and 32 MiB.
+	// OutboxMessages and OutboxBytes limit the messages that wait for the broker, over all topics. Further messages
+	// fail with [ErrOutboxFull]. Defaults 16384 messages and 32 MiB.
 	OutboxMessages int
 	OutboxBytes    int
-	// OutboxTimeout is how long a message may wait in the outbox, being tried again, before it fails with
-	// [ErrUndelivered]. Default 30 s.
+	// OutboxTimeout is how long a message is retried before it fails with [ErrUndelivered]. Default 30 s.
 	OutboxTimeout time.Duration
 
-	// MaxFrameBytes bounds a frame, and so a message: its payload, headers and about 100 bytes. Default 1 MiB, or the
-	// transport's own limit if that is lower. Frames that come in larger are refused. Must be the same on all nodes.
+	// MaxFrameBytes limits a frame, the unit in which the bus passes one or more messages to the broker. A message
+	// needs its payload, its headers and about 100 bytes. Larger incoming frames are refused, so all nodes need the
+	// same value. Default 1 MiB, or the transport's limit if that is lower.
 	MaxFrameBytes int
 
 	// Telemetry takes spans and metrics, and carries trace context. The caller closes it. Default: the providers of the
 	// nearcache client that uses the bus, or else OpenTelemetry's global ones.
 	Telemetry *telemetry.Telemetry
 
-	// Logger takes warnings: gaps, unreadable frames, panics of handlers. Default: none are written.
+	// Logger gets warnings about gaps, unreadable frames and panics of handlers. Default: no logging.
 	Logger *slog.Logger
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Presence is a node that listens on a topic, as its heartbeats tell.
+// A Presence describes a subscriber of a topic, as known from its heartbeats.
 type Presence struct {
 	Origin string
 	Epoch  uint64
@@ -14,9 +14,9 @@ type Presence struct {
 	Heard  time.Time // when it was last heard
 }
 
-// Presence returns the nodes that listen on a topic, in the order of their names. This node is included if it listens, too. Only
-// a node that is itself subscribed to the topic knows the others. Its list is complete about one Options.Heartbeat after it has
-// subscribed, and later with more than 64 nodes. A node that crashes is present until three of its heartbeats are missed.
+// Presence returns the nodes that subscribe to a topic, sorted by name and including this one. A bus knows the others
+// only while it subscribes to the topic itself. The list is complete about one Options.Heartbeat after Subscribe, or
+// later with more than 64 nodes. A crashed node stays in the list until three of its heartbeats are missed.
 func (b *Bus) Presence(topic string) []Presence {
 	value, ok := b.receivers.Load(topic)
 	if !ok {

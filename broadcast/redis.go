@@ -48,9 +48,11 @@ type RedisOptions struct {
 	// Client.SelectDB, those with this option, and those of older releases. Streams cannot be joined.
 	JoinDatabases bool
 
-	// StartWithoutRedis lets the transport be made while the server is away. Until the server is there, messages wait in the
-	// outbox, and Subscribe waits. Default: the constructor fails. Unless Client.Dialer.Timeout is set, it waits at most 2 s for
-	// a slow server. The attempt then goes on, and Subscribe returns its error.
+	// StartWithoutRedis lets the constructor succeed while the server is unavailable. Messages then wait in the outbox,
+	// and Subscribe waits too. Default: the constructor fails.
+	//
+	// Unless Client.Dialer.Timeout is set, the constructor waits at most 2 s for a slow server. The attempt then
+	// continues in the background, and Subscribe returns its error.
 	StartWithoutRedis bool
 }
 

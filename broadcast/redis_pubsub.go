@@ -38,15 +38,15 @@ func (l link) hello() awaitReply {
 	return l.witness.send("HELLO", "2")
 }
 
-// NewRedisPubSub makes the transport over Redis Pub/Sub, the default one: at most once, in order, no replay. What is published
-// while a node's connection is down is lost to it, and reported. A frame takes one round trip to publish, and about as long again
-// to arrive.
+// NewRedisPubSub returns a transport on Redis Pub/Sub, which is the usual choice. It delivers at most once and in
+// order. It has no replay, so a node that was disconnected gets a gap. A frame takes one round trip to publish, and
+// about as long again to arrive.
 //
-// On a cluster the servers pass PUBLISH on to each other, and may lose it without notice. Sequence numbers and heartbeats find
-// that. [NewRedisSharded] avoids it.
+// The servers of a cluster forward PUBLISH to each other, and may silently lose a message. Sequence numbers and
+// heartbeats detect that loss, and [NewRedisSharded] avoids it.
 //
-// [Subscription.Fence] takes one round trip. It fails with [ErrNoFence] on a cluster and on Dragonfly. It does not hold behind a proxy
-// that confirms a repeated SUBSCRIBE itself: use [NewRedisStreams] there.
+// [Subscription.Fence] takes one round trip. It fails with [ErrNoFence] on a cluster and on Dragonfly. It does not hold
+// behind a proxy that confirms a repeated SUBSCRIBE itself: use [NewRedisStreams] there.
 //
 // It connects at once: see RedisOptions.StartWithoutRedis.
 //
@@ -56,10 +56,10 @@ func NewRedisPubSub(options RedisOptions) (Transport, error) {
 	return startRedis(options, Capabilities{}, func(r *redis) (Transport, error) { return newPubSub(r, false), nil })
 }
 
-// NewRedisSharded makes the transport over sharded Pub/Sub (Redis 7, Valkey). It is as [NewRedisPubSub], but each topic lives on
-// one shard of a cluster. So the load spreads over the shards, and nothing is passed on between servers. When a topic's slot
-// moves to another shard, its subscriptions are down for a moment, as after a lost connection, and that is reported likewise.
-// [Subscription.Fence] works on a cluster too.
+// NewRedisSharded returns a transport on sharded Pub/Sub (Redis 7, Valkey). It works like [NewRedisPubSub], but each
+// topic lives on one shard of a cluster. So the load spreads over the shards, and servers forward nothing. When a
+// topic's slot moves, its subscribers get a short gap, as after a disconnect. [Subscription.Fence] works on a cluster
+// too.
 //
 // A user with ACLs needs +spublish, +ssubscribe, +sunsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
 // RedisOptions.Client lists what a cluster and sentinels add.

@@ -26,17 +26,17 @@ import (
 type RedisStreamsOptions struct {
 	RedisOptions
 
-	// MaxLength is how many frames a topic's stream keeps, about. So many a node can be behind, or miss while it is cut off, and
-	// still get. A frame holds one message or, under load, hundreds. Default 10000; at least 1000.
+	// MaxLength is the approximate number of frames that a topic's stream keeps. A node can fall that far behind
+	// without a loss. A frame holds one message, or hundreds under load. Default 10000; at least 1000.
 	MaxLength int64
 
-	// MaxBytes is how many bytes of frames a topic's stream keeps, about. Redis needs up to a quarter
-	// more memory for them. Default 32 MiB; at least 4 MiB.
+	// MaxBytes is the approximate size of the frames that a topic's stream keeps. Redis needs up to a quarter more
+	// memory for them. Default 32 MiB; at least 4 MiB.
 	MaxBytes int64
 
-	// MaxAge is how long a topic's stream keeps a frame, about. A node that was cut off for longer is told [Trimmed]. Ages are
-	// measured on the server's clock. Default 24 h; at least a minute. If no node has used a topic for twice as long, and for at
-	// least a day, its streams are deleted.
+	// MaxAge is roughly how long a topic's stream keeps a frame, by the server's clock. A node that was disconnected
+	// for longer gets a [Trimmed] gap. Default 24 h; at least a minute. The streams of an unused topic are deleted
+	// after twice MaxAge, but not within a day.
 	MaxAge time.Duration
 }
 
@@ -76,9 +76,9 @@ type redisStreams struct {
 	server *redisServer // of the last read
 }
 
-// NewRedisStreams makes the transport over Redis Streams: at least once from the moment of Subscribe, in order, stored. A node
-// whose connection is lost goes on from the position it holds. It is told [Resumed] when it has caught up, or [Trimmed] if the
-// stream had dropped what it had not read. Nothing is kept over a restart of the node.
+// NewRedisStreams returns a transport on Redis Streams. It delivers at least once and in order, from the moment of
+// Subscribe. After a disconnect, a node continues from its last position. It gets [Resumed] when it has caught up, or
+// [Trimmed] if the stream has dropped unread frames. A restarted node gets only new messages.
 //
 // [Subscription.Fence] takes one round trip, and also holds behind a proxy.
 //

@@ -19,20 +19,22 @@ const (
 	replyPrefix   = "nearcache-replies/" // and how its name begins
 )
 
-// Replies are what came back of a [Bus.Request].
+// Replies are the result of a [Bus.Request].
 type Replies struct {
-	// Messages are the replies in the order they came, at most one of each node.
+	// Messages are the replies in order of arrival, at most one from each node.
 	Messages []Message
 	// Missing are the nodes that are known to listen ([Bus.Presence]) and had not replied when the context ended.
 	Missing []string
 }
 
-// Request publishes a message and gathers a reply from every node, this one included if its subscription has [ReceiveOwn].
-// It returns when every node that is known to listen on the topic has replied, or when ctx ends: with what has come by
-// then, which is no error. ctx must end at some time. Nodes are known only if this bus is subscribed to the topic itself;
-// otherwise Request waits for the end of ctx. Replies to all requests on a topic reach all nodes that make requests on it.
+// Request publishes a message and collects a reply from every subscriber. That includes this node if its subscription
+// has [ReceiveOwn]. Request returns when all known subscribers have replied, or when ctx ends. Missing replies are not
+// an error, but ctx must have a deadline or be cancellable.
 //
-// Errors: those of [Bus.Publish] and [Bus.Subscribe].
+// A bus knows the subscribers only while it subscribes to the topic itself. Otherwise Request waits until ctx ends.
+// Each reply travels to all nodes that make requests on the topic.
+//
+// The errors are those of [Bus.Publish] and [Bus.Subscribe].
 func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 	if ctx.Done() == nil {
 		return Replies{}, fmt.Errorf("broadcast: Request needs a context that ends, to know how long to wait for replies")

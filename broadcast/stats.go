@@ -5,8 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// Stats counts what a bus has done since it was made. The fields are read one after another while the bus works, so they
-// may disagree by what happened meanwhile.
+// Stats are the counters of a bus since New. They are not an atomic snapshot.
 type Stats struct {
 	Published     uint64 // messages the broker accepted from Publish
 	Enqueued      uint64 // messages taken by Enqueue

@@ -13,34 +13,35 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// Handler takes what a subscription delivers. Its functions run on the subscription's own goroutine, one call at a time:
-// messages of one origin in the order of their publishing, gaps in their place among them. They may block; what waits
-// meanwhile is bounded, and overflow is reported as a gap. They may call any method of the bus. A panic, or an end of
-// the goroutine (runtime.Goexit), is caught, counted, logged, and delivery goes on.
+// A Handler receives the messages and gaps of a subscription. Its functions run on the subscription's goroutine, one
+// call at a time. The messages of one origin arrive in order, and a gap arrives in place of the missing ones.
+//
+// The functions may block. Messages then wait in a bounded queue, whose overflow is a gap. The functions may call any
+// method of the bus except Close. After a panic or runtime.Goexit, the bus counts and logs it, and delivery continues.
 type Handler struct {
-	// Message takes a message. Required. The context carries the processing span, and ends when the subscription is
-	// closed. An error is counted and marks the span; the message is not delivered again.
+	// Message is called for each message. Required. The context carries the processing span, and ends when the
+	// subscription closes. An error is counted and recorded in the span, but causes no redelivery.
 	Message func(ctx context.Context, message Message) error
-	// Gap learns that messages may have been missed. Without it losses are counted and logged only.
+	// Gap is called when messages may have been missed. If it is nil, gaps are only counted and logged.
 	Gap func(ctx context.Context, gap Gap)
 	// Closed, if set, is the last call. It follows the Close of the subscription or of its bus, which waits for it.
 	Closed func()
 }
 
-// SubscribeOption varies one subscription.
+// A SubscribeOption changes one subscription.
 type SubscribeOption interface{ applySubscribe(*Subscription) }
 
 type subscribeOption func(*Subscription)
 
 func (o subscribeOption) applySubscribe(s *Subscription) { o(s) }
 
-// ReceiveOwn delivers also what this bus itself publishes, which is otherwise filtered out.
+// ReceiveOwn also delivers the messages that this bus publishes. By default they are filtered out.
 func ReceiveOwn() SubscribeOption {
 	return subscribeOption(func(s *Subscription) { s.receiveOwn = true })
 }
 
-// QueueLimit bounds this subscription's queue, instead of Options.QueueMessages and Options.QueueBytes. A value below 1
-// keeps the bus's.
+// QueueLimit overrides Options.QueueMessages and Options.QueueBytes for this subscription. A value below 1 keeps the
+// limit of the bus.
 func QueueLimit(messages, bytes int) SubscribeOption {
 	return subscribeOption(func(s *Subscription) {
 		if messages > 0 {
@@ -96,16 +97,16 @@ func newSubscription(bus *Bus, l *lane, r *receiver, handler Handler, options []
 	return s
 }
 
-// Topic returns what the subscription is on.
+// Topic returns the name of the subscription's topic.
 func (s *Subscription) Topic() string { return s.receiver.topic }
 
-// Live reports whether the link to the broker is up, at this moment: it is false as soon as a loss is seen, before the
-// open [Gap] has made its way through the queue.
+// Live reports whether the connection to the broker is up. It turns false as soon as a disconnect is noticed, even
+// before the handler gets the open [Gap].
 func (s *Subscription) Live() bool { return s.live.Load() && s.ctx.Err() == nil }
 
-// Close ends delivery: messages that wait are dropped, and when it returns the handler is not running and will not run.
-// If ctx ends first its error is returned, and the handler may still be running. Calling it again is harmless; called
-// from the subscription's own handler, with the handler's context, it does not wait for that handler.
+// Close ends the subscription, drops its queued messages, and waits for the handler to return. If ctx ends first, Close
+// returns its error, and the handler may still be running. Close is idempotent. The subscription's own handler may call
+// it with the handler's context, and Close then does not wait.
 func (s *Subscription) Close(ctx context.Context) error {
 	s.closing.Do(func() {
 		s.cancel()

@@ -81,12 +81,11 @@ func (t *Topic[T]) encoded(value T, send func(Message) error) error {
 	return send(Message{Topic: t.options.Name, Type: t.options.Type, Version: t.options.Version, Payload: payload})
 }
 
-// TopicHandler takes the values of a [Topic]; what is said of [Handler] holds for it.
+// A TopicHandler receives the values of a [Topic]. The rules of [Handler] apply.
 type TopicHandler[T any] struct {
-	// Value takes a value, and the message that carried it. Required.
+	// Value is called with each value and its message. Required.
 	Value func(ctx context.Context, value T, message Message) error
-	// Gap learns that values may have been missed. A payload that cannot be decoded is also such a gap, of the reason
-	// [Unreadable].
+	// Gap is called when values may have been missed. A payload that does not decode causes an [Unreadable] gap.
 	Gap func(ctx context.Context, gap Gap)
 }
 

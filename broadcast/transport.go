@@ -2,41 +2,40 @@ package broadcast
 
 import "context"
 
-// Transport carries frames between nodes: a message broker's client, or a gossip protocol. A frame is opaque; the [Bus]
-// above owns its contents, packs messages into it, removes duplicates, finds losses and puts order back.
+// A Transport carries frames between nodes, through a message broker or a gossip protocol. Frames are opaque to it. The
+// [Bus] packs messages into frames, removes duplicates, detects losses and restores the order.
 //
-// A Transport is used by one Bus, from several goroutines, and is closed by it. The suite in broadcasttest shows whether
-// an implementation keeps the contract.
+// A Transport is used by one Bus, from several goroutines, and is closed by it. The suite in broadcasttest shows
+// whether an implementation keeps the contract.
 type Transport interface {
-	// Capabilities says what the transport can do. It is asked once, when a Bus is made, and does not change.
+	// Capabilities describes the transport. The Bus calls it once, in New.
 	Capabilities() Capabilities
 
-	// Send hands one frame to the broker and returns when the broker has accepted it. nil means accepted. An error means
-	// that it may or may not have been: the Bus sends the same frame again, so a transport does not retry by itself and
-	// returns at once when the connection is down. An error that trying again cannot cure wraps [ErrRejected], or [ErrTooLarge] if
-	// the broker takes no frame of that size: see [Limiter].
+	// Send passes one frame to the broker, and returns nil once the broker has accepted it. After an error the outcome
+	// is unknown, and the Bus sends the frame again. So Send must not retry, and must fail at once while the connection
+	// is down. A permanent error wraps [ErrRejected], or [ErrTooLarge] if the frame exceeds the broker's limit: see
+	// [Limiter].
 	//
 	// The Bus sends one frame at a time on a topic, and frames of different topics concurrently. frame.Data is valid only
 	// until Send returns. Send returns soon after ctx ends or the transport is closed.
 	Send(ctx context.Context, frame Frame) error
 
-	// Listen begins to deliver a topic's frames, everybody's, to receiver, and returns when it is live: a frame that is
-	// accepted by the broker after that is delivered, or the receiver is told of a [Gap]. While the broker cannot be
-	// reached it keeps trying until ctx ends. The Bus listens at most once at a time on a topic.
+	// Listen starts to deliver all nodes' frames on a topic to receiver. Every frame that the broker accepts after
+	// Listen returns must be delivered, or reported as a [Gap]. While the broker is unreachable, Listen retries until
+	// ctx ends. The Bus has at most one listener for each topic.
 	//
-	// Afterwards the transport keeps the subscription alive by itself, across lost connections, until it is closed, and
-	// reports to the receiver what it knows about losses.
+	// The transport then reconnects by itself until the listener is closed, and reports known losses to the receiver.
 	Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error)
 
-	// Close drops every connection and goroutine within ctx. It is idempotent. Listeners still open are closed by it.
+	// Close ends all listeners, connections and goroutines before ctx ends. It is idempotent.
 	Close(ctx context.Context) error
 }
 
-// Limiter is a Transport whose broker may take smaller frames than Capabilities.MaxFrame says, which only its refusal of one
-// tells. The Bus refuses larger messages from then on, before they take a number that subscribers would miss.
+// A Limiter is a Transport that can learn from a refused frame that its broker's limit is below Capabilities.MaxFrame.
+// The Bus then refuses larger messages before they get a sequence number, so subscribers see no gap.
 type Limiter interface {
 	Transport
-	// FrameLimit is the size in bytes of the largest frame that the broker takes on a topic, as far as it is known; 0 if it is not.
+	// FrameLimit returns the largest frame, in bytes, that the broker accepts on a topic, or 0 if that is unknown.
 	FrameLimit(topic string) int
 }
 
@@ -52,34 +51,35 @@ type Fencer interface {
 	Fence(ctx context.Context, topic string) error
 }
 
-// Frame is what a Transport carries.
+// A Frame is the unit that a Transport carries: one or more messages, or a heartbeat.
 type Frame struct {
-	// Topic is where it goes: 1 to 255 bytes, any bytes. A transport maps it to a name its broker allows, one to one.
+	// Topic is the destination, of 1 to 255 arbitrary bytes. The transport maps it one-to-one to a name that its broker
+	// allows.
 	Topic string
 	// Data is the frame's contents.
 	Data []byte
-	// Control marks a heartbeat: it need not outlive the moment, so a transport that stores messages may store it apart
-	// or not at all. It must not overtake frames sent before it on the topic.
+	// Control marks a heartbeat. It needs no replay, so a transport may store it separately or not at all. It must not
+	// overtake earlier frames of the topic.
 	Control bool
 }
 
-// Listener is one topic that a Transport delivers.
+// A Listener is a Transport's subscription to one topic.
 type Listener interface {
-	// Close ends delivery; when it has returned the receiver is not called any more. It is idempotent, and is never
-	// called from inside the receiver.
+	// Close ends delivery. After it returns, the receiver is no longer called. It is idempotent, and is never called
+	// from inside the receiver.
 	Close(ctx context.Context) error
 }
 
-// Receiver takes what a Transport delivers for one topic. It never blocks: it may be called on the goroutine that reads
-// the connection. A transport that says it is Ordered makes its calls one after another, in order.
+// A Receiver gets the frames and gaps of one topic from a Transport. It never blocks, so the goroutine that reads the
+// connection may call it. An Ordered transport makes one call at a time, in order.
 type Receiver interface {
 	// Frame takes one frame. The receiver keeps data, which nobody may modify afterwards. A frame may come more than once.
 	Frame(data []byte)
-	// Gap takes the transport's own knowledge of a loss, in its place among the frames. The Bus fills in the topic.
+	// Gap reports a loss that the transport has detected, in its position among the frames. The Bus sets the topic.
 	//
-	// A transport that sees its connection lost reports {Reconnect, Open: true} at once, and when frames flow again, before
-	// the first of them, {Reconnect, Open: false}. One with Replay reports, once it has delivered all that was stored
-	// meanwhile, {Resumed} instead; or {Trimmed} before the first frame after the loss, if something was lost.
+	// When the connection is lost, the transport reports {Reconnect, Open: true} at once. It reports {Reconnect, Open:
+	// false} before the first frame of the new connection. A transport with Replay instead reports {Resumed} after it
+	// has delivered all missed frames. If some are no longer stored, it reports {Trimmed} before the next frame.
 	Gap(gap Gap)
 }
 
@@ -97,15 +97,15 @@ type Capabilities struct {
 	System string
 	// Address is the broker's "host:port" in spans and metrics; of several, the first configured one. It may be empty.
 	Address string
-	// Ordered: frames of one sender and topic are delivered in the order they were sent (a repetition may come later).
-	// Without it the Bus waits for late frames during [Options.ReorderWindow].
+	// Ordered means that the frames of one sender and topic arrive in order, although a duplicate may arrive later.
+	// Otherwise the Bus waits up to [Options.ReorderWindow] for late frames.
 	Ordered bool
-	// Replay: after a lost connection delivery goes on from where it stopped.
+	// Replay means that delivery continues after a disconnect from where it stopped.
 	Replay bool
-	// Signals: every loss, and every doubt of one, is reported by the transport itself as a Gap. Without it an origin that
-	// falls silent without goodbye is reported as [OriginLost], since its last messages may have been lost with it.
+	// Signals means that the transport reports every possible loss as a Gap. Otherwise the Bus reports [OriginLost] for
+	// an origin that falls silent without closing, because its last messages may be lost.
 	Signals bool
-	// Echo: the frames that this node sends are delivered to its own listeners too. Without it the Bus does that itself.
+	// Echo means that the transport delivers this node's frames to its own listeners too. Otherwise the Bus does that.
 	Echo bool
 	// MaxFrame is the size of the largest frame in bytes. 0 means no limit of its own.
 	MaxFrame int

@@ -51,7 +51,7 @@ type Config[V any] struct {
 	// Prefix begins the Redis keys of the mirror, and must begin with one of Options.Prefixes. It is not a pattern.
 	Prefix string
 
-	// Codec decodes the values; Encode is not needed. Default JSON.
+	// Codec decodes the values, perhaps on several goroutines at once. Encode is not needed. Default JSON.
 	Codec nearcache.Codec[V]
 
 	// Version is the Config.Version of the cache that writes the keys. A key that lacks this version reads as an error.
@@ -61,8 +61,9 @@ type Config[V any] struct {
 	// While a change replaces keys, the mirror may briefly hold twice as much.
 	MaxBytes int64
 
-	// StaleLimit is up to what age reads get the last state, once the mirror is past its bound. Item.Stale identifies such answers.
-	// Reads with Fresh or MaxStaleness never get them, and Options.OnDisconnect does not apply. Default 0: Get asks Redis, and other reads wait or fail.
+	// StaleLimit lets a mirror that is past its bound answer from its last state, until that state is this old.
+	// Item.Stale identifies such answers. Reads with Fresh or MaxStaleness never get them, and Options.OnDisconnect
+	// does not apply. Default 0: Get asks Redis, and other reads wait or fail.
 	//
 	// Get returns ErrNotFound for a stale absence, even after a Client.Fence. So leave it 0 for a revocation list.
 	StaleLimit time.Duration

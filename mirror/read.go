@@ -119,8 +119,9 @@ func (m *Mirror[V]) Len(ctx context.Context, options ...nearcache.ReadOption) (n
 	return n, err
 }
 
-// All yields every key in no particular order, as the mirror holds them when the loop begins. A key that Get would fail for comes
-// with that error, and the loop goes on. If the whole mirror fails, All yields only the error, with an empty Key.
+// All yields every key that the mirror holds when the loop begins, in no particular order. An unreadable key comes with
+// the error that Get would return, and the loop continues. If the whole mirror fails, All yields only the error, with
+// an empty Key.
 func (m *Mirror[V]) All(ctx context.Context, options ...nearcache.ReadOption) iter.Seq2[Item[V], error] {
 	return func(yield func(Item[V], error) bool) {
 		var entries []*entry[V]

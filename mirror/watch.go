@@ -56,13 +56,14 @@ func (w *watcher) remove(key string) {
 	}
 }
 
-// Watch yields every key that exists when the loop begins, and then the latest state of each key that changes, expires or is
-// deleted. A key whose value does not decode comes with its error, and the loop goes on. A write of the same bytes is no change.
+// Watch yields every key that exists when the loop begins, and then the latest state of each key that changes, expires
+// or is deleted. A key whose value does not decode comes with its error, and the loop goes on. A write of the same
+// bytes is no change.
 //
-// A slow loop skips intermediate states, but gets the final one, and delays nobody else. Watch has no staleness bound: it is
-// silent during an outage, and yields the differences afterwards.
+// A slow loop skips intermediate states, but gets the final one, and delays nobody else. Watch has no staleness bound:
+// it is silent during an outage, and yields the differences afterwards.
 //
-// The last result has an empty Key and the error of ctx, an ErrClosed or an ErrTooLarge. A new Watch starts from nothing.
+// The last result has an empty Key, and the error of ctx, ErrClosed or ErrTooLarge. A new Watch yields all keys again.
 func (m *Mirror[V]) Watch(ctx context.Context) iter.Seq2[Item[V], error] {
 	return func(yield func(Item[V], error) bool) {
 		w := &watcher{keys: make(map[string]*list.Element), wake: background.NewSignal()}

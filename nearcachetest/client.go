@@ -11,25 +11,25 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// NewClient returns a client without a server that is closed with the test. Its caches need a loader, because L1 and the loader are all
-// there is. Set stores nothing but makes the next read load, and without RequireBus a read with Fresh goes to the loader. If written values have to stay, use
-// [Redis.NewClient].
+// NewClient returns a client without a server, and closes it when the test ends. Its caches consist of L1 and a loader,
+// so they need a loader. Set stores nothing, and only makes the next read load. Without RequireBus, a read with Fresh
+// calls the loader. To keep written values, use [Redis.NewClient].
 //
-// Pass the program's options unchanged. Redis, Bus and Testing are replaced. Options that need Redis, such as Verify and
-// StartWithoutRedis, are ignored whatever their value, and so are Config.RefreshAhead and StaleWhileRevalidate. Prefixes is
-// optional. An invalid value of any other option ends the test.
+// Pass the program's options unchanged. Redis, Bus and Testing are replaced. Options that need Redis, such as Verify
+// and StartWithoutRedis, are ignored whatever their value, and so are Config.RefreshAhead and StaleWhileRevalidate.
+// Prefixes is optional. An invalid value of any other option ends the test.
 //
-// A loaded value goes through the codec, so readers get what Redis would return: without fields that JSON leaves out, for example. The log
-// names such fields once, and is that of the test unless Options.Logger is set. Only for a program without Redis, whose options have a Bus
-// alone, values stay as they are loaded.
+// A loaded value passes through the codec, so readers get what Redis would return. The log names each field that the
+// codec loses. The client logs to the test unless Options.Logger is set. If the options have a Bus and no Redis, values
+// are not encoded, as in production.
 func NewClient(t testing.TB, options nearcache.Options) *nearcache.Client {
 	t.Helper()
 	return NewClientOn(t, broadcast.NewNetwork(broadcast.NetworkOptions{}), options)
 }
 
-// NewClientOn is NewClient for one of several nodes. Those on one network tell each other what changed. An announcement is applied a moment
-// after Set or Delete has returned: wait for it with [EventuallyCoherent] or, in a bubble, with synctest.Wait. Network.Disconnect makes the
-// nodes lose sight of each other, as a real client does when its invalidation link is down.
+// NewClientOn is NewClient for one of several nodes. Nodes on the same network announce their writes to each other. An
+// announcement arrives shortly after Set or Delete has returned: wait for it with [EventuallyCoherent], or with
+// synctest.Wait in a bubble. Network.Disconnect simulates an outage of the bus.
 func NewClientOn(t testing.TB, network *broadcast.Network, options nearcache.Options) *nearcache.Client {
 	t.Helper()
 	usesRedis := options.Bus == nil || len(options.Redis.InitAddress) > 0

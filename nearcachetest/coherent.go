@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// EventuallyCoherent reads the key on each node, over and over, until all return want in one round, and ends the test if they
-// have not done so within the time. Values are compared with reflect.DeepEqual.
+// EventuallyCoherent polls the key on each node until all nodes return want in the same round. It ends the test if that
+// takes longer than within. Values are compared with reflect.DeepEqual.
 func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, want V, nodes ...Reader[V]) {
 	t.Helper()
 	if len(nodes) == 0 {

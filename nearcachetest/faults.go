@@ -17,12 +17,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
-// Faults stands between a client and its server and misbehaves when it is told to. Its Dial goes into nearcache.Options.Redis.DialCtxFn. To
-// disturb each node by itself, give each a Faults of its own. Make it with [NewFaults] before the client, so that it is closed after it.
+// Faults is a proxy that injects faults between a client and its server. Set nearcache.Options.Redis.DialCtxFn to its
+// Dial method. To disturb nodes separately, give each its own Faults. Call [NewFaults] before you open the client, so
+// that the client closes first.
 //
-// Faults of pushes take keys, as Redis knows them. The fault is then about the pushes that name one of them. Without keys it is about all
-// pushes, and so about those of the library's own writes: Open sets and deletes a key to prove tracking, and a load puts
-// its lease into the key before the value.
+// The methods for pushes take Redis keys, including the prefix, and then affect only pushes that name one of those
+// keys. Without keys they affect all pushes, also those for the library's own writes, such as the probe of Open and the
+// lease of a load.
 type Faults struct {
 	t testing.TB
 
@@ -60,17 +61,17 @@ type heldPush struct {
 	from *connection
 }
 
-// Connections are kinds of connections, to be joined with the | operator.
+// Connections selects kinds of connections. Combine the constants with |.
 type Connections uint8
 
 const (
-	// Links are invalidation links: a connection is one from the CLIENT TRACKING that it sends.
+	// Links are the tracking connections. A connection counts as one once it has sent CLIENT TRACKING.
 	Links Connections = 1 << iota
-	// Data are all others.
+	// Data are all other connections.
 	Data
 )
 
-// Direction is which way bytes travel, to be joined with the | operator.
+// Direction selects directions of traffic. Combine the constants with |.
 type Direction uint8
 
 const (
@@ -85,7 +86,7 @@ func (c Connections) kinds() []Connections {
 	return slices.DeleteFunc([]Connections{Links, Data}, func(kind Connections) bool { return c&kind == 0 })
 }
 
-// NewFaults returns a Faults that does no harm yet. It ends with the test.
+// NewFaults returns a proxy without any active fault, and closes it when the test ends.
 func NewFaults(t testing.TB) *Faults {
 	f := &Faults{
 		t:           t,
@@ -150,7 +151,7 @@ func (f *Faults) connect(address string, dial func() (net.Conn, error)) (net.Con
 	return f.attach(server)
 }
 
-// Cut closes the connections of these kinds, as a network or a server does that resets them, and returns how many there were.
+// Cut closes the connections of these kinds, like a reset by the network or the server. It returns their number.
 func (f *Faults) Cut(connections Connections) int {
 	f.mu.Lock()
 	var doomed []*connection
@@ -166,8 +167,8 @@ func (f *Faults) Cut(connections Connections) int {
 	return len(doomed)
 }
 
-// Stall stops all traffic in these directions on connections of these kinds, and tells nobody. The connections stay open, as a half-open
-// TCP connection does, or one to a frozen machine. Resume passes on what has come meanwhile.
+// Stall silently stops the traffic in these directions, on connections of these kinds. The connections stay open, like
+// a half-open connection or one to a frozen server.
 func (f *Faults) Stall(connections Connections, direction Direction) {
 	f.change(func() {
 		for _, kind := range connections.kinds() {
@@ -176,7 +177,7 @@ func (f *Faults) Stall(connections Connections, direction Direction) {
 	})
 }
 
-// Resume ends what Stall began.
+// Resume ends a Stall, and forwards the data that has arrived meanwhile.
 func (f *Faults) Resume(connections Connections, direction Direction) {
 	f.change(func() {
 		for _, kind := range connections.kinds() {
@@ -185,23 +186,24 @@ func (f *Faults) Resume(connections Connections, direction Direction) {
 	})
 }
 
-// RefuseConnections makes Dial fail until AcceptConnections is called. What is connected stays so: see Cut.
+// RefuseConnections makes Dial fail until AcceptConnections is called. Existing connections stay open: see Cut.
 func (f *Faults) RefuseConnections() { f.change(func() { f.refusing = true }) }
 
-// RefuseLinks closes each new connection that asks for tracking, until AcceptConnections is called. Data is not disturbed, and neither is
-// a link that is there: see Cut.
+// RefuseLinks closes each new connection that asks for tracking, until AcceptConnections is called. Data connections
+// and existing tracking connections stay open: see Cut.
 func (f *Faults) RefuseLinks() { f.change(func() { f.refusesLinks = true }) }
 
 // AcceptConnections ends RefuseConnections and RefuseLinks.
 func (f *Faults) AcceptConnections() { f.change(func() { f.refusing, f.refusesLinks = false, false }) }
 
-// DropPushes loses the next n pushes that name one of the keys, or any n without keys. The link goes on as if nothing had been sent, which
-// no server does. It replaces an earlier DropPushes.
+// DropPushes discards the next n pushes that name one of the keys. Without keys, it discards any n pushes. The
+// connection stays open. The call replaces an earlier DropPushes.
 func (f *Faults) DropPushes(n int, keys ...string) {
 	f.change(func() { f.drops = drops{pushRule{slices.Clone(keys)}, n} })
 }
 
-// AwaitDropped waits until n pushes have been lost in all and returns them, in order. It ends the test if they do not come.
+// AwaitDropped waits until a total of n pushes have been dropped, and returns them in order. It ends the test if they
+// do not arrive.
 func (f *Faults) AwaitDropped(n int) []Push {
 	f.t.Helper()
 	var dropped []Push
@@ -212,14 +214,14 @@ func (f *Faults) AwaitDropped(n int) []Push {
 	return dropped
 }
 
-// HoldPushes keeps back pushes that name one of the keys, or all without keys, while replies go on. It replaces an earlier HoldPushes. A
-// push that is held is lost with its connection.
+// HoldPushes holds back the pushes that name one of the keys, or all pushes if no key is given. Replies still pass. A
+// held push is lost if its connection closes. The call replaces an earlier HoldPushes.
 func (f *Faults) HoldPushes(keys ...string) {
 	f.change(func() { f.holds = &pushRule{slices.Clone(keys)} })
 }
 
-// AwaitHeld waits until at least n pushes are held back and returns them, in the order in which they came. It ends the test if they do not
-// come.
+// AwaitHeld waits until at least n pushes are held, and returns them in order of arrival. It ends the test if they do
+// not arrive.
 func (f *Faults) AwaitHeld(n int) []Push {
 	f.t.Helper()
 	var held []Push
@@ -230,15 +232,14 @@ func (f *Faults) AwaitHeld(n int) []Push {
 	return held
 }
 
-// ReleasePush passes on one of the pushes that are held, by its place in what AwaitHeld returns; those behind it move up. It ends the test
-// if there is none there.
+// ReleasePush forwards the held push with this index in the result of AwaitHeld. The indexes of later pushes decrease
+// by one. An index out of range ends the test.
 func (f *Faults) ReleasePush(index int) {
 	f.t.Helper()
 	f.unhold(index, func(h heldPush) { h.from.toClient.add(parcel{data: h.data}) })
 }
 
-// DropPush loses one of the pushes that are held, by its place in what AwaitHeld returns; those behind it move up. It ends the test if there
-// is none there.
+// DropPush is like ReleasePush, but discards the push.
 func (f *Faults) DropPush(index int) {
 	f.t.Helper()
 	f.unhold(index, func(h heldPush) { f.drop(h.Push) })
@@ -258,7 +259,7 @@ func (f *Faults) unhold(index int, then func(heldPush)) {
 	}
 }
 
-// ReleasePushes passes on all pushes that are held, in order, and holds no more.
+// ReleasePushes forwards all held pushes in order, and ends HoldPushes.
 func (f *Faults) ReleasePushes() {
 	f.change(func() {
 		f.holds = nil
@@ -269,8 +270,8 @@ func (f *Faults) ReleasePushes() {
 	})
 }
 
-// DelayPushes passes on pushes that name one of the keys, or all without keys, so much later, while replies go on. It replaces an earlier
-// DelayPushes. 0 ends it, for pushes that have not come yet.
+// DelayPushes delays the pushes that name one of the keys, or all pushes if no key is given. Replies are not delayed.
+// The call replaces an earlier DelayPushes, and a delay of 0 ends the fault for later pushes.
 func (f *Faults) DelayPushes(delay time.Duration, keys ...string) {
 	f.change(func() {
 		f.delay, f.delays = delay, nil
@@ -280,7 +281,7 @@ func (f *Faults) DelayPushes(delay time.Duration, keys ...string) {
 	})
 }
 
-// Heal ends every fault, and passes on what was held back.
+// Heal ends every fault, and forwards all held data.
 func (f *Faults) Heal() {
 	f.Resume(Links|Data, ToServer|ToClient)
 	f.AcceptConnections()

@@ -9,8 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
-// EventuallyMirrored lists each mirror, over and over, until all hold exactly the wanted items in one round. It ends the test if
-// they have not done so within the time. Values are compared with reflect.DeepEqual.
+// EventuallyMirrored polls each mirror until all hold exactly the wanted items in the same round. It ends the test if
+// that takes longer than within. Values are compared with reflect.DeepEqual.
 //
 // A mirror needs Redis, so make its client with [Redis.NewClient]. It is also a [Reader] for the other assertions.
 func EventuallyMirrored[V any](t testing.TB, within time.Duration, want map[string]V, nodes ...*mirror.Mirror[V]) {

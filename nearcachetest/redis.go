@@ -13,11 +13,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
-// A Redis is a server in the memory of the test. Make it with [NewRedis]. Caches on it do all that they do in production: every client sees
-// what Set and Update store, tags are invalidated, leases are held, and lives end.
+// A Redis is an in-memory server. Make it with [NewRedis]. Writes, tags, leases and expiry work as in production.
 //
-// It knows strings and invalidation, which is what nearcache asks for. It answers other commands with an error that says so. There are no
-// clusters, replicas, users or limits: use a real server to test those.
+// It supports string commands and tracking, and answers other commands with an error. To test clusters, replicas, ACLs
+// or memory limits, use a real server.
 type Redis struct{ server *memoryredis.Server }
 
 // NewRedis returns an empty Redis that ends with the test.
@@ -51,8 +50,9 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 	return open(t, program, options)
 }
 
-// Option says how to connect to this Redis. It is for programs that open their client themselves, and for rueidis.NewClient, to write as
-// other programs do. It has DisableCache, which rueidis needs here. nearcache.NewRueidis still uses L1 with it.
+// Option returns the options for connecting to this Redis. Use them if the program opens its own client, or with
+// rueidis.NewClient to write as another program. They set DisableCache, which rueidis needs for this server.
+// nearcache.NewRueidis still uses L1 with them.
 func (r *Redis) Option() rueidis.ClientOption {
 	option := r.server.NewRoute().Option()
 	option.InitAddress = []string{extension.TestAddress}

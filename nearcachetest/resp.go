@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-// A Push is an invalidation message: what one turn of the server's event loop changed under one prefix.
+// A Push is an invalidation message. It names the keys that one iteration of the server's event loop has changed under
+// one prefix.
 type Push struct {
 	Keys       []string // in the order of the server
 	Everything bool     // FLUSHALL and the like: no keys are named

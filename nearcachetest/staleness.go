@@ -14,13 +14,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// AssertNotStalerThan begins to read the key on each node, over and over, and goes on until Stop or the end of the test. Meanwhile the test
-// writes, through Write, and does to servers and networks what it likes. The test fails if a read returned a value that had been
-// overwritten, acknowledged to the writer, for longer than bound when the read began.
+// AssertNotStalerThan starts to poll the key on each node, until Stop or the end of the test. Meanwhile the test writes
+// with [Staleness.Write], and may inject any faults. The test fails if a read returns a value whose overwrite was
+// acknowledged more than bound before the read began.
 //
-// If a read finds nothing, or a value that was not written through Write, that counts as older than the first write. Reads that fail
-// otherwise do not count. But the test fails if a node never answered, or nothing was ever overwritten, because nothing has been shown
-// then.
+// A missing item, or a value that did not come from Write, counts as older than the first write. Other failed reads are
+// ignored. The test also fails if a node never answers or no value is ever overwritten, because the assertion has then
+// checked nothing.
 func AssertNotStalerThan[V any](t testing.TB, bound time.Duration, key string, nodes ...Reader[V]) *Staleness[V] {
 	t.Helper()
 	if len(nodes) == 0 {
@@ -35,7 +35,7 @@ func AssertNotStalerThan[V any](t testing.TB, bound time.Duration, key string, n
 	return s
 }
 
-// Staleness is an assertion at work: see [AssertNotStalerThan].
+// Staleness is a running assertion: see [AssertNotStalerThan].
 type Staleness[V any] struct {
 	t     testing.TB
 	bound time.Duration
@@ -55,7 +55,7 @@ type Staleness[V any] struct {
 	report   StalenessReport
 }
 
-// StalenessReport is what an assertion saw.
+// A StalenessReport summarizes the reads of an assertion.
 type StalenessReport struct {
 	Reads  int           // that were answered, by all nodes
 	Stale  int           // of these, those that broke the bound
@@ -77,9 +77,10 @@ type watched struct {
 	err     error     // of the last read that failed
 }
 
-// Write makes a write. The function write brings value to where the nodes get it from, and returns when that is acknowledged. Write returns
-// its error; a value whose write failed may be read at any time. Each value must differ from all others, and there must be no other writer.
-// If the value has been written before, Write ends the test.
+// Write calls write, records it, and returns its error. The function must store value where the nodes read it, and
+// return once that is acknowledged. A value whose write has failed never counts as stale.
+//
+// The key must have no other writer, and each value must be unique. A repeated value ends the test.
 func (s *Staleness[V]) Write(value V, write func() error) error {
 	s.t.Helper()
 	s.writing.Lock()
@@ -104,9 +105,9 @@ func (s *Staleness[V]) Write(value V, write func() error) error {
 	return err
 }
 
-// Stop ends the assertion and returns what it saw. Before that it reads on until each node has been read once after the bound had passed
-// since the last write, and so sees whether that write was lost. If a node does not answer, Stop gives up, and the test fails. The end of
-// the test does the same. Calling it again returns the same.
+// Stop ends the assertion and returns its report. It first waits until the bound has passed since the last write, and
+// reads each node once more, to detect a lost invalidation. The test fails if a node does not answer. Stop also runs
+// when the test ends, and further calls return the same report.
 func (s *Staleness[V]) Stop() StalenessReport {
 	s.t.Helper()
 	s.stopping.Do(s.stop)

@@ -8,18 +8,20 @@ import (
 	"strings"
 )
 
-// Health is what a node knows of its fleet.
+// Health is a node's view of its fleet.
 type Health struct {
-	// Err says why nothing is sent, and delivered only in part, and what to do about it. nil while messages pass.
+	// Err is nil while the transport works. Otherwise it says why the node cannot send and may miss messages, and names
+	// the remedy.
 	Err error
-	// Members is how many members are in reach, this node included, and Expected how many should be there.
+	// Members is the number of reachable members, including this node. Expected also counts the missing ones: see
+	// Options.MinMembers.
 	Members, Expected int
-	// Seeds has every seed of Options.Seeds that leads to no member now, and why. It may be none of this node's business, such as a seed
-	// that has not been started yet.
+	// Seeds has the error of each seed at which no member is found. That may be harmless, as for a seed that has not
+	// started yet.
 	Seeds map[string]error
 }
 
-// Health tells whether messages pass, and whom this node misses. It does no I/O.
+// Health reports whether the transport works, and which members are missing. It does no I/O.
 func (t *Transport) Health() Health {
 	t.mu.Lock()
 	defer t.mu.Unlock()

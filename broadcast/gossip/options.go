@@ -18,48 +18,50 @@ type Options struct {
 	// one, see [Transport.Addr]. Default "0.0.0.0:7946".
 	Bind string
 
-	// Advertise is the address by which others reach this node, "host:port", if it is not Bind: behind NAT, or if a container's ports are
-	// mapped. Default: Bind; for 0.0.0.0 and [::] the address of this machine from which the seeds are reached, or without seeds the one
-	// of its default route.
+	// Advertise is the "host:port" at which other members reach this node. Set it behind NAT, or if a container's ports
+	// are mapped. Default: Bind. If Bind is 0.0.0.0 or [::], the default is the local address of the route to the
+	// seeds, or of the default route if there are no seeds.
 	Advertise string
 
-	// Seeds are addresses of some members, "host:port". A host may be a name, such as that of a headless service: it is looked up again
-	// and again, and all its addresses are tried. One that is reached is enough, and this node's own may be among them, so that all
-	// nodes can have the same list. Default: none, for the first node, which others join.
+	// Seeds are the "host:port" addresses of some members. A host may be a DNS name, such as a headless service. The
+	// node resolves it repeatedly and tries all its addresses. One reachable seed is enough. The list may include this
+	// node, so all nodes can share it. Default: none, which suits the first node.
 	//
-	// Nothing is sent or delivered before a member has been reached and has answered. If that takes longer than five seconds, the node
-	// begins by itself. It goes on looking for as long as it lives, also for members that were lost.
+	// The node neither sends nor delivers until a member has answered. After five seconds without an answer, it starts
+	// alone and keeps looking.
 	//
-	// A seed at which nobody listens is not there. One that does not answer at all counts as a member that should be there: see
+	// A seed that refuses connections is ignored. A seed that does not answer counts as an expected member: see
 	// MinMembers.
 	Seeds []string
 
-	// MinMembers is how many members must be in reach, this node included, for messages to pass. With fewer this node reports an open gap
-	// and refuses to send: it may be cut off. Default 0: more than half of those that should be there, which are the members, those that
-	// have vanished in the last minute, and seeds that do not answer. 1 lets a node go on alone, whoever is missing.
+	// MinMembers is how many members must be reachable, including this node. With fewer, the node may be cut off, so it
+	// reports an open gap and refuses to send. 1 lets a node continue alone. Default 0: more than half of the expected
+	// members. Those are the current members, the members that vanished in the last minute, and the seeds that do not
+	// answer.
 	MinMembers int
 
-	// Name begins this node's name among the members; a random suffix makes it unique. Up to 64 bytes. Default "node".
+	// Name is the prefix of this node's member name, which a random suffix makes unique. Up to 64 bytes. Default
+	// "node".
 	Name string
 
-	// Keyring encrypts and authenticates all traffic. Must share keys with those of all nodes. Default: none, everything is
-	// readable and can be forged.
+	// Keyring encrypts and authenticates all traffic. All nodes need the same keys. Default: none, so messages can be
+	// read and forged.
 	Keyring *memberlist.Keyring
 
-	// Label keeps fleets apart that can reach each other: members with different labels ignore each other. Up to 255
-	// bytes. Must be the same on all nodes. Default: empty. Two fleets without a label stay apart as long as they have no seed in common;
-	// give them labels if a fleet may come to have the address of another's seed.
+	// Label separates fleets that can reach each other: members with different labels ignore each other. All nodes of a
+	// fleet need the same label, of up to 255 bytes. Default: empty. Set it if a node of one fleet may ever get the
+	// address of another fleet's seed.
 	Label string
 
-	// RetainBytes is how much of what it sent a node retains to repair losses, and again as much of what it received. It
-	// decides how far a member can be behind, or be cut off, and still get everything. Default 16 MiB; at least 1 MiB.
+	// RetainBytes limits the sent frames that a node keeps to repair losses. It keeps the same amount of received
+	// frames. A member can fall that far behind without a loss. Default 16 MiB; at least 1 MiB.
 	RetainBytes int
 
-	// Configure may change memberlist's configuration, which begins as memberlist.DefaultLANConfig, before it is used: its
-	// intervals and timeouts, or its Transport. The name, keys, label, logger and delegates are this package's own.
+	// Configure may change memberlist's intervals, timeouts or Transport, starting from memberlist.DefaultLANConfig.
+	// This package sets the name, keys, label, logger and delegates itself.
 	Configure func(*memberlist.Config)
 
-	// Logger takes what memberlist logs. Default: nothing is written.
+	// Logger gets the log of the transport and of memberlist. Default: no logging.
 	Logger *slog.Logger
 }
 

@@ -92,7 +92,7 @@ var _ broadcast.Transport = (*Transport)(nil)
 
 var errJoining = errors.New("gossip: no seed has been reached yet")
 
-// New makes a transport and begins to listen and to join. It succeeds while no seed can be reached.
+// New returns a transport, which listens at once and joins in the background. It succeeds even if no seed is reachable.
 func New(options Options) (*Transport, error) {
 	options, bind, advertise, err := options.validate()
 	if err != nil {
@@ -177,10 +177,10 @@ func (t *Transport) outward() net.IP {
 // packetOverhead bounds what memberlist adds to a packet: encryption, a checksum, and types.
 const packetOverhead = 64
 
-// Addr is the address by which others reach this node, "host:port": what they take as a seed.
+// Addr returns the "host:port" at which other members reach this node. They can use it as a seed.
 func (t *Transport) Addr() string { return t.members.LocalNode().Address() }
 
-// Members are the names of the members that this node knows to be alive, itself included, in order.
+// Members returns the sorted names of the members that are known to be alive, including this node.
 func (t *Transport) Members() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -291,8 +291,8 @@ func (t *Transport) tellLocked(gap broadcast.Gap) {
 	}
 }
 
-// Close implements [broadcast.Transport]. It tells the others that this node leaves; meanwhile they can still ask for what
-// they miss of it.
+// Close implements [broadcast.Transport]. It tells the other members that this node leaves. Until it returns, they can
+// still request frames that they have missed.
 func (t *Transport) Close(ctx context.Context) error {
 	t.closing.Do(func() {
 		t.mu.Lock()
