@@ -389,6 +389,13 @@ func (h *history) heldUntil(r *read) time.Duration {
 	return until - h.margin()
 }
 
+// mayBeCrowdedOut reports whether a full tracking table may have evicted a node's entries within a period.
+func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
+	return h.tracksKeys(node) && slices.ContainsFunc(h.events, func(e *event) bool {
+		return e.do == fillTable && e.overlaps(from-h.margin(), to)
+	})
+}
+
 // checkHit expects a hit after an earlier read has fetched the item while nothing changed. A hit takes no virtual time.
 func checkHit(h *history, r *read) string {
 	single := func(r *read) bool {
@@ -413,7 +420,7 @@ func checkHit(h *history, r *read) string {
 	if fetch == nil || fetch.value != r.value || !h.calm(warmup.began.at, r.ended.at) || h.tagged && h.config.LocalTTL < h.config.TTL {
 		return ""
 	}
-	if r.began.at < h.keptBy(fetch) || r.ended.at > h.heldUntil(r) {
+	if r.began.at < h.keptBy(fetch) || r.ended.at > h.heldUntil(r) || h.mayBeCrowdedOut(r.node, warmup.began.at, r.ended.at) {
 		return ""
 	}
 	// The push of an expiry costs the fill of the absence. Invalidations of other keys may cost a fill, too.

@@ -323,6 +323,13 @@ var nearMisses = []struct {
 		scenario{steps: []step{{do: cut, lasts: 50 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
 		computeAgain,
 	}},
+	{"RequireKeyTracking", "bounded staleness", cacheReader,
+		losingMessages("RequireKeyTracking", step{after: 1100 * ms, do: get})},
+	{"after a full tracking table", "L1 answers repeated reads", cacheReader, mutant{afterFullTable, slowRead(2)}},
+	{"after a full tracking table", "derived values settle", derivedReader, mutant{afterFullTable, computeAgain}},
+	{"after a full tracking table", "FailSafe answers", cacheReader, mutant{
+		scenario{[]string{"RequireKeyTracking", "FailSafe"}, afterFullTable.steps}, failRead(1),
+	}},
 	{"a gap before the value", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"bus only", "FailSafe"}, steps: []step{
 			{do: cutBus, lasts: 50 * ms}, {after: 100 * ms, do: get, repeat: 1, every: 100 * ms},
@@ -439,6 +446,10 @@ var nearMisses = []struct {
 	{"a garbled value, and a cache without a version", "errors of writes and fences have a cause", cacheReader,
 		failingUpdate("another Config.Version", step{do: garble})},
 }
+
+var afterFullTable = scenario{options: []string{"RequireKeyTracking"}, steps: []step{
+	{do: fillTable, lasts: 50 * ms}, {after: 70 * ms, do: getItem, repeat: 3, every: 100 * ms},
+}}
 
 func failRead(n int) func(*history, []*read) {
 	return func(_ *history, reads []*read) { reads[n].found, reads[n].err = false, errSource }

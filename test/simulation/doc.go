@@ -14,6 +14,9 @@
 // Under RequireBus the faults of the link befall the node's connection to the broker (bus.go). A write counts once its call has returned nil, so one
 // that is pending binds only its own node, and the audit. No other program writes, except for a flush of Redis that Client.Flush follows.
 //
+// Under RequireKeyTracking the link also carries fetches, and Redis's tracking table may overflow. All nodes have that
+// policy, or every second one.
+//
 // A seed fixes the scenario, but not the order of goroutines within one instant, and not the random choices of the library. So a check must hold in
 // every order, and a failure may need several runs to show again.
 //

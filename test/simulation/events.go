@@ -53,6 +53,8 @@ func (w *world) happen(s step) {
 	case fillRedis:
 		w.beginEvent(refusal, everyNode)
 		hold(everyNode, func() { w.redisServer.SetFull(true) }, func() { w.redisServer.SetFull(false) })
+	case fillTable:
+		hold(everyNode, func() { w.redisServer.LimitTrackedKeys(1) }, func() { w.redisServer.LimitTrackedKeys(0) })
 	case overfillMirror:
 		// A full Redis refuses the key, and the mirror then stays as it is.
 		hold(everyNode, func() { _, _ = w.redisServer.Do("SET", oversizedKey, "1") }, func() { _, _ = w.redisServer.Do("DEL", oversizedKey) })

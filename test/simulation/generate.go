@@ -71,6 +71,9 @@ func drawStyle(t *rapid.T, s *settings) style {
 		events = append(events, delayPushes, lagBus, lagBus, freezeLink, cutLink, cutLink, loseMessages, loseMessages)
 		events = append(events, refuseMessages, refuseMessages)
 	}
+	if s.tracksKeys(0) {
+		events = append(events, fillTable, fillTable, cutLink, freezeLink)
+	}
 	// Some options matter only when something goes wrong.
 	batches := append(slices.Repeat([]int{hotKeys, 12}, 12), largeBatch)
 	if s.config.FailSafe.MaxAge > 0 {

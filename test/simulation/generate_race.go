@@ -93,6 +93,9 @@ func (r race) faults() (steps []step) {
 	if r.requiresBus() {
 		hazards = append(hazards, delayPushes, lagBus, lagBus, freezeLink, cutLink, cutLink, loseMessages, loseMessages, cutBus)
 	}
+	if r.tracksKeys(0) {
+		hazards = append(hazards, fillTable, cutLink, freezeLink)
+	}
 	for range draw(r.t, 1, 1, 1, 2, 0) {
 		e := r.event(r.t, draw(r.t, with(hazards, r.events...)...), r.node)
 		e.after, e.cache = draw(r.t, 0, 0, 20*ms), r.target.cache

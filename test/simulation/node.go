@@ -68,6 +68,9 @@ func (w *world) openNode(id int) (err error) {
 		}
 	})
 	options := w.options
+	if w.mixed && !w.tracksKeys(id) {
+		options.Tracking = nearcache.RequireTracking
+	}
 	if w.redis {
 		options.Redis = n.route.Option()
 		options.Redis.PipelineMultiplex = 1 // two connections; the default depends on the machine

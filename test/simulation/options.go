@@ -22,6 +22,7 @@ type settings struct {
 	loadTime time.Duration
 	redis    bool
 	bus      bool
+	mixed    bool     // every second node has the default Options.Tracking
 	disabled []string // commands that the server lacks
 
 	tagged, keyed           bool
@@ -55,6 +56,11 @@ func (s *settings) tracks() bool { return s.redis && !slices.Contains(s.disabled
 
 // requiresBus reports whether the bus takes the place of the tracking connection.
 func (s *settings) requiresBus() bool { return s.options.Tracking == nearcache.RequireBus }
+
+// tracksKeys reports whether Redis pushes to a node only the keys that it has read. Node 0 does so if any node does.
+func (s *settings) tracksKeys(node int) bool {
+	return s.options.Tracking == nearcache.RequireKeyTracking && (!s.mixed || node%2 == 0)
+}
 
 // confirms reports whether the nodes have a watermark, and so a staleness bound and a fence.
 func (s *settings) confirms() bool { return s.tracks() || s.requiresBus() }
@@ -90,6 +96,8 @@ func withRequiredBus(s *settings) {
 	s.options.Tracking, s.bus, s.disabled = nearcache.RequireBus, true, []string{"CLIENT TRACKING"}
 }
 
+func withKeyTracking(s *settings) { s.options.Tracking = nearcache.RequireKeyTracking }
+
 func withMirror(s *settings) {
 	s.mirrors, s.options.Prefixes = true, append(s.options.Prefixes, prefixOf(mirrored))
 }
@@ -108,6 +116,8 @@ var dimensions = []dimension{
 		{"server without ROLE", 1, func(s *settings) { s.disabled = []string{"ROLE"} }},
 		{"RequireBus", 5, withRequiredBus},
 		{"RequireBus without Redis", 3, func(s *settings) { withRequiredBus(s); s.redis = false }},
+		{"RequireKeyTracking", 6, withKeyTracking},
+		{"RequireKeyTracking beside BCAST", 2, func(s *settings) { withKeyTracking(s); s.mixed = true }},
 	},
 	{
 		{"Cache", 4, func(*settings) {}},
@@ -205,6 +215,7 @@ var conflicts = [][2][]string{
 	{{"bus only"}, {"no loader", "GetFunc", "StartWithoutRedis", "Verify", "Canary", "RefreshAhead", "StaleWhileRevalidate", "session"}},
 	{{"RequireBus", "RequireBus without Redis"}, {"Verify", "Canary"}},
 	{{"RequireBus without Redis"}, {"no loader", "GetFunc", "StartWithoutRedis", "RefreshAhead", "StaleWhileRevalidate"}},
+	{{"RequireKeyTracking", "RequireKeyTracking beside BCAST"}, {"SourceLag", "mirror", "mirror with StaleLimit"}},
 	{{"Tagged", "Keyed on Tagged"}, {"Store and Remove", "FailSafe", "SoftTimeout", "RetryAfter", "SourceLag"}},
 	{{"no loader"}, {"SourceLag", "Shadow"}},
 	{{"GetFunc"}, {"SourceLag", "Shadow"}},

@@ -104,7 +104,8 @@ const (
 	cut            action = "cut"
 	cutLink        action = "cutLink"
 	fillRedis      action = "fillRedis"
-	refusal        action = "refusal" // is no step, but follows fillRedis: a node retries one write at a time until one succeeds, however much later
+	refusal        action = "refusal"   // is no step, but follows fillRedis: a node retries one write at a time until one succeeds, however much later
+	fillTable      action = "fillTable" // Redis tracks one key at most, and invalidates the others
 	flushRedis     action = "flushRedis"
 	cutBus         action = "cutBus"
 	lagBus         action = "lagBus"         // delayPushes for longer than a bound
