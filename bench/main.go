@@ -3,10 +3,12 @@
 // machine slows all of them alike.
 //
 //	go run . [-only hit,miss] [-rounds 21] [-write]
+//	go run . -only scale -cells B,100,keys,aside
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -61,6 +63,8 @@ var suites = []suite{
 	{"telemetry", figures(observed)},
 	{"bus", figures(buses)},
 	{"requirebus", figures(requiredBus)},
+	{"keytracking", figures(keyTracking)},
+	{"scale", scale},
 	{"trackers", figures(trackers)},
 	{"fleet", figures(fleets)},
 	{"loss", figures(losses)},
@@ -69,11 +73,17 @@ var suites = []suite{
 func main() {
 	only := flag.String("only", "", "the suites to run, separated by commas; all by default")
 	rounds := flag.Int("rounds", 21, "rounds of each contender")
-	write := flag.Bool("write", false, "replace the sections of these suites in "+resultsFile+", and draw "+chartFile)
+	write := flag.Bool("write", false, "replace the sections of these suites in "+resultsFile+", and their charts and tables in the manual")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := run(ctx, *only, *rounds, *write); err != nil {
+	var err error
+	if cell := os.Getenv(cellVariable); cell != "" {
+		err = serveFleet(ctx, cell)
+	} else {
+		err = run(ctx, *only, *rounds, *write)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
@@ -83,6 +93,9 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 	chosen, err := choose(only)
 	if err != nil {
 		return err
+	}
+	if write && (*cellsFlag != "" || *baselineFlag != "") {
+		return errors.New("-write records whole suites of this build: leave out -cells and -baseline")
 	}
 	if _, err := os.Stat(resultsFile); write && err != nil {
 		return fmt.Errorf("-write must run in the directory bench: %w", err)

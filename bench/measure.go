@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -124,13 +123,4 @@ func raced(a, b time.Duration) string {
 // timed is the note of a ratio of two times.
 func timed(a, b time.Duration) string {
 	return fmt.Sprintf(" (%v to %v)", measure.Round(a), measure.Round(b))
-}
-
-// grouped prints a rate with commas between the thousands.
-func grouped(rate float64) string {
-	n := int(rate)
-	if n < 1000 {
-		return strconv.Itoa(n)
-	}
-	return fmt.Sprintf("%s,%03d", grouped(rate/1000), n%1000)
 }

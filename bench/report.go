@@ -6,12 +6,14 @@ import (
 	"os"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
 // The files that -write changes, relative to the directory bench.
 const (
 	resultsFile = "RESULTS.md"
-	chartFile   = "../docs/reads-under-writes.svg"
+	readmeFile  = "../README.md"
 )
 
 // A report is the result of one suite.
@@ -19,7 +21,10 @@ type report struct {
 	rows    []row
 	intro   string // describes the details
 	details []table
-	chart   string // an SVG, or ""
+
+	chart     string // an SVG, or ""
+	chartFile string
+	headline  table // for the README, or nil
 }
 
 // A row is a figure and its target. Leading spaces in what make it a detail of the row above.
@@ -101,7 +106,7 @@ const resultsIntro = `# Benchmark results
 "a to b" gives both sides of a ratio. [README.md](README.md) describes the workloads and what limits each figure.
 `
 
-// save writes the chart, and replaces the suite's section of the results page. The other sections stay as they are.
+// save writes the chart and the headline, and replaces the suite's section of the results page.
 func (r report) save(name, setup string) error {
 	old, err := os.ReadFile(resultsFile)
 	if err != nil {
@@ -118,9 +123,13 @@ func (r report) save(name, setup string) error {
 		page = append(page, fmt.Sprintf("## %s\n\n%s\n", s.name, cmp.Or(sections[s.name], "Not measured yet.")))
 	}
 	if r.chart != "" {
-		if err := os.WriteFile(chartFile, []byte(r.chart), 0o644); err != nil {
+		if err := os.WriteFile(r.chartFile, []byte(r.chart), 0o644); err != nil {
 			return err
 		}
 	}
-	return os.WriteFile(resultsFile, []byte(strings.Join(page, "\n")), 0o644)
+	err = os.WriteFile(resultsFile, []byte(strings.Join(page, "\n")), 0o644)
+	if err != nil || r.headline == nil {
+		return err
+	}
+	return measure.Insert(readmeFile, "make bench, "+name, r.headline.markdown())
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -33,6 +34,18 @@ func requireStreams(option rueidis.ClientOption) (nearcache.Options, error) {
 }
 
 func busHits(ctx context.Context, server *redistest.Server, rounds int) (row, error) {
+	onBus, err := requireStreams(server.ClientOption())
+	if err != nil {
+		return row{}, err
+	}
+	defer onBus.Bus.Close(ctx)
+	return hitAgainstDefault(ctx, server, rounds, "hit with RequireBus, against tracking", onBus)
+}
+
+// hitAgainstDefault compares a hit of a client with other options to a hit with the default options.
+func hitAgainstDefault(
+	ctx context.Context, server *redistest.Server, rounds int, what string, other nearcache.Options,
+) (row, error) {
 	const n = 1024 // a power of two, so that picking a key is free
 	data, err := bare(server)
 	if err != nil {
@@ -46,13 +59,8 @@ func busHits(ctx context.Context, server *redistest.Server, rounds int) (row, er
 	for i := range ids {
 		ids[i] = id(i)
 	}
-	onBus, err := requireStreams(server.ClientOption())
-	if err != nil {
-		return row{}, err
-	}
-	defer onBus.Bus.Close(ctx)
 	var contenders []contender
-	for name, options := range map[string]nearcache.Options{"tracking": {}, "bus": onBus} {
+	for name, options := range map[string]nearcache.Options{"default": {}, "other": other} {
 		client, cache, err := openWith(ctx, server, options, nearcache.Config[*product]{})
 		if err != nil {
 			return row{}, err
@@ -70,7 +78,7 @@ func busHits(ctx context.Context, server *redistest.Server, rounds int) (row, er
 		}})
 	}
 	times := race(contenders, 1, rounds)
-	return atMost("hit with RequireBus, against tracking", ratio(times["bus"], times["tracking"]), 1.05, raced(times["bus"], times["tracking"])), nil
+	return atMost(what, ratio(times["other"], times["default"]), 1.05, raced(times["other"], times["default"])), nil
 }
 
 // busWrites runs the workload of writes.go.
@@ -92,7 +100,7 @@ func busWrites(ctx context.Context, server *redistest.Server, rounds int) (row, 
 		return row{}, err
 	}
 	bus, tracking := tallies[0].rate(), tallies[1].rate()
-	note := fmt.Sprintf(" (%s to %s)", grouped(bus), grouped(tracking))
+	note := fmt.Sprintf(" (%s to %s)", measure.Grouped(bus), measure.Grouped(tracking))
 	return atLeast(fmt.Sprintf("reads per second with RequireBus, against tracking, %v", s), bus/tracking, target, note), nil
 }
 

@@ -52,6 +52,7 @@ func strategiesFor[V any](f format[V]) []strategy {
 type serviceNode struct {
 	get        func(ctx context.Context, key string) (version int, err error)
 	invalidate func(ctx context.Context, key string) error
+	hits       func() uint64 // of the local cache; nil if they are not counted
 	close      func()
 }
 
@@ -62,6 +63,8 @@ type deployment struct {
 	prefix  string
 	source  *source
 	shared  *sync.Map // see openCeiling
+
+	localBytes int // see traffic
 }
 
 func (f format[V]) load(s *source, key string) (V, error) {
@@ -113,6 +116,7 @@ func (f format[V]) openNearcache(ctx context.Context, d deployment) (serviceNode
 
 func (f format[V]) openWith(ctx context.Context, d deployment, options nearcache.Options) (serviceNode, error) {
 	options.Redis, options.Prefixes = d.rueidis(), []string{d.prefix}
+	options.MaxBytes = int64(d.localBytes)
 	client, err := nearcache.Open(ctx, options)
 	if err != nil {
 		return serviceNode{}, err
@@ -131,12 +135,19 @@ func (f format[V]) openWith(ctx context.Context, d deployment, options nearcache
 			return f.judged(cache.Get(ctx, key[len(d.prefix):]))
 		},
 		invalidate: func(ctx context.Context, key string) error { return cache.Delete(ctx, key[len(d.prefix):]) },
+		hits:       func() uint64 { return client.Stats().Caches["rows"].LocalHits },
 		close:      closeClient,
 	}, nil
 }
 
 func (f format[V]) openAside(_ context.Context, d deployment) (serviceNode, error) {
-	client, err := rueidisaside.NewClient(rueidisaside.ClientOption{ClientOption: d.rueidis(), UseLuaLock: !d.server.Version().AtLeast(7, 0)})
+	return f.openAsideOn(d, rueidis.NewClient)
+}
+
+func (f format[V]) openAsideOn(d deployment, build func(rueidis.ClientOption) (rueidis.Client, error)) (serviceNode, error) {
+	client, err := rueidisaside.NewClient(rueidisaside.ClientOption{
+		ClientBuilder: build, ClientOption: d.rueidis(), UseLuaLock: !d.server.Version().AtLeast(7, 0),
+	})
 	if err != nil {
 		return serviceNode{}, err
 	}

@@ -70,7 +70,7 @@ func openService(ctx context.Context, s strategy, server *redistest.Server, net 
 	for row := range sourceRows {
 		v.keys = append(v.keys, keyPrefix+strconv.Itoa(row))
 	}
-	d := deployment{server, net, keyPrefix, v.source, new(sync.Map)}
+	d := deployment{server: server, network: net, prefix: keyPrefix, source: v.source, shared: new(sync.Map)}
 	for range serviceNodes {
 		node, err := s.open(ctx, d)
 		if err != nil {
@@ -293,13 +293,13 @@ func writeWorkload(ctx context.Context, server *redistest.Server, rounds int, va
 		details := table{{s.String(), "reads/s", "nearcache ÷ this", "p50", "p99", "queries/commit", "commands/commit", "stale reads", "stalest"}}
 		for i, t := range tallies {
 			name, lead := services[i].name, tallies[0].rate()/t.rate()
-			details = append(details, []string{name, grouped(t.rate()), fmt.Sprintf("%.2f×", lead),
+			details = append(details, []string{name, measure.Grouped(t.rate()), fmt.Sprintf("%.2f×", lead),
 				measure.Round(t.latencies.Median()).String(), measure.Round(t.latencies.Quantile(0.99)).String(),
 				fmt.Sprintf("%.3f", t.perCommit(t.queries)), fmt.Sprintf("%.1f", t.perCommit(t.commands)),
 				fmt.Sprintf("%.2f %%", 100*t.staleShare()), measure.Round(t.stalest).String()})
 			if target, ok := s.atLeast[name]; ok {
 				r.rows = append(r.rows, atLeast(fmt.Sprintf("reads per second against %s, %v", name, s), lead, target,
-					fmt.Sprintf(" (%s to %s)", grouped(tallies[0].rate()), grouped(t.rate()))))
+					fmt.Sprintf(" (%s to %s)", measure.Grouped(tallies[0].rate()), measure.Grouped(t.rate()))))
 			}
 		}
 		r.details = append(r.details, details)
@@ -308,7 +308,7 @@ func writeWorkload(ctx context.Context, server *redistest.Server, rounds int, va
 		}
 		mostQueries = max(mostQueries, tallies[0].perCommit(tallies[0].queries))
 	}
-	r.chart = drawChart(strategies, panels)
+	r.chartFile, r.chart = "../docs/reads-under-writes.svg", drawChart(strategies, panels)
 	r.rows = append(r.rows, row{"source queries per commit, in the worst scenario", fmt.Sprintf("%.3f", mostQueries), "≤ 1", mostQueries <= 1})
 
 	reloads := table{{"strategy", "round trips of a reload", "staleness that it allows"}}

@@ -41,7 +41,8 @@ func TestSystems(t *testing.T) {
 
 	directory := t.TempDir()
 	document := filepath.Join(directory, "transports.md")
-	if err := os.WriteFile(document, []byte("before\n"+begin(speedPart)+"old\n"+end+"\nafter\n"), 0o600); err != nil {
+	const old = "before\n<!-- measured: make patterns, speed -->\nold\n<!-- end -->\nafter\n"
+	if err := os.WriteFile(document, []byte(old), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := report.writeDocs(directory); err != nil {

@@ -2,7 +2,7 @@ package main
 
 import (
 	"fmt"
-	"html"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+	"github.com/go-nearcache/nearcache/internal/testenv/svg"
 )
 
 // A column is a heading, and the one value that each row has under it.
@@ -26,8 +27,8 @@ var speedColumns = []column[result]{
 	{"transport", func(r result) string { return r.name }, true},
 	{"write to read elsewhere", func(r result) string { return duration(r.latency.Median()) }, true},
 	{"p99", func(r result) string { return duration(r.latency.Quantile(0.99)) }, false},
-	{"writes/s", func(r result) string { return fmt.Sprintf("%.0f", r.writes) }, true},
-	{"bytes/write", func(r result) string { return fmt.Sprintf("%.0f", r.bytes) }, true},
+	{"writes/s", func(r result) string { return measure.Grouped(r.writes) }, true},
+	{"bytes/write", func(r result) string { return measure.Grouped(r.bytes) }, true},
 	{"broker CPU/write", func(r result) string { return when(r.cpuKnown, measure.Round(r.cpu).String()) }, false},
 }
 
@@ -73,7 +74,14 @@ func when(known bool, cell string) string {
 	return cell
 }
 
-func duration(d time.Duration) string { return measure.Round(d.Round(10 * time.Microsecond)).String() }
+// duration prints milliseconds, so that the rows of a table are easy to compare.
+func duration(d time.Duration) string {
+	millis := float64(measure.Round(d)) / float64(time.Millisecond)
+	if millis < 10 {
+		return fmt.Sprintf("%.2f ms", millis)
+	}
+	return measure.Grouped(math.Round(millis)) + " ms"
+}
 
 // table is the rows in Markdown.
 func table[R any](columns []column[R], rows []R) string {
@@ -120,34 +128,29 @@ func reportBound(results []boundResult) report {
 
 // chart draws how long a write takes to be read elsewhere.
 func chart(results []result) string {
-	const row, left, width = 44, 110, 560
+	const (
+		title          = "Time from a write until another node reads it"
+		width, margin  = 780, 12
+		left, barWidth = 100, 570
+	)
 	longest := time.Duration(1)
 	for _, r := range results {
 		longest = max(longest, r.latency.Quantile(0.99))
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13" role="img">`+"\n",
-		left+width+110, row*len(results)+40)
-	b.WriteString(`<rect width="100%" height="100%" fill="#fff"/><text x="10" y="22" font-weight="bold">From a write to its reading on another node: median and 99 %</text>` + "\n")
-	for i, r := range results {
-		y := 40 + i*row
-		fmt.Fprintf(&b, `<text x="10" y="%d">%s</text>`+"\n", y+20, html.EscapeString(r.name))
-		for j, bar := range []struct {
-			value  time.Duration
-			colour string
-		}{{r.latency.Median(), "#2563eb"}, {r.latency.Quantile(0.99), "#93c5fd"}} {
-			length := max(1, int(float64(width)*float64(bar.value)/float64(longest)))
-			fmt.Fprintf(&b, `<rect x="%d" y="%d" width="%d" height="14" fill="%s"/><text x="%d" y="%d" font-size="11">%s</text>`+"\n",
-				left, y+4+j*16, length, bar.colour, left+length+6, y+15+j*16, duration(bar.value))
-		}
+	length := func(d time.Duration) float64 { return barWidth * float64(d) / float64(longest) }
+	var c svg.Chart
+	y := 24.0
+	c.Text(margin, y, svg.Bold, title)
+	for _, r := range results {
+		p50, p99 := r.latency.Median(), r.latency.Quantile(0.99)
+		y += 1.5 * svg.Line
+		c.Text(margin, y, svg.Plain, r.name)
+		c.Bar(left, y, length(p50), svg.Blue, "p50 "+duration(p50))
+		y += svg.Line
+		c.Bar(left, y, length(p99), svg.Gray, "p99 "+duration(p99))
 	}
-	return b.String() + "</svg>\n"
+	return c.Document(title, width, y+svg.Line)
 }
-
-// In a document, the tables of a part stand between begin and end.
-func begin(part string) string { return "<!-- measured: make patterns, " + part + " -->\n" }
-
-const end = "<!-- end -->"
 
 // writeDocs writes the short table and the chart into the manual.
 func (r report) writeDocs(directory string) error {
@@ -158,14 +161,5 @@ func (r report) writeDocs(directory string) error {
 }
 
 func replace(document, part, tables string) error {
-	content, err := os.ReadFile(document)
-	if err != nil {
-		return err
-	}
-	before, rest, ok := strings.Cut(string(content), begin(part))
-	_, after, closed := strings.Cut(rest, end)
-	if !ok || !closed {
-		return fmt.Errorf("%s has no place for the table: it must have the lines %q and %q", document, strings.TrimSpace(begin(part)), end)
-	}
-	return os.WriteFile(document, []byte(before+begin(part)+tables+end+after), 0o644)
+	return measure.Insert(document, "make patterns, "+part, tables)
 }

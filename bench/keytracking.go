@@ -1,0 +1,54 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// keyTracking compares a hit and a miss under RequireKeyTracking with those under BCAST.
+func keyTracking(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
+	defer server.Command(ctx, "FLUSHALL")
+	byKey := nearcache.Options{Tracking: nearcache.RequireKeyTracking}
+	hit, err := hitAgainstDefault(ctx, server, rounds, "hit with RequireKeyTracking, against BCAST", byKey)
+	if err != nil {
+		return nil, err
+	}
+	times, err := missTimes(ctx, server, rounds*1000, byKey, nearcache.Options{})
+	if err != nil {
+		return nil, err
+	}
+	own, bcast := times[0], times[1]
+	miss := atMost("miss with RequireKeyTracking, p50 against BCAST", ratio(own, bcast), 1.3, timed(own, bcast))
+	return []row{hit, miss}, nil
+}
+
+// missTimes opens a node for each of the options, and returns its median time of n misses that Redis serves.
+func missTimes(ctx context.Context, server *redistest.Server, n int, options ...nearcache.Options) ([]time.Duration, error) {
+	data, err := bare(server)
+	if err != nil {
+		return nil, err
+	}
+	defer data.Close()
+	keys, err := seed(ctx, data, n*len(options)) // a second reader of a key would find it in the CPU's cache
+	if err != nil {
+		return nil, err
+	}
+	var reads []func(int)
+	for node, o := range options {
+		client, cache, err := openWith(ctx, server, o, nearcache.Config[string]{Codec: nearcache.String()})
+		if err != nil {
+			return nil, err
+		}
+		defer client.Close(ctx)
+		reads = append(reads, func(i int) {
+			if _, err := cache.Get(ctx, keys[node*n+i][len(prefix):]); err != nil {
+				panic(err)
+			}
+		})
+	}
+	return lists.Map(samples(n, reads...), func(all []time.Duration) time.Duration { return percentile(all, 0.5) }), nil
+}
