@@ -70,6 +70,9 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 		c.verifier = audit.NewVerifier(audit.Options(options.Verify))
 		n.Background.Start(c.verifier.Run)
 	}
+	if n.Servers.Capabilities().PushesUnreadKeys && !options.FollowReplicas { // a follower costs the primary no pushes
+		n.Background.Start(func(ctx context.Context) { n.WatchPushCost(ctx, hitsAndUnheld) })
+	}
 	return c, nil
 }
 

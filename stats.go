@@ -169,6 +169,12 @@ func statsOf(entry *node.Cache) (_ CacheStats, shadows bool) {
 	return entry.Member.(interface{ stats() (CacheStats, bool) }).stats()
 }
 
+// hitsAndUnheld implements node.CacheCounts.
+func hitsAndUnheld(entry *node.Cache) (hits, unheld uint64) {
+	stats, _ := statsOf(entry)
+	return stats.LocalHits + stats.LocalNegatives + stats.LocalStale, stats.Unheld
+}
+
 func (m *member[V]) stats() (_ CacheStats, shadows bool) {
 	n, verified, shadowed := &m.Counts, &m.verified, &m.shadowed
 	stats := CacheStats{

@@ -123,7 +123,10 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	c.watch = readonly.NewWatch[K, V](config.Name, n.OnModified)
 	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error
-	if c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{SetBypass: c.setBypass, Snapshot: c.snapshot}); err != nil {
+	c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{
+		SetBypass: c.setBypass, Snapshot: c.snapshot, Hits: func() uint64 { return c.Stats().Hits },
+	})
+	if err != nil {
 		c.view.Close()
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 type Derived struct {
 	SetBypass func(flags uint8)
 	Snapshot  func() telemetry.CacheSnapshot
+	Hits      func() uint64
 }
 
 // RegisterDerived adds a cache of derived values. The cache stores them under the returned shard, whose watermark

@@ -17,7 +17,10 @@ import (
 
 // Invalidate evicts a Redis key from all caches that may hold it.
 func (n *Node) Invalidate(full string, cause localcache.Cause) {
-	n.Mirrors.changed(full, cause == localcache.Local)
+	mirrored := n.Mirrors.changed(full, cause == localcache.Local)
+	if cause == localcache.Tracking && !mirrored {
+		n.avoidablePushes.Add(1)
+	}
 	if cause == localcache.Local {
 		n.Servers.RaiseFloor(full)
 	} else if a := n.Watcher.Activity(); a != nil && !servers.IsOwnKey(full) {

@@ -73,12 +73,15 @@ func (ms *Mirrors) all() []*Mirror {
 }
 
 // changed reports a write to the mirrors that hold the key. own means that this node is the writer.
-func (ms *Mirrors) changed(full string, own bool) {
+// changed tells the mirrors of a key, and reports whether there are any.
+func (ms *Mirrors) changed(full string, own bool) (mirrored bool) {
 	for _, m := range ms.all() {
 		if strings.HasPrefix(full, m.Prefix) {
 			m.Changed(full, own)
+			mirrored = true
 		}
 	}
+	return mirrored
 }
 
 func (ms *Mirrors) close(ctx context.Context) (err error) {

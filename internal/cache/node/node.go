@@ -97,6 +97,8 @@ type Node struct {
 	Flushes [servers.FlushReasons]atomic.Int64
 	Resumed atomic.Uint64 // reconnects that kept L1
 
+	avoidablePushes atomic.Int64 // pushed keys that no mirror needs: see WatchPushCost
+
 	closed atomic.Bool
 	done   chan struct{} // closed when Close returns
 }

@@ -70,3 +70,11 @@ func (r *Rejections) Of(k localcache.Key) *Rejection {
 	}
 	return nil
 }
+
+// countPush counts a push, which has evicted an entry or has found none.
+func (c *Counts) countPush(evicted bool) {
+	c.Announced.Add(1)
+	if !evicted {
+		c.Unheld.Add(1)
+	}
+}

@@ -14,7 +14,7 @@ func (p *Pipeline[V]) Invalidate(k localcache.Key, cause localcache.Cause) (evic
 	evicted = p.View.Invalidate(k, cause)
 	p.Node.MissPredictor.Invalidated(k, cause, evicted)
 	if cause == localcache.Tracking {
-		p.countPush(evicted)
+		p.Counts.countPush(evicted)
 	}
 	if cause != localcache.Local {
 		p.Origins.Changed(k)

@@ -124,7 +124,6 @@ type Pipeline[V any] struct {
 	watch    *readonly.Watch[localcache.Key, V] // nil outside nearcachetest
 	names    *names.List                        // of the keys in L1, for refills; may be nil
 	lag      *LagMarks                          // may be nil
-	noise    noise
 
 	spellingLog, stuckLog, failureLog ratelimit.Limit
 }
