@@ -7,7 +7,8 @@
 //   - It uses the OpenTelemetry API only. Without an SDK nothing is recorded, no goroutine runs and nothing is kept. A program may
 //     install an SDK after the client was opened, with otel.SetTracerProvider, otel.SetMeterProvider or
 //     otel.SetTextMapPropagator. It gets everything from then on, because the global providers delegate.
-//   - A cache hit never comes here. The client counts hits in its own atomics, and the callback that [Telemetry.Observe]
+//   - A plain hit within the bound never comes here.
+//     The client counts hits in its own atomics, and the callback that [Telemetry.Observe]
 //     registers reads them once a collection.
 //   - Every series of metrics carries nearcache.name, which no two open clients of a process share ([New] sees to that), and
 //     every series that belongs to one cache carries nearcache.cache too. So clients and caches never add up into one line.
@@ -78,6 +79,7 @@
 //	wait {cache}      INTERNAL  in it: the wait for what another reader of the process or another node fetches or loads
 //	                            (nearcache.scope), with a link to that one's span
 //	load {cache}      INTERNAL  in it: a call of the loader
+//	fence             INTERNAL  a wait for a fence
 //	scan {mirror}     INTERNAL  a mirror reads all its keys
 //	update {mirror}   INTERNAL  a mirror reads the keys that have changed
 //	compute {cache}   INTERNAL  the computation of a derived value, in its get
@@ -85,6 +87,9 @@
 //	publish {topic}   PRODUCER  a message sent to the bus, until the broker accepts it or the bus gives up
 //	process {topic}   CONSUMER  a message handled: a new trace with a link to its publisher, or a child of it
 //	                            ([Options.ProcessAsChild])
+//
+// Commands, loads, waits and fences start no trace: they have a span only under another one. A get that was answered
+// beyond the bound has nearcache.stale and nearcache.stale.age.
 //
 // A failed span has the status Error, with the error's class as its description and in error.type; a span that succeeded keeps
 // the status Unset. Names and meanings of db.*, messaging.*, server.* and error.type are those of OpenTelemetry's semantic

@@ -27,6 +27,8 @@ const (
 	keyKey    = attribute.Key("nearcache.key")
 
 	keyCountKey = attribute.Key("nearcache.key.count")
+	staleKey    = attribute.Key("nearcache.stale")
+	staleAgeKey = attribute.Key("nearcache.stale.age")
 )
 
 // Bucket boundaries, in seconds. Those of database and messaging operations are the ones that the semantic conventions advise.

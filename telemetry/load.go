@@ -35,6 +35,12 @@ func (g Get) SetKey(key string) { g.set(keyKey.String(key)) }
 // SetKeyCount notes on the span of a read of several keys how many of them the local tier did not answer, as nearcache.key.count.
 func (g Get) SetKeyCount(keys int) { g.set(keyCountKey.Int(keys)) }
 
+// SetStale notes on the span that an answer exceeded the bound: the option that allowed it as nearcache.stale, and the
+// answer's age in seconds as nearcache.stale.age.
+func (g Get) SetStale(option string, age time.Duration) {
+	g.set(staleKey.String(option), staleAgeKey.Float64(age.Seconds()))
+}
+
 // End records the outcome. That there is no such item is not an error: pass nil.
 func (g Get) End(err error) { g.end(err, classify) }
 
@@ -42,9 +48,15 @@ func (g Get) End(err error) { g.end(err, classify) }
 type Load struct{ operation }
 
 // StartLoad begins the span "load {cache}" and the load's duration. Pass the returned context to everything that the load does.
+// The load has a span only if ctx has one.
 func (t *Telemetry) StartLoad(ctx context.Context, cache string) (context.Context, Load) {
 	s := t.loads.get(cache, t.loadSeries)
-	l := Load{t.begin(ctx, s, t.instruments.loadDuration, s.spanStart)}
+	a := t.audience()
+	if !a.silent && !trace.SpanContextFromContext(ctx).IsValid() {
+		// The loader's instrumentation looks for a span. It must not reach the values of the request: see package reqctx.
+		ctx, a.silent = trace.ContextWithSpan(ctx, noop.Span{}), true
+	}
+	l := Load{t.beginBefore(ctx, a, s, t.instruments.loadDuration, s.spanStart)}
 	return l.ctx, l
 }
 
@@ -74,7 +86,7 @@ type followKey struct {
 // wait has no duration in the metrics, because nearcache.load.duration tells how long the source takes.
 func (t *Telemetry) StartFollow(ctx context.Context, cache string, scope Scope, leaders ...trace.SpanContext) (context.Context, Follow) {
 	s := t.follows.get(followKey{cache, scope}, t.followSeries)
-	f := Follow{t.begin(ctx, s, nil, withLinks(s.spanStart, leaders))}
+	f := Follow{t.beginBefore(ctx, t.audienceWithin(ctx), s, nil, withLinks(s.spanStart, leaders))}
 	return f.ctx, f
 }
 

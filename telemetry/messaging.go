@@ -104,14 +104,15 @@ func (t *Telemetry) StartProcess(
 	ctx context.Context, from Destination, headers map[string]string,
 ) (context.Context, Process) {
 	s := t.processes.get(from, t.processSeries)
-	options := s.spanStart
+	a, options := t.audience(), s.spanStart
 	if len(headers) > 0 {
 		ctx = t.propagator.Extract(ctx, propagation.MapCarrier(headers))
 		if publisher := trace.SpanContextFromContext(ctx); publisher.IsRemote() && !t.processAsChild {
 			options = withLinks(options, []trace.SpanContext{publisher})
+			a.silent = a.silent || !publisher.IsSampled() // a new root would be sampled anew on every node
 		}
 	}
-	p := Process{operation: t.begin(ctx, s, t.instruments.processDuration, options), t: t}
+	p := Process{operation: t.beginBefore(ctx, a, s, t.instruments.processDuration, options), t: t}
 	return p.ctx, p
 }
 

@@ -89,6 +89,19 @@ func (t *Telemetry) audience() audience {
 	return audience{provider, t.silence.holds(provider)}
 }
 
+// audienceWithin is audience for a step of a request, such as a command. A step starts no trace of its own, because
+// shared and background work would then escape the sampling of the requests that cause it.
+func (t *Telemetry) audienceWithin(ctx context.Context) audience {
+	a := t.audience()
+	a.silent = a.silent || !trace.SpanContextFromContext(ctx).IsValid()
+	return a
+}
+
+// Sampled reports whether ctx belongs to a sampled trace.
+func (t *Telemetry) Sampled(ctx context.Context) bool {
+	return !t.audience().silent && trace.SpanContextFromContext(ctx).IsSampled()
+}
+
 // beginBefore is begin for the most frequent operations, which do not even look for their series if nobody is there.
 func (t *Telemetry) beginBefore(
 	ctx context.Context, a audience, s *series, histogram metric.Float64Histogram, options []trace.SpanStartOption,
@@ -96,7 +109,10 @@ func (t *Telemetry) beginBefore(
 	o := operation{series: s, histogram: histogram, ctx: ctx, span: noop.Span{}}
 	if !a.silent {
 		o.ctx, o.span = t.tracer.Start(ctx, s.spanName, options...)
-		t.silence.learn(a.provider, o.span)
+		declined := !o.span.SpanContext().IsValid() && (t.hasProvider || !isPlaceholder(a.provider))
+		if !declined { // a provider that declines one span may want the next
+			t.silence.learn(a.provider, o.span)
+		}
 	}
 	if histogram != nil && histogram.Enabled(o.ctx) {
 		o.start = time.Now()

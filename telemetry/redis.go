@@ -38,12 +38,13 @@ type commandKey struct {
 }
 
 // StartRedis begins the span and the duration of a command or pipeline that is about to be sent to server.
+// The command has a span only if ctx has one.
 //
 // The operation is db.operation.name and the span's name: the command ("GET", "MGET"), "PIPELINE" for a pipeline of different commands, or
 // "PIPELINE GET" for one of the same. It must come from the code, never from data. batch is the number of commands of a pipeline. It is
 // recorded from two on, as the conventions ask. So a single command passes one; MGET does too, whatever its keys.
 func (t *Telemetry) StartRedis(ctx context.Context, operation string, server Server, batch int) (context.Context, Redis) {
-	a := t.audience()
+	a := t.audienceWithin(ctx)
 	if a.silent && !t.instruments.operationDuration.Enabled(ctx) {
 		return ctx, Redis{}
 	}

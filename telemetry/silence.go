@@ -35,3 +35,18 @@ func (s *silence) learn(provider trace.TracerProvider, span trace.Span) {
 		s.under.Store(&provider)
 	}
 }
+
+// isPlaceholder reports whether a provider comes from the OpenTelemetry API, which has only no-ops and the default
+// global provider. The API does not export the type of the latter.
+func isPlaceholder(provider trace.TracerProvider) bool {
+	kind := reflect.TypeOf(provider)
+	if kind.Kind() == reflect.Pointer {
+		kind = kind.Elem()
+	}
+	const api = "go.opentelemetry.io/otel/"
+	switch kind.PkgPath() {
+	case api + "internal/global", api + "trace", api + "trace/noop":
+		return true
+	}
+	return false
+}

@@ -55,6 +55,7 @@ type Telemetry struct {
 	name           string
 	nameAttr       attribute.KeyValue
 	tracer         trace.Tracer
+	hasProvider    bool // the tracer does not come from a placeholder
 	silence        silence
 	meter          metric.Meter
 	propagator     propagation.TextMapPropagator
@@ -79,8 +80,10 @@ type Telemetry struct {
 
 // New makes the instruments of one client. It fails only if the MeterProvider refuses one; the error names each that it refused.
 func New(options Options) (*Telemetry, error) {
+	provider := cmp.Or(options.TracerProvider, otel.GetTracerProvider())
 	t := &Telemetry{
-		tracer: cmp.Or(options.TracerProvider, otel.GetTracerProvider()).Tracer(ScopeName,
+		hasProvider: !isPlaceholder(provider),
+		tracer: provider.Tracer(ScopeName,
 			trace.WithInstrumentationVersion(Version), trace.WithSchemaURL(semconv.SchemaURL)),
 		meter: cmp.Or(options.MeterProvider, otel.GetMeterProvider()).Meter(ScopeName,
 			metric.WithInstrumentationVersion(Version), metric.WithSchemaURL(semconv.SchemaURL)),
@@ -94,7 +97,7 @@ func New(options Options) (*Telemetry, error) {
 	}
 	t.name = claimName(cmp.Or(options.Name, DefaultName))
 	t.nameAttr = nameKey.String(t.name)
-	t.fences = newSeries([]attribute.KeyValue{t.nameAttr})
+	t.fences = newSeries([]attribute.KeyValue{t.nameAttr}).traced("fence", trace.SpanKindInternal)
 	return t, nil
 }
 

@@ -2,13 +2,20 @@ package telemetry
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
 )
 
-// Fence records how long a caller waited for a fence. It has no span: it is two round trips on a link that many callers share.
+// Fence records a caller's wait for a fence, which has just ended. In a sampled trace, the wait gets the span "fence".
 func (t *Telemetry) Fence(ctx context.Context, took time.Duration, err error) {
+	if t.Sampled(ctx) {
+		options := append(slices.Clip(t.fences.spanStart), trace.WithTimestamp(time.Now().Add(-took)))
+		wait := t.begin(ctx, t.fences, nil, options)
+		wait.end(err, classify)
+	}
 	if h := t.instruments.fenceDuration; h.Enabled(ctx) {
 		h.Record(ctx, took.Seconds(), t.fences.outcome(classify(err)).record...)
 	}

@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/telemetry"
 	"go.opentelemetry.io/otel/baggage"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 var server = telemetry.Server{Address: "127.0.0.1", Port: 6379}
@@ -217,7 +218,8 @@ func TestRedis(t *testing.T) {
 // TestNamespace: commands say which database they are for, if the client is told.
 func TestNamespace(t *testing.T) {
 	s := newSDK(t, telemetry.Options{Name: "orders", Namespace: "3"})
-	_, command := s.StartRedis(t.Context(), "GET", server, 1)
+	ctx, _ := s.request(t)
+	_, command := s.StartRedis(ctx, "GET", server, 1)
 	command.End(nil)
 	attributes := set("db.namespace=3", "db.operation.name=GET", "db.system.name=redis", "nearcache.name=orders",
 		"server.address=127.0.0.1", "server.port=6379")

@@ -80,7 +80,10 @@ func (p *Pipeline[V]) Reread(ctx context.Context, keys []string, observed reqctx
 		pl.load, pl.loadMany, pl.fallsBack, pl.softDeadline = nil, nil, false, 0
 	}
 	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: p.Look(key, q)} })
-	p.readMany(ctx, pl, q, batch)
+	missing := p.local(ctx, &pl, q, batch)
+	if missing > 0 {
+		p.run(ctx, pl, trace.SpanContext{}, batch)
+	}
 }
 
 // warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.

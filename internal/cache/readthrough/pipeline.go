@@ -108,10 +108,11 @@ type Pipeline[V any] struct {
 
 	Config[V]
 	Hooks[V]
-	Counts     Counts
-	Rejections Rejections
-	Limiter    inflight.Limiter
-	Contexts   reqctx.Keys
+	Counts       Counts
+	Rejections   Rejections
+	StaleAnswers StaleAnswers
+	Limiter      inflight.Limiter
+	Contexts     reqctx.Keys
 
 	reader   readpolicy.Reader[Record[V]]
 	flights  inflight.Table[job[V]]

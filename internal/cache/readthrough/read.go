@@ -83,7 +83,10 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 		p.run(ctx, pl, span.SpanContext(), missed[:])
 		p.serveStale(ctx, &pl, q, missed[:])
 		s = &missed[0]
+		p.reportStale(span, missed[:])
 		span.End(errs.Failure(s.answer.Err))
+	} else if s.answer.Stale {
+		p.reportStaleHits(ctx, batch[:])
 	}
 	if s.answer.Err == nil {
 		s.answer.Value = p.CopyForReader(s.answer.Value)
@@ -163,6 +166,7 @@ func (p *Pipeline[V]) GetMany(
 func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch []slot[V]) {
 	missing := p.local(ctx, &pl, q, batch)
 	if missing == 0 {
+		p.reportStaleHits(ctx, batch)
 		return
 	}
 	ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
@@ -172,6 +176,7 @@ func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch [
 	if pl.warms {
 		p.warm(ctx, pl, span.SpanContext(), batch)
 	}
+	p.reportStale(span, batch)
 	span.End(firstFailure(batch))
 }
 

@@ -1,0 +1,107 @@
+package readthrough
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/localcache"
+	"github.com/go-nearcache/nearcache/telemetry"
+)
+
+// A StaleAnswer is an answer beyond the bound. The root package documents the fields.
+type StaleAnswer struct {
+	Option string
+	Age    time.Duration
+	Reason error
+	At     time.Time
+}
+
+// StaleAnswers remembers the last stale answer of some keys, for Explain.
+type StaleAnswers struct {
+	mu   sync.Mutex
+	last map[localcache.Key]StaleAnswer
+}
+
+// maxStaleAnswers is the number of keys at which all are dropped.
+const maxStaleAnswers = 512
+
+// note skips the answer if another is being noted. During an outage every hit comes here, and must not block.
+func (s *StaleAnswers) note(k localcache.Key, answer StaleAnswer) {
+	if !s.mu.TryLock() {
+		return
+	}
+	defer s.mu.Unlock()
+	if len(s.last) >= maxStaleAnswers {
+		clear(s.last)
+	}
+	lists.Put(&s.last, k, answer)
+}
+
+// Of returns the last stale answer of a key, or nil.
+func (s *StaleAnswers) Of(k localcache.Key) *StaleAnswer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last, ok := s.last[k]; ok {
+		return &last
+	}
+	return nil
+}
+
+// staleOption returns the option that allows a stale answer with this reason. It returns "" for a degraded L1, which
+// has no bound to exceed.
+//
+//nolint:errorlint // a loader's error may wrap either reason
+func staleOption(reason error) string {
+	if _, degraded := reason.(degradedError); degraded {
+		return ""
+	}
+	if reason == errs.ErrDisconnected {
+		return "ServeStale"
+	}
+	return "FailSafe"
+}
+
+// noteStale remembers the stale answers of a batch, and returns the oldest.
+func (p *Pipeline[V]) noteStale(batch []slot[V]) (oldest StaleAnswer, found bool) {
+	for i := range batch {
+		result := &batch[i].answer
+		if !result.Stale {
+			continue
+		}
+		option := staleOption(result.Reason)
+		if option == "" {
+			continue
+		}
+		answer := StaleAnswer{Option: option, Age: result.Age, Reason: result.Reason, At: time.Now()}
+		p.StaleAnswers.note(batch[i].Hash, answer)
+		if !found || answer.Age > oldest.Age {
+			oldest, found = answer, true
+		}
+	}
+	return oldest, found
+}
+
+// reportStale shows the stale answers of a batch in its span and in Explain.
+func (p *Pipeline[V]) reportStale(span telemetry.Get, batch []slot[V]) {
+	oldest, found := p.noteStale(batch)
+	if found {
+		span.SetStale(oldest.Option, oldest.Age)
+	}
+}
+
+// reportStaleHits is reportStale for a batch that L1 has answered. It gets a span only if an answer is stale.
+func (p *Pipeline[V]) reportStaleHits(ctx context.Context, batch []slot[V]) {
+	oldest, found := p.noteStale(batch)
+	if !found || !p.Node.Telemetry.Sampled(ctx) {
+		return
+	}
+	_, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+	if p.TraceKeys && len(batch) == 1 {
+		span.SetKey(p.Keys.Full(batch[0].Key))
+	}
+	span.SetStale(oldest.Option, oldest.Age)
+	span.End(nil)
+}
