@@ -39,10 +39,11 @@ type CacheStats struct {
 
 	Coalesced uint64 `json:"coalesced"` // misses that joined another reader's fetch or load in this process
 
-	RemoteHits      uint64 `json:"remote_hits"`      // fetches that found a value in Redis
-	RemoteNegatives uint64 `json:"remote_negatives"` // fetches that found an absence marker
-	RemoteMisses    uint64 `json:"remote_misses"`    // fetches that found nothing
-	LeaseWaits      uint64 `json:"lease_waits"`      // waits for another node's load
+	RemoteHits      uint64 `json:"remote_hits"`             // fetches that found a value in Redis
+	RemoteNegatives uint64 `json:"remote_negatives"`        // fetches that found an absence marker
+	RemoteMisses    uint64 `json:"remote_misses"`           // fetches that found nothing
+	RemoteErrors    uint64 `json:"remote_errors,omitempty"` // fetches of a typed cache that failed, or found an unreadable value
+	LeaseWaits      uint64 `json:"lease_waits"`             // waits for another node's load
 
 	Loads                uint64      `json:"loads"`                 // items requested from the loader
 	LoadNegatives        uint64      `json:"load_negatives"`        // those that do not exist
@@ -183,7 +184,7 @@ func (m *member[V]) stats() (_ CacheStats, shadows bool) {
 		LoadNegatives: n.LoadNegatives.Load(), LoadErrors: n.LoadErrors.Load(), Loads: n.Loads.Load(), LoadsUnasked: n.LoadsUnasked.Load(),
 		LoadsAbandoned: n.Abandoned.Load(), LoadsStuck: n.Stuck.Load(), LoadsQueued: m.Limiter.Queued(),
 		Refreshes: n.Refreshes.Load(), RefreshesInvalidated: m.rereads.Load(), RefreshesRefused: m.refused.Load(),
-		Unstored: n.Unstored.Load(), FailSafe: n.FailSafe.Load(),
+		RemoteErrors: n.RemoteErrors.Load(), Unstored: n.Unstored.Load(), FailSafe: n.FailSafe.Load(),
 		Undecodable: m.Codec.Undecodable.Load(), Oversized: m.Codec.Oversized.Load(), EventsLost: m.feed.lost.Load(),
 		Announced: n.Announced.Load(), Unheld: n.Unheld.Load(),
 		Verify: VerifyStats{Coherent: verified.Same.Load(), Wrong: verified.Different.Load(), Unresolved: verified.Unresolved.Load(), Skipped: verified.Skipped.Load()},
@@ -248,8 +249,14 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 				Hit: int64(n.LocalHits), Miss: int64(n.LocalMisses), Stale: int64(n.LocalStale), Negative: int64(n.LocalNegatives),
 				Bypass: int64(n.LocalBypasses),
 			},
-			Remote:    telemetry.Results{Hit: int64(n.RemoteHits), Miss: int64(n.RemoteMisses), Negative: int64(n.RemoteNegatives)},
-			Source:    telemetry.Results{Hit: int64(n.Loads - n.LoadErrors - n.LoadNegatives), Negative: int64(n.LoadNegatives)},
+			Remote: telemetry.Results{
+				Hit: int64(n.RemoteHits), Miss: int64(n.RemoteMisses), Negative: int64(n.RemoteNegatives),
+				Error: int64(n.RemoteErrors),
+			},
+			Source: telemetry.Results{
+				Hit: int64(n.Loads - n.LoadErrors - n.LoadNegatives), Negative: int64(n.LoadNegatives),
+				Error: int64(n.LoadErrors),
+			},
 			Coalesced: telemetry.Coalesced{Process: int64(n.Coalesced), Fleet: int64(n.LeaseWaits)},
 			Verification: telemetry.Verification{
 				Enabled:  c.verifier != nil,
@@ -257,6 +264,7 @@ func (c *Client) observe(snapshot *telemetry.Snapshot) {
 				Unresolved: int64(n.Verify.Unresolved), Skipped: int64(n.Verify.Skipped),
 			},
 			Unstored: int64(n.Unstored), Undecodable: int64(n.Undecodable), FailSafe: int64(n.FailSafe),
+			Oversized: int64(n.Oversized),
 			Abandoned: int64(n.LoadsAbandoned), Stuck: n.LoadsStuck, Queued: int64(n.LoadsQueued),
 			Shadow: telemetry.Shadow{
 				Enabled: shadows,

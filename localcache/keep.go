@@ -90,11 +90,22 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	}
 	stripe.Add(1)
 	e := c.index.find(k)
-	if e == nil {
+	switch {
+	case e == nil && cause == uncounted:
+		return false
+	case e == nil:
 		c.absent[cause]++
 		return false
+	case e.deadline <= Now():
+		c.drop(e, removedExpired)
+		if cause == Broadcast || cause == Local { // a push probably reports the same expiry in Redis
+			c.absent[cause]++
+		}
+	case cause == uncounted:
+		c.drop(e, removedReplaced)
+	default:
+		c.drop(e, removedInvalidated)
+		c.evicted[cause]++
 	}
-	c.drop(e, removedInvalidated)
-	c.evicted[cause]++
 	return true
 }

@@ -25,10 +25,10 @@ type FillStats struct {
 // EvictionStats counts the entries that left for another reason than an invalidation.
 type EvictionStats struct {
 	Capacity uint64 `json:"capacity"` // to make room
-	Expired  uint64 `json:"expired"`  // found expired by the sweep or by the next fill
+	Expired  uint64 `json:"expired"`  // found expired by the sweep, an invalidation or the next fill
 	Rejected uint64 `json:"rejected"` // not admitted: less frequent than the eviction victim, or shed in a flood of fills
 	Flushed  uint64 `json:"flushed"`  // left behind by an epoch, or invalidated before they became visible, or dropped by Close
-	Replaced uint64 `json:"replaced"` // by the next fill of the key
+	Replaced uint64 `json:"replaced"` // by the next fill of the key, or by View.Discard
 }
 
 // InvalidationStats counts invalidations by their cause.

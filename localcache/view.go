@@ -267,6 +267,7 @@ const (
 	Local
 
 	causes
+	uncounted // of View.Discard
 )
 
 // String returns "tracking", "broadcast" or "local".
@@ -289,4 +290,10 @@ func (v *View[V]) Invalidate(k Key, cause Cause) (evicted bool) {
 	}
 	v.cache.recent.add(k, cause)
 	return true
+}
+
+// Discard is [View.Invalidate] for a change that is no write, such as the caller's own load. It does not count as an
+// invalidation, and an evicted entry counts as replaced.
+func (v *View[V]) Discard(k Key) (evicted bool) {
+	return !v.closed.Load() && v.cache.invalidate(k, uncounted)
 }

@@ -28,7 +28,7 @@ func (t *Telemetry) StartCompute(ctx context.Context, cache string) (context.Con
 	return c.ctx, c
 }
 
-// End records the number of inputs, whether the local tier keeps the result, and the outcome. For an absent value, pass a nil error.
+// End records the number of inputs, whether L1 keeps the result, and the outcome. For an absent value, pass a nil error.
 func (c Compute) End(inputs int, kept bool, err error) {
 	c.set(inputCountKey.Int(inputs), keptKey.Bool(kept))
 	if !kept && err == nil {

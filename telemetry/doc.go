@@ -23,7 +23,7 @@
 // seconds. The attributes listed are those besides nearcache.name; a name in parentheses is present on failure only.
 //
 //	nearcache.requests*                  counter {request}        nearcache.cache, nearcache.tier=local|remote|source,
-//	                                                              nearcache.result=hit|miss|stale|negative|bypass
+//	                                                              nearcache.result=hit|miss|stale|negative|bypass|error
 //	nearcache.item.count*                updowncounter {item}
 //	nearcache.memory.usage*              updowncounter By
 //	nearcache.memory.limit*              updowncounter By
@@ -38,6 +38,7 @@
 //	nearcache.compute.unkept             counter {computation}    nearcache.cache
 //	nearcache.load.unstored*             counter {load}           nearcache.cache
 //	nearcache.value.undecodable*         counter {value}          nearcache.cache
+//	nearcache.value.oversized*           counter {value}          nearcache.cache
 //	nearcache.failsafe.served*           counter {request}        nearcache.cache
 //	nearcache.shadow.comparisons*        counter {comparison}     nearcache.cache, nearcache.result=same|different|unresolved|skipped
 //	nearcache.refusals*                  updowncounter {refusal}  server.address, server.port, nearcache.operation=read|write|connect,
@@ -75,7 +76,7 @@
 //
 // # Spans
 //
-//	get {cache}       INTERNAL  a read that the local tier did not answer; (nearcache.key.count) of several keys
+//	get {cache}       INTERNAL  a read that L1 did not answer; (nearcache.key.count) of several keys
 //	wait {cache}      INTERNAL  in it: the wait for what another reader of the process or another node fetches or loads
 //	                            (nearcache.scope), with a link to that one's span
 //	load {cache}      INTERNAL  in it: a call of the loader

@@ -60,6 +60,7 @@ type instruments struct {
 
 	unstored       metric.Int64ObservableCounter
 	undecodable    metric.Int64ObservableCounter
+	oversized      metric.Int64ObservableCounter
 	failSafe       metric.Int64ObservableCounter
 	abandoned      metric.Int64ObservableCounter
 	stuck          metric.Int64ObservableUpDownCounter
@@ -95,13 +96,13 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.requests = m.observableCounter("nearcache.requests", "{request}",
 		"Requests by the tier that they reached and what they found there.")
 	i.itemCount = m.observableUpDownCounter("nearcache.item.count", "{item}",
-		"Entries held in the local tier.")
+		"Entries held in L1.")
 	i.memoryUsage = m.observableUpDownCounter("nearcache.memory.usage", "By",
-		"Bytes that the local tier accounts for.")
+		"Bytes that L1 accounts for.")
 	i.memoryLimit = m.observableUpDownCounter("nearcache.memory.limit", "By",
-		"Bytes that the local tier may hold.")
+		"Bytes that L1 may hold.")
 	i.evictions = m.observableCounter("nearcache.evictions", "{eviction}",
-		"Entries that left the local tier, or were refused by it, without an invalidation.")
+		"Entries that left L1, or were refused by it, without an invalidation.")
 	i.invalidations = m.observableCounter("nearcache.invalidations", "{invalidation}",
 		"Invalidations of single keys, by where they came from and whether an entry was there.")
 	i.flushes = m.observableCounter("nearcache.flushes", "{flush}",
@@ -111,21 +112,23 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.loadCoalesced = m.observableCounter("nearcache.load.coalesced", "{request}",
 		"Requests that waited for another's load instead of starting one.")
 	i.verifications = m.observableCounter("nearcache.verifications", "{verification}",
-		"Sampled answers of the local tier by what a comparison with Redis found.")
+		"Sampled answers of L1 by what a comparison with Redis found.")
 	i.consistency = m.observableGauge("nearcache.verification.consistency", "1",
-		"Share of the compared answers of the local tier that were coherent with Redis, since the client's start.")
+		"Share of the compared answers of L1 that were coherent with Redis, since the client's start.")
 	i.reconnects = m.observableCounter("nearcache.tracking.reconnects", "{reconnect}",
 		"Times that a tracking connection was established again.")
 	i.staleness = m.observableGauge("nearcache.tracking.staleness", "s",
-		"Age of the instant up to which every acknowledged write is known to be applied to the local tier.")
+		"Age of the watermark, up to which L1 has applied all writes.")
 
 	i.mode = m.observableUpDownCounter("nearcache.tracking.mode", "{server}",
-		"Servers by what keeps the local tier coherent with them.")
+		"Servers by what keeps L1 coherent with them.")
 
 	i.unstored = m.observableCounter("nearcache.load.unstored", "{load}",
 		"Loaded values that Redis did not store, so that the next reader loads again.")
 	i.undecodable = m.observableCounter("nearcache.value.undecodable", "{value}",
 		"Values found in Redis that the cache's codec could not decode.")
+	i.oversized = m.observableCounter("nearcache.value.oversized", "{value}",
+		"Values that were not stored because they exceed MaxValueBytes.")
 	i.failSafe = m.observableCounter("nearcache.failsafe.served", "{request}",
 		"Requests answered with the last good value, because the source failed or was slow.")
 	i.abandoned = m.observableCounter("nearcache.load.abandoned", "{call}",
@@ -135,7 +138,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.queued = m.observableUpDownCounter("nearcache.load.queue.length", "{call}",
 		"Loader calls that wait because the cache's limit of concurrent loads is reached.")
 	i.shadows = m.observableCounter("nearcache.shadow.comparisons", "{comparison}",
-		"Sampled answers of the local tier by what a comparison with the source found.")
+		"Sampled answers of L1 by what a comparison with the source found.")
 	i.refusals = m.observableUpDownCounter("nearcache.refusals", "{refusal}",
 		"Operations that Redis refuses until an operator fixes the cause.")
 	i.undelivered = m.observableUpDownCounter("nearcache.undelivered.count", "{invalidation}",
@@ -162,7 +165,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.queueWait = m.histogram("nearcache.load.queue.wait", "s",
 		"Time that loader calls waited for the cache's limit of concurrent loads.", loadBounds)
 	i.verificationAge = m.histogram("nearcache.verification.age", "s",
-		"Time that what was found wrong had been in the local tier, and so the most that it had been wrong for.", ageBounds)
+		"How long L1 had held a wrong entry.", ageBounds)
 	i.fenceDuration = m.histogram("nearcache.tracking.fence.duration", "s",
 		"Duration of fences: waits until every write acknowledged before them is applied.", linkBounds)
 	i.invalidationLag = m.histogram("nearcache.invalidation.lag", "s",

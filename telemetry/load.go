@@ -11,10 +11,10 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 )
 
-// Get is a read that the local tier did not answer; [Get.End] it.
+// Get is a read that L1 did not answer; [Get.End] it.
 type Get struct{ operation }
 
-// StartGet begins the span "get {cache}" of a read that the local tier did not answer. Pass the returned context to
+// StartGet begins the span "get {cache}" of a read that L1 did not answer. Pass the returned context to
 // everything that the read does: the commands to Redis, the lease and the load are its children.
 func (t *Telemetry) StartGet(ctx context.Context, cache string) (context.Context, Get) {
 	a := t.audience()
@@ -32,7 +32,7 @@ func (g Get) SpanContext() trace.SpanContext { return g.span.SpanContext() }
 // SetKey notes the key on the span, as nearcache.key. Call it only where the user asked for keys in traces.
 func (g Get) SetKey(key string) { g.set(keyKey.String(key)) }
 
-// SetKeyCount notes on the span of a read of several keys how many of them the local tier did not answer, as nearcache.key.count.
+// SetKeyCount notes on the span of a read of several keys how many of them L1 did not answer, as nearcache.key.count.
 func (g Get) SetKeyCount(keys int) { g.set(keyCountKey.Int(keys)) }
 
 // SetStale notes on the span that an answer exceeded the bound: the option that allowed it as nearcache.stale, and the

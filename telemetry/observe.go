@@ -24,11 +24,11 @@ type Snapshot struct {
 	Undelivered Undelivered
 	Source      Source
 
-	// Store is the local tier: one store for all of the caches.
+	// Store is L1: one store for all of the caches.
 	Store StoreSnapshot
 
 	MemoryUsage int64 // bytes
-	MemoryLimit int64 // bytes; zero: there is no local tier, and neither these figures nor Store are reported
+	MemoryLimit int64 // bytes; zero: there is no L1, and neither these figures nor Store are reported
 	Flushes     Flushes
 }
 
@@ -41,6 +41,7 @@ type CacheSnapshot struct {
 
 	Unstored    int64 // nearcache.load.unstored
 	Undecodable int64 // nearcache.value.undecodable
+	Oversized   int64 // nearcache.value.oversized
 	FailSafe    int64 // nearcache.failsafe.served
 	Abandoned   int64 // nearcache.load.abandoned
 	Stuck       int64 // nearcache.load.stuck
@@ -55,9 +56,10 @@ type Results struct {
 	Stale    int64 // one past its time, served because the options allow it
 	Negative int64 // the knowledge that the source has none
 	Bypass   int64 // the tier was not asked
+	Error    int64 // the tier failed
 }
 
-// StoreSnapshot is the state of the local tier.
+// StoreSnapshot is the state of L1.
 type StoreSnapshot struct {
 	Items         int64         // nearcache.item.count
 	Evictions     Evictions     // nearcache.evictions
@@ -65,7 +67,7 @@ type StoreSnapshot struct {
 	FillsRejected FillsRejected // nearcache.fills.rejected
 }
 
-// Evictions counts entries by why they left the local tier, or never entered it (nearcache.reason).
+// Evictions counts entries by why they left L1, or never entered it (nearcache.reason).
 type Evictions struct {
 	Capacity int64 // to make room
 	Expired  int64
@@ -108,16 +110,16 @@ type Coalesced struct {
 	Fleet   int64
 }
 
-// Verification counts sampled answers of the local tier by what a comparison with Redis found (nearcache.result).
+// Verification counts sampled answers of L1 by what a comparison with Redis found (nearcache.result).
 type Verification struct {
 	Enabled    bool  // answers are sampled; otherwise nothing of it is reported
 	Coherent   int64 // what Redis held too
 	Wrong      int64 // what should have been invalidated
-	Unresolved int64 // it left the local tier before it could be compared, or there was nothing to compare with
+	Unresolved int64 // it left L1 before it could be compared, or there was nothing to compare with
 	Skipped    int64 // more than may be compared
 }
 
-// Shadow counts sampled answers of the local tier by what a comparison with the source found (nearcache.result).
+// Shadow counts sampled answers of L1 by what a comparison with the source found (nearcache.result).
 type Shadow struct {
 	Enabled    bool  // answers are sampled; otherwise nothing of it is reported
 	Same       int64 // what the source says too
@@ -154,7 +156,7 @@ type LinkSnapshot struct {
 	Server     Server
 	Replica    bool   // nearcache.role is replica: it is read in its primary's place; else it is primary
 	Bus        bool   // nearcache.role is bus: the link is the subscription to a bus, and Staleness is how long that has been down
-	Mode       string // what keeps the local tier coherent: one of tracking, broadcast, ttl, off; empty: not reported
+	Mode       string // what keeps L1 coherent: one of tracking, broadcast, ttl, off; empty: not reported
 	Reconnects int64
 	Staleness  time.Duration // age of the link's as-of; negative: it was never live, and the figure is not reported
 }

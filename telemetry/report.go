@@ -1,6 +1,8 @@
 package telemetry
 
 import (
+	"slices"
+
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 )
@@ -46,12 +48,13 @@ type reporter struct {
 
 func (r *reporter) cache(c *CacheSnapshot) {
 	cache := cacheKey.String(c.Name)
-	r.tier("local", &c.Local, cache)
-	r.tier("remote", &c.Remote, cache)
-	r.tier("source", &c.Source, cache)
+	r.tier("local", &c.Local, cache, "error")
+	r.tier("remote", &c.Remote, cache, "stale", "bypass")
+	r.tier("source", &c.Source, cache, "miss", "stale", "bypass")
 	r.split(r.loadCoalesced, scopeKey, []part{{string(ScopeProcess), c.Coalesced.Process}, {string(ScopeFleet), c.Coalesced.Fleet}}, cache)
 	r.count(r.unstored, c.Unstored, cache)
 	r.count(r.undecodable, c.Undecodable, cache)
+	r.count(r.oversized, c.Oversized, cache)
 	r.count(r.failSafe, c.FailSafe, cache)
 	r.count(r.abandoned, c.Abandoned, cache)
 	r.count(r.stuck, c.Stuck, cache)
@@ -73,10 +76,14 @@ func (r *reporter) cache(c *CacheSnapshot) {
 	}
 }
 
-func (r *reporter) tier(name string, found *Results, cache attribute.KeyValue) {
-	r.split(r.requests, resultKey, []part{
-		{"hit", found.Hit}, {"miss", found.Miss}, {"stale", found.Stale}, {"negative", found.Negative}, {"bypass", found.Bypass},
-	}, cache, tierKey.String(name))
+// tier omits the zeroes of results that a client never has at this tier, because the SDK limits a metric's series.
+func (r *reporter) tier(name string, found *Results, cache attribute.KeyValue, unused ...string) {
+	results := []part{
+		{"hit", found.Hit}, {"miss", found.Miss}, {"stale", found.Stale},
+		{"negative", found.Negative}, {"bypass", found.Bypass}, {"error", found.Error},
+	}
+	results = slices.DeleteFunc(results, func(p part) bool { return p.count == 0 && slices.Contains(unused, p.value) })
+	r.split(r.requests, resultKey, results, cache, tierKey.String(name))
 }
 
 func (r *reporter) store(s *StoreSnapshot) {

@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/telemetry"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 // full is a snapshot in which every number differs, so that none can be taken for another.
@@ -18,13 +19,13 @@ func full(s *telemetry.Snapshot) {
 	s.Caches = append(s.Caches, telemetry.CacheSnapshot{
 		Name:      "users",
 		Local:     telemetry.Results{Hit: 1, Miss: 2, Stale: 3, Negative: 4, Bypass: 5},
-		Remote:    telemetry.Results{Hit: 6, Miss: 7, Stale: 8, Negative: 9, Bypass: 10},
-		Source:    telemetry.Results{Hit: 11, Miss: 12, Stale: 13, Negative: 14, Bypass: 15},
+		Remote:    telemetry.Results{Hit: 6, Miss: 7, Stale: 8, Negative: 9, Bypass: 10, Error: 57},
+		Source:    telemetry.Results{Hit: 11, Miss: 12, Stale: 13, Negative: 14, Bypass: 15, Error: 58},
 		Coalesced: telemetry.Coalesced{Process: 29, Fleet: 30},
 
 		Verification: telemetry.Verification{Enabled: true, Coherent: 300, Wrong: 100, Unresolved: 41, Skipped: 42},
 
-		Unstored: 43, Undecodable: 44, FailSafe: 45, Abandoned: 53, Stuck: 54, Queued: 55,
+		Unstored: 43, Undecodable: 44, FailSafe: 45, Abandoned: 53, Stuck: 54, Queued: 55, Oversized: 59,
 		Shadow: telemetry.Shadow{Enabled: true, Same: 46, Different: 47, Unresolved: 48, Skipped: 49},
 	})
 	s.Refusals = append(s.Refusals, telemetry.Refusal{Server: telemetry.Server{Address: "127.0.0.1", Port: 6379}, Reason: "memory", Operation: "write"})
@@ -66,6 +67,9 @@ nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIEN
 nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIENT nearcache.result=stale nearcache.tier=source} 13
 nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIENT nearcache.result=negative nearcache.tier=source} 14
 nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIENT nearcache.result=bypass nearcache.tier=source} 15
+nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIENT nearcache.result=error nearcache.tier=remote} 57
+nearcache.requests counter {request} {nearcache.cache=users nearcache.name=CLIENT nearcache.result=error nearcache.tier=source} 58
+nearcache.value.oversized counter {value} {nearcache.cache=users nearcache.name=CLIENT} 59
 nearcache.item.count updowncounter {item} {nearcache.name=CLIENT} 16
 nearcache.evictions counter {eviction} {nearcache.name=CLIENT nearcache.reason=capacity} 17
 nearcache.evictions counter {eviction} {nearcache.name=CLIENT nearcache.reason=expired} 18

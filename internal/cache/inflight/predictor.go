@@ -10,13 +10,14 @@ import (
 // one cycle: a deletion, a lease, a value. This node knows what its own commands leave behind, so it skips their pushes, however late they come.
 // No guarantee rests on a guess, so keys may displace each other and updates may race. The zero value is ready.
 type MissPredictor struct {
-	slots [8192]atomic.Uint32 // see set
+	slots [8192]atomic.Uint32 // see put
 }
 
 // A guess is what a key probably holds.
 type guess struct {
-	holds content
-	due   uint32 // pushes of this node's commands that are still to come
+	holds  content
+	due    uint32 // pushes of this node's commands that are still to come
+	echoes Echoes
 }
 
 type content uint32
@@ -36,14 +37,18 @@ func tagOf(k localcache.Key) uint32 { return uint32(k.Twin().Part(1 << 16)) }
 
 func (p *MissPredictor) get(k localcache.Key) guess {
 	word := p.slots[k.Part(len(p.slots))].Load()
-	if word>>4 != tagOf(k) {
+	if word>>7 != tagOf(k) {
 		return guess{}
 	}
-	return guess{content(word >> 2 & 3), word & maxDue}
+	return guess{content(word >> 2 & 3), word & maxDue, Echoes(word >> 4 & 7)}
 }
 
 func (p *MissPredictor) set(k localcache.Key, holds content, due uint32) {
-	p.slots[k.Part(len(p.slots))].Store(tagOf(k)<<4 | uint32(holds)<<2 | min(due, maxDue))
+	p.put(k, guess{holds, due, p.get(k).echoes})
+}
+
+func (p *MissPredictor) put(k localcache.Key, g guess) {
+	p.slots[k.Part(len(p.slots))].Store(tagOf(k)<<7 | uint32(g.echoes)<<4 | uint32(g.holds)<<2 | min(g.due, maxDue))
 }
 
 // Invalidated records an invalidation, and whether it evicted an entry from L1.

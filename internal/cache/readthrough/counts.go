@@ -14,6 +14,7 @@ type Counts struct {
 	LocalNegatives, LocalStale                     atomic.Uint64
 	Coalesced, LeaseWaits                          atomic.Uint64
 	RemoteHits, RemoteNegatives, RemoteMisses      atomic.Uint64
+	RemoteErrors                                   atomic.Uint64
 	Loads, LoadNegatives, LoadErrors, LoadsUnasked atomic.Uint64
 	Refreshes, Unstored, FailSafe                  atomic.Uint64
 	Announced, Unheld                              atomic.Uint64

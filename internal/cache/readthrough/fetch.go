@@ -220,6 +220,7 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 			if o.err = err; r.plan.foreground || r.plan.lease == toUpdate {
 				o.err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
 			}
+			r.countUndecoded(err)
 			return o, !loads
 		}
 		if r.plan.lease == toRefresh && r.due(j.key, &j.reply) {
@@ -237,11 +238,13 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 		return o, !loads
 	case l2.Refused:
 		o.err, o.wrongType = j.reply.Err, true
+		r.count(&r.Counts.RemoteErrors)
 	case l2.Unavailable:
 		if send.Expired(ctx) {
 			o.err = expired(ctx)
 			return o, !r.plan.shared || errors.Is(o.err, errs.ErrClosed)
 		}
+		r.count(&r.Counts.RemoteErrors)
 		if loads && r.plan.lease != toUpdate {
 			return o, false
 		}
@@ -259,6 +262,15 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 func (r *read[V]) count(counter *atomic.Uint64) {
 	if r.plan.foreground {
 		counter.Add(1)
+	}
+}
+
+// countUndecoded counts a fetch whose value did not decode. A value of another version is a miss.
+func (r *read[V]) countUndecoded(err error) {
+	if errs.Failure(err) == nil {
+		r.count(&r.Counts.RemoteMisses)
+	} else {
+		r.count(&r.Counts.RemoteErrors)
 	}
 }
 

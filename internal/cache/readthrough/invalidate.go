@@ -11,7 +11,12 @@ import (
 func (p *Pipeline[V]) Invalidate(k localcache.Key, cause localcache.Cause) (evicted bool) {
 	p.lag.Mark(k)
 	p.Counts.Changes.Add(1)
-	evicted = p.View.Invalidate(k, cause)
+	isEcho := p.Node.MissPredictor.TakeEcho(k, cause)
+	if isEcho {
+		evicted = p.View.Discard(k)
+	} else {
+		evicted = p.View.Invalidate(k, cause)
+	}
 	p.Node.MissPredictor.Invalidated(k, cause, evicted)
 	if cause == localcache.Tracking {
 		p.Counts.countPush(evicted)

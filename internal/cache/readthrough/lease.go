@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -178,7 +179,10 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 	leases := lists.Map(attempts, func(a *attempt[V]) l2.Lease {
 		l := l2.Lease{Key: r.Keys.Full(a.Data.key), Marker: l2.NewLease(traceParent)}
 		switch r.plan.lease {
+		case toFill:
+			r.Node.MissPredictor.Expect(a.Key, inflight.LoadEchoes)
 		case toRefresh:
+			r.Node.MissPredictor.Expect(r.View.Key(electionPrefix+a.Data.key), inflight.ElectionEchoes)
 			return l2.Lease{Key: r.Keys.Full(electionPrefix + a.Data.key), Marker: l2.NewLease("")}
 		case toUpdate:
 			l.Marker = l2.NewWriteMarker(traceParent)
@@ -198,6 +202,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 		switch l := leases[i]; {
 		case !l.Acquired:
 			a.refusal = l.Err
+			r.Node.MissPredictor.Expect(a.Key, inflight.NoEchoes)
 		case r.plan.lease == toRefresh:
 			a.election, a.refusal = &election{right: l}, unregistered
 		default:

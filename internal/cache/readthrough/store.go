@@ -108,7 +108,9 @@ func (r *read[V]) encode(a *attempt[V]) (result storable) {
 	}
 	if result.data, err = r.Codec.EncodeLoaded(a.Data.key, &a.value); err != nil {
 		r.Rejections.note(a.Key, "it cannot be stored: "+err.Error())
-		if !errors.Is(err, valuecodec.ErrOversized) {
+		if errors.Is(err, valuecodec.ErrOversized) {
+			r.Codec.LogTooLarge("Config.MaxValueBytes")
+		} else {
 			r.Counts.Unstored.Add(1)
 		}
 	}
@@ -218,10 +220,13 @@ func (r *read[V]) storeRefreshed(ctx context.Context, a *attempt[V]) {
 		return
 	}
 	data, ttl := r.remoteForm(a, &l2.Reply{State: l2.Missing})
-	if a.stored = a.election.replace(ctx, r.Node.Remote, data, ttl); a.stored {
+	r.Node.MissPredictor.Expect(a.Key, inflight.RefreshEchoes)
+	a.stored = a.election.replace(ctx, r.Node.Remote, data, ttl)
+	if a.stored {
 		r.Node.Invalidate(a.election.key, localcache.Local)
 		_ = r.Node.Remote.Announce(ctx, []string{a.election.key}) // it is queued after a failure
 	} else {
+		r.Node.MissPredictor.Expect(a.Key, inflight.NoEchoes)
 		r.noteUnstored(a.Key, nil)
 	}
 }
@@ -320,20 +325,26 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 	default:
 		deadline := reply.Fetched.Add(min(ttl, f.Data.maxTTL))
 		if f.Data.inputDeadline.Store(int64(r.inputDeadline(&record, deadline))); r.Codec.TooLarge(reply.Data) {
+			r.Codec.Oversized.Add(1)
+			r.Codec.LogTooLarge("Config.MaxValueBytes")
 			reason = "it is longer than Config.MaxValueBytes"
 			break
 		}
 		switch result := r.View.Fill(f.Key, f.Token, record, deadline, f.Data.bytes); result {
 		case localcache.Filled:
 			f.Data.replaces = false
+			r.Node.MissPredictor.Expect(f.Key, inflight.NoEchoes)
 			r.names.Add(f.Data.key, names.At(int64(localcache.Now())))
 			return
 		case localcache.FillInvalidated:
 			reason = "it was invalidated after it was asked for"
 		case localcache.FillEpoch:
 			reason = "the tracking connection was lost, or L1 flushed, during the fetch"
+		case localcache.FillCapacity:
+			r.Codec.LogTooLarge("Options.MaxBytes")
+			reason = "it exceeds the capacity of L1: see Options.MaxBytes"
 		default:
-			reason = "L1 had no room, or no time, to take it: " + result.String()
+			reason = "the cache was closed"
 		}
 	}
 	r.Rejections.note(f.Key, reason)

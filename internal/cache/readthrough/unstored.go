@@ -41,7 +41,7 @@ func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant
 			continue
 		}
 		if !a.Data.isHedge() || !a.Token.Current() {
-			r.View.Invalidate(a.Key, localcache.Local)
+			r.View.Discard(a.Key)
 		}
 		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
 		keptForBound := !errors.Is(a.refusal, errLeased) && r.Node.DegradedTTL == 0 && !r.lag.Within(a.Key, began)

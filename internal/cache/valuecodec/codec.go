@@ -38,8 +38,8 @@ type Codec[V any] struct {
 
 	Undecodable, Oversized atomic.Uint64
 
-	decodeLog, failureLog ratelimit.Limit
-	fidelity              fidelity
+	decodeLog, failureLog, sizeLog ratelimit.Limit
+	fidelity                       fidelity
 }
 
 // Decode returns the cache's own version of what Redis holds. A cache without a version prefers the version of its type: see besidePlain.
@@ -226,6 +226,15 @@ func (c *Codec[V]) Equal(a, b V) bool {
 	a, errA = c.Unmarshal(first)
 	b, errB = c.Unmarshal(second)
 	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
+}
+
+// LogTooLarge logs that a read has not stored its value because of the named limit. The reader gets no error.
+func (c *Codec[V]) LogTooLarge(limit string) {
+	if c.sizeLog.Allow(time.Minute) {
+		c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: a value is too large to store, so every read of it misses: raise the limit, or shrink the value",
+			slog.String("cache", c.Keys.Cache), slog.String("limit", limit))
+	}
 }
 
 func (c *Codec[V]) logFailure(message string, err error) {

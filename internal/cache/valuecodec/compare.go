@@ -103,7 +103,7 @@ func (c *comparison) compareBehind(field string, a, b reflect.Value) {
 			c.lost(field, "it did not come back")
 		}
 	case a.Kind() == reflect.Interface && a.Elem().Type() != b.Elem().Type():
-		c.report(converted, field, "a "+a.Elem().Type().String()+" came back as a "+b.Elem().Type().String())
+		c.report(converted, field, "the type "+a.Elem().Type().String()+" came back as "+b.Elem().Type().String())
 	case a.Kind() == reflect.Pointer && a.Pointer() == b.Pointer():
 	default:
 		c.compare(field, a.Elem(), b.Elem())
