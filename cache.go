@@ -156,6 +156,11 @@ type member[V any] struct {
 // attach creates the features that the config asks for.
 func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
+	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
+	if role.items != nil {
+		m.feed.itemPrefix = strings.TrimSuffix(m.Keys.Prefix, itemsPrefix)
+		m.entry.ItemKey = m.feed.itemKey
+	}
 	m.Events, m.Registry = &m.feed, role.registry
 	if config.RequestScoped {
 		m.Contexts.ScopeToCalls()
@@ -215,9 +220,14 @@ func (m *member[V]) Invalidate(full string, cause localcache.Cause) {
 	}
 	key := full[len(m.Keys.Prefix):]
 	hash := m.View.Key(key)
+	if activity := m.Node.Watcher.Activity(); activity != nil && cause != localcache.Local {
+		if info, held := m.View.Peek(hash); held && info.State != localcache.Expired {
+			activity.Evicted(m.Keys.Cache)
+		}
+	}
 	evicted := m.Pipeline.Invalidate(hash, cause)
 	if evicted {
-		m.feed.evicted(key, cause)
+		m.feed.send(EventEvict, key, cause.String(), nil)
 	}
 	switch {
 	case m.hot == nil:
@@ -256,6 +266,8 @@ func (m *member[V]) Flushed(why servers.FlushReason) { m.feed.send(EventFlush, "
 func (m *member[V]) Shutdown()                       { m.feed.close() }
 func (m *member[V]) SetTracked(tracked bool)         { m.Set(readthrough.Untracked, !tracked) }
 func (m *member[V]) SetWatched(watched bool)         { m.Set(readthrough.Watched, watched) }
+
+func (m *member[V]) Bypass() uint8 { return uint8(m.Flags() & readthrough.Bypass) }
 
 func (m *member[V]) SetBypass(flags uint8) {
 	m.Replace(readthrough.Bypass, readthrough.Flags(flags))

@@ -11,7 +11,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // An EventKind says what happened to an item.
@@ -57,6 +56,9 @@ type feed struct {
 	switches *readthrough.Switches
 	lost     atomic.Uint64
 
+	itemPrefix string // the Config.Prefix that the user has set
+	ofTags     bool   // the cache holds the generations of a Tagged, which no user reads
+
 	mu          sync.Mutex                 // guards the following, the flag Subscribed, and sends on the channels
 	subscribers map[chan Event]func() bool // each with the function that stops watching its context
 	closed      bool
@@ -99,7 +101,9 @@ func (f *feed) close() {
 }
 
 func (f *feed) Hit(key string, absent bool) {
-	f.node.Watcher.Activity().Hit(f.keys.Prefix, key)
+	if !f.ofTags {
+		f.node.Watcher.Activity().Hit(f.itemPrefix, f.keys.User(key))
+	}
 	if absent {
 		f.send(EventHit, key, "", ErrNotFound)
 	} else {
@@ -110,11 +114,9 @@ func (f *feed) Hit(key string, absent bool) {
 func (f *feed) Miss(key string)              { f.send(EventMiss, key, "", nil) }
 func (f *feed) Loaded(key string, err error) { f.send(EventLoad, key, "", err) }
 
-func (f *feed) evicted(key string, cause localcache.Cause) {
-	if cause != localcache.Local {
-		f.node.Watcher.Activity().Evicted(f.keys.Cache)
-	}
-	f.send(EventEvict, key, cause.String(), nil)
+// itemKey removes the generations of its tags from an item's Redis key.
+func (f *feed) itemKey(full string) string {
+	return f.itemPrefix + f.keys.User(full[len(f.keys.Prefix):])
 }
 
 func (f *feed) send(kind EventKind, key, cause string, err error) {

@@ -27,6 +27,9 @@ type Health struct {
 	Refusals    []Refusal        // what Redis currently refuses; Reason shows the first; only refused connections affect Ready
 	Source      SourceStats      // the relays of package source; they do not affect Ready
 
+	// Bypasses has the caches on which SetBypass is in effect, by name. They do not affect Ready.
+	Bypasses map[string]Bypass
+
 	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A client with
 	// only mirrors serves while their copies answer. No client serves before its mirrors have loaded. A client may be serving without being
 	// ready. Readiness probes use this field: see Client.HealthHandler.
@@ -66,7 +69,24 @@ func (c *Client) Health() Health {
 		health.Reason = ErrClosed.Error()
 	}
 	health.Serving = c.serves(mirrors)
+	health.Bypasses = c.bypasses()
 	return health
+}
+
+// bypasses returns nil if no cache has a bypass.
+func (c *Client) bypasses() (byCache map[string]Bypass) {
+	add := func(cache string, flags uint8) {
+		if flags != 0 {
+			lists.Put(&byCache, cache, Bypass(flags))
+		}
+	}
+	for _, entry := range c.node.Caches.All() {
+		add(entry.Name, entry.Bypass())
+	}
+	for _, derived := range c.node.Caches.Derived() {
+		add(derived.Name, derived.Bypass())
+	}
+	return byCache
 }
 
 // healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
@@ -140,20 +160,29 @@ func onlyReads(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
+func setJSONHeaders(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+}
+
 func answerJSON[T any](w http.ResponseWriter, status int, answer T) {
 	body, err := json.Marshal(answer)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
+	setJSONHeaders(w)
 	w.WriteHeader(status)
 	_, _ = w.Write(append(body, '\n')) // fails only if the caller has gone
 }
 
 // MarshalJSON writes the health with stable field names: see Client.HealthHandler.
 func (h Health) MarshalJSON() ([]byte, error) {
+	// Programs decode this JSON into Health. The names are no Bypass, so their field must not be called "bypasses".
+	var bypassed map[string]string
+	for cache, bypass := range h.Bypasses {
+		lists.Put(&bypassed, cache, bypass.String())
+	}
 	return json.Marshal(struct {
 		Ready   bool        `json:"ready"`
 		Mode    Mode        `json:"mode"`
@@ -162,10 +191,11 @@ func (h Health) MarshalJSON() ([]byte, error) {
 		Since   time.Time   `json:"since"`
 		Links   []LinkStats `json:"links"`
 
-		Undelivered UndeliveredStats `json:"undelivered,omitzero"`
-		Refusals    []Refusal        `json:"refusals,omitempty"`
-		Source      SourceStats      `json:"source,omitzero"`
-	}{h.Ready, h.Mode, h.Serving, h.Reason, h.Since, h.Links, h.Undelivered, h.Refusals, h.Source})
+		Undelivered UndeliveredStats  `json:"undelivered,omitzero"`
+		Refusals    []Refusal         `json:"refusals,omitempty"`
+		Source      SourceStats       `json:"source,omitzero"`
+		Bypassed    map[string]string `json:"bypassed,omitempty"`
+	}{h.Ready, h.Mode, h.Serving, h.Reason, h.Since, h.Links, h.Undelivered, h.Refusals, h.Source, bypassed})
 }
 
 // A Mode is what keeps the entries of one server coherent in L1, from best to worst. In all modes but ModeTracking, unless Options.Tracking is

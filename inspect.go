@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -27,7 +30,7 @@ type Explanation struct {
 	Remote RemoteExplanation
 	Link   LinkStats
 
-	// LastInvalidation is the last one that evicted this key from L1, or nil if that is unknown. The client remembers a few thousand.
+	// LastInvalidation is the last one that evicted this key from L1, or nil if that is unknown. The client remembers up to 1,024.
 	LastInvalidation *Invalidation
 
 	// LastRejection says why a fetched or loaded value of this key was last not stored, or is nil if none is known. A cache remembers
@@ -35,6 +38,22 @@ type Explanation struct {
 	LastRejection *Rejection
 
 	Refusals []Refusal // what the key's server currently refuses
+
+	// LastStale is the last answer for this key that exceeded the bound, or nil if none is known. A cache remembers up to 512.
+	LastStale *StaleAnswer
+
+	Bypass    Bypass // what SetBypass makes all reads of the cache skip
+	Untracked bool   // reads skip L1 because of Client.SetUntracked
+
+	comparison audit.Verdict // only InspectHandler compares
+}
+
+// A StaleAnswer records a read whose Item.Stale was true.
+type StaleAnswer struct {
+	Option string        // that allowed the answer: "FailSafe" or "ServeStale"
+	Age    time.Duration // Item.Age
+	Reason error         // Item.Reason
+	At     time.Time
 }
 
 // An Invalidation records the eviction of a key from L1.
@@ -54,6 +73,7 @@ type LocalExplanation struct {
 	Present  bool
 	Servable bool // a read without options would be a hit now
 	Late     bool // it was loaded less than Options.MaxStaleness ago, and Redis did not accept it
+	Stale    bool // it is not servable within the bound, but ServeStale serves it during this disconnect
 	localcache.Info
 }
 
@@ -75,10 +95,14 @@ func (c *Cache[V]) Explain(ctx context.Context, key string) Explanation {
 func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 	hash, s := m.View.Key(key), m.Node.Servers.Of(m.Keys.Prefix, key)
 	e := Explanation{Key: m.Keys.Full(key), Link: linkStatsOf(m.Node, s), LastRejection: (*Rejection)(m.Rejections.Of(hash))}
+	e.LastStale = (*StaleAnswer)(m.StaleAnswers.Of(hash))
+	e.Bypass, e.Untracked = Bypass(m.Bypass()), m.Flags()&readthrough.Untracked != 0
 	if found, info, ok := m.View.PeekValue(hash); ok {
 		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
 		e.Local = LocalExplanation{Present: true, Servable: fresh && !bypassed && info.State == localcache.Servable, Late: found.Unstored, Info: info}
+		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live()
+		e.Local.Stale = servesStale && !fresh && !bypassed && info.State == localcache.Servable
 	}
 	if last, ok := m.View.LastInvalidation(hash); ok {
 		e.LastInvalidation = &Invalidation{Cause: last.Cause, At: last.At.Time()}
@@ -99,13 +123,18 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 func (e Explanation) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%q: L1 ", e.Key)
+	left := rounded(e.Local.Deadline.Sub(localcache.Now()))
 	switch {
 	case e.Local.Servable && e.Local.Late:
-		fmt.Fprintf(&b, "serves for %v more a load that Redis did not store", e.Local.Deadline.Sub(localcache.Now()))
+		fmt.Fprintf(&b, "serves a load that Redis did not store (%v left)", left)
 	case e.Local.Servable:
-		fmt.Fprintf(&b, "serves it (age %v, %v left, epoch %d)", e.Local.Age, e.Local.Deadline.Sub(localcache.Now()), e.Local.Epoch)
+		fmt.Fprintf(&b, "serves it (age %v, %v left, epoch %d)", rounded(e.Local.Age), left, e.Local.Epoch)
+	case e.Local.Stale:
+		fmt.Fprintf(&b, "serves it under ServeStale (the watermark is %v old)", rounded(e.Link.Staleness))
+	case e.Local.Present && (e.Bypass&BypassL1 != 0 || e.Untracked):
+		b.WriteString("holds it, but reads bypass L1")
 	case e.Local.Present && e.Local.State == localcache.Servable:
-		fmt.Fprintf(&b, "holds it and serves it after a fence, unless reads bypass L1 (the watermark is %v old)", e.Link.Staleness)
+		fmt.Fprintf(&b, "holds it and serves it after a fence (the watermark is %v old)", rounded(e.Link.Staleness))
 	case e.Local.Present:
 		fmt.Fprintf(&b, "holds it and may not serve it (%v)", e.Local.State)
 	default:
@@ -130,13 +159,25 @@ func (e Explanation) String() string {
 		fmt.Fprintf(&b, "; tagged %q", e.Tags)
 	}
 	if e.LastInvalidation != nil {
-		fmt.Fprintf(&b, "; last evicted %v ago (%v)", time.Since(e.LastInvalidation.At), e.LastInvalidation.Cause)
+		fmt.Fprintf(&b, "; last evicted %v ago (%v)", rounded(time.Since(e.LastInvalidation.At)), e.LastInvalidation.Cause)
 	}
 	if e.LastRejection != nil {
-		fmt.Fprintf(&b, "; last not kept %v ago (%s)", time.Since(e.LastRejection.At), e.LastRejection.Reason)
+		fmt.Fprintf(&b, "; last not kept %v ago (%s)", rounded(time.Since(e.LastRejection.At)), e.LastRejection.Reason)
+	}
+	if stale := e.LastStale; stale != nil {
+		fmt.Fprintf(&b, "; %s answered %v ago with a value that was %v old (%v)",
+			stale.Option, rounded(time.Since(stale.At)), rounded(stale.Age), stale.Reason)
+	}
+	if e.Bypass != 0 {
+		fmt.Fprintf(&b, "; SetBypass is in effect: %v", e.Bypass)
+	}
+	if e.Untracked {
+		b.WriteString("; SetUntracked is in effect")
 	}
 	return b.String()
 }
+
+func rounded(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 
 func ttlText(d time.Duration) string {
 	if d < 0 {
@@ -149,8 +190,10 @@ func ttlText(d time.Duration) string {
 // Explain decodes nothing, so "redis" includes a value of another Config.Version, which a read would load again.
 func (e Explanation) Tier() string {
 	switch {
-	case e.Local.Servable:
+	case e.Local.Servable || e.Local.Stale:
 		return "local"
+	case e.Bypass&BypassRedis != 0:
+		return "source"
 	case e.Remote.Present || e.Remote.Negative:
 		return "redis"
 	}
@@ -167,6 +210,7 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 		TTL      time.Duration `json:"ttl_ns"`
 		Epoch    uint64        `json:"epoch"`
 		Bytes    int64         `json:"bytes"`
+		Stale    bool          `json:"stale,omitempty"`
 	}
 	type remote struct {
 		Holds string        `json:"holds"` // value, negative, lease or nothing
@@ -175,8 +219,9 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 		Error string        `json:"error,omitempty"`
 	}
 	type event struct {
-		Why string    `json:"why"`
-		At  time.Time `json:"at"`
+		Why string        `json:"why"`
+		At  time.Time     `json:"at"`
+		Age time.Duration `json:"age_ns,omitempty"`
 	}
 	out := struct {
 		Key              keycodec.Text   `json:"key"`
@@ -188,6 +233,10 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 		LastInvalidation *event          `json:"last_invalidation,omitempty"`
 		LastRejection    *event          `json:"last_rejection,omitempty"`
 		Refusals         []Refusal       `json:"refusals,omitempty"` // of the server of the key
+		LastStale        *event          `json:"last_stale,omitempty"`
+		Bypass           string          `json:"bypass,omitempty"`
+		Untracked        bool            `json:"untracked,omitempty"`
+		Comparison       audit.Verdict   `json:"comparison,omitempty"`
 	}{Key: keycodec.Text(e.Key), Tags: keycodec.Texts(e.Tags), Tier: e.Tier(), Link: e.Link, Refusals: e.Refusals, Remote: remote{Holds: "nothing", Bytes: e.Remote.Bytes, TTL: e.Remote.TTL}}
 	if e.Local.Present {
 		left := time.Duration(-1)
@@ -195,6 +244,7 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 			left = max(e.Local.Deadline.Sub(localcache.Now()), 0)
 		}
 		out.Local = &local{Servable: e.Local.Servable, State: e.Local.State.String(), Age: e.Local.Age, TTL: left, Epoch: e.Local.Epoch, Bytes: e.Local.Cost}
+		out.Local.Stale = e.Local.Stale
 	}
 	switch {
 	case e.Remote.Err != nil:
@@ -207,31 +257,39 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 		out.Remote.Holds = "lease"
 	}
 	if e.LastInvalidation != nil {
-		out.LastInvalidation = &event{e.LastInvalidation.Cause.String(), e.LastInvalidation.At}
+		out.LastInvalidation = &event{Why: e.LastInvalidation.Cause.String(), At: e.LastInvalidation.At}
 	}
 	if e.LastRejection != nil {
-		out.LastRejection = &event{e.LastRejection.Reason, e.LastRejection.At}
+		out.LastRejection = &event{Why: e.LastRejection.Reason, At: e.LastRejection.At}
 	}
+	if stale := e.LastStale; stale != nil { // without the loader's error, which may hold a value
+		out.LastStale = &event{Why: stale.Option, At: stale.At, Age: stale.Age}
+	}
+	if e.Bypass != 0 {
+		out.Bypass = e.Bypass.String()
+	}
+	out.Untracked, out.Comparison = e.Untracked, e.comparison
 	return json.Marshal(out)
 }
 
 // InspectHandler returns a handler that shows a running node to its operators, as JSON. It answers GET and HEAD, and never shows a
-// value. It does show keys and addresses, and each request for a key costs a round trip to Redis. So serve it on an internal address
+// value. It does show keys and addresses, and each request for a key costs round trips to Redis. So serve it on an internal address
 // or behind authentication.
 //
-// Without parameters it returns Health and Stats:
+// Without parameters it returns Health, Stats, and the share of each cache's reads that L1 has answered:
 //
-//	{"health":{…},"stats":{…}}
+//	{"usage":[…],"hit_ratios":{"users":0.98},"health":{…},"stats":{…}}
 //
 // With the parameters cache (a Config.Name) and key, it returns the item's [Explanation], or 404 if there is no such cache.
-// Without cache, key is a Redis key, and its prefix selects the cache.
+// Without cache, key is a Redis key, and its prefix selects the cache. If L1 holds the item, "comparison" says
+// whether Redis holds the "same", or something "different" even after a fence. The latter means a lost invalidation.
 //
 // With the parameter top, a number up to 1000, it watches for the duration in the parameter for (default 1s, at most 30s). It returns
 // the keys with the most hits and the most invalidations, and for each cache how many invalidations evicted something:
 //
-//	{"for_ns":…,"prefixes":["user:"],"caches":[{"name":"users","prefix":"user:","hits":…,"announced":…,"evicted":…}],"strange":…,"hot":[{"key":"user:42","count":…}],"announced":[…]}
+//	{"for_ns":…,"prefixes":["user:"],"caches":[{"name":"users","prefix":"user:","hits":…,"announced":…,"evicted":…,"loads":…}],"unmatched":…,"hot":[{"key":"user:42","count":…}],"announced":[…]}
 //
-// "hits" includes absent and stale items. "strange" counts invalidated keys that belong to no cache of this node. "mirrors" lists the
+// "hits" includes absent and stale items. "unmatched" (also named "strange") counts invalidated keys that belong to no cache of this node. "mirrors" lists the
 // prefixes of its mirrors, if any. Large counts are estimates. Hits cost more only while somebody watches.
 // Concurrent requests take turns. The time does not count towards the WriteTimeout of the HTTP server.
 // The hot keys do not include what [Client.Rueidis] serves.
@@ -246,10 +304,7 @@ func InspectHandler(client *Client) http.Handler {
 		case query.Has("top"):
 			client.watch(w, r, query)
 		default:
-			answerJSON(w, http.StatusOK, struct {
-				Health Health `json:"health"`
-				Stats  Stats  `json:"stats"`
-			}{client.Health(), client.Stats()})
+			client.overview(w)
 		}
 	})
 }
@@ -257,7 +312,51 @@ func InspectHandler(client *Client) http.Handler {
 // An explainer is a typed cache of any value type.
 type explainer interface {
 	explain(ctx context.Context, key string) Explanation
+	compare(ctx context.Context, key string) audit.Verdict
 	asTagged() taggedCache // the open Tagged whose items these are, or nil
+}
+
+func (m *member[V]) compare(ctx context.Context, key string) audit.Verdict {
+	return audit.Compare(ctx, m.Pipeline, key)
+}
+
+// overview answers a request without parameters. People read it, so it is indented.
+func (c *Client) overview(w http.ResponseWriter) {
+	stats, ratios := c.Stats(), make(map[string]float64)
+	for name, cache := range stats.Caches {
+		if reads := cache.localAnswers() + cache.LocalMisses + cache.LocalBypasses; reads > 0 {
+			ratios[name] = float64(cache.localAnswers()) / float64(reads)
+		}
+	}
+	usage := []string{
+		"?cache=NAME&key=KEY explains an item",
+		"?key=KEY explains a Redis key",
+		"?top=10&for=2s samples the hottest and the most invalidated keys",
+		"fields that end in _ns are nanoseconds",
+	}
+	setJSONHeaders(w)
+	encoder := json.NewEncoder(w)
+	encoder.SetIndent("", "  ")
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(struct { // fails only if the caller has gone
+		Usage     []string           `json:"usage"`
+		HitRatios map[string]float64 `json:"hit_ratios"`
+		Health    Health             `json:"health"`
+		Stats     Stats              `json:"stats"`
+	}{usage, ratios, c.Health(), stats})
+}
+
+func (s CacheStats) localAnswers() uint64 { return s.LocalHits + s.LocalNegatives + s.LocalStale }
+
+// answerExplanation adds the comparison of L1 with Redis.
+func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, e Explanation) {
+	for entry := range c.node.Caches.Holders(e.Key) {
+		cache, typed := entry.Member.(explainer)
+		if typed && e.Local.Present && e.Remote.Err == nil && e.comparison == audit.Unresolved {
+			e.comparison = cache.compare(r.Context(), e.Key[len(entry.Prefix):])
+		}
+	}
+	answerJSON(w, http.StatusOK, e)
 }
 
 func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.Values) {
@@ -268,26 +367,31 @@ func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 		case !query.Has("key"):
 			http.Error(w, "give the key of an item, too", http.StatusBadRequest)
 		case cache.asTagged() != nil:
-			answerJSON(w, http.StatusOK, cache.asTagged().Explain(r.Context(), query.Get("key")))
+			c.answerExplanation(w, r, cache.asTagged().Explain(r.Context(), query.Get("key")))
 		default:
-			answerJSON(w, http.StatusOK, cache.explain(r.Context(), query.Get("key")))
+			c.answerExplanation(w, r, cache.explain(r.Context(), query.Get("key")))
 		}
 		return
 	}
-	http.Error(w, fmt.Sprintf("there is no cache %q", query.Get("cache")), http.StatusNotFound)
+	name := query.Get("cache")
+	problem := fmt.Sprintf("no typed cache is named %q: mirrors and drop-in clients cannot be explained", name)
+	if slices.ContainsFunc(c.node.Caches.Derived(), func(d node.Derived) bool { return d.Name == name }) {
+		problem = fmt.Sprintf("the cache %q holds derived values, whose keys are Go values: call its Explain method", name)
+	}
+	http.Error(w, problem, http.StatusNotFound)
 }
 
 // explainKey asks the cache with the longest prefix of the key, or else the Tagged cache that has such an item: see Client.Invalidate.
 func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
 	for entry := range c.node.Caches.Holders(full) {
 		if cache, typed := entry.Member.(explainer); typed {
-			answerJSON(w, http.StatusOK, cache.explain(r.Context(), full[len(entry.Prefix):]))
+			c.answerExplanation(w, r, cache.explain(r.Context(), full[len(entry.Prefix):]))
 			return
 		}
 	}
 	for _, t := range c.taggedCaches() {
 		if key, ok := t.itemOf(full); ok {
-			answerJSON(w, http.StatusOK, t.Explain(r.Context(), key))
+			c.answerExplanation(w, r, t.Explain(r.Context(), key))
 			return
 		}
 	}
@@ -307,9 +411,9 @@ func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values)
 		return
 	}
 	resume := pauseWriteTimeout(w, r)
-	report := c.node.Watcher.Watch(r.Context(), top, period, func(entry *node.Cache) uint64 {
+	report := c.node.Watcher.Watch(r.Context(), top, period, func(entry *node.Cache) node.Totals {
 		stats, _ := statsOf(entry)
-		return stats.LocalHits + stats.LocalNegatives + stats.LocalStale
+		return node.Totals{Hits: stats.localAnswers(), Loads: stats.Loads}
 	})
 	resume()
 	answerJSON(w, http.StatusOK, report)

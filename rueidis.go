@@ -138,6 +138,17 @@ func (d dropInMember) Invalidate(key string, cause localcache.Cause) {
 	}
 }
 
+func (d dropInMember) Bypass() (flags uint8) {
+	l1, stores := d.Replies().Bypass()
+	if l1 {
+		flags |= uint8(BypassL1)
+	}
+	if stores {
+		flags |= uint8(NoStore)
+	}
+	return flags
+}
+
 func (d dropInMember) SetBypass(flags uint8) {
 	d.Replies().SetBypass(Bypass(flags)&BypassL1 != 0, Bypass(flags)&NoStore != 0)
 	if Bypass(flags)&BypassL1 != 0 {

@@ -124,7 +124,7 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error
 	c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{
-		SetBypass: c.setBypass, Snapshot: c.snapshot, Hits: func() uint64 { return c.Stats().Hits },
+		Bypass: c.bypass, SetBypass: c.setBypass, Snapshot: c.snapshot, Hits: func() uint64 { return c.Stats().Hits },
 	})
 	if err != nil {
 		c.view.Close()
@@ -147,6 +147,8 @@ func (c *Cache[K, V]) Close(ctx context.Context) error {
 		c.node.Caches.UnregisterDerived(c.config.Name)
 	})
 }
+
+func (c *Cache[K, V]) bypass() uint8 { return uint8(c.switches.Flags() & readthrough.Bypass) }
 
 func (c *Cache[K, V]) setBypass(flags uint8) {
 	c.switches.Replace(readthrough.Bypass, readthrough.Flags(flags))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
@@ -20,6 +22,7 @@ type explanation struct {
 	Key   keycodec.Text   `json:"key"`
 	Local *struct {
 		Servable bool          `json:"servable"`
+		Stale    bool          `json:"stale"`
 		State    string        `json:"state"`
 		Age      time.Duration `json:"age_ns"`
 		TTL      time.Duration `json:"ttl_ns"`
@@ -35,8 +38,12 @@ type explanation struct {
 		Live      bool          `json:"live"`
 		Staleness time.Duration `json:"staleness_ns"`
 	} `json:"link"`
-	LastInvalidation *occurrence `json:"last_invalidation"`
-	LastRejection    *occurrence `json:"last_rejection"`
+	LastInvalidation *occurrence   `json:"last_invalidation"`
+	LastRejection    *occurrence   `json:"last_rejection"`
+	LastStale        *occurrence   `json:"last_stale"`
+	Bypass           string        `json:"bypass"`
+	Untracked        bool          `json:"untracked"`
+	Comparison       audit.Verdict `json:"comparison"`
 	Refusals         []struct {
 		What   string `json:"what"`
 		Answer string `json:"answer"`
@@ -98,7 +105,10 @@ func explain(ctx context.Context, c *call) error {
 }
 
 func (c *call) explainTable(key string, answers []answer[explanation]) {
-	labels := []string{"", "L1", "age", "TTL", "tracking", "Redis", "TTL", "invalidated", "not stored"}
+	labels := []string{
+		"", "L1", "L1 age", "L1 TTL", "tracking", "Redis", "Redis TTL",
+		"L1 vs Redis", "bypass", "invalidated", "not stored", "served stale",
+	}
 	columns := make([][]string, len(answers))
 	for i, a := range answers {
 		columns[i] = make([]string, len(labels))
@@ -130,6 +140,8 @@ func factsOf(a answer[explanation]) []string {
 		switch {
 		case e.Local.Servable:
 			memory = "serves it"
+		case e.Local.Stale:
+			memory = "serves it under ServeStale"
 		case e.Local.State == "servable":
 			memory = "bypassed, or needs a fence"
 		default:
@@ -154,7 +166,14 @@ func factsOf(a answer[explanation]) []string {
 	if e.Remote.Error != "" {
 		remote = "no answer"
 	}
-	return []string{memory, age, lives, link, remote, remains, ago(e.LastInvalidation), ago(e.LastRejection)}
+	bypass := e.Bypass
+	if e.Untracked {
+		bypass = strings.TrimSpace(bypass + " untracked")
+	}
+	return []string{
+		memory, age, lives, link, remote, remains,
+		cmp.Or(string(e.Comparison), "-"), cmp.Or(bypass, "-"), ago(e.LastInvalidation), ago(e.LastRejection), ago(e.LastStale),
+	}
 }
 
 func life(d time.Duration) string {
@@ -181,7 +200,11 @@ func troublesOf(answers []answer[explanation]) []string {
 		for _, refusal := range a.body.Refusals {
 			troubles = append(troubles, fmt.Sprintf("%s: Redis refuses to %s: %s", a.node.name, refusal.What, refusal.Answer))
 		}
-		if told, ok := missedBy(a, answers); ok {
+		if a.body.Comparison == audit.Different {
+			troubles = append(troubles, a.node.name+" has missed an invalidation: L1 differs from Redis, even after a fence")
+		} else if a.body.Local != nil && a.body.Local.Stale {
+			troubles = append(troubles, a.node.name+" serves the key beyond the bound, under ServeStale")
+		} else if told, ok := missedBy(a, answers); ok {
 			troubles = append(troubles, fmt.Sprintf("%s has missed an invalidation: it serves a value from before the one that %s received", a.node.name, told))
 		}
 	}
@@ -189,7 +212,7 @@ func troublesOf(answers []answer[explanation]) []string {
 }
 
 // missedBy returns a node that was told of a change which this one must have missed, since it serves what is older, and its watermark is past the change.
-// Times are compared by the clock here, and doubts count for the node.
+// Times are compared by the clock here, and doubts count for the node. It also works for releases that do not compare L1 with Redis.
 func missedBy(a answer[explanation], others []answer[explanation]) (told string, ok bool) {
 	if a.err != nil || a.body.Local == nil || !a.body.Local.Servable || a.body.Link.Mode != "tracking" {
 		return "", false

@@ -96,3 +96,13 @@ func TestExplainTellsALateInvalidationFromAMissedOne(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainReportsADifferenceWithoutAnotherNode(t *testing.T) {
+	for comparison, want := range map[string]int{"different": 1, "same": 0, "": 0} {
+		var a answer[explanation]
+		check(t, json.Unmarshal([]byte(`{"key":"k","comparison":"`+comparison+`"}`), &a.body))
+		if troubles := troublesOf([]answer[explanation]{a}); len(troubles) != want {
+			t.Errorf("%q: %q, want %d", comparison, troubles, want)
+		}
+	}
+}

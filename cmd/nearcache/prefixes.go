@@ -26,14 +26,15 @@ const mostRows = 20
 
 // A survey is what prefixes has found.
 type survey struct {
-	For      time.Duration   `json:"for_ns"`
-	Changes  uint64          `json:"changes"`
-	Told     *uint64         `json:"clients_told"` // clients that track; null if the user may not ask
-	Prefixes []writes        `json:"prefixes"`
-	Caches   []use           `json:"caches,omitempty"` // of the nodes that were asked
-	Strange  float64         `json:"strange_per_second,omitempty"`
-	Choose   []keycodec.Text `json:"choose"`
-	Problems []string        `json:"problems"`
+	For       time.Duration   `json:"for_ns"`
+	Changes   uint64          `json:"changes"`
+	Told      *uint64         `json:"clients_told"` // clients that track; null if the user may not ask
+	Prefixes  []writes        `json:"prefixes"`
+	Caches    []use           `json:"caches,omitempty"`               // of the nodes that were asked
+	Unmatched float64         `json:"unmatched_per_second,omitempty"` // pushes for keys of no cache
+	Strange   float64         `json:"strange_per_second,omitempty"`   // Unmatched, for older scripts
+	Choose    []keycodec.Text `json:"choose"`
+	Problems  []string        `json:"problems"`
 
 	asked bool // nodes were
 }
@@ -46,12 +47,29 @@ type writes struct {
 
 // A use is what the nodes of a fleet make of one cache.
 type use struct {
-	Prefix keycodec.Text `json:"prefix"`
-	Nodes  int           `json:"nodes"`
-	Vain   int           `json:"nodes_told_in_vain"` // they held none of what changed
-	Hits   float64       `json:"hits_per_second"`
-	Told   float64       `json:"announced_per_second"` // on all nodes together, as hits are
-	Needed float64       `json:"needed"`               // the share of the announcements that evicted something
+	Prefix     keycodec.Text `json:"prefix"`
+	Nodes      int           `json:"nodes"`
+	Vain       int           `json:"nodes_told_in_vain"` // Unaffected, for older scripts
+	Unaffected int           `json:"nodes_unaffected"`   // they held none of what changed
+	Hits       float64       `json:"hits_per_second"`
+	Told       float64       `json:"announced_per_second"` // on all nodes together, as hits are
+	Needed     float64       `json:"needed"`               // the share of the announcements that evicted something
+	Loads      float64       `json:"loads_per_second"`
+	Writes     float64       `json:"write_pushes_per_second"` // the part of Told that loads and expiry do not explain
+}
+
+// pushesPerLoad is what one load sends to each node: for the lease, the value, and the value's expiry.
+const pushesPerLoad = 3
+
+// estimateWrites returns the pushes a second that writes cause. A push does not name its cause, so the fleet's loads
+// are subtracted. Tracking clients that were not asked are assumed to load as much as those that were.
+func (s *survey) estimateWrites(u *use, asked int) float64 {
+	loads := u.Loads
+	if s.Told != nil {
+		loads *= max(float64(*s.Told)/float64(asked), 1)
+	}
+	evictions := u.Needed * u.Told
+	return max(u.Told-pushesPerLoad*loads*float64(u.Nodes), evictions)
 }
 
 // prefixes looks at what is written for a while, and says which prefixes are worth following.
@@ -155,7 +173,7 @@ func (t *target) followers(ctx context.Context) (most *uint64) {
 	return most
 }
 
-// judge chooses prefixes: those that nodes read more often than they are told of changes, or, if no node was asked, those that are not written most of the time.
+// judge chooses prefixes: those that nodes read more often than they are written, or, if no node was asked, those that are not written most of the time.
 func (s *survey) judge(seen []answer[activity]) {
 	var worth []keycodec.Text
 	uses := make(map[keycodec.Text]*use)
@@ -164,7 +182,8 @@ func (s *survey) judge(seen []answer[activity]) {
 		a.body.Caches = joinTagged(a.body.Caches)
 		seconds := a.body.For.Seconds()
 		worth = append(worth, a.body.Mirrors...) // a mirror cannot work without its prefix
-		s.Strange += float64(a.body.Strange) / seconds
+		s.Unmatched += float64(a.body.Strange) / seconds
+		s.Strange = s.Unmatched
 		for _, cache := range a.body.Caches {
 			u := uses[cache.Prefix]
 			if u == nil {
@@ -173,9 +192,11 @@ func (s *survey) judge(seen []answer[activity]) {
 			}
 			u.Nodes++
 			if cache.Announced > 0 && cache.Evicted == 0 {
-				u.Vain++
+				u.Unaffected++
+				u.Vain = u.Unaffected
 			}
 			u.Hits += float64(cache.Hits) / seconds
+			u.Loads += float64(cache.Loads) / seconds
 			u.Told += float64(cache.Announced) / seconds
 			u.Needed += float64(cache.Evicted) / seconds // a share in the end
 		}
@@ -184,6 +205,7 @@ func (s *survey) judge(seen []answer[activity]) {
 		if u.Told > 0 {
 			u.Needed /= u.Told
 		}
+		u.Writes = s.estimateWrites(u, len(seen))
 		if u.worthwhile() && u.Prefix == "" {
 			worth = append(worth, dropInPrefixes(seen)...)
 		} else if u.worthwhile() {
@@ -243,7 +265,7 @@ func dropInPrefixes(seen []answer[activity]) (prefixes []keycodec.Text) {
 }
 
 // worthwhile also holds for an idle cache: its prefix costs nothing, and nearcache.New fails without it.
-func (u *use) worthwhile() bool { return u.Hits >= u.Told }
+func (u *use) worthwhile() bool { return u.Hits >= u.Writes }
 
 // chosen reports whether the chosen prefixes cover a prefix.
 func (s *survey) chosen(prefix keycodec.Text) bool {
@@ -274,12 +296,15 @@ func (c *call) show(s *survey) {
 		c.out.wrap(0, fmt.Sprintf("CPU is the server's cost of sending the invalidations to %s.", plural(audience, "client")))
 	}
 	if len(s.Caches) > 0 {
-		rows := table{{"cache", "hits/s", "pushes/s", "evicting", "nodes", "unaffected"}}
+		rows := table{{"cache", "hits/s", "pushes/s", "by writes", "evicting", "nodes", "unaffected"}}
 		for _, u := range s.Caches {
-			rows = append(rows, []string{cmp.Or(clean(string(u.Prefix)), "(all)"), perSecond(u.Hits), perSecond(u.Told), percent(u.Needed), count(u.Nodes), count(u.Vain)})
+			rows = append(rows, []string{
+				cmp.Or(clean(string(u.Prefix)), "(all)"), perSecond(u.Hits), perSecond(u.Told), perSecond(u.Writes),
+				percent(u.Needed), count(u.Nodes), count(u.Unaffected),
+			})
 		}
-		if s.Strange > 0 {
-			rows = append(rows, []string{"no cache", "", perSecond(s.Strange), percent(0), "", ""})
+		if s.Unmatched > 0 {
+			rows = append(rows, []string{"no cache", "", perSecond(s.Unmatched), "", percent(0), "", ""})
 		}
 		fmt.Fprintln(c.out)
 		c.out.table(rows)
@@ -302,7 +327,10 @@ func (c *call) advise(s *survey) {
 			if u.Prefix != "" {
 				name = strconv.Quote(string(u.Prefix))
 			}
-			c.out.wrap(0, fmt.Sprintf("Leave out %s: it has more invalidations than L1 hits.", name))
+			c.out.wrap(0, fmt.Sprintf("Leave out %s: its writes cause more pushes than it has L1 hits.", name))
+			if u.Prefix != "" {
+				c.out.wrap(0, "While a cache uses that prefix, keep it in Prefixes and pass it to Client.SetUntracked.")
+			}
 		}
 	}
 	if len(s.Caches) > 0 {

@@ -225,3 +225,26 @@ func TestPrefixesJudgesATaggedCacheAsOne(t *testing.T) {
 		}
 	}
 }
+
+// Twenty nodes have 90 % hits, and each loads five items a second.
+func TestPrefixesTellsLoadsFromWrites(t *testing.T) {
+	const fleet, loadPushes = 20, 20 * 5 * pushesPerLoad
+	for name, test := range map[string]struct {
+		asked  int
+		cache  cacheActivity
+		chosen bool
+	}{
+		"nobody writes":             {fleet, cacheActivity{Hits: 90, Announced: loadPushes}, true},
+		"two nodes are asked":       {2, cacheActivity{Hits: 90, Announced: loadPushes}, true},
+		"other keys are written":    {fleet, cacheActivity{Hits: 90, Announced: loadPushes + 100}, false},
+		"deletions cause the loads": {fleet, cacheActivity{Hits: 9, Announced: loadPushes, Evicted: 50}, false},
+	} {
+		test.cache.Prefix, test.cache.Loads = "user:", 5
+		one := answer[activity]{body: activity{For: time.Second, Caches: []cacheActivity{test.cache}}}
+		s := survey{Told: new(uint64(fleet))}
+		s.judge(slices.Repeat([]answer[activity]{one}, test.asked))
+		if s.chosen("user:") != test.chosen {
+			t.Errorf("%s: %q from %+v", name, s.Choose, s.Caches)
+		}
+	}
+}

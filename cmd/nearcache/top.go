@@ -31,6 +31,7 @@ type cacheActivity struct {
 	Hits      uint64        `json:"hits"`
 	Announced uint64        `json:"announced"`
 	Evicted   uint64        `json:"evicted"`
+	Loads     uint64        `json:"loads"`
 }
 
 // longestLook is how long a node looks on at the most.

@@ -816,3 +816,12 @@ func TestEveryDocumentedMetricIsRecorded(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedReadsAreCounted(t *testing.T) {
+	f := newFleet(t)
+	n := f.node("a", func(_ *nearcache.Options, c *nearcache.Config[string]) { c.MaxValueBytes = 1 })
+	n.requests(1, "source", "error")(func() { _, _ = n.users.Get(t.Context(), "failing") })
+	n.grows(1, "nearcache.value.oversized")(func() { n.get("1") })
+	f.server.Do(t, "ACL", "SETUSER", "default", "-get")
+	n.requests(1, "remote", "error")(func() { n.get("2") })
+}

@@ -82,7 +82,7 @@ func (v *Verify[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
 	switch {
 	case !serves:
 		v.Counts.Unresolved.Add(1)
-	case hit.Found.Absent && state == absentState(hit.Found), !hit.Found.Absent && err == nil && p.Codec.Equal(hit.Found.Value, value):
+	case agrees(p, hit.Found, value, state, err):
 		v.Counts.Same.Add(1)
 	default:
 		wrong := v.Counts.Different.Add(1)

@@ -87,6 +87,9 @@ func (c *Cache) SetBypass(l1, stores bool) {
 	c.storesNothing.Store(stores)
 }
 
+// Bypass returns the arguments of the last SetBypass.
+func (c *Cache) Bypass() (l1, stores bool) { return c.bypassesL1.Load(), c.storesNothing.Load() }
+
 // Shutdown ends the background work when the node closes.
 func (c *Cache) Shutdown() {
 	c.fences.close()

@@ -15,9 +15,9 @@ import (
 type Activity struct {
 	hits, invalidations hotkeys.Counter
 
-	byCache map[string]*CacheActivity // by name; the map itself never changes
-	mu      sync.Mutex
-	strange uint64
+	byCache   map[string]*CacheActivity // by name; the map itself never changes
+	mu        sync.Mutex
+	unmatched uint64
 }
 
 // CacheActivity is the part of a Report about one cache.
@@ -26,7 +26,8 @@ type CacheActivity struct {
 	Prefix    keycodec.Text `json:"prefix"`
 	Hits      uint64        `json:"hits"`      // from L1
 	Announced uint64        `json:"announced"` // invalidations under the prefix
-	Evicted   uint64        `json:"evicted"`   // those that L1 held
+	Evicted   uint64        `json:"evicted"`   // those that L1 held, unexpired
+	Loads     uint64        `json:"loads"`     // items that this node has loaded
 }
 
 // A Report is what InspectHandler returns for the parameter top.
@@ -35,10 +36,14 @@ type Report struct {
 	Prefixes  []keycodec.Text `json:"prefixes"`
 	Caches    []CacheActivity `json:"caches"`
 	Mirrors   []keycodec.Text `json:"mirrors,omitempty"` // their prefixes
-	Strange   uint64          `json:"strange"`           // invalidations of keys that belong to no cache
+	Strange   uint64          `json:"strange"`           // Unmatched, for older programs
+	Unmatched uint64          `json:"unmatched"`         // invalidations of keys that belong to no cache
 	Hot       []hotkeys.Count `json:"hot"`
 	Announced []hotkeys.Count `json:"announced"`
 }
+
+// Totals are the L1 hits and the loads of a cache since it was made.
+type Totals struct{ Hits, Loads uint64 }
 
 // A Watcher records the activity of a node on an operator's request.
 type Watcher struct {
@@ -51,13 +56,13 @@ type Watcher struct {
 func (w *Watcher) Activity() *Activity { return w.running.Load() }
 
 // Watch records activity until the period or ctx ends or the node closes. It reports the top keys.
-// Concurrent callers take turns. The function hits returns the L1 hits of a cache so far.
-func (w *Watcher) Watch(ctx context.Context, top int, period time.Duration, hits func(*Cache) uint64) Report {
+// Concurrent callers take turns. The function totals returns the counts of a cache so far.
+func (w *Watcher) Watch(ctx context.Context, top int, period time.Duration, totals func(*Cache) Totals) Report {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n, began := w.node, time.Now()
 	caches := n.Caches.All()
-	before := lists.Map(caches, hits)
+	before := lists.Map(caches, totals)
 	a := newActivity(caches)
 	for _, c := range caches {
 		if c.Typed != nil {
@@ -77,7 +82,9 @@ func (w *Watcher) Watch(ctx context.Context, top int, period time.Duration, hits
 	report.Prefixes = keycodec.Texts(n.Prefixes)
 	report.Mirrors = lists.Map(n.Mirrors.all(), func(m *Mirror) keycodec.Text { return keycodec.Text(m.Prefix) })
 	for i, c := range caches {
-		report.Caches[i].Hits = max(hits(c), before[i]) - before[i]
+		after := totals(c)
+		report.Caches[i].Hits = max(after.Hits, before[i].Hits) - before[i].Hits
+		report.Caches[i].Loads = after.Loads - before[i].Loads
 	}
 	return report
 }
@@ -95,7 +102,7 @@ func (a *Activity) report(caches []*Cache, top int, period time.Duration) Report
 	report := Report{For: period, Hot: a.hits.Top(top), Announced: a.invalidations.Top(top)}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	report.Strange = a.strange
+	report.Unmatched, report.Strange = a.unmatched, a.unmatched
 	report.Caches = make([]CacheActivity, len(caches))
 	for i, c := range caches {
 		report.Caches[i] = *a.byCache[c.Name]
@@ -120,11 +127,14 @@ func (a *Activity) Evicted(cache string) {
 }
 
 func (a *Activity) announced(key string, holder *Cache) {
+	if holder != nil && holder.ItemKey != nil {
+		key = holder.ItemKey(key)
+	}
 	a.invalidations.Add("", key)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if holder == nil {
-		a.strange++
+		a.unmatched++
 	} else if c := a.byCache[holder.Name]; c != nil {
 		c.Announced++
 	}

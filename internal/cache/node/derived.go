@@ -11,6 +11,8 @@ import (
 
 // A Derived is a cache of derived values. It has a name, but no prefix: Node.Inputs invalidates its values.
 type Derived struct {
+	Name      string // set by RegisterDerived
+	Bypass    func() (flags uint8)
 	SetBypass func(flags uint8)
 	Snapshot  func() telemetry.CacheSnapshot
 	Hits      func() uint64
@@ -29,6 +31,7 @@ func (d *Directory) RegisterDerived(name string, cache Derived) (*localcache.Sha
 		d.derivedShard.Renew(localcache.Never)
 		d.node.Inputs.SetBudget(d.node.Local)
 	}
+	cache.Name = name
 	lists.Put(&d.derived, name, cache)
 	d.applyBypass(name, cache.SetBypass)
 	return d.derivedShard, nil

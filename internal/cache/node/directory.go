@@ -26,6 +26,7 @@ import (
 type Member interface {
 	Invalidate(full string, cause localcache.Cause)
 	Flushed(why servers.FlushReason)
+	Bypass() (flags uint8)
 	SetBypass(flags uint8)
 	Shutdown() // the node is closing
 }
@@ -49,6 +50,9 @@ type Cache struct {
 
 	Supply          Supply
 	LagTTL, GoneTTL time.Duration // of the markers that a deletion leaves in Redis; 0 for none
+
+	// ItemKey turns a Redis key into the key that operators know. It is nil if they are the same.
+	ItemKey func(full string) string
 
 	Reported Reported
 }

@@ -1,0 +1,56 @@
+package audit
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// A Verdict says how an entry of L1 relates to what Redis holds.
+type Verdict string
+
+// The verdicts, as InspectHandler shows them.
+const (
+	Unresolved Verdict = "" // L1 serves nothing, the key has just changed, or Redis or the fence did not answer
+	Same       Verdict = "same"
+	Different  Verdict = "different" // an invalidation was lost
+)
+
+// announcementTime is how long a writer may take from its write in Redis to its announcement on a bus.
+const announcementTime = time.Second
+
+// Compare compares one entry with Redis for an operator. Unlike Verify, it counts and evicts nothing.
+func Compare[V any](ctx context.Context, p *readthrough.Pipeline[V], key string) Verdict {
+	var hit readthrough.Hit[V]
+	hit.Key, hit.Hash = key, p.View.Key(key)
+	hit.Found, _, _ = p.View.PeekValue(hit.Hash)
+	if _, serves := p.Serves(hit); !serves || hit.Found.Unstored || p.Node.NoRedis {
+		return Unresolved
+	}
+	value, state, err := p.FromRedis(ctx, key)
+	if state == l2.Unavailable {
+		return Unresolved
+	}
+	if agrees(p, hit.Found, value, state, err) {
+		return Same
+	}
+	if p.Node.Peers != nil {
+		_ = background.Pause(ctx, announcementTime) // if ctx ends, the fence fails
+	}
+	_, serves := p.ServesAfterFence(ctx, hit)
+	if !serves {
+		return Unresolved
+	}
+	return Different
+}
+
+// agrees reports whether a record matches the results of FromRedis.
+func agrees[V any](p *readthrough.Pipeline[V], held *readthrough.Record[V], value V, state l2.State, err error) bool {
+	if held.Absent {
+		return state == absentState(held)
+	}
+	return err == nil && p.Codec.Equal(held.Value, value)
+}
