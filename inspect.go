@@ -101,7 +101,8 @@ func (m *member[V]) explain(ctx context.Context, key string) Explanation {
 		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
 		e.Local = LocalExplanation{Present: true, Servable: fresh && !bypassed && info.State == localcache.Servable, Late: found.Unstored, Info: info}
-		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live()
+		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
+			e.Link.Staleness <= m.Node.Rules.StaleLimit
 		e.Local.Stale = servesStale && !fresh && !bypassed && info.State == localcache.Servable
 	}
 	if last, ok := m.View.LastInvalidation(hash); ok {

@@ -124,7 +124,7 @@ func TestLatePushIsNoDifference(t *testing.T) {
 		server := StartMemory(t)
 		client := Open(t, OptionsFor(server))
 		Warm(t, StringCache(t, client, loadKey), "k", "k")
-		server.Freeze(memoryredis.Tracking)
+		server.Freeze(memoryredis.Links)
 		server.Do(t, "DEL", Prefix+"k")
 		time.AfterFunc(100*time.Millisecond, func() { server.Freeze(memoryredis.None) })
 		answer := AskHandler(t, nearcache.InspectHandler(client), "cache=test&key=k").Body.String()

@@ -70,7 +70,7 @@ func TestPrefixesInEachOther(t *testing.T) {
 	}
 	Check(t, caches["81"].Set(t.Context(), "secret", "x"))
 	Want(t, caches["8"], "1secret", "x")
-	for _, line := range []string{`cache="tenant 81" "other cache"="tenant 8"`, `cache="tenant 8:9" "other cache"="tenant 8"`} {
+	for _, line := range []string{`cache="tenant 81" other_cache="tenant 8"`, `cache="tenant 8:9" other_cache="tenant 8"`} {
 		if !strings.Contains(log.String(), line) {
 			t.Errorf("the log does not say %s: %s", line, log)
 		}
