@@ -241,7 +241,7 @@ func TestButtons(t *testing.T) {
 		b.await("the link is cut", text("#node-B .pill")+` === "cut off" && document.querySelector("#cut-B").getAttribute("aria-pressed") === "true"`)
 		b.await("no memory is served", all("#node-B .cell", `e.dataset.state === "bypass"`))
 		b.await("it reads from Redis", text("#node-B .recent")+` === "0 %"`)
-		b.await("what it knows is older than the bound", `document.querySelector("#node-B .age").classList.contains("over")`)
+		b.await("its reads are current", text("#node-B .age-value")+` === "0 ms"`)
 		for _, name := range "ACD" {
 			if got := value[string](b, text("#node-"+string(name)+" .pill")); got != "live" {
 				t.Errorf("node %c is %q", name, got)
@@ -260,7 +260,7 @@ func TestButtons(t *testing.T) {
 		b.full()
 		b.click("#freeze")
 		b.await("Redis is frozen", text("#redis-pill")+` === "frozen" && document.querySelector("#freeze").getAttribute("aria-pressed") === "true"`)
-		b.await("no node is certain any more", all(".node .age", `e.classList.contains("over")`))
+		b.await("no node is certain any more", all(".node .age", `e.classList.contains("bypassed")`))
 		b.await("no memory is served", all(".node .cell", `e.dataset.state === "bypass" || e.dataset.state === "empty"`))
 		b.click("#freeze")
 		b.await("Redis runs", text("#redis-pill")+` === "running"`)
@@ -351,7 +351,7 @@ func TestReadability(t *testing.T) {
 			b.click("#cut-A")
 			b.await("the link is cut", all("#node-A .cell", `e.dataset.state === "bypass"`))
 			b.click("#freeze")
-			b.await("no node is certain", all(".node .age", `e.classList.contains("over")`))
+			b.await("no node is certain", all(".node .age", `e.classList.contains("bypassed")`))
 			poor("cut and frozen")
 			b.click("#freeze")
 			b.await("Redis runs", text("#redis-pill")+` === "running"`) // a new label may move the next button
@@ -383,7 +383,7 @@ func TestScreenshots(t *testing.T) {
 		b := openPage(t, url, scheme, 1280, 985)
 		b.full()
 		b.click("#cut-C")
-		b.await("the curve has risen", `document.querySelector("#node-C .age").classList.contains("over") && `+text("#node-C .recent")+` === "0 %"`)
+		b.await("the node reads from Redis", `document.querySelector("#node-C .age").classList.contains("bypassed") && `+text("#node-C .recent")+` === "0 %"`)
 		b.click("#write")
 		b.await("a push is on its way", `document.querySelectorAll(".pulse").length > 2 && document.querySelectorAll("#journal li").length > 7`)
 		picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())

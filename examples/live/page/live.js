@@ -94,10 +94,10 @@ function newNode(name) {
 /** standing is a node's state in a few words and in a sentence. */
 function standing(node, frozen) {
   if (node.cut) {
-    return ["bad", "cut off", "down", "✕ cut", "No pushes arrive, so L1 does not serve. Reads go to Redis."];
+    return ["warn", "cut off", "down", "✕ cut", "No pushes arrive, so L1 does not serve. Reads go to Redis."];
   }
   if (!node.live) {
-    return ["bad", "down", "down", "down", frozen
+    return ["warn", "down", "down", "down", frozen
       ? "Redis missed a heartbeat. Reads go to the loader."
       : "The tracking connection is reconnecting. Reads go to Redis."];
   }
@@ -142,17 +142,29 @@ function drawNode(state, frozen) {
   if (pushed) {
     pulse($(".cable", element));
   }
-  drawAge(node, state);
+  drawAge(node, state, frozen);
 }
 
-function drawAge(node, { ageMs, name }) {
+/** staleness is how stale a node's reads can be, and what answers them. The watermark counts only while L1 serves. */
+function staleness({ live, ageMs }, frozen) {
+  if (live && ageMs <= boundMs) {
+    return { ageMs, bypassed: false, note: "staleness, at most" };
+  }
+  if (frozen) { // a node reuses each load for as long as the bound allows
+    return { ageMs: boundMs, bypassed: true, note: "at most, from the loader" };
+  }
+  return { ageMs: 0, bypassed: true, note: "staleness: reads ask Redis" };
+}
+
+function drawAge(node, state, frozen) {
+  const { ageMs, bypassed, note } = staleness(state, frozen);
   const { element, ages } = node;
   ages.push(ageMs);
   if (ages.length > history) {
     ages.shift();
   }
-  const over = ageMs > boundMs;
-  $(".age", element).classList.toggle("over", over);
+  $(".age", element).classList.toggle("bypassed", bypassed);
+  set($(".age p .note", element), note);
   set($(".age-value", element), duration(ageMs));
   const y = (age) => (50 - Math.min(age / boundMs / top, 1) * 49).toFixed(1);
   const points = ages.map((age, i) => `${history - ages.length + i},${y(age)}`);
@@ -165,7 +177,7 @@ function drawAge(node, { ageMs, name }) {
   const label = $(".bound-label", element);
   set(label, `bound ${duration(boundMs)}`);
   label.style.top = `${y(boundMs) * 2}%`;
-  set($("title", element), `Node ${name}: the watermark is ${over ? "older" : "younger"} than the bound of ${duration(boundMs)}`);
+  set($("title", element), `Node ${state.name}: the staleness of its reads, within the bound of ${duration(boundMs)}`);
 }
 
 function flash(cell) {
