@@ -49,7 +49,7 @@ patterns: ## compare the transports, check the staleness bound on them, and writ
 	@scripts/install redis-server rabbitmq-server
 	@cd bench/patterns && go run . -only '$(ONLY)' -docs ../../docs -details RESULTS.md
 
-incidents: ## cause twelve incidents in real fleets and check the alerts, in three minutes on an idle machine; TESTFLAGS go to go test
+incidents: ## cause incidents in real fleets and check the alerts, in four minutes on an idle machine; TESTFLAGS go to go test
 	@scripts/install redis-server
 	@go test -C examples/observability/incidents -tags full,incidents -count=1 -v -run TestAllIncidents $(TESTFLAGS)
 

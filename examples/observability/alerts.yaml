@@ -1,6 +1,7 @@
-# Alert rules for Prometheus. Thresholds of staleness are for the default MaxStaleness of 1 s: 0.7 of yours, if you chose another.
+# Alert rules for Prometheus. They need a scrape interval of 60 s or less, so every window holds at least three samples.
+# The staleness thresholds assume the default MaxStaleness of 1 s.
 #
-# One cause gives one alert. Each alert names the lines of the node's log that belong to it, and says what to do; docs/observability.md says why.
+# One cause gives one alert. Its action names the node's log lines, and says what to do.
 groups:
   - name: nearcache
     rules:
@@ -10,10 +11,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Redis at {{ $labels.server_address }}:{{ $labels.server_port }} refuses what {{ $labels.instance }} asks for: {{ $labels.nearcache_reason }}"
+          summary: "Redis at {{ $labels.server_address }}:{{ $labels.server_port }} refuses operations of {{ $labels.instance }}: {{ $labels.nearcache_reason }}"
           description: >-
-            Redis answers, and does not do what it is asked for. L1 keeps serving. What it does not hold is loaded from the database, by each
-            node once in MaxStaleness for each item, and is not stored.
+            L1 keeps serving. Misses go to the loader, on each node once per item and MaxStaleness, and Redis does not
+            store them.
           action: >-
             {{ if eq $labels.nearcache_reason "memory" }}Redis is full (OOM) and evicts nothing. Raise maxmemory, or set maxmemory-policy to
             allkeys-lru; redis-cli --bigkeys shows who fills it.
@@ -27,8 +28,8 @@ groups:
             {{ else if eq $labels.nearcache_reason "replicas" }}Fewer replicas are connected than min-replicas-to-write asks for (NOREPLICAS).
             {{ else if eq $labels.nearcache_reason "busy" }}The server runs a long script (BUSY: SCRIPT KILL ends it) or loads its data (LOADING).
             {{ else if eq $labels.nearcache_reason "cluster" }}The cluster is down (CLUSTERDOWN) or a replica has lost its primary: CLUSTER INFO.
-            {{ else }}It is nothing that this rule knows.{{ end }}
-            The node's log has the words of Redis under "nearcache: Redis refuses", and so has its /ready.
+            {{ else }}Redis has sent another error.{{ end }}
+            The node's health has the error, and so has its log, under "nearcache: Redis refuses".
 
       - alert: NearcacheLinkDown
         expr: >-
@@ -43,26 +44,26 @@ groups:
             The tracking connection is down. Reads go on from Redis or the source, as Options.OnDisconnect says, and L1 is not used. Invalidations
             wait on the nodes (nearcache_undelivered_count). If the series has nearcache_role="bus", the server is the broker of Options.Bus.
           action: >-
-            The node's log says why, under "tracking: connection is lost" and "tracking: no connection"; its /ready says it too. "connection refused", "EOF": the
+            The node's log says why, under "tracking: connection is lost" and "tracking: no connection"; its health says it too. "connection refused", "EOF": the
             server is gone or restarts. "no reply", "timeout": it hangs, or the network between holds packets back. If all nodes are affected, look at
             the server; if one is, at that node. "NOPERM", "CLIENT TRACKING": an ACL permission, or a proxy.
 
       - alert: NearcacheStalenessNearBound
         expr: >-
-          max by (nearcache_name, instance, server_address, server_port) (avg_over_time(nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[1m])) > 0.7
+          max by (nearcache_name, instance, server_address, server_port) (quantile_over_time(0.5, nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[3m])) > 0.7
           and on (nearcache_name, instance, server_address, server_port) nearcache_tracking_staleness_seconds{nearcache_role!="replica"}
-          unless max by (nearcache_name, instance, server_address, server_port) (max_over_time(nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[1m])) > 10
+          unless max by (nearcache_name, instance, server_address, server_port) (max_over_time(nearcache_tracking_staleness_seconds{nearcache_role!="replica"}[3m])) > 10
           unless sum by (nearcache_name, instance, server_address, server_port) (increase(nearcache_tracking_reconnects_total{nearcache_role!="replica"}[15m])) > 4
-        for: 30s
+        for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} knows what Redis at {{ $labels.server_address }}:{{ $labels.server_port }} knew {{ $value | humanizeDuration }} ago, in the mean of a minute"
+          summary: "{{ $labels.instance }}: the watermark of {{ $labels.server_address }}:{{ $labels.server_port }} is {{ $value | humanizeDuration }} old (median of 3 minutes)"
           description: Past MaxStaleness a read waits for a fence. Nothing stale is served, but such reads are as slow as two round trips.
           action: >-
-            Redis answers late. Look at the server's latency (redis-cli --latency, SLOWLOG GET) and its processor, then at the node's processor: heartbeats
-            wait behind either. If both are idle, the way is long or the network holds packets back. MaxStaleness must be several round trips: raise it if the
-            application can do with older values. The log has no line for this, unless "tracking: connection is lost" says "no reply".
+            Heartbeats are late. Check the latency of Redis (redis-cli --latency, SLOWLOG GET), its CPU, and the CPU of
+            the node. If both are idle, the network is slow. MaxStaleness must cover several round trips: raise it if
+            older values are acceptable.
 
       - alert: NearcacheDegraded
         expr: sum by (nearcache_name, instance, server_address, server_port) (nearcache_tracking_mode{nearcache_mode!="tracking", nearcache_role!="replica"}) > 0
@@ -73,7 +74,7 @@ groups:
           summary: "{{ $labels.instance }} gets no invalidations from Redis at {{ $labels.server_address }}:{{ $labels.server_port }}"
           description: The server sends no invalidations, and Options.Tracking is Degrade. MaxStaleness is not guaranteed until it does.
           action: >-
-            The node's log says why and what to change, under "nearcache: L1 is degraded"; its /ready (Client.HealthHandler) says it too. "NOPERM": the user
+            The node's log says why and what to change, under "nearcache: L1 is degraded"; its health says it too. "NOPERM": the user
             lacks a permission, which ACL SETUSER grants. Otherwise a proxy does not pass pushes on, or the server is too old. Nothing has to be restarted afterwards.
 
       - alert: NearcacheLinkFlapping
@@ -94,8 +95,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not know how far the replica {{ $labels.server_address }}:{{ $labels.server_port }} is, or it is {{ $value | humanizeDuration }} behind"
-          description: The primary is read in its place, so nothing is stale, and the primary has the load that the replica was to take.
+          summary: "{{ $labels.instance }}: the watermark of the replica {{ $labels.server_address }}:{{ $labels.server_port }} is {{ $value | humanizeDuration }} old"
+          description: >-
+            The node reads the primary instead. Nothing is stale, but the primary gets more reads.
           action: >-
             Look at the replica: INFO replication (master_link_status, master_sync_in_progress, the offset against the primary's), then at the
             node's log, which has a reason for each lost connection.
@@ -107,7 +109,9 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has missed messages {{ $value | humanize }} times in 15 minutes"
-          description: Invalidations were lost on their way, or came faster than the node took them. Everything is loaded anew each time, so nothing is stale.
+          description: >-
+            Invalidations were lost, or arrived faster than the node applied them. L1 was flushed each time, so nothing
+            is stale.
           action: >-
             gap: look at the broker (dropped connections, trimmed streams, expired queues). overflow: the node is too busy to apply the
             invalidations, or the fleet writes too much: narrow the prefixes.
@@ -134,11 +138,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} throws away {{ $value | humanizePercentage }} of what it fetches ({{ $labels.nearcache_reason }})"
+          summary: "{{ $labels.instance }}: L1 rejects {{ $value | humanizePercentage }} of the fills ({{ $labels.nearcache_reason }})"
           description: Values are returned to their readers and not kept, so the next read fetches again.
           action: >-
-            invalidated: keys are written as often as they are read; cache them elsewhere, or not at all. capacity: L1 is too small or too busy; raise
-            MaxBytes. Cache.Explain says of one key why it was not kept.
+            invalidated: keys are written as often as they are read, so consider Client.SetUntracked. capacity: single
+            values exceed MaxBytes, and the log names the cache under "nearcache: a value is too large". Cache.Explain
+            gives the reason for one key.
 
       - alert: NearcacheHitRatioDropped
         expr: >-
@@ -159,14 +164,15 @@ groups:
           summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: L1 answers {{ $value | humanizePercentage }} of the reads, a fifth less than in the hour before"
           description: The difference goes to Redis and to the source. Reads while the tracking connection is down do not count here.
           action: >-
-            Just deployed, or just reconnected: wait. nearcache_evictions_total for capacity has grown: MaxBytes is too small for what is read now.
-            nearcache_invalidations_total has grown: somebody writes these keys in bulk, or NearcacheFlushedByHand fires.
+            After a deployment or a reconnect, wait. If the node's health has "bypassed", somebody has called SetBypass.
+            If nearcache_evictions_total grows for capacity or rejected, raise MaxBytes. If it grows for expired, raise
+            the TTL. If nearcache_invalidations_total grows for evicted, somebody writes these keys in bulk.
 
       - alert: NearcacheLoadsFail
         expr: >-
-          sum by (job, nearcache_cache, error_type) (rate(nearcache_load_duration_seconds_count{error_type!=""}[1m]))
+          sum by (job, nearcache_cache, error_type) (rate(nearcache_load_duration_seconds_count{error_type!=""}[3m]))
           / on (job, nearcache_cache) group_left
-          sum by (job, nearcache_cache) (rate(nearcache_load_duration_seconds_count[1m]))
+          sum by (job, nearcache_cache) (rate(nearcache_load_duration_seconds_count[3m]))
           > 0.05
         for: 1m
         labels:
@@ -174,11 +180,31 @@ groups:
         annotations:
           summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanizePercentage }} of the loads fail ({{ $labels.error_type }})"
           description: >-
-            The source does not answer what neither L1 nor Redis holds. The readers get the error or, with Config.FailSafe, the last good value
-            (nearcache_failsafe_served_total).
+            Readers get the loader's error or, with Config.FailSafe, the last good value.
           action: >-
-            It is the loader's own error: look at the source, and at the logs of your program. timeout: Config.LoadTimeout has passed, so the source is slow
-            rather than broken. This library logs nothing of it.
+            Check the source. timeout means that Config.LoadTimeout has passed. If no caller gets the error, the log has
+            it under "nearcache: a loader failed". Otherwise see the log of your program.
+
+      - alert: NearcacheFailSafeServing
+        expr: >-
+          sum by (job, nearcache_cache) (increase(nearcache_failsafe_served_total[3m])) > 0
+          unless on (job, nearcache_cache) (
+            sum by (job, nearcache_cache, error_type) (rate(nearcache_load_duration_seconds_count{error_type!=""}[3m]))
+            / on (job, nearcache_cache) group_left
+            sum by (job, nearcache_cache) (rate(nearcache_load_duration_seconds_count[3m]))
+            > 0.05
+          )
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} reads got the last good value in 3 minutes"
+          description: >-
+            Readers get values beyond the bound, and no error. If many loads fail, NearcacheLoadsFail fires instead.
+          action: >-
+            Loads take longer than FailSafe.SoftTimeout or the deadline of the read, or some keys keep failing. Check
+            nearcache_load_duration_seconds, and the log for "nearcache: a loader failed". Cache.Explain gives the
+            reason for one key.
 
       - alert: NearcacheWriterForgets
         expr: >-
@@ -190,8 +216,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} answers of 5 minutes were not what the database holds"
-          description: Config.Shadow compares a sample of the answers with the loader. Somebody changes the database and does not tell the cache.
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} sampled hits differed from the source in 5 minutes"
+          description: >-
+            Config.Shadow compares some hits with the loader. A writer changes the source without an invalidation.
           action: >-
             Find the writer: the log has "nearcache: L1 serves what the source no longer holds", with the cache and, with Shadow.LogKeys, the key. Each
             writer must delete the key after it has committed: see docs/operations.md, "Missing invalidations".
@@ -217,7 +244,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: Redis held nothing for {{ $value | humanize }} reads, and something for none"
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: all {{ $value | humanize }} fetches of the last 5 minutes found no key in Redis"
           description: The cache has no loader, and nobody writes under its prefix. Its readers are told that there is no such item.
           action: >-
             Compare Config.Prefix with the keys that the writers use (redis-cli --scan --pattern 'prefix*'): one of the two is misspelt, or the writer
@@ -239,13 +266,30 @@ groups:
             back. INFO commandstats has client|pause if somebody has paused them, as a failover by hand does; CLIENT UNPAUSE ends that. The invalidations are
             delivered as soon as Redis takes them: do not end the process before.
 
+      - alert: NearcacheInvalidationsPileUp
+        expr: >-
+          max by (nearcache_name, instance) (nearcache_undelivered_count) > 5000
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} pending invalidations"
+          description: >-
+            The queue is half full. When it overflows, a cache with a loader is swept, and other caches lose
+            invalidations. This alert also fires beside that of an outage.
+          action: >-
+            Restore Redis or the broker, and pause bulk writers. Keep the process running, because the queue is in its
+            memory. The log has the cause under "nearcache: invalidations are pending".
+
       - alert: NearcacheInvalidationsLost
         expr: sum by (nearcache_name, instance) (increase(nearcache_undelivered_lost_total[10m])) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has given up {{ $value | humanize }} invalidations"
-          description: Too many waited for Redis, of a cache without a loader. Other nodes may read what was overwritten until its TTL ends.
+          summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} pending invalidations"
+          description: >-
+            The queue was full, and the cache has no loader. Other nodes may read overwritten values until their TTL
+            ends.
           action: >-
             The log has the prefix, under "nearcache: an invalidation is lost". Write those items again, or delete them, once Redis is back.
 
@@ -253,7 +297,7 @@ groups:
         expr: >-
           (
             max by (nearcache_name, instance) (nearcache_source_age_seconds) > 30
-            or sum by (nearcache_name, instance) (increase(nearcache_source_failures_total[1m])) > 10
+            or sum by (nearcache_name, instance) (increase(nearcache_source_failures_total[3m])) > 30
           )
           unless on (nearcache_name, instance) max by (nearcache_name, instance) (nearcache_tracking_staleness_seconds{nearcache_role!="replica"}) > 10
         for: 1m
@@ -278,13 +322,57 @@ groups:
             The node's health has the remedies under "problems". For the rows of nearcache.unclaimed, correct the template, or start a relay
             in the service that caches those keys.
 
+      - alert: NearcacheMirrorBehind
+        expr: >-
+          max by (nearcache_name, instance, nearcache_cache) (nearcache_mirror_staleness_seconds) > 10
+          unless on (nearcache_name, instance) nearcache_tracking_staleness_seconds{nearcache_role!="replica"} > 10
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the mirror {{ $labels.nearcache_cache }} is {{ $value | humanizeDuration }} behind"
+          description: >-
+            The tracking connection is live, but the mirror is out of sync. Its reads fail, or are stale within its
+            StaleLimit.
+          action: >-
+            The log has the cause under "nearcache: a mirror is out of sync". Usually the mirror exceeds its MaxBytes,
+            or the ACL forbids a command (NOPERM).
+
+      - alert: NearcacheMirrorNearLimit
+        expr: >-
+          max by (nearcache_name, instance, nearcache_cache) (nearcache_mirror_memory_usage_bytes / nearcache_mirror_memory_limit_bytes) > 0.8
+          unless on (nearcache_name, instance, nearcache_cache) nearcache_mirror_staleness_seconds > 10
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the mirror {{ $labels.nearcache_cache }} uses {{ $value | humanizePercentage }} of its MaxBytes"
+          description: >-
+            Past the limit, every read of the mirror fails.
+          action: >-
+            Raise the mirror's MaxBytes, or delete keys under its prefix.
+
+      - alert: NearcacheMirrorUnreadable
+        expr: >-
+          max by (job, nearcache_cache) (nearcache_mirror_unreadable) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}, {{ $labels.nearcache_cache }}: {{ $value | humanize }} keys of the mirror are unreadable"
+          description: >-
+            These keys have another Redis type, or do not decode. Reading them returns an error.
+          action: >-
+            Correct their writer, or move them out of the mirror's prefix.
+
       - alert: NearcacheWrongAnswer
         expr: sum by (nearcache_name, instance, nearcache_cache) (increase(nearcache_verifications_total{nearcache_result="wrong"}[10m])) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has served {{ $labels.nearcache_cache }} from L1 that Redis no longer held"
-          description: Options.Verify compared a sample with Redis. It was evicted at once; there may be others that were not sampled.
+          summary: "{{ $labels.instance }}: an L1 entry of {{ $labels.nearcache_cache }} differed from Redis"
+          description: >-
+            Options.Verify has found and evicted the entry. Entries that were not sampled may be wrong too.
           action: >-
-            An invalidation was lost: look for a proxy between node and server, SWAPDB, or a program that changes values that it was given by
-            the cache. nearcache_verification_age_seconds says for how long at most.
+            An invalidation was lost, or a reader has modified a shared value. Look for a proxy between the node and
+            Redis, and for SWAPDB. The command nearcache explain checks one key on all nodes.

@@ -32,6 +32,7 @@ import (
 	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/mirror"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -49,7 +50,10 @@ type prometheusServer struct {
 	now     time.Time
 }
 
-const scrapeInterval = 5 * time.Second
+const (
+	scrapeInterval  = 5 * time.Second // of prometheus.yaml
+	defaultInterval = time.Minute     // of Prometheus
+)
 
 func newPrometheus(t *testing.T, handler http.Handler) *prometheusServer {
 	t.Helper()
@@ -173,7 +177,19 @@ func startExample(t *testing.T) *example {
 		check(t, nodes.close(ctx))
 		check(t, providers.shutdown(ctx))
 	})
+	_, err = mirror.New(t.Context(), nodes[0].client, mirror.Config[string]{Name: "flags", Prefix: prefix + "flag:"})
+	check(t, err)
 	return e
+}
+
+// refuseWrites fills Redis, and returns when a node reports that.
+func (e *example) refuseWrites() {
+	e.server.Do(e.t, "CONFIG", "SET", "maxmemory", "1")
+	n := e.fleet[0]
+	eventually(e.t, "Redis refuses a lease", func() bool {
+		_, _ = n.airports.Get(e.t.Context(), "no such airport")
+		return len(n.client.Health().Refusals) > 0
+	})
 }
 
 // work has the fleet serve some reads between any two of so many scrapes.
@@ -222,13 +238,13 @@ type dashboard struct {
 		Targets                  []struct{ Expr, LegendFormat string }
 	}
 	Templating struct {
-		List []struct{ Name, Definition string }
+		List []struct{ Name, Definition, AllValue string }
 	}
 }
 
 // substitute puts in what Grafana puts in.
 func substitute(expression string) string {
-	return strings.NewReplacer("$__rate_interval", "1m", "$__range", "5m", "$client", ".*", "$cache", ".*", "$instance", ".*").Replace(expression)
+	return strings.NewReplacer("$__rate_interval", "1m", "$__range", "5m", "$client", ".+", "$cache", ".*", "$instance", ".*").Replace(expression)
 }
 
 var legendLabel = regexp.MustCompile(`\{\{(\w+)\}\}`)
@@ -248,6 +264,7 @@ func TestDashboardFitsTheExporter(t *testing.T) {
 	e.scrape()
 	e.fail()
 	check(t, e.server.Restart(t.Context()))
+	e.refuseWrites()
 	for range 2 {
 		e.scrape()
 	}
@@ -264,6 +281,11 @@ func TestDashboardFitsTheExporter(t *testing.T) {
 			queries++
 			expression := substitute(target.Expr)
 			e.exists(expression)
+			for _, selector := range selectors(t, expression) {
+				if !strings.Contains(selector.String(), `nearcache_name=~".+"`) {
+					t.Errorf("the panel %q may show the series of other libraries: %s", panel.Title, selector)
+				}
+			}
 			found := e.query(expression)
 			if len(found) == 0 {
 				t.Errorf("the panel %q is empty: %s", panel.Title, expression)
@@ -282,6 +304,9 @@ func TestDashboardFitsTheExporter(t *testing.T) {
 	}
 	values := regexp.MustCompile(`^label_values\((\w+), (\w+)\)$`)
 	for _, variable := range board.Templating.List[1:] {
+		if variable.Name == "client" && variable.AllValue != ".+" {
+			t.Errorf("all clients are %q, which must not match a series without a client", variable.AllValue)
+		}
 		match := values.FindStringSubmatch(variable.Definition)
 		if match == nil {
 			t.Errorf("the variable %s is %s", variable.Name, variable.Definition)
@@ -321,7 +346,7 @@ func TestAlerts(t *testing.T) {
 			t.Errorf("docs/observability.md has no %s of severity %q", name, severity)
 		}
 		switch name {
-		case "NearcacheLoadsFail", "NearcacheReplicaUnused", // no loader has failed yet, and no node reads a replica
+		case "NearcacheLoadsFail", "NearcacheFailSafeServing", "NearcacheReplicaUnused", // no loader has failed yet, and no node reads a replica
 			"NearcacheRefused", "NearcacheLinkDown", "NearcacheInvalidationsWait", "NearcacheWriterForgets": // Redis refuses nothing, and no cache has a Shadow
 		case "NearcacheSourceBehind", "NearcacheSourceIncomplete": // no relay runs
 		default:
@@ -402,16 +427,27 @@ func TestAlerts(t *testing.T) {
 		`nearcache_shadow_comparisons_total{nearcache_name="node-1",nearcache_cache="airports",nearcache_result="same"}`:                                 {1, 1},
 		`nearcache_shadow_comparisons_total{nearcache_name="node-1",nearcache_cache="airports",nearcache_result="different"}`:                            {0, 1},
 		`nearcache_requests_total{nearcache_cache="misspelt",nearcache_name="node-1",nearcache_tier="remote",nearcache_result="miss"}`:                   {0, 10},
+
+		`nearcache_failsafe_served_total{nearcache_name="node-1",nearcache_cache="slow"}`:      {0, 1},
+		`nearcache_failsafe_served_total{nearcache_name="node-1",nearcache_cache="down"}`:      {0, 1},
+		`nearcache_undelivered_count{nearcache_name="node-1"}`:                                 {0, 100},
+		`nearcache_mirror_staleness_seconds{nearcache_name="node-1",nearcache_cache="flags"}`:  {0, 1},
+		`nearcache_mirror_staleness_seconds{nearcache_name="node-4",nearcache_cache="flags"}`:  {0, 1},
+		`nearcache_mirror_memory_usage_bytes{nearcache_name="node-7",nearcache_cache="flags"}`: {9, 9},
+		`nearcache_mirror_memory_limit_bytes{nearcache_name="node-7",nearcache_cache="flags"}`: {10, 10},
+		`nearcache_mirror_unreadable{nearcache_name="node-7",nearcache_cache="flags"}`:         {0, 1},
 	}.handler()
 	e = &bypassing
 	e.now = e.now.Add(2 * time.Hour) // so that nothing of what was is looked at
-	for range int(80 * time.Minute / scrapeInterval) {
+	for range int(80 * time.Minute / defaultInterval) {
+		e.now = e.now.Add(defaultInterval - scrapeInterval)
 		e.scrape()
 	}
 	for _, name := range []string{
 		"NearcacheHitRatioDropped", "NearcacheFillsRejected", "NearcacheGaps", "NearcacheWrongAnswer", "NearcacheLoadsFail", "NearcacheLinkDown",
 		"NearcacheDegraded", "NearcacheReplicaUnused", "NearcacheRefused", "NearcacheInvalidationsWait", "NearcacheInvalidationsLost",
 		"NearcacheUndecodable", "NearcacheWriterForgets", "NearcacheNothingFound", "NearcacheSourceBehind", "NearcacheSourceIncomplete",
+		"NearcacheInvalidationsPileUp", "NearcacheMirrorNearLimit", "NearcacheMirrorUnreadable",
 	} {
 		fires(name)
 	}
@@ -421,6 +457,8 @@ func TestAlerts(t *testing.T) {
 		"NearcacheNothingFound":       {"nearcache_cache", "misspelt"},
 		"NearcacheStalenessNearBound": {"nearcache_name", "node-5"},
 		"NearcacheLinkFlapping":       {"nearcache_name", "node-6"},
+		"NearcacheFailSafeServing":    {"nearcache_cache", "slow"},
+		"NearcacheMirrorBehind":       {"nearcache_name", "node-4"},
 	} {
 		if found := e.query(rules[name].Expr); len(found) != 1 || found[0].Metric.Get(about[0]) != about[1] {
 			t.Errorf("%s is to speak of %s and nothing else: %v", name, about[1], found)
@@ -429,12 +467,13 @@ func TestAlerts(t *testing.T) {
 	if found := e.query(rules["NearcacheSourceBehind"].Expr); len(found) != 2 {
 		t.Errorf("NearcacheSourceBehind must fire for an old change and for a failing relay: %v", found)
 	}
-	if len(rules) != 19 {
-		t.Errorf("%d alerts, of which 19 are tried here", len(rules))
+	if len(rules) != 24 {
+		t.Errorf("%d alerts, of which 24 are tried here", len(rules))
 	}
 }
 
-// synthetic is an exporter whose series grow by one amount each scrape for the first 75 minutes, and by another after that.
+// synthetic is an exporter whose series grow by one amount each scrapeInterval for the first 75 minutes, and by another after that.
+// It is scraped once per defaultInterval.
 type synthetic map[string][2]float64
 
 func (s synthetic) handler() http.Handler {
@@ -443,12 +482,12 @@ func (s synthetic) handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		scrapes++
 		phase := 0
-		if scrapes > int(75*time.Minute/scrapeInterval) {
+		if scrapes > int(75*time.Minute/defaultInterval) {
 			phase = 1
 		}
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4")
 		for name, steps := range s {
-			values[name] += steps[phase]
+			values[name] += steps[phase] * float64(defaultInterval/scrapeInterval)
 			_, _ = io.WriteString(w, name+" "+model.SampleValue(values[name]).String()+"\n")
 		}
 	})

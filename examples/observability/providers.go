@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -32,7 +33,8 @@ type providers struct {
 // newProviders exports metrics for Prometheus to fetch, and metrics and traces over OTLP if there is a collector.
 func newProviders(ctx context.Context, otlp string) (*providers, error) {
 	p := &providers{registry: prometheusclient.NewRegistry(), propagator: propagation.TraceContext{}, spans: new(recentSpans)}
-	about := resource.NewSchemaless(semconv.ServiceName("nearcache-observability"))
+	// Over OTLP, service.instance.id becomes the label "instance", by which the alerts tell nodes apart.
+	about := resource.NewSchemaless(semconv.ServiceName("nearcache-observability"), semconv.ServiceInstanceID(rand.Text()))
 	exporter, err := prometheus.New(prometheus.WithRegisterer(p.registry), prometheus.WithoutScopeInfo())
 	if err != nil {
 		return nil, fmt.Errorf("the exporter for Prometheus: %w", err)

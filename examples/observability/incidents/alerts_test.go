@@ -42,7 +42,7 @@ func TestIncidents(t *testing.T) {
 			of.timeout = slow
 			ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience)
 			defer cancel()
-			v, err := of.try(ctx, rules, 50, 0)
+			v, err := of.try(ctx, rules, 200, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -55,7 +55,7 @@ func TestIncidents(t *testing.T) {
 
 func TestNormalTraffic(t *testing.T) {
 	rules := []rulefmt.Rule{{Alert: "Reads", Expr: `sum(increase(nearcache_requests_total[1d])) > 0`}}
-	alerts, err := normal(t.Context(), rules, 50, 2*time.Minute, slow)
+	alerts, err := normal(t.Context(), rules, 200, 8*time.Minute, slow)
 	if err != nil || len(alerts) != 1 || alerts[0].Name != "Reads" {
 		t.Errorf("%v, %v; want the one alert that each read gives", alerts, err)
 	}
@@ -86,7 +86,7 @@ func TestReport(t *testing.T) {
 		"":                       {first: refused, after: time.Minute},
 		"there is no alert":      {},
 		"before the incident":    {first: refused, after: -1},
-		"the alert is late":      {first: refused, after: 2 * time.Minute},
+		"the alert is late":      {first: refused, after: 3 * time.Minute},
 		"one cause has given":    {first: refused, after: time.Minute, others: []string{"NearcacheLinkDown"}},
 		"no node has written it": {first: refused, after: time.Minute, astray: "no node has written it"},
 	} {

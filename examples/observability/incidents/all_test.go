@@ -24,7 +24,7 @@ func TestAllIncidents(t *testing.T) {
 	for _, of := range incidents {
 		running.Go(func() {
 			t.Run(of.name, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), 150*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 210*time.Second)
 				defer cancel()
 				v, err := of.try(ctx, rules, 10, 10*time.Minute)
 				if err != nil {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +19,8 @@ type database struct {
 	server *http.Server
 	client *http.Client
 	done   chan struct{}
+
+	latency atomic.Int64 // of each load, in nanoseconds
 
 	mu   sync.Mutex
 	rows map[string]int
@@ -57,6 +60,7 @@ func (d *database) change(id string) {
 
 // load is the loader of the nodes.
 func (d *database) load(ctx context.Context, id string) (string, error) {
+	pause(ctx, time.Duration(d.latency.Load()))
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url+id, nil)
 	if err != nil {
 		return "", err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/mirror"
 )
 
 // An incident is something that happens to a fleet.
@@ -35,6 +36,7 @@ type incident struct {
 	redis    redistest.Config
 	tracking nearcache.TrackingPolicy
 	shadow   nearcache.Shadow
+	failSafe nearcache.FailSafe
 	timeout  time.Duration // Options.RemoteTimeout
 }
 
@@ -141,6 +143,39 @@ var incidents = []incident{
 			_, err := f.nodes[0].items.Get(ctx, strconv.Itoa(items))
 			cause, _ := errors.AsType[*url.Error](err)
 			return fmt.Sprintf("%T: %v", cause, err)
+		},
+	},
+	{
+		name:     "the database is down behind fail-safe",
+		cause:    "a loader failed",
+		failSafe: nearcache.FailSafe{MaxAge: time.Hour},
+		begin: func(_ context.Context, f *fleet) error {
+			f.database.stop()
+			return nil
+		},
+	},
+	{
+		name:     "the database is slow behind fail-safe",
+		cause:    "SoftTimeout",
+		failSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 200 * time.Millisecond},
+		begin: func(_ context.Context, f *fleet) error {
+			f.database.latency.Store(int64(300 * time.Millisecond))
+			return nil
+		},
+		look: func(ctx context.Context, f *fleet) string {
+			return fmt.Sprint(f.nodes[0].items.Explain(ctx, "0"), f.nodes[1].items.Explain(ctx, "0"))
+		},
+	},
+	{
+		name:      "a mirror outgrows its limit",
+		cause:     "MaxBytes",
+		inSeconds: true,
+		begin: func(ctx context.Context, f *fleet) error {
+			config := mirror.Config[string]{Name: "flags", Prefix: prefix + "flag:", Codec: nearcache.String(), MaxBytes: 1 << 20}
+			if _, err := mirror.New(ctx, f.nodes[0].client, config); err != nil {
+				return err
+			}
+			return f.redis.Command(ctx, "SETRANGE", prefix+"flag:large", "2000000", "x").Error()
 		},
 	},
 	{

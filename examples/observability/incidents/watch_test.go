@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	scrapeInterval = 15 * time.Second // of the rules' time, as all that follows
+	scrapeInterval = time.Minute // the default of Prometheus; in the rules' time, as all that follows
 
 	// calm is how long a fleet works before its incident. Nothing may be alerted then.
 	calm = 2 * scrapeInterval
 
-	// grace is how much longer than the rule itself waits an alert may take.
-	grace = time.Minute
+	// grace is how much longer than the rule itself waits an alert may take. A new series needs two scrapes for a rate.
+	grace = 2*scrapeInterval + scrapeInterval/2
 )
 
 // A verdict is what somebody on call would say of an incident.
@@ -57,16 +57,25 @@ type watch struct {
 	rules  []rulefmt.Rule
 	fleet  *fleet
 	speed  time.Duration // how many seconds of the rules' time pass in one
-	began  time.Time
+	began  time.Time     // when the speed was set
+	base   time.Time     // the rules' time then, which is that of a scrape
 }
 
-func (w *watch) now() time.Time { return w.began.Add(time.Since(w.began) * w.speed) }
+func (w *watch) now() time.Time { return w.base.Add(time.Since(w.began) * w.speed) }
+
+// lastScrape rounds down, as Prometheus does: a late scrape counts as one in time.
+func (w *watch) lastScrape() time.Time {
+	return w.base.Add(w.now().Sub(w.base).Truncate(scrapeInterval))
+}
+
+// slowDown continues in real time from the last scrape.
+func (w *watch) slowDown() { w.base, w.began, w.speed = w.lastScrape(), time.Now(), 1 }
 
 // next waits for the next scrape, and returns the alerts that begin to fire.
 func (w *watch) next(ctx context.Context) ([]promserver.Alert, error) {
 	interval := scrapeInterval / w.speed
 	pause(ctx, interval-time.Since(w.began)%interval)
-	at := w.began.Add(w.now().Sub(w.began).Truncate(scrapeInterval)) // as Prometheus does: a late scrape counts as one in time
+	at := w.lastScrape()
 	for _, n := range w.fleet.nodes {
 		if err := w.server.Scrape(ctx, n.metrics, n.target(), at); err != nil {
 			return nil, err
@@ -83,7 +92,8 @@ func open(ctx context.Context, of incident, rules []rulefmt.Rule, speed int) (*w
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", of.name, err)
 	}
-	return &watch{server: promserver.New(), rules: rules, fleet: f, speed: time.Duration(speed), began: time.Now()}, nil
+	now := time.Now()
+	return &watch{server: promserver.New(), rules: rules, fleet: f, speed: time.Duration(speed), began: now, base: now}, nil
 }
 
 func (w *watch) close() error { return errors.Join(w.server.Close(), w.fleet.close()) }
@@ -91,9 +101,6 @@ func (w *watch) close() error { return errors.Join(w.server.Close(), w.fleet.clo
 // try makes an incident happen, and judges what is alerted until ctx ends. The aftermath is how long it goes on after its first alert, to
 // see whether one cause gives more than one.
 func (of incident) try(ctx context.Context, rules []rulefmt.Rule, speed int, aftermath time.Duration) (v verdict, err error) {
-	if of.inSeconds {
-		speed = 1
-	}
 	w, err := open(context.WithoutCancel(ctx), of, rules, speed)
 	if err != nil {
 		return v, err
@@ -138,7 +145,10 @@ func (of incident) try(ctx context.Context, rules []rulefmt.Rule, speed int, aft
 			}
 			told[alert.Instance] = true
 		}
-		if happened.IsZero() && now.Sub(w.began) > calm {
+		if happened.IsZero() && now.Sub(w.base) > calm {
+			if of.inSeconds {
+				w.slowDown()
+			}
 			for _, n := range w.fleet.nodes {
 				n.log.forget()
 			}
