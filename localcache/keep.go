@@ -1,6 +1,9 @@
 package localcache
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // A fill checks the token's generation and inserts the entry. An invalidation increments the generation and removes the entry.
 // Each is one short critical section, so their steps cannot interleave.
@@ -96,7 +99,7 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	case e == nil:
 		c.absent[cause]++
 		return false
-	case e.deadline <= Now():
+	case e.deadline <= Now().Add(ttlRounding):
 		c.drop(e, removedExpired)
 		if cause == Broadcast || cause == Local { // a push probably reports the same expiry in Redis
 			c.absent[cause]++
@@ -109,3 +112,6 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	}
 	return true
 }
+
+// ttlRounding is how long before its entry a key may expire in Redis, which reports TTLs in milliseconds.
+const ttlRounding = time.Millisecond

@@ -82,7 +82,8 @@ func TestSpansOfTheDropInClient(t *testing.T) {
 		"PIPELINE": {get("user:5"), get("user:6")},
 	} {
 		f.recorder.Reset()
-		check(t, redis.DoMultiCache(t.Context(), commands...)[0].NonRedisError())
+		ctx, _ := f.request(t)
+		check(t, redis.DoMultiCache(ctx, commands...)[0].NonRedisError())
 		if span := describeSpan(f.only(t)); span.name != want || strings.Contains(span.attributes, "db.operation.batch.size") != (len(commands) > 1) {
 			t.Errorf("%s: %+v", want, span)
 		}

@@ -82,7 +82,7 @@ func (n *node) traceOf(t *testing.T, key string, options ...nearcache.ReadOption
 
 func TestTraceShowsAFence(t *testing.T) {
 	n := newFleet(t).node("a", func(o *nearcache.Options, _ *nearcache.Config[string]) {
-		o.MaxStaleness, o.RemoteTimeout = patience, 10*patience
+		o.MaxStaleness, o.RemoteTimeout = patience, patience
 	})
 	n.warm("1")
 	if spans := n.traceOf(t, "1"); spans != "" {

@@ -99,7 +99,8 @@ func TestFailedLoads(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSDK(t, telemetry.Options{Name: "failed"})
 			for range 2 { // the second time from the memo
-				_, load := s.StartLoad(t.Context(), "users")
+				ctx, _ := s.request(t)
+				_, load := s.StartLoad(ctx, "users")
 				load.End(failure.err)
 				compareSpan(t, s.only(t), described{
 					"load users", "internal",

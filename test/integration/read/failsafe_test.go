@@ -386,7 +386,7 @@ func TestMaxValueBytes(t *testing.T) {
 	if cache.Explain(t.Context(), "outside").Local.Present {
 		t.Error("L1 holds it")
 	}
-	if n := StatsOf(client).Oversized; n != 2 {
+	if n := StatsOf(client).Oversized; n != 3 { // written, loaded and fetched
 		t.Errorf("%d are counted", n)
 	}
 	_, err = nearcache.New(client, nearcache.Config[string]{Name: "c", Prefix: Prefix + "c:", MaxValueBytes: -1})
