@@ -149,6 +149,9 @@ func Degrading(options *nearcache.Options, ttl time.Duration) {
 	options.Tracking, options.DegradedTTL = nearcache.Degrade, ttl
 }
 
+// TrackKeys gives a node per-key tracking.
+func TrackKeys(options *nearcache.Options) { options.Tracking = nearcache.RequireKeyTracking }
+
 // AwaitMode waits until the node is in a mode.
 func AwaitMode(t *testing.T, client *nearcache.Client, mode nearcache.Mode) {
 	t.Helper()

@@ -42,6 +42,8 @@ type deployment struct {
 
 var modes = []mode{
 	{name: "primary", bound: maxStaleness, start: halfOpen},
+	{name: "RequireKeyTracking", bound: maxStaleness, start: keyTracking(holdLink)},
+	{name: "RequireKeyTracking, connected", bound: maxStaleness, start: keyTracking(func(*Proxy) {})},
 	{name: "ReadNodeSelector", bound: maxStaleness, real: true, start: replicated(StartReplicated)},
 	{name: "FollowReplicas", bound: maxStaleness, real: true, start: replicated(StartFollowing)},
 	{name: "ModeBroadcast", bound: longer, start: degraded(nearcache.ModeBroadcast, longer)},
@@ -71,6 +73,24 @@ func halfOpen(t *testing.T) deployment {
 	d, proxy := behindProxy(t, nearcache.BypassLocal, 0)
 	d.stall = func() { proxy.Hold(LinkReplies) }
 	return d
+}
+
+func holdLink(proxy *Proxy) { proxy.Hold(LinkReplies) }
+
+func keyTracking(stall func(*Proxy)) func(*testing.T) deployment {
+	return func(t *testing.T) deployment {
+		d, proxy := mixedModes(t, StartMemory(t))
+		d.stall = func() { stall(proxy) }
+		return d
+	}
+}
+
+// mixedModes starts a node with RequireKeyTracking, and a peer with BCAST.
+func mixedModes(t *testing.T, server *Memory) (deployment, *Proxy) {
+	proxy := StartProxy(t, server)
+	options := optionsAt(proxy.Addr())
+	TrackKeys(&options)
+	return deployment{node: Open(t, options), peer: Open(t, optionsAt(server.Addr()))}, proxy
 }
 
 func disconnected(policy nearcache.DisconnectPolicy, staleLimit time.Duration) func(*testing.T) deployment {
