@@ -16,17 +16,16 @@ type Options struct {
 	// Brokers are addresses of some of the cluster's brokers, "host:port"; the others are learned from them. Required.
 	Brokers []string
 
-	// Client holds further options of the client, such as kgo.DialTLSConfig, kgo.SASL or kgo.WithLogger. All clients
-	// of the transport are made with them. What to consume, from where, and how to acknowledge is the
-	// transport's own.
+	// Client holds further options for the transport's Kafka clients, such as kgo.DialTLSConfig, kgo.SASL or
+	// kgo.WithLogger. The transport sets the topics, offsets and acknowledgements itself.
 	Client []kgo.Opt
 
 	// Prefix begins the names of Kafka's topics, so that several fleets can share a cluster. Letters, digits, "-" and
 	// ".", up to 60. Default "nearcache.bus.". Must be the same on all nodes.
 	Prefix string
 
-	// TopicName maps a topic of the bus to a topic of Kafka, different ones to different ones. Default: Prefix and the
-	// topic, in which what Kafka does not allow is written in hexadecimal. Must be the same on all nodes.
+	// TopicName maps each topic of the bus to a distinct Kafka topic. It must be the same on all nodes. Default: Prefix
+	// and the topic, with forbidden characters in hexadecimal.
 	TopicName func(topic string) string
 
 	// Existing says that somebody else makes the topics. While one is missing, publishing to it fails and subscribing waits.
@@ -34,18 +33,18 @@ type Options struct {
 	// Default false: a topic is made when it is first used.
 	Existing bool
 
-	// ReplicationFactor is how many brokers keep a topic that is made. Default: the cluster's default.
+	// ReplicationFactor applies to the topics that the transport creates. Default: the cluster's default.
 	ReplicationFactor int
 
-	// Retention and RetentionBytes are what a topic that is made keeps. So far a node can be behind, or be cut off, and still get
-	// everything. Kafka drops whole segments, an eighth of RetentionBytes but at least 1 MiB. Defaults 1 h and 128 MiB; at least
-	// 1 min and 1 MiB.
+	// Retention and RetentionBytes apply to the topics that the transport creates. A node can fall that far behind
+	// without a loss. Kafka drops whole segments, of an eighth of RetentionBytes but at least 1 MiB. Defaults 1 h and
+	// 128 MiB; at least 1 min and 1 MiB.
 	Retention      time.Duration
 	RetentionBytes int64
 
-	// Group makes this node the only member of the consumer group by that name, and commits its positions there, so that tools show
-	// its lag. The name must be another one on every node. Delivery never depends on the group, whose errors only kgo.WithLogger shows.
-	// Default: no group.
+	// Group names a consumer group to which this node commits its offsets, so that tools show its lag. Each node needs
+	// a different name. Delivery never depends on the group, and only kgo.WithLogger shows its errors. Default: no
+	// group.
 	Group string
 }
 

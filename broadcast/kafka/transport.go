@@ -36,15 +36,15 @@ type transport struct {
 	running plumbing.Group
 }
 
-// New makes the transport over Kafka: at least once from the moment of Subscribe, in order, stored. A node whose
-// connection is lost goes on from the position it holds, and is told [broadcast.Resumed] when it has caught up, or
-// [broadcast.Trimmed] if the topic no longer had what it had not read. Nothing is kept over a restart of the node.
+// New returns a transport on Kafka. It delivers at least once and in order, from the moment of Subscribe. After a
+// disconnect, a node continues from its last position. It gets [broadcast.Resumed] when it has caught up, or
+// [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new messages.
 //
-// It connects when it is first used, so New succeeds while the cluster is away.
+// The transport connects on first use, so New succeeds while the cluster is unavailable.
 //
-// A user with ACLs needs Describe, Read and Write on topics that begin with the prefix, Create unless Options.Existing
-// is set, Describe on the cluster, and with Options.Group also Read on the group. With DescribeConfigs and AlterConfigs
-// on the topics too, those that earlier versions have made get the broker's clock.
+// A user with ACLs needs Describe on the cluster, and Describe, Read and Write on the topics with the prefix. It also
+// needs Create unless Options.Existing is set, and Read on any Options.Group. With DescribeConfigs and AlterConfigs,
+// the transport switches the topics of earlier releases to the broker's timestamps.
 func New(options Options) (broadcast.Transport, error) {
 	options, err := options.validate()
 	if err != nil {

@@ -17,10 +17,11 @@ type core struct {
 	prefix string
 }
 
-// New makes the transport over core NATS: at most once, in order, nothing stored. What is published while a node's connection is down is lost to
-// it and reported. A frame takes one round trip to publish, and arrives in about as long. It has no fence: use [NewJetStream] for that.
+// New returns a transport on core NATS. It delivers at most once and in order. It has no replay, so a node that was
+// disconnected gets a gap. A frame takes one round trip to publish, and about as long again to arrive. For a fence, use
+// [NewJetStream].
 //
-// It connects when it is first used, so New succeeds while the servers are away.
+// The transport connects on first use, so New succeeds while the servers are unavailable.
 //
 // A user with permissions needs publish and subscribe on "nearcache.bus.topic.>" (the prefix).
 func New(options Options) (broadcast.Transport, error) {

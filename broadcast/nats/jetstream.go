@@ -27,15 +27,16 @@ type stored struct {
 	sessions sync.Map // the current *session of each subject, for fences
 }
 
-// NewJetStream makes the transport over a stream of JetStream: at least once from the moment of Subscribe, in order, stored. A node whose
-// connection is lost goes on from the position it holds, and is told [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the
-// stream no longer had what the node had not read. Nothing is kept over a restart of the node.
+// NewJetStream returns a transport on a JetStream stream. It delivers at least once and in order, from the moment of
+// Subscribe. After a disconnect, a node continues from its last position. It gets [broadcast.Resumed] when it has
+// caught up, or [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new messages.
 //
-// It connects when it is first used, so NewJetStream succeeds while the servers are away.
+// The transport connects on first use, so NewJetStream succeeds while the servers are unavailable.
 //
-// A user with permissions needs publish on "nearcache.bus.stream.>" (the prefix), "$JS.API.STREAM.INFO.nearcache-bus" (the stream),
-// "$JS.API.CONSUMER.*.nearcache-bus.>" and "$JS.FC.nearcache-bus.>", subscribe on "_INBOX.>", and "$JS.API.STREAM.CREATE.nearcache-bus"
-// unless the stream exists. A fence also needs publish on "$JS.API.STREAM.MSG.GET.nearcache-bus".
+// A user with permissions needs publish on "nearcache.bus.stream.>" (the prefix), "$JS.API.STREAM.INFO.nearcache-bus"
+// (the stream), "$JS.API.CONSUMER.*.nearcache-bus.>" and "$JS.FC.nearcache-bus.>", subscribe on "_INBOX.>", and
+// "$JS.API.STREAM.CREATE.nearcache-bus" unless the stream exists. A fence also needs publish on
+// "$JS.API.STREAM.MSG.GET.nearcache-bus".
 func NewJetStream(options JetStreamOptions) (broadcast.Transport, error) {
 	options, client, err := options.validate()
 	if err != nil {

@@ -50,11 +50,11 @@ type JetStreamOptions struct {
 	// Domain is the JetStream domain of the stream, for nodes that connect to a leaf node of another domain. Default: that of the server.
 	Domain string
 
-	// Replicas is how many servers keep a stream that is made: 1, 3 or 5. Default 1, which a single server allows; take 3 in a cluster.
+	// Replicas is the number of copies, if the transport creates the stream: 1, 3 or 5. Default 1. Use 3 in a cluster.
 	Replicas int
 
-	// MaxAge and MaxBytes are what a stream that is made keeps: how far a node can be behind, or be cut off, and still get everything. Defaults 1
-	// h and 128 MiB; at least 1 min and 1 MiB.
+	// MaxAge and MaxBytes limit the stream, if the transport creates it. A node can fall that far behind without a
+	// loss. Defaults 1 h and 128 MiB; at least 1 min and 1 MiB.
 	MaxAge   time.Duration
 	MaxBytes int64
 }

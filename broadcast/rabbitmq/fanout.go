@@ -57,14 +57,15 @@ type fanoutListener struct {
 	lost    bool      // a check has failed
 }
 
-// NewFanout makes the transport over fanout exchanges and one queue a node: at least once from the moment of Subscribe,
-// in order, stored. A node whose connection is lost, or whose broker restarts, goes on where it stopped, and is told
-// [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the broker has deleted its queue. Nothing is
-// kept over a restart of the node.
+// NewFanout returns a transport on fanout exchanges, with one queue for each node. It delivers at least once and in
+// order, from the moment of Subscribe. After a disconnect or a restart of the broker, a node continues where it
+// stopped. It gets [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the broker has deleted its
+// queue. A restarted node gets only new messages.
 //
-// It connects when it is first used, so New succeeds while the broker is away.
+// The transport connects on first use, so NewFanout succeeds while the broker is unavailable.
 //
-// A user of the broker needs configure, write and read permission on "nearcache\.bus\..*" (the prefix). That includes fences.
+// A user of the broker needs configure, write and read permission on "nearcache\.bus\..*" (the prefix). That includes
+// fences.
 func NewFanout(options FanoutOptions) (broadcast.Transport, error) {
 	options, err := options.validate()
 	if err != nil {

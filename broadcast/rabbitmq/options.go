@@ -31,8 +31,8 @@ type Options struct {
 	// and "-_.:", up to 60. Default "nearcache.bus.". Must be the same on all nodes.
 	Prefix string
 
-	// Node names this node to people who look at the broker. The name is in that of its connections and of its queue, where a
-	// random suffix makes it unique. Default: the host name.
+	// Node appears in the names of this node's connections and queue, for operators. A random suffix makes it unique.
+	// Default: the host name.
 	Node string
 }
 
@@ -54,10 +54,9 @@ type FanoutOptions struct {
 type StreamsOptions struct {
 	Options
 
-	// MaxBytes and MaxAge are what a topic's stream keeps: how far a node can be behind, or be cut off, and still get
-	// everything. What is beyond either is dropped in steps of an eighth of MaxBytes. Defaults 128 MiB and 1 h; at
-	// least 1 MiB and 1 min. They apply to streams that do not exist yet: where one does, with other values, a policy
-	// of the broker changes them.
+	// MaxBytes and MaxAge limit a topic's stream. A node can fall that far behind without a loss. The broker drops
+	// older messages in steps of an eighth of MaxBytes. Defaults 128 MiB and 1 h; at least 1 MiB and 1 min. They apply
+	// only to new streams: change an existing one with a policy.
 	MaxBytes int64
 	MaxAge   time.Duration
 }

@@ -20,13 +20,15 @@ type streams struct {
 	consumer  connector
 }
 
-// NewStreams makes the transport over streams, RabbitMQ's replicated logs: at least once from the moment of Subscribe,
-// in order, stored once for all nodes. A node whose connection is lost goes on from the position it holds, and is told
-// [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the stream no longer had what it had not read.
-// It is the choice for clusters, where the loss of a broker loses nothing. Nothing is kept over a restart of the node.
-// It has no fence.
+// NewStreams returns a transport on streams, RabbitMQ's replicated logs. It delivers at least once and in order, from
+// the moment of Subscribe. After a disconnect, a node continues from its last position. It gets [broadcast.Resumed]
+// when it has caught up, or [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new
+// messages.
 //
-// It connects when it is first used, so New succeeds while the broker is away. Its nodes do not hear those of [NewFanout].
+// Each message is stored once for all nodes, and survives the loss of one broker in a cluster. There is no fence.
+//
+// The transport connects on first use, so NewStreams succeeds while the broker is unavailable. It exchanges no messages
+// with [NewFanout].
 //
 // A user of the broker needs configure, write and read permission on "nearcache\.bus\..*" (the prefix).
 func NewStreams(options StreamsOptions) (broadcast.Transport, error) {
