@@ -303,7 +303,7 @@ func (c Config[V]) validate(client Options) error {
 		{c.SourceLag != 0 && client.Tracking == RequireKeyTracking, "SourceLag", c.SourceLag, needsBroadcast},
 		within("SourceLag", c.SourceLag, time.Millisecond, 10*time.Minute).unless(c.SourceLag == 0),
 		{len(c.Version) > valuecodec.MaxVersionLength, "Version", fmt.Sprintf("%q", c.Version), fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength)},
-		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "half a codec", "must have both Encode and Decode, or neither"},
+		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "incomplete", "must have both Encode and Decode, or neither"},
 	}, c.Shadow.rules(loads), c.FailSafe.rules(client, c.LoadTimeout))
 }
 
@@ -323,7 +323,7 @@ func (s FailSafe) rules(client Options, loadTimeout time.Duration) []rule {
 func (s Shadow) rules(loads bool) []rule {
 	return []rule{
 		{!(s.SampleRate >= 0 && s.SampleRate <= 1), "Shadow.SampleRate", s.SampleRate, "must be from 0 to 1"},
-		{s.SampleRate == 0 && (s.MaxPerSecond != 0 || s.LogKeys), "Shadow.SampleRate", "0", "must be positive for MaxPerSecond and LogKeys to mean anything"},
+		{s.SampleRate == 0 && (s.MaxPerSecond != 0 || s.LogKeys), "Shadow.SampleRate", "0", "must be positive if MaxPerSecond or LogKeys is set"},
 		{s.SampleRate > 0 && !loads, "Shadow.SampleRate", s.SampleRate, "needs Config.Load or LoadMany, which are nil: there is nothing to compare with"},
 		{s.SampleRate > 0 && (s.MaxPerSecond < 1 || s.MaxPerSecond > 1000), "Shadow.MaxPerSecond", s.MaxPerSecond, "must be from 1 to 1000"},
 	}

@@ -1,5 +1,5 @@
-// Package nearcache is a read-through near cache for services that run on many nodes and share a Redis or Valkey server. Reads come from
-// the memory of the process (L1) in tens of nanoseconds, and are never staler than a bound.
+// Package nearcache is a read-through near cache for services that run on many nodes and share a Redis or Valkey
+// server. Reads come from the memory of the process (L1), and are at most 1 s stale by default.
 //
 // # Getting started
 //
@@ -34,29 +34,25 @@
 //   - [Client.Health], [Client.Stats] and [Cache.Explain] show what a node does, and why.
 //   - Package nearcachetest runs tests without a server.
 //
-// The README has a complete program. docs/recipes.md says which feature solves what, and docs/operations.md is for operators.
+// The README has a complete program. docs/guide.md explains the everyday features, and docs/operations.md is
+// for operators.
 //
 // # Guarantees
 //
 // Redis pushes each change of a key under Options.Prefixes to every node (CLIENT TRACKING in BCAST mode, over RESP3), which evicts
 // the key from L1.
 //
-//   - Bounded staleness. L1 never serves a value whose overwrite was acknowledged more than Options.MaxStaleness before the read began.
-//     Each read checks this against a watermark, the last instant up to which all writes are known. So the bound holds through lost and
-//     half-open connections, frozen servers, a stopped process and late timers.
-//   - Fresh and Fence. A read with [Fresh], or after [Client.Fence], sees every earlier write. L1 still serves an unchanged value.
-//   - Read-your-writes. After Set or Delete returns, no read on this node returns an older value.
-//   - No lost invalidation. When the tracking connection is in doubt, L1 stops serving its entries at once.
-//   - No stale fill. A value that was fetched or loaded before an invalidation is never stored after it, in L1 or in Redis.
-//   - Monotonic reads. On one node, reads of a key without options never go back in time.
-//   - Deleted stays deleted. Once the bound has passed, no node returns a deleted value, not even from Config.FailSafe.
+//   - No read returns a value that was overwritten more than Options.MaxStaleness before the read began. That also
+//     holds with half-open connections, frozen servers and stopped processes.
+//   - A node reads its own writes at once. A read with [Fresh], or after [Client.Fence], sees every node's writes.
+//   - A slow load never overwrites a newer write, and a node's plain reads of a key never go back in time.
 //
 // That is the default mode. [RequireBus] keeps the guarantees without tracking, for writes through this library.
 // [Degrade], [ServeStale], Config.FailSafe, Options.Bus alone and the drop-in clients weaken some of them. The main
 // exclusions are a change of the source without an invalidation, writes that Redis loses in a failover, SWAPDB, and the time for which
 // the machine is suspended.
 //
-// docs/guarantees.md says what holds in each mode, and lists all exclusions. docs/coherence.md explains why the guarantees hold.
+// docs/guarantees.md has all seven guarantees, their modes and their exclusions. docs/coherence.md proves them.
 //
 // # Markers in Redis
 //

@@ -85,11 +85,12 @@ type Options struct {
 	Bus *broadcast.Bus
 
 	// MaxStaleness bounds reads from L1. A read never returns a value that had been overwritten for longer than this when it began.
-	// Default 1 s; from 5 ms to 10 minutes. The heartbeat interval is a quarter of it, or an eighth if replicas are read or followed.
+	// Default 1 s; from 5 ms to 10 minutes. The heartbeat interval is a quarter of it, or an eighth if replicas are
+	// read or followed, but at most 1 s.
 	MaxStaleness time.Duration
 
 	// MaxBytes is the budget of L1 for all caches of the client: values, keys and bookkeeping. Default 64 MiB; from 1 MiB.
-	// Each cache takes about 5 KB of it, and New does not refuse caches that exceed the budget by themselves.
+	// Each cache takes about 4 KB of it, and New does not refuse caches that exceed the budget by themselves.
 	MaxBytes int64
 
 	// RemoteTimeout bounds one round trip to Redis. After it, a read goes on to the loader. A read with a deadline does so
@@ -150,7 +151,7 @@ type Options struct {
 	Name string
 
 	// TracerProvider records spans. Default: OpenTelemetry's global.
-	// This field and the next two also serve a Bus that has no Telemetry of its own.
+	// If Bus was made without broadcast.Options.Telemetry, it also uses this field and the next two.
 	TracerProvider trace.TracerProvider
 
 	// MeterProvider records metrics. Default: OpenTelemetry's global.
@@ -238,7 +239,8 @@ type Verify struct {
 	SampleRate float64
 
 	// MaxPerSecond limits the client's comparisons, each of which costs three small round trips. Further samples are skipped.
-	// That favors the first read of each request, so choose a SampleRate that stays below the limit. Default 10; from 1 to 1000.
+	// The later reads of a request would then seldom be checked, so choose a SampleRate that stays below the limit.
+	// Default 10; from 1 to 1000.
 	MaxPerSecond int
 
 	// LogKeys adds the key of a wrong entry to the log line, which otherwise names only the cache. Default false.
@@ -342,7 +344,8 @@ func (o Options) validate() error {
 		{o.FollowReplicas && without, "FollowReplicas", true, "needs Redis: leave it out"},
 		{o.FollowReplicas && o.MaxStaleness < leastFollowing, "MaxStaleness", o.MaxStaleness, fmt.Sprintf("must be at least %v with FollowReplicas", leastFollowing)},
 		{o.FollowReplicas && slices.ContainsFunc(o.Prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, replica.HeartbeatPrefix) }),
-			"Prefixes", fmt.Sprintf("%q", o.Prefixes), "must have none that begins with " + replica.HeartbeatPrefix + ", which FollowReplicas uses"},
+			"Prefixes", fmt.Sprintf("%q", o.Prefixes),
+			"must not use the reserved prefix \"" + replica.HeartbeatPrefix + "\" if FollowReplicas is set"},
 		{redis.Standalone.EnableRedirect, "Redis.Standalone.EnableRedirect", true, "must be false: name the primary, sentinels or nodes of a cluster"},
 		within("MaxStaleness", o.MaxStaleness, 5*time.Millisecond, 10*time.Minute),
 		{o.Tracking < RequireTracking || o.Tracking > RequireKeyTracking, "Tracking", o.Tracking,
@@ -357,7 +360,7 @@ func (o Options) validate() error {
 		{onBus && o.Verify.SampleRate > 0, "Verify.SampleRate", o.Verify.SampleRate, "conflicts with RequireBus: a write that is not announced yet would raise an alarm, so leave Verify out"},
 		{o.Tracking == Degrade && without, "Tracking", o.Tracking, "can be Degrade only with Redis: leave it out"},
 		{o.Tracking != Degrade && o.DegradedTTL != 0, "DegradedTTL", o.DegradedTTL, "is only for Tracking: Degrade"},
-		{o.DegradedTTL == NoLocal && o.Bus != nil, "DegradedTTL", "NoLocal", "cannot be NoLocal with Bus: that turns off the L1 that the bus is for, so leave one of the two out"},
+		{o.DegradedTTL == NoLocal && o.Bus != nil, "DegradedTTL", "NoLocal", "must not turn L1 off (NoLocal) if Bus is set: the bus would have nothing to invalidate, so leave one of the two out"},
 		within("DegradedTTL", o.DegradedTTL, time.Millisecond, 10*time.Minute).unless(o.DegradedTTL == NoLocal || o.Tracking != Degrade),
 		{o.MaxBytes < 0, "MaxBytes", o.MaxBytes, "must be positive"},
 		{o.Testing.ImitateRedis && !without, "Testing.ImitateRedis", true, "conflicts with Redis: leave it out"},
@@ -398,7 +401,7 @@ func checkPrefixes(prefixes []string) error {
 func (v Verify) rules(withoutRedis bool) []rule {
 	return []rule{
 		{!(v.SampleRate >= 0 && v.SampleRate <= 1), "Verify.SampleRate", v.SampleRate, "must be from 0 to 1"},
-		{v.SampleRate == 0 && v != (Verify{}), "Verify.SampleRate", "0", "must be positive for the other fields of Verify to mean anything"},
+		{v.SampleRate == 0 && v != (Verify{}), "Verify.SampleRate", "0", "must be positive if MaxPerSecond or LogKeys is set"},
 		{v.SampleRate > 0 && withoutRedis, "Verify.SampleRate", v.SampleRate, "needs Redis to compare with: leave Verify out"},
 		{v.SampleRate > 0 && (v.MaxPerSecond < 1 || v.MaxPerSecond > 1000), "Verify.MaxPerSecond", v.MaxPerSecond, "must be from 1 to 1000"},
 	}

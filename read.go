@@ -17,7 +17,8 @@ import (
 )
 
 // Get returns the item from L1, else from Redis, else from the loader. If there is no such item, the error is ErrNotFound.
-// Any other error is the loader's own, a WrongTypeError, or wraps ErrUnavailable.
+// A failed load returns the loader's error, and an outage that no loader covers returns ErrUnavailable. Get can also
+// fail with the error of ctx, ErrInvalidKey, ErrClosed and others: docs/errors.md lists them.
 //
 // Without options, Get never returns a value that had been overwritten more than Options.MaxStaleness before the call began,
 // whatever delayed the network, the server or this process.

@@ -28,7 +28,7 @@ type RedisOptions struct {
 	// On a cluster the user also needs +cluster|slots. From Redis 7.0, +cluster|shards can replace it. RESP3 is optional, and HELLO can
 	// replace +role. The sentinels' user needs +sentinel|get-master-addr-by-name and +sentinel|sentinels. It should also have these:
 	//
-	//   - +sentinel|master. Without it, the transport follows most of the sentinels that answer, instead of the latest failover.
+	//   - +sentinel|master. Without it, the transport follows the majority of the sentinels that answer, instead of the latest failover.
 	//   - +sentinel|myid. Without it, a sentinel outside InitAddress is used only if there are at least three.
 	//   - +subscribe on the channel "+switch-master". Without it, a failover is noticed up to a second later.
 	//

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-var errDemoted = errors.New("broadcast: the server has become a replica: what is published there reaches nobody else")
+var errDemoted = errors.New("broadcast: the server has become a replica, which forwards no messages to the primary")
 
 // redisPubSub carries frames over Redis Pub/Sub, one channel a topic. The subscriptions on one server share a connection.
 type redisPubSub struct {

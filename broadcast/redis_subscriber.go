@@ -271,7 +271,7 @@ func (c *subscriberConn) read(from *bufio.Reader) error {
 			err = c.handle(value)
 		}
 		if err != nil {
-			return fmt.Errorf("broadcast: the connection to Redis for subscriptions: %w", err)
+			return fmt.Errorf("broadcast: the subscriber connection to Redis has failed: %w", err)
 		}
 	}
 }

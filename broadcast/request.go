@@ -37,7 +37,7 @@ type Replies struct {
 // The errors are those of [Bus.Publish] and [Bus.Subscribe].
 func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 	if ctx.Done() == nil {
-		return Replies{}, fmt.Errorf("broadcast: Request needs a context that ends, to know how long to wait for replies")
+		return Replies{}, fmt.Errorf("broadcast: Request needs a context that ends: use context.WithTimeout")
 	}
 	topic := replyPrefix + m.Topic
 	value, _ := b.requests.inboxes.LoadOrStore(topic, &inbox{turn: make(chan struct{}, 1)})

@@ -9,23 +9,23 @@ import (
 type Stats struct {
 	Published     uint64 // messages the broker accepted from Publish
 	Enqueued      uint64 // messages taken by Enqueue
-	Undelivered   uint64 // of these, given up: see Options.OutboxTimeout
+	Undelivered   uint64 // enqueued messages that were dropped: see Options.OutboxTimeout
 	Outbox        int    // messages waiting to be accepted by the broker now
 	FramesSent    uint64 // frames the broker accepted, heartbeats included
 	SendErrors    uint64 // attempts to send a frame that failed
 	Retries       uint64 // attempts that repeated an earlier one
 	FramesHeard   uint64 // frames received and readable, heartbeats and own ones included
 	Delivered     uint64 // calls of message handlers that ended, over all subscriptions
-	HandlerErrors uint64 // of these, with an error or a panic
+	HandlerErrors uint64 // handler calls that returned an error or panicked
 	Duplicates    uint64 // messages dropped because they had come before or came after their loss was reported
 	Overflowed    uint64 // messages dropped because a subscription's queue was full
 	Refused       Refused
-	Gaps          map[Reason]uint64 // gaps by reason, counted once a topic; every reason is present
+	Gaps          map[Reason]uint64 // gaps by reason, counted once per topic; every reason is present
 }
 
 // Refused counts frames that were not understood.
 type Refused struct {
-	Foreign   uint64 // not of this library
+	Foreign   uint64 // not written by this library
 	Truncated uint64 // cut short
 	Future    uint64 // of a newer version of this library
 	Corrupted uint64 // the checksum or the structure is wrong, or the frame is larger than Options.MaxFrameBytes

@@ -49,7 +49,7 @@ func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
 	return first
 }
 
-var errNotConnected = errors.New("no server of Redis has been reached yet")
+var errNotConnected = errors.New("no Redis server has been reached yet")
 
 // fetch sets the results of a flight. Concurrent fetches share round trips, as the misses of a cache do.
 func (m *Mirror[V]) fetch(ctx context.Context, key string, f *flight[V]) {

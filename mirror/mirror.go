@@ -74,11 +74,11 @@ func (c Config[V]) validate(n *node.Node) error {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
 	case n.NoRedis:
-		return fmt.Errorf("%w: the mirror %q needs one: set Options.Redis, or use nearcachetest.NewRedis in a test", errs.ErrNoRedis, c.Name)
+		return fmt.Errorf("%w: the mirror %q needs Redis: set Options.Redis, or use nearcachetest.NewRedis in a test", errs.ErrNoRedis, c.Name)
 	case !n.Servers.Capabilities().SeesOtherWriters:
-		return fmt.Errorf("%w: the mirror %q needs it, and Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
+		return fmt.Errorf("%w: the mirror %q needs tracking, but Options.Tracking is RequireBus: use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case !n.Servers.Capabilities().PushesUnreadKeys:
-		return fmt.Errorf("%w: the mirror %q needs those of all keys, and Options.Tracking is RequireKeyTracking: "+
+		return fmt.Errorf("%w: the mirror %q needs the invalidations of all keys, but Options.Tracking is RequireKeyTracking: "+
 			"use a cache, or a client with RequireTracking", nearcache.ErrNoTracking, c.Name)
 	case c.Prefix == "":
 		return errs.Config(c.Name, "Prefix", `""`, "is required: without one the mirror would hold every key of the server")
@@ -97,7 +97,7 @@ func (c Config[V]) validate(n *node.Node) error {
 	case c.Codec.Decode != nil:
 		return nil
 	case c.Codec.Encode != nil:
-		return errs.Config(c.Name, "Codec", "half a codec", "must have Decode")
+		return errs.Config(c.Name, "Codec", "incomplete", "must have Decode")
 	}
 	if err := valuecodec.CheckJSON[V](); err != nil {
 		return errs.Config(c.Name, "Codec", "not set", "is required for types that JSON cannot decode: "+err.Error())

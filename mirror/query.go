@@ -174,7 +174,7 @@ func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() erro
 var (
 	errBehind  = errors.New("no heartbeat has confirmed the mirror within the staleness bound")
 	errUnread  = errors.New("the key has changed, and has not been read again yet")
-	errNoReply = errors.New("the read of the key has got no reply in time")
+	errNoReply = errors.New("the server did not answer the read in time")
 	errRescans = errors.New("the mirror is being scanned")
 )
 

@@ -83,7 +83,7 @@ func TestAssertNotStalerThan(t *testing.T) {
 				time.Sleep(bound + 50*time.Millisecond)
 				suspect.set("2", nil)
 			},
-			reported: []string{`node 1 answered a read of "k" with "1"`, `after "2" had taken its place`, "the bound is 1s", "were stale, by up to 1.0"},
+			reported: []string{`node 1 answered a read of "k" with "1"`, `after "2" had replaced it`, "the bound is 1s", "were stale, by up to 1.0"},
 		},
 		"goes back": {
 			run: func(t testing.TB, good, suspect *slot, s *nearcachetest.Staleness[string]) {
@@ -95,14 +95,14 @@ func TestAssertNotStalerThan(t *testing.T) {
 				suspect.set("2", nil)
 				time.Sleep(bound)
 			},
-			reported: []string{`with "2"`, `after "3" had taken its place`},
+			reported: []string{`with "2"`, `after "3" had replaced it`},
 		},
 		"never learns of the last write": {
 			run: func(t testing.TB, good, suspect *slot, s *nearcachetest.Staleness[string]) {
 				check(t, s.Write("1", good.write("1"))) // and the test ends
 				suspect.set("", nearcache.ErrNotFound)
 			},
-			reported: []string{`with nearcache: not found`, `after "1" had taken its place`},
+			reported: []string{`with nearcache: not found`, `after "1" had replaced it`},
 		},
 		"a value of nobody": {
 			run: func(t testing.TB, good, suspect *slot, s *nearcachetest.Staleness[string]) {
@@ -220,7 +220,7 @@ func TestALostPushIsCaught(t *testing.T) {
 				t.Errorf("%+v", report)
 			}
 		})
-		mentions(t, report, `node 0 answered a read of "a" with "told"`, `after "lost" had taken its place`)
+		mentions(t, report, `node 0 answered a read of "a" with "told"`, `after "lost" had replaced it`)
 		if !n.client.Health().Ready || n.client.Stats().Link.Reconnects != 0 {
 			t.Error("the link has noticed")
 		}
@@ -249,7 +249,7 @@ func TestEventuallyCoherent(t *testing.T) {
 		mentions(t, record(t, func(t testing.TB) {
 			nearcachetest.EventuallyCoherent(t, time.Second, "k", "new", a.reader(), b.reader(), hanging)
 			t.Error("it went on")
-		}), "not within 1s", `"k" is "new" on every node`, `node 0: "new"`, "node 1: nearcache: not found", "node 2: no answer")
+		}), "timed out after 1s", `"k" is "new" on every node`, `node 0: "new"`, "node 1: nearcache: not found", "node 2: no answer")
 	})
 }
 

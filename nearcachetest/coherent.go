@@ -40,7 +40,8 @@ func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, w
 			for i, answer := range answers {
 				fmt.Fprintf(&b, "\n\tnode %d: %s", i, answer)
 			}
-			t.Fatalf("nearcachetest: not within %v: %.100q is %s on every node; in the end it was%s", within, key, describe(want, nil), &b)
+			t.Fatalf("nearcachetest: timed out after %v waiting until %.100q is %s on every node; the last results were:%s",
+				within, key, describe(want, nil), &b)
 		}
 	}
 }

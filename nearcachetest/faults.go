@@ -315,7 +315,7 @@ func (f *Faults) await(what string, condition func() bool) {
 		select {
 		case <-changed:
 		case <-deadline:
-			f.t.Fatalf("nearcachetest: not within %v: %s", patience, what)
+			f.t.Fatalf("nearcachetest: timed out after %v waiting until %s", patience, what)
 		}
 	}
 }

@@ -57,9 +57,9 @@ type Staleness[V any] struct {
 
 // A StalenessReport summarizes the reads of an assertion.
 type StalenessReport struct {
-	Reads  int           // that were answered, by all nodes
-	Stale  int           // of these, those that broke the bound
-	Oldest time.Duration // the longest that a value had been overwritten when a read began that returned it
+	Reads  int           // answered reads, over all nodes
+	Stale  int           // reads that exceeded the bound
+	Oldest time.Duration // the greatest staleness of any read
 }
 
 // written is a write in the order of the writes.
@@ -92,7 +92,7 @@ func (s *Staleness[V]) Write(value V, write func() error) error {
 	}
 	s.mu.Unlock()
 	if again {
-		s.t.Fatalf("nearcachetest: %s is written twice: a read of it could not be told from a stale one", describe(value, nil))
+		s.t.Fatalf("nearcachetest: %s is written twice: use unique values, so that stale reads can be recognized", describe(value, nil))
 	}
 	err := write()
 	now := time.Now()
@@ -130,7 +130,7 @@ func (s *Staleness[V]) stop() {
 		}
 	}
 	if _, ok := s.lastWrite(); !ok && !failed {
-		s.t.Errorf("nearcachetest: %.100q was never overwritten: nothing has been shown", s.key)
+		s.t.Errorf("nearcachetest: %.100q was never overwritten, so nothing was checked: call Write", s.key)
 	}
 	if s.report.Stale > 0 {
 		s.t.Errorf("nearcachetest: %d of %d reads of %.100q were stale, by up to %v: the bound is %v",
@@ -218,7 +218,7 @@ func (s *Staleness[V]) judge(i int, began time.Time, value V, err error) {
 		return
 	}
 	if node.stale++; node.stale == 1 {
-		s.t.Errorf("nearcachetest: node %d answered a read of %.100q with %s, %v after %s had taken its place: the bound is %v",
+		s.t.Errorf("nearcachetest: node %d answered a read of %.100q with %s, %v after %s had replaced it: the bound is %v",
 			i, s.key, describe(value, err), age, describe(s.writes[by].value, nil), s.bound)
 	}
 }

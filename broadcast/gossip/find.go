@@ -116,7 +116,7 @@ func (t *Transport) resolve(ctx context.Context) resolution {
 	r := resolution{places: make(map[netip.AddrPort]*place), failures: make(map[string]error), uncertain: make(map[string]bool)}
 	for i, s := range t.seeds {
 		if err := failures[i]; err != nil {
-			r.failures[s.text] = fmt.Errorf("the seed %s leads nowhere: %w; check the name: a headless service has addresses only once "+
+			r.failures[s.text] = fmt.Errorf("the seed %s does not resolve: %w; check the name: a headless service has addresses only once "+
 				"its pods are ready, or with publishNotReadyAddresses", s.text, err)
 			var failure *net.DNSError
 			r.uncertain[s.text] = !errors.As(err, &failure) || !failure.IsNotFound
@@ -204,7 +204,7 @@ func (t *Transport) begin() bool {
 		case alone && waited >= aloneTimeout:
 			return true
 		case waited >= joinTimeout:
-			t.options.Logger.LogAttrs(context.Background(), slog.LevelWarn, "gossip: this node begins by itself", slog.Any("error", why))
+			t.options.Logger.LogAttrs(context.Background(), slog.LevelWarn, "gossip: this node starts alone", slog.Any("error", why))
 			return true
 		}
 	}
@@ -312,13 +312,14 @@ func (t *Transport) visitPlace(at netip.AddrPort, p *place) {
 			p.answered = time.Now()
 		}
 		if failure != nil {
-			p.err = fmt.Errorf("the seed %s at %s takes no member: %w", p.seed, address, failure)
+			p.err = fmt.Errorf("the seed %s at %s did not let this node join: %w", p.seed, address, failure)
 		}
 	case errors.Is(err, syscall.ECONNREFUSED):
-		p.err = fmt.Errorf("the seed %s is not there: nothing listens at %s", p.seed, address)
+		p.err = fmt.Errorf("the seed %s is down: nothing listens at %s", p.seed, address)
 	default:
 		p.silent = true
-		p.err = fmt.Errorf("the seed %s does not answer: see that %s runs and that its port is open for UDP and TCP: %w", p.seed, address, err)
+		p.err = fmt.Errorf("the seed %s does not answer: check that %s runs, "+
+			"and that its port is open for UDP and TCP: %w", p.seed, address, err)
 	}
 	t.lookAroundLocked(time.Now())
 }

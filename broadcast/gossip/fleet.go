@@ -101,8 +101,8 @@ func (t *Transport) showStrictness() {
 	}
 }
 
-var errOtherFleet = errors.New("gossip: another fleet is there, which looks for its members elsewhere: " +
-	"if the two are one, give all nodes the same Options.Label, or a seed in common")
+var errOtherFleet = errors.New("gossip: the address belongs to another fleet, with other seeds: " +
+	"to merge the fleets, give all nodes the same Options.Label, or a seed in common")
 
 // merger is what memberlist asks before it takes in the members of another node.
 type merger struct {

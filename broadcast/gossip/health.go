@@ -112,8 +112,9 @@ func (t *Transport) doubtLocked() error {
 		return nil
 	}
 	if present == 1 && t.unprovedLocked() {
-		return fmt.Errorf("gossip: %d other members are known, and none answers: they cannot reach this node at %s, which it tells them, "+
-			"or this node them: set Options.Advertise to an address of this machine that they reach, and open its port for UDP and TCP",
+		return fmt.Errorf("gossip: %d other members are known, and none answers: "+
+			"they cannot reach this node at its advertised address %s, or this node cannot reach them: "+
+			"set Options.Advertise to an address that they can reach, and open its port for UDP and TCP",
 			len(t.peers), t.advertised)
 	}
 	missing := t.missingLocked()
@@ -122,10 +123,11 @@ func (t *Transport) doubtLocked() error {
 	}
 	where := ""
 	if len(missing) > 0 {
-		where = "; out of reach: " + strings.Join(missing, ", ")
+		where = "; unreachable: " + strings.Join(missing, ", ")
 	}
-	return fmt.Errorf("gossip: %d of %d members are in reach%s: see that they run and that UDP and TCP pass; if they are gone for good, "+
-		"take them out of Options.Seeds or lower Options.MinMembers", present, expected, where)
+	return fmt.Errorf("gossip: %d of %d members are reachable%s: "+
+		"check that the others run, and that their ports are open for UDP and TCP; if they are gone for good, "+
+		"remove them from Options.Seeds or lower Options.MinMembers", present, expected, where)
 }
 
 // unprovedLocked reports whether others are known, and none has ever answered.

@@ -175,7 +175,7 @@ func (t *Transport) logDoubt(doubt error) {
 		t.options.Logger.LogAttrs(context.Background(), slog.LevelWarn, doubt.Error())
 		return
 	}
-	t.options.Logger.LogAttrs(context.Background(), slog.LevelInfo, "gossip: enough members are in reach again")
+	t.options.Logger.LogAttrs(context.Background(), slog.LevelInfo, "gossip: enough members are reachable again")
 }
 
 // NotifyMsg implements [memberlist.Delegate].

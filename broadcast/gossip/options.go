@@ -93,7 +93,7 @@ func (o Options) validate() (_ Options, bind, advertise address, err error) {
 		}
 	}
 	if ip := net.ParseIP(advertise.host); ip != nil && (ip.IsUnspecified() || ip.IsMulticast()) {
-		return o, bind, advertise, fmt.Errorf("gossip: Options.Advertise is %q: it leads to no node: take the address by which others reach this one",
+		return o, bind, advertise, fmt.Errorf("gossip: Options.Advertise is %q: it must be the address at which other members reach this node",
 			o.Advertise)
 	}
 	for i, text := range o.Seeds {
@@ -102,8 +102,8 @@ func (o Options) validate() (_ Options, bind, advertise address, err error) {
 		}
 	}
 	if o.MinMembers < 0 {
-		return o, bind, advertise, fmt.Errorf("gossip: Options.MinMembers is %d: it counts members, this node included, and 0 means more than "+
-			"half of those that should be there", o.MinMembers)
+		return o, bind, advertise, fmt.Errorf("gossip: Options.MinMembers is %d: it must be positive, or 0 for more than "+
+			"half of the expected members", o.MinMembers)
 	}
 	o.Name = cmp.Or(o.Name, defaultName)
 	if len(o.Name) > maxNameBytes {
@@ -121,7 +121,7 @@ func (o Options) validate() (_ Options, bind, advertise address, err error) {
 func parseAddress(field, value string) (address, error) {
 	host, port, err := net.SplitHostPort(value)
 	if err == nil && net.ParseIP(host) == nil {
-		err = fmt.Errorf("%q is no IP address", host)
+		err = fmt.Errorf("%q is not an IP address", host)
 	}
 	if err != nil {
 		return address{}, fmt.Errorf(`gossip: Options.%s is %q: an IP address and a port such as "10.0.0.7:7946" are required: %w`, field, value, err)

@@ -120,7 +120,7 @@ func (s *sockets) FinalAdvertiseAddr(host string, port int) (net.IP, int, error)
 	}
 	ip := net.ParseIP(host)
 	if ip == nil {
-		return nil, 0, fmt.Errorf("%q is no IP address to advertise", host)
+		return nil, 0, fmt.Errorf("cannot advertise %q, which is not an IP address", host)
 	}
 	if short := ip.To4(); short != nil {
 		ip = short
