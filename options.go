@@ -350,7 +350,7 @@ func (o Options) validate() error {
 		within("MaxStaleness", o.MaxStaleness, 5*time.Millisecond, 10*time.Minute),
 		{o.Tracking < RequireTracking || o.Tracking > RequireKeyTracking, "Tracking", o.Tracking,
 			"must be RequireTracking, Degrade, RequireBus or RequireKeyTracking"},
-		{o.Tracking == RequireKeyTracking && without, "Tracking", o.Tracking, "needs Redis: leave it out"},
+		{o.Tracking == RequireKeyTracking && without, "Tracking", o.Tracking, "can be RequireKeyTracking only with Redis: leave it out"},
 		{o.Tracking == RequireKeyTracking && o.readsReplicas(), "Redis.ReadNodeSelector", "set", needsBroadcast},
 		{o.Tracking == RequireKeyTracking && o.FollowReplicas, "FollowReplicas", true, needsBroadcast},
 		{onBus && o.Bus == nil, "Tracking", o.Tracking, "can be RequireBus only with Bus: set that, on a transport with a fence such as Redis Streams"},
