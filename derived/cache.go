@@ -113,6 +113,7 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	if n.Closed() {
 		return nil, nearcache.ErrClosed
 	}
+	n.Servers.KeepMissingKeys() // an input may be absent
 	c := &Cache[K, V]{
 		config: config, node: n, seed: maphash.MakeSeed(), keySizes: heapsize.New[K](), valueSizes: heapsize.New[V](),
 		queues: make(map[K]*queue[K, V]),

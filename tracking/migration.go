@@ -17,12 +17,15 @@ import (
 // If the server refuses CLUSTER NODES, no slot counts as migrating.
 type slotWatcher interface {
 	SlotsChanged(topology Topology, migrating []int)
+
+	// WantsMigrations is called before each request for the slots. While it returns false, no slot counts as migrating.
+	WantsMigrations() bool
 }
 
 // watchesMigrations reports whether each request for the slots also asks for the migrations.
 func (tc *trackingConn) watchesMigrations() bool {
-	_, wanted := tc.tracker.options.Handler.(slotWatcher)
-	return wanted && !tc.nodesRefused
+	watcher, ok := tc.tracker.options.Handler.(slotWatcher)
+	return ok && !tc.nodesRefused && watcher.WantsMigrations()
 }
 
 // migrationsRequest reads the migrating slots. It must precede the request for the slots, which then shows a migration

@@ -65,6 +65,7 @@ func New(config Config) *Cache {
 				slog.String("prefix", prefix))
 		}
 	}
+	config.Servers.KeepMissingKeys()
 	view := localcache.NewView[*entry](config.Servers.Local, config.Name)
 	c := &Cache{
 		config:    config,

@@ -33,6 +33,8 @@ type Pool struct {
 	contained replica.Floor // see Contained
 	closed    atomic.Bool
 
+	keepsMissing atomic.Bool // see KeepMissingKeys
+
 	// Both lists are Settings.Prefixes, without those that Client.SetUntracked has turned off.
 	wanted     atomic.Pointer[[]string] // see wantedPrefixes
 	usable     atomic.Pointer[[]string] // see Tracked
@@ -130,3 +132,7 @@ func (p *Pool) Refusals() (all []send.Refusal) {
 	}
 	return all
 }
+
+// KeepMissingKeys says that L1 may from now on keep the fact that a key does not exist. Call it before the first such
+// read. Only that fact can end without a push while a slot migrates, so other nodes spare their servers CLUSTER NODES.
+func (p *Pool) KeepMissingKeys() { p.keepsMissing.Store(true) }

@@ -177,7 +177,7 @@ func (s *Server) claims(prefix, key string) bool {
 }
 
 // slots returns the stable slots that the server's source of invalidations has reported, or nil.
-// A slot is stable if the server owns it, and it does not migrate.
+// A slot is stable if the server owns it, and it is not known to migrate.
 func (s *Server) slots() *topology.SlotSet {
 	if r := s.replicas.followed.Load(); r != nil {
 		return r.slots.Load()

@@ -123,6 +123,10 @@ func (t *Tracking) Confirm(asOf time.Time) {
 	}
 }
 
+// WantsMigrations reports whether SlotsChanged needs the migrating slots. A follower always needs them, because its
+// slots must match those of the replication heartbeats.
+func (t *Tracking) WantsMigrations() bool { return t.pool.keepsMissing.Load() || t.pool.FollowReplicas }
+
 // SlotsChanged flushes if a slot has left the server or has begun to migrate, because its keys may then change without
 // a push. A gained slot does no harm.
 func (t *Tracking) SlotsChanged(view tracking.Topology, migrating []int) {

@@ -20,14 +20,11 @@ func TestPendingSweepEmptiesAHealthyShardOnce(t *testing.T) {
 	if err := n.Client.InvalidatePrefix(t.Context(), Prefix); !errors.Is(err, nearcache.ErrPending) {
 		t.Fatalf("InvalidatePrefix returned %v", err)
 	}
-	surveys := func() int { // heartbeats send CLUSTER NODES too, as often as ROLE
-		return Calls(t, healthy, "cluster|nodes") + Calls(t, healthy, "cluster") - Calls(t, healthy, "role")
-	}
 	awaitAttempts := func() { // each surveys the servers twice
-		before := surveys()
+		before := Calls(t, healthy, "cluster|nodes") + Calls(t, healthy, "cluster")
 		Eventually(t, "further attempts", func() bool {
 			_ = n.Cache.Delete(t.Context(), keys[1]) // it queues the prefix again
-			return surveys() >= before+6
+			return Calls(t, healthy, "cluster|nodes")+Calls(t, healthy, "cluster") >= before+6
 		})
 	}
 	awaitAttempts()

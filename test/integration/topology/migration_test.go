@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -41,6 +42,42 @@ func TestAbsenceEndsWhenItsSlotMigrates(t *testing.T) {
 		return n.Write(t, key, "created")
 	}
 
+	t.Run("a loader's absence needs no CLUSTER NODES", func(t *testing.T) {
+		client, owner := Open(t, OptionsAt(n.Addresses()[0])), n.OwnerOf(t, "loaded")
+		cache := NewCache(t, client, nearcache.Config[string]{
+			Codec: nearcache.String(), NegativeTTL: time.Hour, Load: NewSource(nil).Load,
+		})
+		holdAbsence(t, cache, "loaded")
+		createAtTarget(t, "loaded") // the marker keeps this key at the owner
+		before := Calls(t, owner, "cluster|nodes")
+		Fence(t, client)
+		Want(t, cache, "loaded", "created")
+		if sent := Calls(t, owner, "cluster|nodes") - before; sent > 0 {
+			t.Errorf("the owner got CLUSTER NODES %d times", sent)
+		}
+	})
+
+	t.Run("a derived value", func(t *testing.T) {
+		client := Open(t, OptionsAt(n.Addresses()[0]))
+		input := StringCache(t, client, nil)
+		pages, err := derived.New(client, derived.Config[string, string]{
+			Name: "pages",
+			Compute: func(ctx context.Context, key string) (string, error) {
+				value, _ := input.Get(ctx, key)
+				return value, nil
+			},
+		})
+		Check(t, err)
+		Eventually(t, "L1 holds the page", func() bool {
+			_, err := pages.Get(t.Context(), "input")
+			return err == nil && pages.Stats().Hits > 0
+		})
+		createAtTarget(t, "input")
+		if page, err := pages.Get(t.Context(), "input", nearcache.Fresh()); page != "created" {
+			t.Errorf("got %q, %v", page, err)
+		}
+	})
+
 	t.Run("Fresh", func(t *testing.T) {
 		node := open(t, false)
 		holdAbsence(t, node.Cache, "fresh")
@@ -69,6 +106,20 @@ func TestAbsenceEndsWhenItsSlotMigrates(t *testing.T) {
 		if value, err := get(); value != "created" {
 			t.Errorf("got %q, %v", value, err)
 		}
+	})
+
+	t.Run("FollowReplicas without the permission", func(t *testing.T) {
+		for _, server := range n.Nodes() {
+			server.Do(t, "ACL", "SETUSER", "least", "on", ">secret", "~*", "+@all",
+				"-cluster", "+cluster|slots", "+cluster|shards", "+cluster|myid")
+		}
+		options := OptionsAt(n.Addresses()[0])
+		options.FollowReplicas, options.Redis.Username, options.Redis.Password = true, "least", "secret"
+		node := *n
+		node.Client = Open(t, options)
+		node.Cache = StringCache(t, node.Client, nil)
+		node.AwaitFollowing(t)
+		node.Hold(t, "least", "kept")
 	})
 
 	t.Run("FollowReplicas", func(t *testing.T) {
