@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
@@ -301,6 +304,26 @@ func TestDoctorOfSettings(t *testing.T) {
 	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "CONFIG SET maxmemory-policy allkeys-lru")
+}
+
+func TestDoctorOfAFullTrackingTable(t *testing.T) {
+	s, _ := start(t, redistest.Config{Settings: []string{"tracking-table-max-keys 3"}})
+	reader, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{s.Addr()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	for _, key := range []string{"a", "b", "c"} {
+		reader.DoCache(bounded(t), reader.B().Get().Key(key).Cache(), time.Minute)
+	}
+	const advice = "CONFIG SET tracking-table-max-keys 6"
+	_, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "holds 3 keys of 3", advice)
+	s.Do(t, words(advice)...)
+	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	if strings.Contains(out, "tracking-table-max-keys") {
+		t.Errorf("after the advice was taken:\n%s", out)
+	}
 }
 
 func TestDoctorAdvisesALimitForFrozenNodes(t *testing.T) {

@@ -119,6 +119,34 @@ func (s *server) clients() {
 	s.say("clients", fine, text)
 }
 
+// defaultTrackedKeys is the default of tracking-table-max-keys.
+const defaultTrackedKeys = 1_000_000
+
+// trackingTable checks the table of per-key tracking, if any client uses it.
+func (s *server) trackingTable() {
+	keys := s.number("tracking_total_keys")
+	if keys == 0 {
+		return
+	}
+	limit, assumed := uint64(defaultTrackedKeys), " (the default: the user lacks CONFIG GET)"
+	setting, err := s.setting("tracking-table-max-keys")
+	if err == nil {
+		limit, _ = strconv.ParseUint(setting, 10, 64)
+		assumed = ""
+	}
+	text := fmt.Sprintf("the tracking table holds %s of %s%s", plural(keys, "key"), count(limit), assumed)
+	switch {
+	case limit == 0:
+		s.say("table", fine, "the tracking table holds "+plural(keys, "key")+", no limit")
+	case keys >= limit-limit/10:
+		s.say("table", note, text+". A full table invalidates unchanged keys, "+
+			"so nodes with RequireKeyTracking lose hits and last good values. A key takes about 110 bytes:",
+			"CONFIG SET tracking-table-max-keys "+strconv.FormatUint(2*max(limit, keys), 10))
+	default:
+		s.say("table", fine, text)
+	}
+}
+
 // roomForPushes is the output buffer that a script over a million keys needs.
 const roomForPushes = 64 << 20
 
