@@ -79,7 +79,7 @@ func New(config Config) *Client {
 		c.batcher = batcher{Client: c.Redis}
 	}
 	if c.Registers != nil {
-		c.registrar = &registrar{Client: c.Redis, owner: c}
+		c.registrar = newRegistrar(c)
 	}
 	return c
 }

@@ -1,6 +1,7 @@
 package send
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,6 +21,12 @@ type registrar struct {
 	rueidis.Client // the data connections
 	owner          *Client
 	connection     atomic.Pointer[conn.KeyTracking] // the latest; nil before the first
+	backups        backupSchedule
+}
+
+func newRegistrar(c *Client) *registrar {
+	start := func(b *backup) { c.fetches.spawn(func() { b.run(c.Redis) }) }
+	return &registrar{Client: c.Redis, owner: c, backups: backupSchedule{start: start}}
 }
 
 // SetKeyTracking replaces the tracking connection. It must precede the start of that connection's epoch.
@@ -57,22 +64,21 @@ func (r *registrar) read(
 		registered = r.owner.RegisterPromptly(ctx, keysOf(commands))
 		return r.DoMulti(ctx, commands...), registered
 	}
-	for i := range commands {
-		commands[i] = commands[i].Pin() // they may be sent twice
-	}
-	waiting, backup := r.scheduleBackup(ctx, commands)
-	results, registered = r.readOn(waiting, connection, commands)
-	backupResults := backup.stop()
-	switch {
+	b := newBackup(ctx, commands)
+	r.backups.add(b, r.owner.patienceWithin(ctx))
+	results, registered = r.readOn(b.waiting, connection, commands)
+	r.backups.remove(b)
+	b.stopWaiting()
+	switch backupResults := b.results.Load(); {
 	case registered:
 		return results, true
 	case backupResults != nil:
 		connection.MarkLate()
-		return backupResults, false
-	case ctx.Err() != nil:
-		return conn.FailAll(ctx.Err(), len(commands)), false
+		return *backupResults, false
+	case Expired(ctx):
+		return conn.FailAll(cmp.Or(ctx.Err(), context.DeadlineExceeded), len(commands)), false
 	}
-	return r.DoMulti(ctx, r.copyOf(commands)...), false
+	return r.DoMulti(ctx, copyCommands(r, commands)...), false
 }
 
 // promptConnection returns the tracking connection, or nil if it is down or late.
@@ -92,12 +98,6 @@ func keysOf(commands rueidis.Commands) (keys []string) {
 		keys = append(keys, command.Commands()[1:]...)
 	}
 	return slices.Compact(keys)
-}
-
-func (r *registrar) copyOf(commands rueidis.Commands) rueidis.Commands {
-	return lists.Map(commands, func(command rueidis.Completed) rueidis.Completed {
-		return conn.Rebuild(r.B(), command.Commands(), conn.FlagsOf(command))
-	})
 }
 
 // readOn reads on the tracking connection. It reports false unless a primary has answered every command.

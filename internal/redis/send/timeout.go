@@ -35,6 +35,14 @@ func withLazyTimeout(ctx context.Context, after time.Duration) *lazyTimeout {
 	return l
 }
 
+// withoutLazyTimeout returns the caller's context, for code that enforces the deadline itself.
+func withoutLazyTimeout(ctx context.Context) context.Context {
+	if timeout, lazy := ctx.(*lazyTimeout); lazy {
+		return timeout.Context
+	}
+	return ctx
+}
+
 func (l *lazyTimeout) Deadline() (deadline time.Time, ok bool) { return l.deadline, true }
 
 func (l *lazyTimeout) Done() <-chan struct{} {
