@@ -8,11 +8,13 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// registerNotes makes Redis push the deletions of the items that fail-safe is about to remember. A flight inherits the
-// registration of the last good value that it will replace. The returned context is for the fetch, whose timeout
-// includes this wait.
+// registerNotes makes Redis push the deletions of the items that fail-safe is about to remember, or has kept
+// through a reconnect. A flight inherits the registration of the last good value that it will replace.
+// The returned context is for the fetch, whose timeout includes a failed registration.
 func (r *read[V]) registerNotes(ctx context.Context, flights []*flight[V]) context.Context {
-	if !r.plan.remembers || !r.Node.Servers.TrackKeys {
+	refillsLastGood := r.plan.refill != nil && r.FailSafe != nil
+	needsNotes := r.plan.remembers || refillsLastGood
+	if !needsNotes || !r.Node.Servers.TrackKeys {
 		return ctx
 	}
 	notes := &r.Node.Notes

@@ -179,6 +179,11 @@ func TestKeyTrackingDeletionsReachFailSafe(t *testing.T) {
 		"a prefix": {func(t *testing.T, f keyFleet) {
 			Check(t, f.peer.InvalidatePrefix(Bounded(t), items))
 		}, failed},
+		"Delete after a refill": {func(t *testing.T, f keyFleet) {
+			f.reconnect(t)
+			Eventually(t, "L1 is refilled", func() bool { return InLocal(f.cache, "k") })
+			deleteItem(t, f)
+		}, failed},
 		"Delete after a new registration": {func(t *testing.T, f keyFleet) {
 			f.reconnect(t)
 			f.seesNextWrite(t)
@@ -207,6 +212,8 @@ func TestKeyTrackingChecksTombstonesAfterALapse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
 				f.warm(t)
+				f.overwrite(t, "new") // so that no refill registers the notes again
+				Fence(t, f.node)
 				lapse(f, t)
 				f.change(t, absent)
 				Fence(t, f.node)
