@@ -47,7 +47,8 @@
 //   - A node reads its own writes at once. A read with [Fresh], or after [Client.Fence], sees every node's writes.
 //   - A slow load never overwrites a newer write, and a node's plain reads of a key never go back in time.
 //
-// That is the default mode. [RequireBus] keeps the guarantees without tracking, for writes through this library.
+// That is the default mode. [RequireKeyTracking] keeps the guarantees with fewer pushes, for large fleets.
+// [RequireBus] keeps the guarantees without tracking, for writes through this library.
 // [Degrade], [ServeStale], Config.FailSafe, Options.Bus alone and the drop-in clients weaken some of them. The main
 // exclusions are a change of the source without an invalidation, writes that Redis loses in a failover, SWAPDB, and the time for which
 // the machine is suspended.
