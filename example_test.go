@@ -577,14 +577,14 @@ func ExampleConfig_refreshAhead() {
 	users := must(nearcache.New(client, nearcache.Config[string]{
 		Name:         "users",
 		Prefix:       prefix,
-		RefreshAhead: 0.999, // almost at once, to keep the example short; 0.2 refreshes in the last fifth of the TTL
+		RefreshAhead: 0.9999, // at once, to keep the example short; 0.2 refreshes in the last fifth of the TTL
 		Load:         func(context.Context, string) (string, error) { return "Ada Lovelace", nil },
 	}))
 
 	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
 	check(client.Fence(ctx))
 	for must(users.Get(ctx, "42")) != "Ada Lovelace" {
-		time.Sleep(time.Millisecond)
+		time.Sleep(20 * time.Millisecond)
 	}
 	fmt.Println("reads that found nothing in Redis:", client.Stats().Caches["users"].RemoteMisses)
 

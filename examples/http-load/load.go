@@ -51,7 +51,7 @@ func (l load) run(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "load for %v on %d nodes: %d workers, %.1f %% writes, %d airports by Zipf (s = %v)\n\n",
+	fmt.Fprintf(out, "load for %v on %d node(s): %d workers, %.1f %% writes, %d airports by Zipf (s = %v)\n\n",
 		l.duration, len(l.targets), l.workers, 100*l.writes, len(airports), popularity)
 
 	before, err := l.counts(ctx, client)

@@ -23,7 +23,7 @@ func openClient(ctx context.Context, cfg config, otel *telemetry, logger *slog.L
 		// A node that starts during an outage of Redis answers from the database, and connects later.
 		StartWithoutRedis: true,
 
-		// Without a logger, the client does not log that it has lost Redis.
+		// The logger gets each change of state, such as a lost connection.
 		Logger:         logger,
 		MeterProvider:  otel.meters,
 		TracerProvider: otel.tracers,
