@@ -44,8 +44,6 @@ type Explanation struct {
 
 	Bypass    Bypass // what SetBypass makes all reads of the cache skip
 	Untracked bool   // reads skip L1 because of Client.SetUntracked
-
-	comparison audit.Verdict // only InspectHandler compares
 }
 
 // A StaleAnswer records a read whose Item.Stale was true.
@@ -203,7 +201,15 @@ func (e Explanation) Tier() string {
 
 // MarshalJSON writes the explanation with stable field names, and never includes a value. Durations are in nanoseconds,
 // under names that end in _ns. A negative TTL means no expiry. A key or tag that is not UTF-8 is written as a quoted Go string.
-func (e Explanation) MarshalJSON() ([]byte, error) {
+func (e Explanation) MarshalJSON() ([]byte, error) { return compared{Explanation: e}.MarshalJSON() }
+
+// compared is an Explanation with the comparison of L1 and Redis, which only InspectHandler makes.
+type compared struct {
+	Explanation
+	comparison audit.Verdict
+}
+
+func (e compared) MarshalJSON() ([]byte, error) {
 	type local struct {
 		Servable bool          `json:"servable"`
 		State    string        `json:"state"`
@@ -235,7 +241,7 @@ func (e Explanation) MarshalJSON() ([]byte, error) {
 		LastRejection    *event          `json:"last_rejection,omitempty"`
 		Refusals         []Refusal       `json:"refusals,omitempty"` // of the server of the key
 		LastStale        *event          `json:"last_stale,omitempty"`
-		Bypass           string          `json:"bypass,omitempty"`
+		Bypass           string          `json:"bypassed,omitempty"` // "bypass" would not decode into Explanation
 		Untracked        bool            `json:"untracked,omitempty"`
 		Comparison       audit.Verdict   `json:"comparison,omitempty"`
 	}{Key: keycodec.Text(e.Key), Tags: keycodec.Texts(e.Tags), Tier: e.Tier(), Link: e.Link, Refusals: e.Refusals, Remote: remote{Holds: "nothing", Bytes: e.Remote.Bytes, TTL: e.Remote.TTL}}
@@ -350,7 +356,8 @@ func (c *Client) overview(w http.ResponseWriter) {
 func (s CacheStats) localAnswers() uint64 { return s.LocalHits + s.LocalNegatives + s.LocalStale }
 
 // answerExplanation adds the comparison of L1 with Redis.
-func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, e Explanation) {
+func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, explanation Explanation) {
+	e := compared{Explanation: explanation}
 	for entry := range c.node.Caches.Holders(e.Key) {
 		cache, typed := entry.Member.(explainer)
 		if typed && e.Local.Present && e.Remote.Err == nil && e.comparison == audit.Unresolved {

@@ -1,8 +1,6 @@
 package telemetry
 
 import (
-	"slices"
-
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 )
@@ -48,9 +46,9 @@ type reporter struct {
 
 func (r *reporter) cache(c *CacheSnapshot) {
 	cache := cacheKey.String(c.Name)
-	r.tier("local", &c.Local, cache, "error")
-	r.tier("remote", &c.Remote, cache, "stale", "bypass")
-	r.tier("source", &c.Source, cache, "miss", "stale", "bypass")
+	r.tier("local", &c.Local, cache)
+	r.tier("remote", &c.Remote, cache)
+	r.tier("source", &c.Source, cache)
 	r.split(r.loadCoalesced, scopeKey, []part{{string(ScopeProcess), c.Coalesced.Process}, {string(ScopeFleet), c.Coalesced.Fleet}}, cache)
 	r.count(r.unstored, c.Unstored, cache)
 	r.count(r.undecodable, c.Undecodable, cache)
@@ -76,13 +74,15 @@ func (r *reporter) cache(c *CacheSnapshot) {
 	}
 }
 
-// tier omits the zeroes of results that a client never has at this tier, because the SDK limits a metric's series.
-func (r *reporter) tier(name string, found *Results, cache attribute.KeyValue, unused ...string) {
+// tier reports errors only from the first one on, because this metric is the first to reach the SDK's limit of series.
+func (r *reporter) tier(name string, found *Results, cache attribute.KeyValue) {
 	results := []part{
 		{"hit", found.Hit}, {"miss", found.Miss}, {"stale", found.Stale},
-		{"negative", found.Negative}, {"bypass", found.Bypass}, {"error", found.Error},
+		{"negative", found.Negative}, {"bypass", found.Bypass},
 	}
-	results = slices.DeleteFunc(results, func(p part) bool { return p.count == 0 && slices.Contains(unused, p.value) })
+	if found.Error > 0 {
+		results = append(results, part{"error", found.Error})
+	}
 	r.split(r.requests, resultKey, results, cache, tierKey.String(name))
 }
 

@@ -41,7 +41,7 @@ type explanation struct {
 	LastInvalidation *occurrence   `json:"last_invalidation"`
 	LastRejection    *occurrence   `json:"last_rejection"`
 	LastStale        *occurrence   `json:"last_stale"`
-	Bypass           string        `json:"bypass"`
+	Bypass           string        `json:"bypassed"`
 	Untracked        bool          `json:"untracked"`
 	Comparison       audit.Verdict `json:"comparison"`
 	Refusals         []struct {

@@ -136,7 +136,8 @@ func (d *Directory) Register(c *Cache, build func()) error {
 		d.node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
 				"if that is not meant, end each prefix with a separator, and let no prefix begin with another one",
-			slog.String("cache", inner.Name), slog.String("other_cache", outer.Name))
+			slog.String("cache", inner.Name), slog.String("other_cache", outer.Name),
+			slog.String("other cache", outer.Name)) // for older log queries
 	}
 	return err
 }

@@ -194,7 +194,8 @@ func (u *Undelivered) logLost() {
 	u.mu.Unlock()
 	if prefix != nil {
 		u.store.Logger.Error("nearcache: an invalidation is lost: too many are pending, and no loader would restore all items of the cache",
-			slog.String("prefix", *prefix), slog.Uint64("lost_total", u.lost.Load()))
+			slog.String("prefix", *prefix), slog.Uint64("lost_total", u.lost.Load()),
+			slog.Uint64("lost since Open", u.lost.Load())) // for older log queries
 	}
 }
 
@@ -207,7 +208,8 @@ func (u *Undelivered) stopIfEmpty() bool {
 		u.warned = false
 		u.mu.Unlock() // see logLost
 		u.store.Logger.Info("nearcache: all pending invalidations are delivered",
-			slog.Uint64("delivered_total", u.delivered.Load()), slog.Duration("after", after))
+			slog.Uint64("delivered_total", u.delivered.Load()), slog.Duration("after", after),
+			slog.Uint64("delivered since Open", u.delivered.Load())) // for older log queries
 		u.mu.Lock()
 	}
 	if len(u.keys)+len(u.prefixes)+len(u.markers) > 0 {

@@ -92,7 +92,9 @@ func TestHealthAndExplainNameABypass(t *testing.T) {
 		cache := StringCache(t, client, loadKey)
 		cache.SetBypass(nearcache.BypassL1)
 		wantParts(t, cache.Explain(t.Context(), "k").String(), "BypassL1")
-		wantParts(t, AskHandler(t, nearcache.InspectHandler(client), "cache=test&key=k").Body.String(), `"bypass":"BypassL1"`)
+		item := AskHandler(t, nearcache.InspectHandler(client), "cache=test&key=k").Body
+		wantParts(t, item.String(), `"bypassed":"BypassL1"`)
+		Check(t, json.Unmarshal(item.Bytes(), new(nearcache.Explanation)))
 		health := AskHandler(t, client.HealthHandler(), "").Body
 		wantParts(t, health.String(), `"ready":true`, `"bypassed":{"test":"BypassL1"}`)
 		Check(t, json.Unmarshal(health.Bytes(), new(nearcache.Health)))
