@@ -102,7 +102,7 @@ func (tc *trackingConn) roundTrip(ctx context.Context) error {
 	defer cancel()
 	for {
 		current := heartbeat{number: tc.fences.begin(), sent: time.Now(), counter: tc.counter, position: tc.position}
-		lastRead := tc.reads.last()
+		lastRead, _ := tc.reads.totals()
 		err := tc.sendHeartbeat(ctx)
 		if err == nil {
 			tc.reads.settle(lastRead)

@@ -52,10 +52,10 @@ func (b *backlog) add() (number uint64, ok bool) {
 	return b.sent, true
 }
 
-func (b *backlog) last() (number uint64) {
+func (b *backlog) totals() (sent, answered uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.sent
+	return b.sent, b.answered
 }
 
 func (b *backlog) settle(number uint64) {
@@ -101,22 +101,24 @@ func (tc *trackingConn) MarkLate() {
 // Prompt implements conn.KeyTracking.
 func (tc *trackingConn) Prompt() bool { return !tc.isDown() && !tc.reads.isLate() }
 
-// minTransfer is how many bytes per Options.Deadline count as a running transfer. A few pushes must not, because they
-// also arrive on a connection whose commands are lost.
-const minTransfer = 16 << 10
+// Progress implements conn.KeyTracking.
+func (tc *trackingConn) Progress() conn.Progress {
+	sent, answered := tc.reads.totals()
+	return conn.Progress{Sent: sent, Answered: answered, Bytes: tc.conn.socket.received.Load()}
+}
 
 // withDeadline returns the context for one round trip on a live connection. Its reply may wait behind those of large
 // reads, so the deadline restarts while they arrive.
 func (tc *trackingConn) withDeadline(parent context.Context) (context.Context, context.CancelFunc) {
-	options, socket := &tc.tracker.options, tc.conn.socket
+	options := &tc.tracker.options
 	if !options.tracksKeys() {
 		return options.withDeadline(parent)
 	}
 	ctx, cancel := background.WithCancelCause(parent)
-	received := socket.received.Load()
+	seen := tc.Progress()
 	watchdog := time.AfterFunc(options.Deadline, func() {
-		for ctx.Err() == nil && socket.received.Load()-received >= minTransfer {
-			received = socket.received.Load()
+		for ctx.Err() == nil && tc.Progress().TransfersSince(seen) {
+			seen = tc.Progress()
 			_ = background.Pause(ctx, options.Deadline)
 		}
 		cancel(noReplyError(options.Deadline, options.deadlineOption()))

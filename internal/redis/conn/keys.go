@@ -17,4 +17,20 @@ type KeyTracking interface {
 
 	// Prompt reports whether the connection is neither down nor late.
 	Prompt() bool
+
+	// Progress returns the connection's totals.
+	Progress() Progress
 }
+
+// Progress counts the reads of a KeyTracking, and the bytes that it has received.
+type Progress struct {
+	Sent, Answered uint64
+	Bytes          int64
+}
+
+// minTransfer is how many bytes count as a running transfer. A few pushes must not, because they also arrive on a
+// connection whose commands are lost.
+const minTransfer = 16 << 10
+
+// TransfersSince reports whether a part of a large reply has arrived since an earlier Progress.
+func (p Progress) TransfersSince(earlier Progress) bool { return p.Bytes-earlier.Bytes >= minTransfer }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -16,9 +17,12 @@ import (
 // A backup repeats a read on a data connection if the tracking connection has not answered it in time.
 // The first reply counts, because a slow server looks like a slow connection.
 type backup struct {
-	commands rueidis.Commands // pinned
-	deadline time.Time        // of the round trip
-	results  atomic.Pointer[[]rueidis.RedisResult]
+	connection conn.KeyTracking
+	before     conn.Progress // of the connection, before the read
+	patience   time.Duration
+	commands   rueidis.Commands // pinned
+	deadline   time.Time        // of the round trip
+	results    atomic.Pointer[[]rueidis.RedisResult]
 
 	// waiting is the context of the read on the tracking connection. It ends with the caller's, at the deadline,
 	// or when the backup has its results.
@@ -27,11 +31,13 @@ type backup struct {
 }
 
 // newBackup starts no timer. The caller must call stopWaiting.
-func newBackup(ctx context.Context, commands rueidis.Commands) *backup {
+func newBackup(
+	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands, patience time.Duration,
+) *backup {
 	for i := range commands {
 		commands[i] = commands[i].Pin()
 	}
-	b := &backup{commands: commands}
+	b := &backup{connection: connection, before: connection.Progress(), patience: patience, commands: commands}
 	b.deadline, _ = ctx.Deadline() // every round trip has one
 	b.waiting, b.stopWaiting = context.WithCancel(withoutLazyTimeout(ctx))
 	return b
@@ -42,6 +48,10 @@ func (b *backup) run(redis rueidis.Client) {
 	ctx := withLazyTimeout(conn.FromPrimary(context.Background()), time.Until(b.deadline))
 	defer ctx.cancel()
 	defer b.stopWaiting()
+	b.awaitTransfer()
+	if b.waiting.Err() != nil || Expired(ctx) {
+		return
+	}
 	results := redis.DoMulti(ctx, copyCommands(redis, b.commands)...)
 	if allAnswered(results) {
 		b.results.Store(&results)
@@ -50,6 +60,19 @@ func (b *backup) run(redis rueidis.Client) {
 	select {
 	case <-b.waiting.Done():
 	case <-ctx.Done():
+	}
+}
+
+// awaitTransfer waits while the read's own reply arrives. A second copy would only halve its bandwidth.
+func (b *backup) awaitTransfer() {
+	for seen := b.before; b.waiting.Err() == nil && time.Now().Before(b.deadline); {
+		now := b.connection.Progress()
+		isNext := now.Answered >= b.before.Sent
+		if !isNext || !now.TransfersSince(seen) {
+			return
+		}
+		seen = now
+		_ = background.Pause(b.waiting, min(b.patience, time.Until(b.deadline)))
 	}
 }
 
@@ -70,8 +93,8 @@ type backupSchedule struct {
 	next  localcache.Instant // when the timer fires; 0 while it is idle
 }
 
-func (s *backupSchedule) add(b *backup, after time.Duration) {
-	due := localcache.Now().Add(after)
+func (s *backupSchedule) add(b *backup) {
+	due := localcache.Now().Add(b.patience)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lists.Put(&s.due, b, due)

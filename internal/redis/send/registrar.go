@@ -64,8 +64,8 @@ func (r *registrar) read(
 		registered = r.owner.RegisterPromptly(ctx, keysOf(commands))
 		return r.DoMulti(ctx, commands...), registered
 	}
-	b := newBackup(ctx, commands)
-	r.backups.add(b, r.owner.patienceWithin(ctx))
+	b := newBackup(ctx, connection, commands, r.owner.patienceWithin(ctx))
+	r.backups.add(b)
 	results, registered = r.readOn(b.waiting, connection, commands)
 	r.backups.remove(b)
 	b.stopWaiting()
@@ -76,6 +76,9 @@ func (r *registrar) read(
 		connection.MarkLate()
 		return *backupResults, false
 	case Expired(ctx):
+		if connection.Progress().TransfersSince(b.before) { // the next reads must not queue behind the rest
+			connection.MarkLate()
+		}
 		return conn.FailAll(cmp.Or(ctx.Err(), context.DeadlineExceeded), len(commands)), false
 	}
 	return r.DoMulti(ctx, copyCommands(r, commands)...), false

@@ -275,3 +275,20 @@ func TestKeyTrackingOutlastsALargeReply(t *testing.T) {
 		f.proxy.Release(LinkReplies)
 	})
 }
+
+func TestKeyTrackingDoesNotRepeatARunningTransfer(t *testing.T) {
+	withKeyTracking(t, noFailSafe, func(t *testing.T, f keyFleet) {
+		f.overwrite(t, string(make([]byte, 512<<10)))
+		f.proxy.Hold(LinkReplies)
+		answer := Reading(Bounded(t), f.cache, "k")
+		for range 10 {
+			time.Sleep(nearcache.DefaultRemoteTimeout / 50)
+			f.proxy.Step(t, LinkReplies)
+		}
+		f.proxy.Release(LinkReplies)
+		Check(t, Receive(t, "the read", answer).Err)
+		if got := f.proxy.Count("GET"); got != 1 || !InLocal(f.cache, "k") {
+			t.Errorf("%d fetches, want one that fills L1", got)
+		}
+	})
+}
