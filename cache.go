@@ -96,7 +96,9 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	if n.Closed() {
 		return ErrClosed
 	}
-	if config.NegativeTTL > 0 && !config.loads() { // a loader's absence is a marker in the key
+	keepsAbsences := config.NegativeTTL > 0 && !config.loads() // a loader's absence is a marker in the key
+	registersNotes := config.FailSafe.MaxAge > 0 && n.Servers.TrackKeys
+	if keepsAbsences || registersNotes {
 		n.Servers.KeepMissingKeys()
 	}
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}

@@ -1,7 +1,9 @@
 package topology_test
 
 import (
+	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -127,6 +129,31 @@ func TestKeyTrackingInACluster(t *testing.T) {
 	Check(t, n.EndMigration(t.Context(), slot, target))
 	n.Hold(t, key, "after")
 	n.Hold(t, key, "later")
+}
+
+// The note of a deletion is written at the migration's target, where the node has not registered it.
+func TestKeyTrackingDeletionDuringAMigration(t *testing.T) {
+	t.Parallel()
+	const prefix = Prefix + "safe:"
+	n := StartCluster(t, redistest.ClusterConfig{}, TrackKeys)
+	config := nearcache.Config[string]{
+		Name: "safe", Prefix: prefix, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+		Load: func(context.Context, string) (string, error) { return "", errors.New("the source is down") },
+	}
+	cache, peer := NewCache(t, n.Client, config), NewCache(t, Open(t, OptionsAt(n.Addresses()[0])), config)
+	Check(t, peer.Set(t.Context(), "k", "old"))
+	Warm(t, cache, "k", "old")
+
+	primaries, err := n.Primaries(t.Context())
+	Check(t, err)
+	others := slices.DeleteFunc(primaries, func(s *redistest.Server) bool { return s == n.OwnerOf(t, "safe:k") })
+	_, err = n.BeginMigration(t.Context(), n.SlotOf(t, "safe:k"), others[0])
+	Check(t, err)
+	Check(t, peer.Delete(t.Context(), "k"))
+	Fence(t, n.Client)
+	if value, err := cache.Get(Bounded(t), "k"); err == nil {
+		t.Errorf("read the deleted value %q", value)
+	}
 }
 
 func TestKeyTrackingRefusals(t *testing.T) {
