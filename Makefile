@@ -63,9 +63,9 @@ simulate: ## generated options, calls and faults in virtual time, every run judg
 planted: ## how soon the simulation finds each fault that is planted in the library: DURATION (for each, default 2m), RUN (selects faults), SEED, OPTION
 	@cd test/simulation && go run ./planted -duration $(or $(DURATION),2m) -seed $(or $(SEED),0) -run '$(RUN)' -option '$(OPTION)'
 
-chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas, bus)
+chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas, bus), OPTION (RequireKeyTracking)
 	@scripts/install redis-server postgres
-	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
+	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -option '$(OPTION)' -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
 
 drills: ## ordinary events of operations beside plain clients, judged for availability: EVENT and CLIENT (names with commas), SEED, TOPOLOGY (single, cluster, sentinel), DRILLFLAGS
 	@scripts/install redis-server

@@ -51,10 +51,8 @@ func (f *fleet) auditNode(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	if !n.Bus {
-		if err := n.auditViews(ctx, fencedJury(f.oracle, n, fenced)); err != nil {
-			return err
-		}
+	if err := n.auditViews(ctx, fencedJury(f.oracle, n, fenced)); err != nil {
+		return err
 	}
 	before, err := f.direct.all(ctx)
 	if err != nil {
@@ -90,7 +88,7 @@ func (n *node) sweep(ctx context.Context, visit func(key int, version uint64, be
 	defer patience.Stop()
 	const batch = 64
 	for c := range classes {
-		if n.Bus && c == commanded {
+		if n.typedOnly() && c == commanded {
 			continue
 		}
 		var left []int

@@ -103,13 +103,13 @@ func (f *fleet) startBusNode(ctx context.Context, id int) (err error) {
 	}
 	f.wires = append(f.wires, w)
 	config := nodeConfigs[id]
-	config.ID, config.Bus, config.Wires = id, true, w.addresses()
+	config.ID, config.Tracking, config.Wires = id, nearcache.RequireBus, w.addresses()
 	n, err := awaitNode(ctx, config, f.login, f.source)
 	if err != nil {
 		return err
 	}
 	f.nodes = append(f.nodes, n)
-	return n.openPages([]class{plain, expiring, sourced, tagged})
+	return n.openViews(ctx, allInputs)
 }
 
 // runOnBus does the rounds and prints what came of it. It reports whether every guarantee was kept.

@@ -47,7 +47,7 @@ func (n *node) openPages(inputs []class) error {
 			}
 			var own []part
 			switch {
-			case n.Bus:
+			case n.typedOnly():
 				own, err = n.readSection(ctx, plain, id)
 			case id == 1:
 				own, err = n.listMirror(ctx)

@@ -25,6 +25,7 @@ type drillClient struct {
 	probed    bool // it gets calls only while its readiness probe passes
 	sourced   bool // it reads loadedPrefix
 	announced bool // it has RequireBus, so the outsider announces each write on the bus
+	byKey     bool // it has RequireKeyTracking
 	early     bool // it starts without Redis, and its cache has a loader
 	feature   oracle.Feature
 	open      func(context.Context, *actor) (*subject, error) // after an error the subject is nil, or has close
@@ -43,6 +44,7 @@ var drillClients = []*drillClient{
 	{name: "loader", plain: plainRueidis, open: openCache, sourced: true},
 	{name: "probed", plain: plainRueidis, open: openCache, probed: true},
 	{name: "RequireBus", plain: plainRueidis, open: openCache, announced: true},
+	{name: keyTracking, plain: plainRueidis, open: openCache, byKey: true},
 	{name: "mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet},
 	{name: "early-mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet, early: true},
 	{name: "derived", plain: plainRueidis, open: openDerived, feature: oracle.Derived},
@@ -113,6 +115,9 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 	options := nearcache.Options{Redis: a.tap.rueidisOption(), Prefixes: []string{a.readPrefix(), a.ownPrefix}, MaxBytes: 16 << 20}
 	if options.StartWithoutRedis = a.client.early; a.drill.untimed {
 		options.RemoteTimeout = patientDeadline
+	}
+	if a.client.byKey {
+		options.Tracking = nearcache.RequireKeyTracking
 	}
 	client, closeClient, err := openClient(ctx, options, a.client.announced)
 	if err != nil {

@@ -89,7 +89,7 @@ func eventNamed(name string) *drillEvent {
 // clientsOf returns the named clients that take part, and their plain clients. No names stand for all.
 func (e *drillEvent) clientsOf(names []string) []*drillClient {
 	chosen := lists.Filter(drillClients, func(c *drillClient) bool {
-		if e.overload != nil && c.name != typedSide {
+		if e.overload != nil && c.name != typedSide && c.name != keyTracking {
 			return false
 		}
 		return (len(names) == 0 || slices.Contains(names, c.name)) && (!e.goRedis || c.name == plainGoRedis || c.plain == plainGoRedis)

@@ -182,6 +182,7 @@ var onServer = []namedFault{
 		policy := []string{"allkeys-lru", "allkeys-random", "allkeys-lfu"}[e.Dice%3]
 		return heal, f.do(ctx, "CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", strconv.Itoa(used-used/16))
 	}},
+	{"tracking table full", fillTrackingTable},
 	{"output buffer limit", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		heal := func(ctx context.Context) error {
 			return f.do(ctx, "CONFIG", "SET", "client-output-buffer-limit", "normal 0 0 0")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/linearizability"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
@@ -25,6 +26,7 @@ import (
 // A fleet is one Redis, the nodes before it, and everybody who reads, writes and does harm.
 type fleet struct {
 	seed       uint64
+	tracking   nearcache.TrackingPolicy // of all nodes but one
 	oracle     *oracle.Oracle
 	orders     *linearizability.Checker
 	servers    []*redistest.Server
@@ -81,8 +83,12 @@ func newFleet(topology string, seed uint64) *fleet {
 	return f
 }
 
-func startFleet(ctx context.Context, topology string, seed uint64, onViolation func(oracle.Violation)) (f *fleet, err error) {
+func startFleet(
+	ctx context.Context, topology string, tracking nearcache.TrackingPolicy, seed uint64,
+	onViolation func(oracle.Violation),
+) (f *fleet, err error) {
 	f = newFleet(topology, seed)
+	f.tracking = tracking
 	f.oracle = oracle.New(oracle.Options{
 		Keys: keyCount, Nodes: nodesOf(topology), Retain: retain,
 		Sourced:     atSource,
@@ -199,6 +205,9 @@ func (f *fleet) layWires(id int, listen string) (w nodeWires, err error) {
 func (f *fleet) startNode(ctx context.Context, id int) (err error) {
 	config := nodeConfigs[id]
 	config.ID = id
+	if uint64(id) != f.seed%uint64(len(nodeConfigs)) { // one node keeps the default, as during a rollout
+		config.Tracking = f.tracking
+	}
 	isChild := id == len(nodeConfigs)-1
 	listen := loopback
 	if isChild {
@@ -308,7 +317,7 @@ func (f *fleet) run(ctx context.Context, rounds []round) error {
 	mustEnd("writers", writers.Wait)
 	stopReading()
 	mustEnd("readers", readers.Wait)
-	return err
+	return errors.Join(err, requireHits(f.nodes))
 }
 
 // mustEnd ends the program if something hangs that has been told to end, and tells where.

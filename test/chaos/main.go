@@ -51,6 +51,13 @@
 //
 // runs nodes with RequireBus. One Redis is their L2, and another carries Redis Streams. bus.go lists what befalls the broker.
 //
+// # Tracking by key
+//
+//	go run ./test/chaos -option RequireKeyTracking
+//
+// gives that policy to all nodes but one, in the topologies single, name, cluster and sentinel. The remaining node has
+// the mirror and the drop-in clients.
+//
 // # Drills
 //
 //	go run ./test/chaos -drills
@@ -122,6 +129,7 @@ func main() {
 	duration := flag.Duration("duration", time.Minute, "how long faults are done")
 	seed := flag.Uint64("seed", 0, "decides the faults and when they happen; 0 takes a random one, which is printed")
 	topology := flag.String("topology", single, `what stands behind the nodes: "single" is one server; "name" is one name that moves between two; "cluster" and "sentinel" are several, whose keys change hands; "replicas" is "sentinel" with nodes that follow replicas; "bus" is one server and a broker, with RequireBus`)
+	option := flag.String("option", "", `"RequireKeyTracking" gives that policy to all nodes but one`)
 	broken := flag.String("mutant", "", `run broken caches in place of the library: "all", or the name of one`)
 	plan := flag.Bool("schedule", false, "print the faults of the seed and exit")
 	flag.Parse()
@@ -131,6 +139,8 @@ func main() {
 	if *duration <= 0 {
 		exitOn(fmt.Errorf("chaos: -duration is %v: it must be positive", *duration))
 	}
+	tracking, err := policyOf(*option, *topology)
+	exitOn(err)
 	if *seed == 0 {
 		*seed = newSeed()
 	}
@@ -150,16 +160,15 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	var kept bool
-	var err error
 	switch {
 	case drills.wanted:
 		kept, err = drills.run(ctx, *topology, *seed)
 	case *topology == single || *topology == named:
-		kept, err = run(ctx, *topology, *seed, rounds)
+		kept, err = run(ctx, *topology, tracking, *seed, rounds)
 	case *topology == onBus:
 		kept, err = runOnBus(ctx, *seed, rounds)
 	default:
-		kept, err = runTopology(ctx, *topology, *seed, *duration)
+		kept, err = runTopology(ctx, *topology, tracking, *seed, *duration)
 	}
 	exitOn(err)
 	if !kept {

@@ -33,9 +33,12 @@ type nodeConfig struct {
 	Ahead      bool // sourced and tagged items are refreshed before their end, and loaded several at a time
 	Through    bool // sourced items are written through the library
 	FailSafe   bool // sourced items are served past every bound if a load fails or is slow, to readers that set none
-	Bus        bool // it has RequireBus, with the broker behind Wires.Link, and so no drop-in clients and no mirror
-	Wires      wires
+	Tracking   nearcache.TrackingPolicy
+	Wires      wires // with RequireBus, Link leads to the broker
 }
+
+// typedOnly reports whether the node's policy rules out drop-in clients and a mirror.
+func (c nodeConfig) typedOnly() bool { return c.Tracking != nearcache.RequireTracking }
 
 // promised is what a read without options may be stale by.
 func (c nodeConfig) promised() time.Duration { return max(c.Bound, c.StaleLimit) }
@@ -58,7 +61,7 @@ func (c *credentials) get() string         { return *c.password.Load() }
 type node struct {
 	nodeConfig
 	client  *nearcache.Client
-	bus     *broadcast.Bus        // nil unless Bus is set
+	bus     *broadcast.Bus        // nil without RequireBus
 	redis   rueidis.Client        // on the same L1
 	goRedis redis.UniversalClient // so is this one
 	caches  [classes]cache
@@ -102,6 +105,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 	n := &node{nodeConfig: config}
 	options := nearcache.Options{
 		Prefixes:      []string{keySpace},
+		Tracking:      config.Tracking,
 		MaxStaleness:  config.Bound,
 		MaxBytes:      config.MaxBytes,
 		RemoteTimeout: remoteTimeout,
@@ -123,16 +127,16 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 	if config.StaleLimit > 0 {
 		options.OnDisconnect = nearcache.ServeStale
 	}
-	if config.Verify && !config.Bus { // both need tracking
+	if config.Verify && config.Tracking != nearcache.RequireBus { // both need tracking
 		options.Verify = nearcache.Verify{SampleRate: 0.01, MaxPerSecond: 50}
 		options.Canary = time.Second
 	}
 	var err error
-	if config.Bus {
+	if config.Tracking == nearcache.RequireBus {
 		if n.bus, err = openStreams(rueidis.ClientOption{InitAddress: []string{config.Wires.Link}}); err != nil {
 			return nil, err
 		}
-		options.Tracking, options.Bus, options.Redis.DialCtxFn = nearcache.RequireBus, n.bus, nil
+		options.Bus, options.Redis.DialCtxFn = n.bus, nil
 	}
 	if n.client, err = nearcache.Open(ctx, options); err != nil {
 		return nil, errors.Join(err, n.close())
@@ -215,7 +219,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 			return nil, errors.Join(err, n.close())
 		}
 	}
-	if config.Bus {
+	if config.typedOnly() {
 		return n, nil
 	}
 	if n.redis, err = n.client.Rueidis(); err != nil {
@@ -311,7 +315,7 @@ func (n *node) read(ctx context.Context, seed uint64, witnesses func(oracle.Dema
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	for kind, reading := range n.readings() {
-		if n.Bus && (reading.command || reading.goRedis) {
+		if n.typedOnly() && (reading.command || reading.goRedis) {
 			continue
 		}
 		for i := range reading.readers {

@@ -42,14 +42,14 @@ type periodTally struct {
 	Failure          string // the first
 }
 
-// A side is the typed cache or the control.
+// A side is a typed cache or the control.
 type side struct {
 	*instance
 	config  serviceConfig
 	tallies *[periods]periodTally
 }
 
-// An overloadDrill sends the same requests to a typed cache and to plain cache-aside, through one event.
+// An overloadDrill sends the same requests to typed caches and to plain cache-aside, through one event.
 type overloadDrill struct {
 	*site
 	event   *overloadEvent
@@ -61,7 +61,7 @@ type overloadDrill struct {
 	trouble error      // the first call that an instance could not serve
 }
 
-// runOverload does an event, and returns the outcome of the typed cache.
+// runOverload does an event, and returns the outcome of each typed cache.
 func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err error) {
 	e := eventNamed(request.Event)
 	d := &overloadDrill{event: e.overload}
@@ -75,9 +75,12 @@ func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err e
 	if err != nil {
 		return nil, err
 	}
-	c := new(comparison)
-	if err := errors.Join(d.addSide(ctx, typedSide, &c.Typed), d.addSide(ctx, controlSide, &c.Control)); err != nil {
-		return nil, err
+	typed := lists.Filter(e.clientsOf(request.Clients), (*drillClient).typed)
+	names := lists.Map(typed, func(c *drillClient) string { return c.name })
+	for _, name := range append(names, controlSide) {
+		if err := d.addSide(ctx, name); err != nil {
+			return nil, err
+		}
 	}
 	time.Sleep(time.Second) // the cache learns the usual round trip
 	if err := d.event.do(ctx, d); err != nil {
@@ -86,11 +89,15 @@ func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err e
 	d.serve(ctx, justAfter, justAfterLength)
 	d.serve(ctx, wellAfter, wellAfterLength)
 	mustEnd("requests", d.running.Wait)
-	return []*outcome{judgeOverload(c, d.event.figure, request.Untimed)}, errors.Join(d.trouble, ctx.Err())
+	control := d.sides[len(typed)]
+	outcomes := lists.Map(d.sides[:len(typed)], func(s side) *outcome {
+		return judgeOverload(s.config.Side, &comparison{*s.tallies, *control.tallies}, d.event.figure, request.Untimed)
+	})
+	return outcomes, errors.Join(d.trouble, ctx.Err())
 }
 
 // addSide starts an instance, and has it read the held keys.
-func (d *overloadDrill) addSide(ctx context.Context, name string, tallies *[periods]periodTally) error {
+func (d *overloadDrill) addSide(ctx context.Context, name string) error {
 	config := serviceConfig{Side: name, User: d.User, Password: d.Password, DelaysPushes: d.event.delaysPushes}
 	config.Addresses = lists.Map(d.addresses(), func(address string) string { return d.route(address).Addr() })
 	if d.topology == watched {
@@ -100,7 +107,7 @@ func (d *overloadDrill) addSide(ctx context.Context, name string, tallies *[peri
 	if err != nil {
 		return err
 	}
-	d.sides = append(d.sides, side{i, config, tallies})
+	d.sides = append(d.sides, side{i, config, new([periods]periodTally)})
 	for range 2 { // the push of a load's own write may remove its item from L1
 		if err := together(heldKeys, func(key int) error {
 			failure, err := i.get(d.keyName(key), patientDeadline)
@@ -116,7 +123,7 @@ func (d *overloadDrill) addSide(ctx context.Context, name string, tallies *[peri
 	return errors.Join(err, i.setQueryTime(usualQuery))
 }
 
-func (d *overloadDrill) onBothSides(do func(side) error) error {
+func (d *overloadDrill) onAllSides(do func(side) error) error {
 	return errors.Join(lists.Map(d.sides, do)...)
 }
 

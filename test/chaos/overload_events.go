@@ -56,7 +56,7 @@ func missEvery(n int) func(int) int {
 }
 
 func (d *overloadDrill) setQueryTime(length time.Duration) error {
-	return d.onBothSides(func(s side) error { return s.setQueryTime(length) })
+	return d.onAllSides(func(s side) error { return s.setQueryTime(length) })
 }
 
 func slowSource(ctx context.Context, d *overloadDrill) error {
@@ -92,21 +92,21 @@ func (d *overloadDrill) serveWithout(ctx context.Context, servers ...*redistest.
 }
 
 func makePushesLate(ctx context.Context, d *overloadDrill) error {
-	if err := d.onBothSides(func(s side) error { return s.setPushDelay(600 * time.Millisecond) }); err != nil {
+	if err := d.onAllSides(func(s side) error { return s.setPushDelay(600 * time.Millisecond) }); err != nil {
 		return err
 	}
 	d.serve(ctx, duringEvent, overloadLength)
-	return d.onBothSides(func(s side) error { return s.setPushDelay(0) })
+	return d.onAllSides(func(s side) error { return s.setPushDelay(0) })
 }
 
 // freeze stops the instances for a while.
 func (d *overloadDrill) freeze(length time.Duration, meanwhile func() error) error {
-	err := d.onBothSides(func(s side) error { return s.command.Process.Signal(syscall.SIGSTOP) })
+	err := d.onAllSides(func(s side) error { return s.command.Process.Signal(syscall.SIGSTOP) })
 	time.Sleep(length)
 	if meanwhile != nil {
 		err = errors.Join(err, meanwhile())
 	}
-	return errors.Join(err, d.onBothSides(func(s side) error { return s.command.Process.Signal(syscall.SIGCONT) }))
+	return errors.Join(err, d.onAllSides(func(s side) error { return s.command.Process.Signal(syscall.SIGCONT) }))
 }
 
 // freezeAndThaw freezes the instances between requests, as Lambda does. The second time, Redis closes their connections.
@@ -146,7 +146,7 @@ func starveDuringImport(ctx context.Context, d *overloadDrill) error {
 
 // killLoaders kills a second instance of each side, while that loads the key that all requests then read.
 func killLoaders(ctx context.Context, d *overloadDrill) error {
-	if err := d.onBothSides(func(s side) error { return dieDuringLoad(ctx, s.config, d.keyName(orphanedKey)) }); err != nil {
+	if err := d.onAllSides(func(s side) error { return dieDuringLoad(ctx, s.config, d.keyName(orphanedKey)) }); err != nil {
 		return err
 	}
 	d.serve(ctx, duringEvent, outage)

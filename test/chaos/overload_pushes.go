@@ -52,7 +52,7 @@ func (c *lateConn) receive(chunks chan<- lateChunk, delay *atomic.Int64) {
 }
 
 func (c *lateConn) Write(data []byte) (int, error) {
-	if bytes.Contains(data, []byte("BCAST")) {
+	if bytes.Contains(data, []byte("TRACKING")) {
 		c.tracks.Store(true)
 	}
 	return c.server.Write(data)

@@ -21,16 +21,16 @@ func overloadTable(reports []drillReport, expected expectations) string {
 	var b, figures strings.Builder
 	fmt.Fprintf(&b, "\noverload: typed cache / %s\n\n", controlSide)
 	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "event\tperiod\trequests\tfailed\tqueries")
+	fmt.Fprintln(table, "event\tclient\tperiod\trequests\tfailed\tqueries")
 	for _, r := range reports {
 		for _, o := range r.outcomes {
 			for p := range periods {
 				typed, control := o.Comparison.Typed[p], o.Comparison.Control[p]
-				fmt.Fprintf(table, "%s%s\t%v\t%d\t%d/%d\t%d/%d\n", r.Event, o.mark(r.Event, expected), p,
+				fmt.Fprintf(table, "%s\t%s%s\t%v\t%d\t%d/%d\t%d/%d\n", r.Event, o.Client, o.mark(r.Event, expected), p,
 					typed.Requests, typed.Failed, control.Failed, typed.Queries, control.Queries)
 			}
 			if f := eventNamed(r.Event).overload.figure; f != nil {
-				fmt.Fprintf(&figures, "  %s\n", f.describe(o.Comparison))
+				fmt.Fprintf(&figures, "  %s: %s\n", o.Client, f.describe(o.Comparison))
 			}
 		}
 	}

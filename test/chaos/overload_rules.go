@@ -48,8 +48,8 @@ func (t periodTally) percentFailed() float64 {
 }
 
 // judgeOverload applies rule 6, and the limit of the event's figure if it has one.
-func judgeOverload(c *comparison, f *figure, untimed bool) *outcome {
-	o := &outcome{Client: typedSide, Phase: steady, Comparison: c}
+func judgeOverload(client string, c *comparison, f *figure, untimed bool) *outcome {
+	o := &outcome{Client: client, Phase: steady, Comparison: c}
 	if untimed {
 		return o
 	}

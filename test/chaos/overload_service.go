@@ -13,11 +13,12 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
-// The two sides of an overload drill share Redis, and nothing else.
+// The sides of an overload drill share Redis, and nothing else.
 const (
 	typedSide     = "loader"
 	controlSide   = "cache-aside"
 	controlPrefix = "drill:aside:"
+	byKeyPrefix   = "drill:by-key:" // of the side keyTracking
 )
 
 // A service is the program that an instance runs. The drill calls its exported methods through net/rpc.
@@ -40,7 +41,7 @@ type (
 	}
 )
 
-// Open connects to Redis. The typed cache has the default settings.
+// Open connects to Redis. The typed cache has the default settings, except for the policy of its side.
 func (s *service) Open(c serviceConfig, _ *bool) error {
 	option := rueidis.ClientOption{InitAddress: c.Addresses, Username: c.User, Password: c.Password}
 	option.Sentinel.MasterSet = c.MasterSet
@@ -54,12 +55,16 @@ func (s *service) Open(c serviceConfig, _ *bool) error {
 		s.get = cacheAside{redis, s.source}.get
 		return err
 	}
-	client, err := nearcache.Open(context.Background(), nearcache.Options{Redis: option, Prefixes: []string{loadedPrefix}})
+	options := nearcache.Options{Redis: option, Prefixes: []string{loadedPrefix}}
+	if c.Side == keyTracking {
+		options.Tracking, options.Prefixes = nearcache.RequireKeyTracking, []string{byKeyPrefix}
+	}
+	client, err := nearcache.Open(context.Background(), options)
 	if err != nil {
 		return err
 	}
 	items, err := nearcache.New(client, nearcache.Config[string]{
-		Name: "items", Prefix: loadedPrefix, Codec: nearcache.String(), Load: s.source.load,
+		Name: "items", Prefix: options.Prefixes[0], Codec: nearcache.String(), Load: s.source.load,
 	})
 	s.get = func(ctx context.Context, key string) (string, error) { return items.Get(ctx, key) }
 	return err

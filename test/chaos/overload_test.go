@@ -32,7 +32,7 @@ func TestOverloadRule(t *testing.T) {
 		c, f := new(comparison), eventNamed(test.event).overload.figure
 		c.Typed[test.period] = periodTally{Requests: 400, Failed: test.typed, Queries: 400}
 		c.Control[test.period] = periodTally{Requests: 400, Failed: test.control}
-		o := judgeOverload(c, f, false)
+		o := judgeOverload(typedSide, c, f, false)
 		if got := lists.Map(o.Findings, func(f finding) check { return f.Check }); !slices.Equal(got, test.want) {
 			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
 		}
@@ -40,7 +40,7 @@ func TestOverloadRule(t *testing.T) {
 		if text, unexpected := describeDrills([]drillReport{report}, nil, false); unexpected != len(test.want) {
 			t.Errorf("%s: %d unexpected failures:\n%s", test.name, unexpected, text)
 		}
-		if found := judgeOverload(c, f, true).Findings; len(found) > 0 {
+		if found := judgeOverload(typedSide, c, f, true).Findings; len(found) > 0 {
 			t.Errorf("%s: an untimed drill finds %v", test.name, found)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
 
@@ -24,7 +25,9 @@ const (
 )
 
 // run does the rounds and prints what came of it. It reports whether every promise was kept.
-func run(ctx context.Context, topology string, seed uint64, rounds []round) (kept bool, err error) {
+func run(
+	ctx context.Context, topology string, tracking nearcache.TrackingPolicy, seed uint64, rounds []round,
+) (kept bool, err error) {
 	var mu sync.Mutex
 	var f *fleet
 	shown := make(map[oracle.Rule]int)
@@ -39,7 +42,7 @@ func run(ctx context.Context, topology string, seed uint64, rounds []round) (kep
 	starting, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	mu.Lock()
-	f, err = startFleet(starting, topology, seed, onViolation)
+	f, err = startFleet(starting, topology, tracking, seed, onViolation)
 	mu.Unlock()
 	if err != nil {
 		return false, err

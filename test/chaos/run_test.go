@@ -8,13 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
 
 // TestRun is a run of the whole program, too short to find much, and long enough to show that everything works.
 func TestRun(t *testing.T) {
 	var violations []oracle.Violation
-	f, err := startFleet(t.Context(), single, 1, func(v oracle.Violation) { violations = append(violations, v) })
+	f, err := startFleet(t.Context(), single, nearcache.RequireTracking, 1, func(v oracle.Violation) { violations = append(violations, v) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,15 +67,20 @@ func TestEveryFaultOnABus(t *testing.T) {
 
 // TestEveryFault does each fault once, for a moment, and heals it. Then a writer dies while Redis refuses deletions.
 func TestEveryFault(t *testing.T) {
-	testFaults(t, single, slices.Concat(onNetwork, onServer, onProcess, onWriter, onDatabase), round{Length: time.Second, Lanes: [][]event{
+	faults := slices.Concat(onNetwork, onServer, onProcess, onWriter, onDatabase)
+	testFaults(t, single, nearcache.RequireTracking, faults, round{Length: time.Second, Lanes: [][]event{
 		{{Kind: onWriter[0].kind, Length: time.Second}},
 		{{At: 500 * time.Millisecond, Kind: "user deleted", Length: time.Second}},
 	}})
 }
 
+func TestEveryFaultWithKeyTracking(t *testing.T) {
+	testFaults(t, single, nearcache.RequireKeyTracking, slices.Concat(onNetwork, onServer))
+}
+
 // testFaults does faults one after the other, and then more rounds.
-func testFaults(t *testing.T, topology string, faults []namedFault, more ...round) {
-	f, err := startFleet(t.Context(), topology, 1, func(v oracle.Violation) { t.Error(v) })
+func testFaults(t *testing.T, topology string, tracking nearcache.TrackingPolicy, faults []namedFault, more ...round) {
+	f, err := startFleet(t.Context(), topology, tracking, 1, func(v oracle.Violation) { t.Error(v) })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,13 +46,14 @@ type topologyFault struct {
 // not stopped for longer than it takes to be replaced.
 type topologyFleet struct {
 	deployment
-	seed    uint64
-	oracle  *oracle.Oracle
-	writers *writers
-	nodes   []*topologyNode
-	pick    *picker // of faults
-	counts  map[string]int
-	journal journal
+	seed     uint64
+	tracking nearcache.TrackingPolicy // of all nodes but replicaReader
+	oracle   *oracle.Oracle
+	writers  *writers
+	nodes    []*topologyNode
+	pick     *picker // of faults
+	counts   map[string]int
+	journal  journal
 
 	looked, followed atomic.Uint64 // how often a node was looked at during the faults, and followed a replica
 }
@@ -86,7 +87,9 @@ func openDeployment(ctx context.Context, topology string) (deployment, error) {
 }
 
 // runTopology does faults of a topology for a while and prints what came of it. It reports whether every promise was kept.
-func runTopology(ctx context.Context, topology string, seed uint64, duration time.Duration) (kept bool, err error) {
+func runTopology(
+	ctx context.Context, topology string, tracking nearcache.TrackingPolicy, seed uint64, duration time.Duration,
+) (kept bool, err error) {
 	fmt.Printf("%s, seed %d\n", topology, seed)
 	starting, cancel := context.WithTimeout(ctx, 4*patience)
 	defer cancel()
@@ -95,6 +98,7 @@ func runTopology(ctx context.Context, topology string, seed uint64, duration tim
 		return false, err
 	}
 	f := &topologyFleet{deployment: d, seed: seed, pick: newPicker(seed, 4<<32), counts: make(map[string]int)}
+	f.tracking = tracking
 	defer func() { err = errors.Join(err, f.close()) }()
 	var mu sync.Mutex
 	shown := 0
@@ -115,7 +119,7 @@ func runTopology(ctx context.Context, topology string, seed uint64, duration tim
 	err = f.run(ctx, duration)
 	views, tooFew := reportViews(f.oracle.Groups(), duration)
 	fmt.Print("\n", views, f.summary(time.Since(began)))
-	return f.violations() == 0, errors.Join(err, tooFew)
+	return f.violations() == 0, errors.Join(err, tooFew, requireHits(f.writers.nodes))
 }
 
 func (f *topologyFleet) start(ctx context.Context) error {
@@ -139,19 +143,23 @@ func (f *topologyFleet) start(ctx context.Context) error {
 		}
 		if id == replicaReader {
 			options.Redis.ReadNodeSelector = rueidis.PreferReplicaNodeSelector()
+		} else if f.tracking == nearcache.RequireKeyTracking {
+			options.Tracking, options.FollowReplicas = f.tracking, false
 		}
 		client, err := nearcache.Open(ctx, options)
 		if err != nil {
 			return err
 		}
-		n := &topologyNode{node: &node{nodeConfig: nodeConfig{ID: id, Bound: bound}, client: client}}
+		n := &topologyNode{node: &node{nodeConfig: nodeConfig{ID: id, Bound: bound, Tracking: options.Tracking}, client: client}}
 		f.nodes = append(f.nodes, n)
 		if n.plain, err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[plain], Prefix: plain.prefix(), Codec: codec, TTL: longLife}); err != nil {
 			return err
 		}
 		n.caches[plain] = n.plain
-		if n.goRedis, err = n.attach(f.goRedis()); err != nil {
-			return err
+		if !n.typedOnly() {
+			if n.goRedis, err = n.attach(f.goRedis()); err != nil {
+				return err
+			}
 		}
 		if n.caches[mirrored], err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[mirrored], Prefix: mirrored.prefix(), Codec: codec, TTL: longLife}); err != nil {
 			return err
@@ -240,19 +248,19 @@ func (f *topologyFleet) read(ctx context.Context, n *topologyNode, stream uint64
 	pick := newPicker(f.seed, uint64(n.ID)<<8|stream)
 	usual, looser := f.oracle.Reader(n.ID, oracle.Default, n.Bound), f.oracle.Reader(n.ID, oracle.Looser, 2*n.Bound)
 	for ctx.Err() == nil {
-		switch stream {
-		case 0:
+		switch {
+		case stream == 0:
 			f.looked.Add(1)
 			if n.client.Stats().Link.Follows != "" {
 				f.followed.Add(1)
 			}
 			n.readMany(ctx, plain, pick, usual, nil)
-		case 1:
+		case stream == 1:
 			key := pick.hot(plain)
 			began := oracle.Now()
 			value, err := n.plain.Get(ctx, keyNames[key], nearcache.MaxStaleness(2*n.Bound))
 			n.testify(looser, key, value, err, began, oracle.Now())
-		case 2:
+		case stream == 2 && !n.typedOnly():
 			for range 64 {
 				n.readByGoRedis(ctx, pick, usual)
 			}
@@ -282,7 +290,7 @@ func (f *topologyFleet) write(ctx context.Context, stream uint64, pause time.Dur
 }
 
 func (f *topologyFleet) byNode(ctx context.Context, n *topologyNode, pick *picker) {
-	if pick.rng.IntN(3) == 0 {
+	if pick.rng.IntN(3) == 0 && !n.typedOnly() {
 		for _, write := range f.writers.begin(n.ID, oracle.Change{}, pick.any(commanded)) {
 			f.writers.end(write, n.writeByGoRedis(ctx, pick, write.Key(), write.Version(), 0))
 		}
@@ -359,8 +367,10 @@ func (n *topologyNode) audit(ctx context.Context, o *oracle.Oracle) error {
 	}); err != nil {
 		return err
 	}
-	if err := n.auditByGoRedis(ctx, w); err != nil {
-		return err
+	if !n.typedOnly() {
+		if err := n.auditByGoRedis(ctx, w); err != nil {
+			return err
+		}
 	}
 	fenced, err := n.fence(ctx)
 	if err != nil {

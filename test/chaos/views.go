@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
 
@@ -37,6 +38,9 @@ var allInputs = []class{plain, expiring, sourced, tagged, commanded}
 
 // openViews opens the mirror, and derived values over it and the given classes.
 func (n *node) openViews(ctx context.Context, inputs []class) error {
+	if n.typedOnly() {
+		return n.openPages(lists.Filter(inputs, func(c class) bool { return c != commanded }))
+	}
 	if err := retry(ctx, func() error { return n.openMirror(ctx) }); err != nil {
 		return err
 	}
@@ -54,7 +58,7 @@ func (n *node) readViews(ctx context.Context, seed uint64, c court) {
 		{demand: oracle.Fresh, options: []nearcache.ReadOption{nearcache.Fresh()}, burst: 1},
 	} {
 		// A page may wait for Redis. The mirror has its own reader, which goes on meanwhile and sees the end of the bound.
-		for i, read := range []func(context.Context, *picker, jury) error{
+		reads := []func(context.Context, *picker, jury) error{
 			func(ctx context.Context, pick *picker, j jury) error {
 				return n.readPage(ctx, pick.rng.IntN(pageCount), j, r.options...)
 			},
@@ -64,7 +68,11 @@ func (n *node) readViews(ctx context.Context, seed uint64, c court) {
 				}
 				return n.readMirrored(ctx, pick.any(mirrored), j, r.options...)
 			},
-		} {
+		}
+		if n.typedOnly() {
+			reads = reads[:1]
+		}
+		for i, read := range reads {
 			j := newJury(func(f oracle.Feature) witness { return c(f, r.demand, r.bound) })
 			pick := newPicker(seed, 5<<32|uint64(n.ID)<<16|uint64(kind)<<8|uint64(i))
 			readers.Go(func() {
@@ -84,9 +92,12 @@ func (n *node) readViews(ctx context.Context, seed uint64, c court) {
 
 // auditViews reads every mirrored key, the listing, every page and the watcher's state, after a fence and while nobody writes.
 func (n *node) auditViews(ctx context.Context, j jury) error {
-	reads := []func() error{func() error { return n.readListing(ctx, j) }}
-	for i := range classCounts[mirrored] {
-		reads = append(reads, func() error { return n.readMirrored(ctx, mirrored.first()+i, j) })
+	var reads []func() error
+	if !n.typedOnly() {
+		reads = append(reads, func() error { return n.readListing(ctx, j) })
+		for i := range classCounts[mirrored] {
+			reads = append(reads, func() error { return n.readMirrored(ctx, mirrored.first()+i, j) })
+		}
 	}
 	for id := range pageCount {
 		reads = append(reads, func() error { return n.readPage(ctx, id, j) })
@@ -102,7 +113,9 @@ func (n *node) auditViews(ctx context.Context, j jury) error {
 		return nil
 	}
 	// Unlike a cache, a mirror cannot answer without its tracking connection, which an overloaded process keeps losing. reportViews still demands enough reads.
-	if health := n.client.Health(); errors.Is(err, nearcache.ErrUnavailable) && (!health.Ready || time.Since(health.Since) < recoveryLimit) {
+	health := n.client.Health()
+	unsteady := !health.Ready || time.Since(health.Since) < recoveryLimit
+	if !n.typedOnly() && errors.Is(err, nearcache.ErrUnavailable) && unsteady {
 		warn("node %d keeps losing its tracking connection, so the audit of its views is incomplete: %v", n.ID, err)
 		return nil
 	}

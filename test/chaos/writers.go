@@ -150,7 +150,7 @@ func (w *writers) byNode(ctx context.Context, n *node, pick *picker) {
 		for _, write := range writes {
 			w.end(write, err)
 		}
-	case dice <= 13 && !w.nodesOnly:
+	case dice <= 13 && !n.typedOnly():
 		for _, write := range w.begin(n.ID, change, pick.any(commanded)) {
 			by := n.writeByCommand
 			if pick.rng.IntN(3) == 0 {

@@ -17,6 +17,8 @@ type features struct {
 	RefreshAhead, StaleWhileRevalidate, RefreshInvalidated bool
 	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
 	LoadMany, GetFunc, Tags, RequestScoped                 bool
+
+	KeyTracking bool // all nodes but the first have RequireKeyTracking
 }
 
 // choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
@@ -28,7 +30,7 @@ func choose(seed int) (framework, features) {
 	return frameworks[seed%len(frameworks)], features{
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
-		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4,
+		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
 	}
 }
 

@@ -42,7 +42,10 @@ func TestSameAnswers(t *testing.T) {
 			c.uncached = framework.serve(t, newService(t, uncachedDB, node{}))
 			var fleet []*nearcache.Client
 			var services []*service
-			for range nodes {
+			for id := range nodes {
+				if features.KeyTracking && id > 0 {
+					options.Tracking = nearcache.RequireKeyTracking
+				}
 				client := harness.Open(t, options)
 				s := newService(t, cachedDB, node{client, features})
 				fleet, services = append(fleet, client), append(services, s)
