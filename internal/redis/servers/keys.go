@@ -23,4 +23,4 @@ func (h keyHandler) ReadOn(connection conn.KeyTracking) { h.server.Send.SetKeyTr
 func (p *Pool) registers(key string) bool { return lists.UnderOneOf(key, p.wantedPrefixes()) }
 
 // TracksKeys reports whether the server pushes only registered keys.
-func (s *Server) TracksKeys() bool { return s.pool.TrackKeys }
+func (s *Server) TracksKeys() bool { return s.tracksKeys }

@@ -25,6 +25,7 @@ type Server struct {
 	Primary  *Server // nil unless this is a replica
 
 	pool       *Pool
+	tracksKeys bool
 	pinned     *conn.Pinned // of a primary: keeps the data connections on the server of the tracking connection
 	invalid    error        // what is wrong with Options.Redis; pinned is nil then
 	mode       modeState
@@ -38,7 +39,7 @@ type Server struct {
 
 // newServer makes a server. configure sets the fields of its send.Config that depend on its kind.
 func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Config)) *Server {
-	s := &Server{pool: p, Node: node, Shard: p.Local.NewShard()}
+	s := &Server{pool: p, tracksKeys: p.TrackKeys, Node: node, Shard: p.Local.NewShard()}
 	s.initParts()
 	config := send.Config{
 		Settings: p.Settings, Address: node.Address, Unreachable: s.Unreachable, Silent: s.silent,
