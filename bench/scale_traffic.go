@@ -24,16 +24,20 @@ type traffic struct {
 var traffics = []traffic{
 	{name: "A", rate: 4000, keys: 500, zipf: 1.01, writes: 0.01, firstReads: 0.05, valueBytes: 200},
 	{name: "B", rate: 8000, keys: 500, zipf: 1.2, writes: 0.002, firstReads: 0.02, valueBytes: 200},
-	// The sizes of keys and values, the writes and the exponent are those of Twitter's cluster 24: see README.md.
-	{name: "C", rate: 8000, keys: sourceRows, zipf: 1.37, writes: 0.01, valueBytes: 699, localBytes: 1 << 20},
+	// C has the published parameters of Twitter's cluster 24: see README.md.
+	{
+		name: "C", rate: 5290, keys: sourceRows, zipf: 1.37, writes: 0.01, firstReads: 0.0074, valueBytes: 699,
+		localBytes: 1 << 20,
+	},
 }
 
 func (t traffic) String() string {
-	text := fmt.Sprintf("%s: %s requests/s, %g %% writes", t.name, measure.Grouped(t.rate), 100*t.writes)
+	text := fmt.Sprintf("%s: %s requests/s, %.2g %% writes, %.2g %% first reads",
+		t.name, measure.Grouped(t.rate), 100*t.writes, 100*t.firstReads)
 	if t.localBytes > 0 {
-		return fmt.Sprintf("%s, data %.0f times the size of L1", text, float64(t.keys*t.valueBytes)/float64(t.localBytes))
+		text += fmt.Sprintf(", data %.0f times the size of L1", float64(t.keys*t.valueBytes)/float64(t.localBytes))
 	}
-	return fmt.Sprintf("%s, %g %% first reads", text, 100*t.firstReads)
+	return text
 }
 
 // A request is one read or write.
