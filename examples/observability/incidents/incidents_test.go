@@ -109,10 +109,12 @@ var incidents = []incident{
 		cause: "prefix",
 		begin: func(ctx context.Context, f *fleet) error {
 			const written, read = prefix + "price:", prefix + "prices:"
+			mset := []string{"MSET"} // one command, because the alert's time is already running
 			for i := range items {
-				if err := f.redis.Command(ctx, "SET", fmt.Sprint(written, i), `"1 EUR"`).Error(); err != nil {
-					return err
-				}
+				mset = append(mset, fmt.Sprint(written, i), `"1 EUR"`)
+			}
+			if err := f.redis.Command(ctx, mset...).Error(); err != nil {
+				return err
 			}
 			prices, err := nearcache.New(f.nodes[0].client, nearcache.Config[string]{Name: "prices", Prefix: read})
 			if err != nil {
