@@ -64,6 +64,12 @@ func checkConvoy(h *history, r *read) string {
 			limit++
 		}
 	}
+	for _, l := range h.items[r.item].loads { // under RequestScoped a load ends with its caller, and the others start over
+		dropped := h.config.RequestScoped && l.outcome == failed && l.caller != nil && l.caller != r.call && l.caller.left
+		if dropped && l.node == r.node && l.overlaps(r.began.at, r.ended.at) {
+			limit++
+		}
+	}
 	if n := h.awaited(r); n > limit {
 		return fmt.Sprintf("it waited for %d loads, one after another", n)
 	}

@@ -330,6 +330,15 @@ var nearMisses = []struct {
 	{"after a full tracking table", "FailSafe answers", cacheReader, mutant{
 		scenario{[]string{"RequireKeyTracking", "FailSafe"}, afterFullTable.steps}, failRead(1),
 	}},
+	{"RequestScoped, after failed loads whose caller stays", "a read waits for few loads", cacheReader, mutant{
+		repeated(60*ms, "RequestScoped"),
+		func(h *history, reads []*read) {
+			repeatLoad(h, reads)
+			for _, l := range h.items[item{}].loads[1:] {
+				l.caller, l.outcome = reads[1].call, failed
+			}
+		},
+	}},
 	{"a gap before the value", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"bus only", "FailSafe"}, steps: []step{
 			{do: cutBus, lasts: 50 * ms}, {after: 100 * ms, do: get, repeat: 1, every: 100 * ms},

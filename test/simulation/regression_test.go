@@ -31,6 +31,22 @@ var regressions = map[string]scenario{
 		{after: 1100 * ms, do: getItem, level: 2, side: 1},
 		{do: get, level: 3, side: 1, bound: afterFence, repeat: 2, every: 10 * ms},
 	}},
+	// Without latency, such a loop stops the clock.
+	"waiters for leases do not fetch in a loop while the tracking table is full": {
+		options: []string{"RequireKeyTracking", "latency 0"},
+		steps: []step{
+			{do: fillTable, lasts: 300 * ms}, {do: getMany, keys: hotKeys}, {after: ms, do: getMany, node: 1, keys: hotKeys},
+		},
+	},
+	"a read starts over when a request-scoped load ends with its caller": {
+		options: []string{"4 nodes", "Store and Remove", "RequestScoped", "derived"},
+		steps: []step{
+			{after: 2100 * ms, do: getItem, node: 1, level: 1, side: 2},
+			{after: 250 * ms, do: getMany, node: everyNode, keys: 3, level: 2, side: 2, deadline: 100 * ms},
+			{after: 1100 * time.Microsecond, do: remove, node: 1, keys: 3},
+			{after: 80700 * time.Microsecond, do: getItem, node: everyNode, key: 1, level: 2, side: 2, repeat: 2, every: 100 * ms},
+		},
+	},
 	"a load that hangs is probed and replaced": {steps: []step{
 		{do: get, key: 1}, {after: 200 * ms, do: hangSource, lasts: 50 * ms}, {after: ms, do: get},
 		{after: 250 * ms, do: get, deadline: 200 * ms},

@@ -10,9 +10,10 @@ import (
 
 // A leaseWait limits how many leases of other nodes a flight waits for: see share.go.
 type leaseWait struct {
-	state leaseWaitState
-	lease []byte             // the last one that the flight has waited for
-	since localcache.Instant // when it began to wait for the first one
+	state  leaseWaitState
+	lease  []byte             // the last one that the flight has waited for
+	since  localcache.Instant // when it began to wait for the first one
+	pushes int                // that have woken the flight during this lease
 }
 
 type leaseWaitState uint8
@@ -52,6 +53,19 @@ func (w *leaseWait) begin(lease []byte, now localcache.Instant) {
 	default:
 		*w = leaseWait{state: atSecondLease, lease: lease}
 	}
+}
+
+// A lease causes two pushes, at its start and at its end. Many more come from a full tracking table, where each fetch of
+// a waiter evicts the key of another one. A pause keeps them from fetching in a loop.
+const (
+	promptPushes = 4
+	crowdedPause = 10 * time.Millisecond
+)
+
+// countPush reports whether more pushes have woken the flight than its lease explains.
+func (w *leaseWait) countPush() (tooMany bool) {
+	w.pushes++
+	return w.pushes > promptPushes
 }
 
 // exhaust records that the flight has waited for a load without a lease, which did not answer it.

@@ -235,6 +235,10 @@ func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
 	}
 	select {
 	case <-pushed:
+		tooMany := f.Data.leases.countPush()
+		if tooMany && f.Data.from.TracksKeys() {
+			_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
+		}
 		if running != nil && running.Storing.Load() { // the push is probably its own, and its result is about to be shared
 			_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
 		}
