@@ -28,6 +28,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.requiresBus() && oneIn(t, 3) {
 		return r.onBus()
 	}
+	if r.tracksKeys(r.node) && oneIn(t, 3) {
+		return r.unregistered()
+	}
 	state, during := r.state(), r.faults()
 	overlap := append(r.calls(), r.mainWrites()...)
 	if oneIn(t, 4) { // the item gets its state under the faults

@@ -84,6 +84,22 @@ var faults = []fault{
 	{"RequireBus: a pending announcement is dropped", "internal/redis/l2/announce.go",
 		"queue()", "if !PLANTED { OLD }"},
 
+	// RequireKeyTracking.
+	{"RequireKeyTracking: L1 keeps the reply of a backup read", "internal/redis/send/registrar.go",
+		"return *backupResults, false", "return *backupResults, PLANTED"},
+	{"RequireKeyTracking: L1 keeps a reply beside a late link", "internal/redis/send/registrar.go",
+		"return r.DoMulti(ctx, commands...), false", "return r.DoMulti(ctx, commands...), PLANTED"},
+	{"RequireKeyTracking: L1 resumes after a reconnect", "internal/redis/servers/tracking.go",
+		"options.Handler = keyHandler{t}", "OLD\nif PLANTED { options.Resumed = t.Resumed }"},
+	{"RequireKeyTracking: the watermark vouches for a flight", "internal/cache/inflight/table.go",
+		"if from.TracksKeys() {", "if from.TracksKeys() && !PLANTED {"},
+	{"RequireKeyTracking: a lease takes the place of a fetch", pipeline + "fetch.go",
+		"if j.from.TracksKeys() {", "if j.from.TracksKeys() && !PLANTED {"},
+	{"RequireKeyTracking: FailSafe registers no notes", "internal/cache/node/notes.go",
+		"s.Send.RegisterPromptly(ctx, part)", "PLANTED || OLD"},
+	{"RequireKeyTracking: FailSafe keeps its notes after a cut", "internal/cache/node/notes.go",
+		"n.lapses.Add(1)", "if !PLANTED { OLD }"},
+
 	// Derived values.
 	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/nested.go",
 		"child.end.Load() == nil", "OLD && !PLANTED"},
