@@ -39,6 +39,9 @@ func (w *Writer[V]) lockFleet(ctx context.Context, key string, lock *l2.Lock) (F
 	return nil, nil
 }
 
+// crowdedPause keeps waiters from trying in a loop: see l2.Lock.Crowded.
+const crowdedPause = 10 * time.Millisecond
+
 // awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
 func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock, since localcache.Instant) (acquired bool, err error) {
 	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
@@ -55,6 +58,9 @@ func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock, si
 	case !acquired:
 		select {
 		case <-pushed:
+			if lock.Crowded() {
+				_ = background.Pause(ctx, crowdedPause) // the next try reports the end of ctx
+			}
 		case <-ctx.Done():
 		case <-time.After(w.Pushes.PollInterval(lock.Key, since, min(wait, w.LeaseTTL)+time.Millisecond)):
 		}

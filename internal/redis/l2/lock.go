@@ -28,6 +28,23 @@ type Lock struct {
 	token string
 	hold  time.Duration
 	held  bool
+
+	rival     string // the token of the holder that the last try has found
+	sightings int    // how many tries in a row have found it
+}
+
+// promptTries is more than the pushes that one holder causes, by taking and renewing the lock.
+const promptTries = 4
+
+// Crowded reports whether pushes may wake the waiter although the lock does not change. That happens in a full
+// tracking table, where each try evicts the key of another waiter.
+func (l *Lock) Crowded() bool { return l.store.Servers.TrackKeys && l.sightings > promptTries }
+
+func (l *Lock) noteRival(token string) {
+	if token != l.rival {
+		l.rival, l.sightings = token, 0
+	}
+	l.sightings++
 }
 
 // NewLock returns the lock of an item, without acquiring it. The lock expires after hold, unless it is renewed.
@@ -52,6 +69,7 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 	case other.Err != nil || other.State == Missing:
 		return false, 0, other.Err
 	case other.TTL > abandonedTTL:
+		l.noteRival(string(other.Data))
 		return false, other.TTL - abandonedTTL, nil
 	}
 	// The script checks the TTL again, because the holder may renew the lock meanwhile.

@@ -3,6 +3,8 @@ package guarantees_test
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -290,5 +292,35 @@ func TestKeyTrackingDoesNotRepeatARunningTransfer(t *testing.T) {
 		if got := f.proxy.Count("GET"); got != 1 || !InLocal(f.cache, "k") {
 			t.Errorf("%d fetches, want one that fills L1", got)
 		}
+	})
+}
+
+func TestKeyTrackingWaitersOfLocksDoNotSpinInAFullTable(t *testing.T) {
+	withKeyTracking(t, noFailSafe, func(t *testing.T, f keyFleet) {
+		const tooMany = 500
+		f.server.Server.LimitTrackedKeys(1)
+		var fetches atomic.Int64
+		f.proxy.SetIntercept(func(command []string) ([]string, bool) {
+			if command[0] == "GET" {
+				fetches.Add(1)
+			}
+			return command, fetches.Load() < tooMany // a loop would otherwise stop virtual time
+		})
+		slowStore := func(context.Context, string, string) error { time.Sleep(time.Second / 2); return nil }
+		change := func(string, bool) (string, error) { return "new", nil }
+		var updates sync.WaitGroup
+		for _, client := range []*nearcache.Client{f.peer, f.node} {
+			cache := NewCache(t, client, nearcache.Config[string]{Load: Always("old"), Store: slowStore})
+			for _, key := range []string{"a", "b"} {
+				updates.Go(func() {
+					_, err := cache.Update(t.Context(), key, change)
+					if err != nil {
+						t.Errorf("after %d fetches: %v", fetches.Load(), err)
+					}
+				})
+			}
+			time.Sleep(time.Second / 10) // the peer takes both locks
+		}
+		updates.Wait()
 	})
 }
