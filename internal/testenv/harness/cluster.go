@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -102,7 +103,14 @@ func (n *ClusterNode) Write(t *testing.T, key, value string) time.Time {
 // Hold has L1 serve a value that the outsider wrote.
 func (n *ClusterNode) Hold(t *testing.T, key, value string) {
 	n.Settles(t, key, value, n.Write(t, key, value))
-	Fence(t, n.Client) // The push of the write has come. It would take away what L1 is given before.
+	Eventually(t, "the write's push has arrived", func() bool { // it would evict an earlier fill
+		err := n.Client.Fence(Bounded(t))
+		if errors.Is(err, replica.ErrBehind) {
+			return false // on a busy machine, a follower returns to the primary
+		}
+		Check(t, err)
+		return true
+	})
 	Warm(t, n.Cache, key, value)
 }
 
