@@ -36,7 +36,8 @@ type survey struct {
 	Choose    []keycodec.Text `json:"choose"`
 	Problems  []string        `json:"problems"`
 
-	asked bool // nodes were
+	asked  bool   // nodes were
+	perKey uint64 // the part of Told that is known to track single keys
 }
 
 type writes struct {
@@ -126,7 +127,7 @@ func (c *call) survey(ctx context.Context, t *target, fleet []node, period time.
 	var seen []answer[activity]
 	var looking sync.WaitGroup
 	looking.Go(func() { seen, s.Problems = c.lookOn(ctx, fleet, 1, min(period, longestLook)) })
-	s.Told = t.followers(ctx)
+	s.Told, s.perKey = t.followers(ctx)
 	_ = background.Pause(ctx, period-time.Since(began))
 	s.For = time.Since(began)
 	stop()
@@ -154,8 +155,8 @@ func isLibraryKey(key string) bool {
 	return servers.IsOwnKey(key) || slices.ContainsFunc([]string{l2.ReservedPrefix, "nearcache:bus:"}, func(part string) bool { return strings.Contains(key, part) })
 }
 
-// followers returns how many clients are told of changes on the server that has most of them, without this one; nil if no server tells.
-func (t *target) followers(ctx context.Context) (most *uint64) {
+// followers counts the other tracking clients of the server that has most of them. most is nil if no server answers.
+func (t *target) followers(ctx context.Context) (most *uint64, perKey uint64) {
 	nodes, _ := t.primaries(ctx) // who cannot be asked has none
 	for _, node := range nodes {
 		client, err := t.connect(ctx, t.at(node.Address))
@@ -164,13 +165,25 @@ func (t *target) followers(ctx context.Context) (most *uint64) {
 		}
 		s := server{ctx: ctx, client: client}
 		s.info = s.ask("INFO", "clients")
+		clients := s.ask("CLIENT", "LIST")
 		client.Close()
 		others := max(s.number("tracking_clients"), 1) - 1
 		if s.info.Field("tracking_clients") != "" && (most == nil || others > *most) {
-			most = &others
+			most, perKey = &others, min(countPerKey(string(clients)), others)
 		}
 	}
-	return most
+	return most, perKey
+}
+
+// countPerKey counts the clients in a reply to CLIENT LIST that track without BCAST.
+func countPerKey(clients string) (n uint64) {
+	for field := range strings.FieldsSeq(clients) {
+		flags, isFlags := strings.CutPrefix(field, "flags=")
+		if isFlags && strings.Contains(flags, "t") && !strings.Contains(flags, "B") {
+			n++
+		}
+	}
+	return n
 }
 
 // judge chooses prefixes: those that nodes read more often than they are written, or, if no node was asked, those that are not written most of the time.
@@ -278,7 +291,10 @@ func (w writes) dominates(groups int) bool { return groups > 1 && w.Share > 1./3
 func (c *call) show(s *survey) {
 	told, audience := "The number of tracking clients is unknown: the user lacks +info.", uint64(1)
 	if s.Told != nil {
-		told, audience = plural(*s.Told, "tracking client")+".", max(*s.Told, 1)
+		told, audience = plural(*s.Told, "tracking client")+".", max(*s.Told-s.perKey, 1)
+	}
+	if s.perKey > 0 {
+		told += fmt.Sprintf(" CPU leaves out the %d with per-key tracking.", s.perKey)
 	}
 	c.out.wrap(0, fmt.Sprintf("%s in %v. %s", plural(s.Changes, "change"), s.For.Round(100*time.Millisecond), told))
 	if s.Changes > 0 {

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -56,6 +58,18 @@ Redis does not see L1 hits: add -nodes to get them from the services.
 		t.Errorf("it shows:\n%s\nwant:\n%s", out, want)
 	}
 	says(t, out, " 60 % ", " 30 % ", " 10 % ", "2 tracking clients")
+}
+
+func TestPrefixesChargesOnlyBroadcastClients(t *testing.T) {
+	t.Parallel()
+	s, _ := start(t, redistest.Config{})
+	startFleet(t, s, 2)
+	perKey, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{s.Addr()}, PipelineMultiplex: -1})
+	check(t, err)
+	defer perKey.Close()
+	writeMostlyVisits(t, s)
+	_, out, _ := called(t, bounded(t), wide, "prefixes", "redis://"+s.Addr(), "-for", look)
+	says(t, out, "3 tracking clients", "the 1 with per-key tracking", "invalidations to 2 clients")
 }
 
 func TestPrefixesThatAFleetNeeds(t *testing.T) {
