@@ -410,7 +410,7 @@ func TestEventsOfTheLink(t *testing.T) {
 		}
 		// How the end of the link was told depends on who noticed it.
 		if n.value("nearcache.tracking.fence.duration", "error.type=eof") != 1 && n.value("nearcache.tracking.fence.duration", "error.type=*tracking.LinkError") != 1 {
-			t.Errorf("%s: the failed fence has no type", n.name)
+			t.Errorf("%s: the failed fence has no known type in\n%s", n.name, strings.Join(f.series(t), "\n"))
 		}
 		eventually(t, "the flush is counted", func() bool { return n.value("nearcache.flushes", "nearcache.reason=reconnect") > flushes })
 		if got := n.value("nearcache.flushes", "nearcache.reason=reconnect"); got != flushes+1 {
