@@ -96,9 +96,7 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	if n.Closed() {
 		return ErrClosed
 	}
-	keepsAbsences := config.NegativeTTL > 0 && !config.loads() // a loader's absence is a marker in the key
-	registersNotes := config.FailSafe.MaxAge > 0 && n.Servers.TrackKeys
-	if keepsAbsences || registersNotes {
+	if config.NegativeTTL > 0 && !config.loads() { // a loader's absence is a marker in the key
 		n.Servers.KeepMissingKeys()
 	}
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
@@ -174,8 +172,13 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		m.entry.LagTTL = config.SourceLag + m.LeaseTTL()
 	}
 	if config.FailSafe.MaxAge > 0 {
+		var keyTracking *failsafe.KeyTracking
+		if client.options.Tracking == RequireKeyTracking {
+			keyTracking = &failsafe.KeyTracking{Spawn: m.Scope.Go, DeletionTime: m.Node.RemoteTimeout}
+		}
 		m.lastGood = failsafe.New[V](m.Node.Local, failsafe.Config{
 			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,
+			KeyTracking: keyTracking,
 			DeletedSince: func(ctx context.Context, keys []string, since []localcache.Instant) []bool {
 				return m.Node.Pushes.DeletedSince(ctx, m.Keys.Prefix, keys, since)
 			},
@@ -231,6 +234,9 @@ func (m *member[V]) Invalidate(full string, cause localcache.Cause) {
 		}
 	}
 	evicted := m.Pipeline.Invalidate(hash, cause)
+	if cause == localcache.Tracking {
+		m.lastGood.Pushed(hash)
+	}
 	if evicted {
 		m.feed.send(EventEvict, key, cause.String(), nil)
 	}
@@ -267,10 +273,16 @@ func (m *member[V]) Emptied() {
 	m.lastGood.Flush()
 }
 
-func (m *member[V]) Flushed(why servers.FlushReason) { m.feed.send(EventFlush, "", why.String(), nil) }
-func (m *member[V]) Shutdown()                       { m.feed.close() }
-func (m *member[V]) SetTracked(tracked bool)         { m.Set(readthrough.Untracked, !tracked) }
-func (m *member[V]) SetWatched(watched bool)         { m.Set(readthrough.Watched, watched) }
+func (m *member[V]) Flushed(why servers.FlushReason) {
+	if why == servers.FlushAll && m.Node.Servers.TrackKeys { // the tombstones of missed deletions are gone
+		m.lastGood.Flush()
+	}
+	m.feed.send(EventFlush, "", why.String(), nil)
+}
+
+func (m *member[V]) Shutdown()               { m.feed.close() }
+func (m *member[V]) SetTracked(tracked bool) { m.Set(readthrough.Untracked, !tracked) }
+func (m *member[V]) SetWatched(watched bool) { m.Set(readthrough.Watched, watched) }
 
 func (m *member[V]) Bypass() uint8 { return uint8(m.Flags() & readthrough.Bypass) }
 

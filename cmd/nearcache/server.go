@@ -139,8 +139,8 @@ func (s *server) trackingTable() {
 	case limit == 0:
 		s.say("table", fine, "the tracking table holds "+plural(keys, "key")+", no limit")
 	case keys >= limit-limit/10:
-		s.say("table", note, text+". A full table invalidates unchanged keys, "+
-			"so nodes with RequireKeyTracking lose hits and last good values. A key takes about 110 bytes:",
+		s.say("table", problem, text+". A full table invalidates unchanged keys, "+
+			"so nodes with RequireKeyTracking lose hits. A key takes about 110 bytes:",
 			"CONFIG SET tracking-table-max-keys "+strconv.FormatUint(2*max(limit, keys), 10))
 	default:
 		s.say("table", fine, text)

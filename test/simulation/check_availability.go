@@ -201,8 +201,8 @@ func checkFailSafe(h *history, r *read) string {
 	if r.strict() || r.bypassed&nearcache.BypassL1 != 0 || r.inner || h.lastGood(r) == nil {
 		return ""
 	}
-	// A value from the tick in which the link came up may be older than the link. On a bus, a node asks Redis about every value.
-	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
+	// A value from the tick in which the link came up may be older than the link. On a bus or with per-key tracking, a node asks Redis about every value.
+	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.tracksKeys(r.node) || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
 		return (e.node == r.node || e.node == everyNode) && (e.do == untrack && e.began.before(r.ended) || slices.Contains(networkFaults, e.do) && e.ended.before(r.ended))
 	})
 	allDeleted := h.deletedWhileFull(r.cache, h.askedAt(h.lastGood(r)), r.ended.at)

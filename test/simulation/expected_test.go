@@ -14,17 +14,7 @@ type expectedFailure struct {
 	scenario   scenario
 }
 
-var expectedFailures = []expectedFailure{{
-	name:       "a full tracking table drops last good values", // the eviction of a note looks like a deletion
-	guarantees: []string{"FailSafe answers"},
-	signature: func(h *history, v violation) bool {
-		return h.mayBeCrowdedOut(v.read.node, h.askedAt(h.lastGood(v.read)), v.read.ended.at)
-	},
-	scenario: scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
-		{do: get}, {after: 100 * ms, do: fillTable, lasts: 50 * ms},
-		{after: 2500 * ms, do: failSource, lasts: 300 * ms}, {do: get},
-	}},
-}}
+var expectedFailures []expectedFailure
 
 // judge checks a history. It returns the names of the expected failures that occurred, and the violations that none of them covers.
 func judge(s scenario, h *history) (expected []string, unexpected []finding) {

@@ -31,6 +31,10 @@ var regressions = map[string]scenario{
 		{after: 1100 * ms, do: getItem, level: 2, side: 1},
 		{do: get, level: 3, side: 1, bound: afterFence, repeat: 2, every: 10 * ms},
 	}},
+	"a full tracking table drops no last good value": {options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+		{do: get}, {after: 100 * ms, do: fillTable, lasts: 50 * ms},
+		{after: 2500 * ms, do: failSource, lasts: 300 * ms}, {do: get},
+	}},
 	// Without latency, such a loop stops the clock.
 	"waiters for leases do not fetch in a loop while the tracking table is full": {
 		options: []string{"RequireKeyTracking", "latency 0"},

@@ -9,6 +9,7 @@
 // last good value. It also sets a tombstone, which lasts as long as such a value can. A full Redis refuses SET, so a script then writes them beyond
 // maxmemory. One tombstone for the whole cache replaces those of its keys. A node that may have missed the push checks the tombstone before serving.
 // A BypassRedis read cannot check, so it gets no such value.
+// Per-key tracking pushes no note: see [KeyTracking].
 //
 // A lagging replica still holds the deleted value. So after the note's push, the node reads the key at the primary until the replica catches up. For
 // that check, a replica's value counts as being as old as the read's bound allows.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -19,6 +19,8 @@ type Config struct {
 
 	// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
 	DeletedSince func(ctx context.Context, keys []string, since []localcache.Instant) []bool
+
+	KeyTracking *KeyTracking // nil if notes are pushed
 }
 
 // A Store implements readthrough.FailSafe. Forget, Flush and Close may be called on nil.
@@ -28,15 +30,17 @@ type Store[V any] struct {
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
 
-	mu    sync.Mutex // makes the check of a token and the fill one step
-	drops dropLog
+	mu       sync.Mutex // makes the check of a token and the fill one step
+	drops    dropLog
+	suspects map[localcache.Key]struct{} // see suspect
+	checking bool                        // checkSuspects runs
 }
 
 type entry[V any] struct {
 	key     string
 	value   V
 	fetched localcache.Instant
-	notes   node.Registration
+	proof   *proof                   // nil without Config.KeyTracking
 	failure *atomic.Pointer[failure] // of the last load
 }
 
@@ -89,12 +93,16 @@ func (s *Store[V]) Observe(o readthrough.Observation[V]) {
 
 func (s *Store[V]) remember(o readthrough.Observation[V]) {
 	e := entry[V]{
-		key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched, notes: o.Notes,
+		key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched,
 		failure: new(atomic.Pointer[failure]),
 	}
 	twin, cost := o.Hash.Twin(), o.Bytes+int64(len(o.Key))+failureBytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.config.KeyTracking != nil {
+		e.proof = s.newProof(&o)
+		cost += proofBytes
+	}
 	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.
 	for again := s.drops.isValid(o.Hash, o.Token); again; {
 		again = s.view.Fill(twin, s.view.Token(twin, s.shard), e, o.Expires.Add(s.config.MaxAge), cost) == localcache.FillInvalidated
@@ -105,7 +113,7 @@ func (s *Store[V]) remember(o readthrough.Observation[V]) {
 func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
 	if e := s.get(hash); e != nil {
 		now := localcache.Now()
-		last.Value, last.Age, last.Notes = &e.value, now.Sub(e.fetched), e.notes
+		last.Value, last.Age = &e.value, now.Sub(e.fetched)
 		if failed := e.failure.Load(); failed != nil && now < failed.until {
 			last.Backoff = failed.err
 		}
@@ -117,14 +125,17 @@ func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
 func (s *Store[V]) DropDeleted(ctx context.Context, hashes []localcache.Key) {
 	var held []localcache.Key
 	var keys []string
-	var fetched []localcache.Instant
+	var entries []*entry[V]
 	for _, hash := range hashes {
 		if e := s.get(hash); e != nil {
-			held, keys, fetched = append(held, hash), append(keys, e.key), append(fetched, e.fetched)
+			held, keys, entries = append(held, hash), append(keys, e.key), append(entries, e)
 		}
 	}
-	for i, deleted := range s.config.DeletedSince(ctx, keys, fetched) {
-		if deleted {
+	for i, deleted := range s.config.DeletedSince(ctx, keys, lists.Map(entries, s.provenUntil)) {
+		switch {
+		case deleted && s.config.KeyTracking != nil:
+			s.dropEntry(held[i], entries[i])
+		case deleted:
 			s.drop(held[i])
 		}
 	}

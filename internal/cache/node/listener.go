@@ -24,7 +24,6 @@ func (l *listener) Adopt(bypasses map[string]peers.Bypass) { l.Caches.adoptBypas
 func (l *listener) Bypasses() map[string]peers.Bypass { return l.Caches.knownBypasses() }
 
 func (l *listener) Flushed(why servers.FlushReason) {
-	l.Notes.lapse()
 	if why != servers.FlushReconnect {
 		l.Unstored.Flush() // its entries belong to no server
 	}

@@ -64,7 +64,6 @@ type Node struct {
 	Caches  Directory
 	Mirrors Mirrors
 	Pushes  Pushes
-	Notes   Notes
 	Deleter Deleter
 	Watcher Watcher
 
@@ -135,7 +134,6 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 		Settings: n.Settings, Servers: n.Servers, Work: &n.Work, Caches: (*listener)(n), WrongType: config.WrongType,
 	})
 	n.Deleter = Deleter{node: n, remote: n.Remote}
-	n.Notes = Notes{servers: n.Servers}
 	n.Pushes = Pushes{
 		servers: n.Servers, caches: &n.Caches, tombstones: &n.Remote.Tombstones,
 		maxStaleness: n.MaxStaleness, noRedis: n.NoRedis,

@@ -10,7 +10,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -40,7 +39,6 @@ type FailSafe[V any] interface {
 type LastGood[V any] struct {
 	Value   *V // nil if there is none
 	Age     time.Duration
-	Notes   node.Registration
 	Backoff error // the last failure, while the loader is to be spared
 }
 
@@ -49,13 +47,16 @@ type Observation[V any] struct {
 	Key              string
 	Hash             localcache.Key
 	Token            uint64
-	Notes            node.Registration
 	Value            V
 	Bytes            int64 // that Value references
 	Absent           bool
 	Err              error
 	Loaded           bool // it comes from the source, not from Redis
 	Fetched, Expires localcache.Instant
+
+	Stored bool              // Redis has accepted the loaded value
+	Fill   localcache.Token  // of the fetch
+	Shard  *localcache.Shard // see l2.Reply.Shard
 }
 
 var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
@@ -263,8 +264,7 @@ func (r *read[V]) checkDeletions() {
 		if !r.plan.asksRedis || r.fallbackReason(s) == nil {
 			continue
 		}
-		last := r.FailSafe.Peek(s.Hash)
-		if last.Value != nil && !r.Node.Notes.Arrive(r.Keys.Prefix, s.Key, last.Notes) {
+		if r.FailSafe.Peek(s.Hash).Value != nil {
 			hashes = append(hashes, s.Hash)
 		}
 	}
@@ -324,4 +324,9 @@ func (r *read[V]) fallBack() {
 			s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
 		}
 	}
+}
+
+// mustCheck reports whether Redis must be asked for a missed deletion before a last good value is served.
+func (p *Pipeline[V]) mustCheck(key string, last LastGood[V]) bool {
+	return p.Node.Pushes.MustCheck(p.Keys.Prefix, key, localcache.Now().Add(-last.Age))
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -34,15 +33,14 @@ type job[V any] struct {
 
 	// These belong to the goroutine that currently drives the flight.
 	from     *servers.Server
-	beganAt  uint64            // when it took its token: see Pipeline.clock
-	maxTTL   time.Duration     // in L1
-	replaces bool              // L1 holds an older entry of the key, which a late watermark could make servable again
-	reply    l2.Reply          // what Redis held at the last fetch
-	presumed bool              // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
-	entry    expiry.Entry      // of the fetched value: see examineFetched
-	bytes    int64             // that the value references: see examine
-	notes    node.Registration // see registerNotes
-	previous *V                // the value that a refresh replaces
+	beganAt  uint64        // when it took its token: see Pipeline.clock
+	maxTTL   time.Duration // in L1
+	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
+	reply    l2.Reply      // what Redis held at the last fetch
+	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
+	entry    expiry.Entry  // of the fetched value: see examineFetched
+	bytes    int64         // that the value references: see examine
+	previous *V            // the value that a refresh replaces
 
 	waited  bool      // it has waited aside: see await
 	awaited *claim[V] // the last load of this process that it waited for

@@ -85,9 +85,9 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 			return true
 		}
 	}
-	remote, asking := r.Node.Remote, r.registerNotes(ctx, flights)
+	remote, asking := r.Node.Remote, ctx
 	if slices.ContainsFunc(flights, func(f *flight[V]) bool { return !f.Confirmed }) {
-		asking = conn.FromPrimary(asking)
+		asking = conn.FromPrimary(ctx)
 	}
 	if single {
 		j := &flights[0].Data

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
@@ -176,25 +177,39 @@ type previousKey struct{}
 
 // Previous returns the item's previous value from the context of a loader.
 func Previous[V any](ctx context.Context) (previous V, ok bool) {
-	get, ok := ctx.Value(previousKey{}).(func() V)
-	if ok {
-		previous = get()
+	if get, ok := ctx.Value(previousKey{}).(func() (V, bool)); ok {
+		return get()
 	}
-	return previous, ok
+	return previous, false
 }
 
 // withPrevious gives a single-key loader the value that a refresh replaces, or the one that fail-safe remembers.
 // It hides the value of an outer loader.
 func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Context {
 	previous := a.Data.previous
+	unchecked := previous == nil && a.Data.from.TracksKeys() // no note has told fail-safe of a deletion
 	if previous == nil && r.FailSafe != nil {
 		previous = r.FailSafe.Peek(a.Key).Value
 	}
 	switch {
 	case previous != nil && r.plan.seesPrevious && r.plan.load != nil:
-		return context.WithValue(ctx, previousKey{}, func() V { return r.CopyForReader(*previous) })
+		return context.WithValue(ctx, previousKey{}, func() (none V, ok bool) {
+			if unchecked && !r.survivesCheck(ctx, a.Key) {
+				return none, false
+			}
+			return r.CopyForReader(*previous), true
+		})
 	case ctx.Value(previousKey{}) != nil:
 		return context.WithValue(ctx, previousKey{}, nil)
 	}
 	return ctx
+}
+
+// survivesCheck reports whether fail-safe keeps a last good value after it has looked for a missed deletion.
+func (r *read[V]) survivesCheck(ctx context.Context, hash localcache.Key) bool {
+	if !r.plan.asksRedis {
+		return false
+	}
+	r.FailSafe.DropDeleted(ctx, []localcache.Key{hash})
+	return r.FailSafe.Peek(hash).Value != nil
 }

@@ -365,6 +365,7 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 	}
 	r.FailSafe.Observe(Observation[V]{
 		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,
-		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl), Notes: f.Data.notes,
+		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
+		Stored: o.stored, Fill: f.Token, Shard: reply.Shard,
 	})
 }

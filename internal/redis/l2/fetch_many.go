@@ -18,6 +18,7 @@ import (
 // FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
 // would cost more than the values. FetchTTLs reads them afterwards.
 func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
+	ctx = send.Unregistered(ctx) // it reads companion keys, which L1 does not keep
 	return r.FetchManyFrom(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
 }
 

@@ -71,12 +71,6 @@ func tombstoneKey(key, suffix string) string {
 	return key + suffix + "{" + key + "}"
 }
 
-// NotesOf returns the notes of some items of a cache, and the note of the whole cache.
-func NotesOf(prefix string, keys ...string) []string {
-	notes := lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, NoteSuffix) })
-	return append(notes, prefix+NoteSuffix+EveryKey)
-}
-
 // secondLagTombstone returns the lag tombstone that lua.Replace can reach in a cluster if it cannot reach the usual one. Otherwise it returns nil.
 func secondLagTombstone(key string) []string {
 	if !strings.ContainsAny(key, "{}") {

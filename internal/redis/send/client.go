@@ -111,7 +111,7 @@ func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, 
 	if ctx.Done() != nil {
 		ctx = conn.WithPromptCancel(ctx)
 	}
-	timeout := withLazyTimeout(ctx, TimeLimit(ctx, c.RemoteTimeout))
+	timeout := withLazyTimeout(ctx, c.timeoutFor(ctx))
 	defer timeout.cancel()
 	traced, span := c.Telemetry.StartRedis(timeout, operation, c.Name, commands)
 	began := localcache.Now()

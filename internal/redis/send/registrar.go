@@ -42,11 +42,21 @@ func (c *Client) ValueReader() rueidis.Client {
 	return c.Redis
 }
 
+type unregisteredKey struct{}
+
+// Unregistered returns a context for reads that need no push. A key that nobody writes would stay in the tracking table.
+func Unregistered(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unregisteredKey{}, true)
+}
+
 // doMulti sends commands in one round trip. registered is false if their keys needed a registration and did not get it.
 func doMulti(
 	ctx context.Context, redis rueidis.Client, commands ...rueidis.Completed,
 ) (results []rueidis.RedisResult, registered bool) {
 	if r, perKey := redis.(*registrar); perKey {
+		if ctx.Value(unregisteredKey{}) != nil {
+			return redis.DoMulti(ctx, commands...), false
+		}
 		return r.read(ctx, commands)
 	}
 	return redis.DoMulti(ctx, commands...), true

@@ -102,12 +102,11 @@ func WithTimeLimit(ctx context.Context, limit time.Duration) context.Context {
 	return context.WithValue(ctx, timeLimitKey{}, limit)
 }
 
-// TimeLimit returns the limit of WithTimeLimit, or else the usual timeout.
-func TimeLimit(ctx context.Context, usual time.Duration) time.Duration {
+func (c *Client) timeoutFor(ctx context.Context) time.Duration {
 	if limit, ok := ctx.Value(timeLimitKey{}).(time.Duration); ok {
 		return limit
 	}
-	return usual
+	return c.RemoteTimeout
 }
 
 // timeLimitOf returns a timer for the limit of WithTimeLimit, or nil if there is none.

@@ -3,6 +3,7 @@ package guarantees_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -197,6 +198,7 @@ func TestKeyTrackingDeletionsReachFailSafe(t *testing.T) {
 				f.warm(t)
 				test.event(t, f)
 				Fence(t, f.node)
+				time.Sleep(maxStaleness)
 				f.proxy.Refuse(true) // so no tombstone can be read
 				AwaitDown(t, f.node)
 				f.sourceDown.Store(true)
@@ -214,7 +216,7 @@ func TestKeyTrackingChecksTombstonesAfterALapse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
 				f.warm(t)
-				f.overwrite(t, "new") // so that no refill registers the notes again
+				f.overwrite(t, "new") // so that no refill registers the key again
 				Fence(t, f.node)
 				lapse(f, t)
 				f.change(t, absent)
@@ -322,5 +324,70 @@ func TestKeyTrackingWaitersOfLocksDoNotSpinInAFullTable(t *testing.T) {
 			time.Sleep(time.Second / 10) // the peer takes both locks
 		}
 		updates.Wait()
+	})
+}
+
+func TestKeyTrackingKeepsLastGoodValues(t *testing.T) {
+	for name, event := range map[string]func(*testing.T, keyFleet){
+		"in a full table": func(t *testing.T, f keyFleet) {
+			f.warm(t)
+			f.server.Server.LimitTrackedKeys(1)
+			_, _ = f.cache.GetMany(Bounded(t), Numbered("other", 100))
+		},
+		"fetched just after a deletion": func(t *testing.T, f keyFleet) {
+			f.change(t, "old")
+			f.warm(t)
+		},
+		"loaded just after a deletion": func(t *testing.T, f keyFleet) {
+			f.change(t, "old")
+			time.Sleep(maxStaleness / 100)
+			f.want(t, "old")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
+				event(t, f)
+				time.Sleep(longer)
+				f.server.Do(t, "DEL", items+"k") // like an expiry
+				time.Sleep(longer)
+				f.sourceDown.Store(true)
+				f.want(t, "old")
+				leaks := f.proxy.Requests(func(r Request) bool {
+					return r.Link && strings.Contains(strings.Join(r.Args, " "), "\x00nearcache")
+				})
+				if len(leaks) > 0 {
+					t.Errorf("%q registers a key that may never leave the tracking table", leaks[0].Args)
+				}
+			})
+		})
+	}
+}
+
+func TestKeyTrackingHidesADeletedValueFromTheLoader(t *testing.T) {
+	withKeyTracking(t, noFailSafe, func(t *testing.T, f keyFleet) {
+		config := nearcache.Config[string]{FailSafe: failSafe, Load: func(ctx context.Context, _ string) (string, error) {
+			previous, _ := nearcache.Previous[string](ctx)
+			return previous + "+", nil
+		}}
+		cache, peer := NewCache(t, f.node, config), NewCache(t, f.peer, config)
+		Want(t, cache, "k", "+")
+		f.server.Do(t, "DEL", Prefix+"k")
+		Want(t, cache, "k", "++")
+		time.Sleep(maxStaleness)
+		Check(t, peer.Delete(Bounded(t), "k"))
+		Want(t, cache, "k", "+")
+	})
+}
+
+func TestKeyTrackingFlushRevivesNoDeletedValue(t *testing.T) {
+	withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
+		f.warm(t)
+		f.overwrite(t, "new") // its push ends the registration
+		time.Sleep(maxStaleness)
+		f.change(t, absent)
+		f.server.Do(t, "FLUSHALL")
+		Fence(t, f.node)
+		f.sourceDown.Store(true)
+		f.want(t, failed)
 	})
 }

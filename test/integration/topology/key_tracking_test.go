@@ -131,7 +131,7 @@ func TestKeyTrackingInACluster(t *testing.T) {
 	n.Hold(t, key, "later")
 }
 
-// The note of a deletion is written at the migration's target, where the node has not registered it.
+// The tombstone of the deletion is written at the migration's target.
 func TestKeyTrackingDeletionDuringAMigration(t *testing.T) {
 	t.Parallel()
 	const prefix = Prefix + "safe:"

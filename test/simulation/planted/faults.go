@@ -95,10 +95,8 @@ var faults = []fault{
 		"if from.TracksKeys() {", "if from.TracksKeys() && !PLANTED {"},
 	{"RequireKeyTracking: a lease takes the place of a fetch", pipeline + "fetch.go",
 		"if j.from.TracksKeys() {", "if j.from.TracksKeys() && !PLANTED {"},
-	{"RequireKeyTracking: FailSafe registers no notes", "internal/cache/node/notes.go",
-		"s.Send.RegisterPromptly(ctx, part)", "PLANTED || OLD"},
-	{"RequireKeyTracking: FailSafe keeps its notes after a cut", "internal/cache/node/notes.go",
-		"n.lapses.Add(1)", "if !PLANTED { OLD }"},
+	{"RequireKeyTracking: FailSafe relies on notes", "internal/redis/servers/health.go",
+		"status.Live && s.PushesAll()", "(OLD || PLANTED && s.Pushes())"},
 
 	// Derived values.
 	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/nested.go",
