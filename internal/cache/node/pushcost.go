@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// pushesPerHit is the break-even point: so many pushes cost Redis as much CPU time as the GET that a hit saves.
+	// pushesPerHit is the break-even point: with more pushes, Redis uses more CPU time than without any L1.
 	// See "Planning a fleet" in docs/operations.md.
-	pushesPerHit = 4
+	pushesPerHit = 2
 
 	// minCostlyPushes is the least number of pushes in a costly minute. Fewer take under a thousandth of a core.
 	minCostlyPushes = 10_000

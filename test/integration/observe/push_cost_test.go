@@ -13,7 +13,7 @@ import (
 func TestPushCost(t *testing.T) {
 	type minute struct{ pushes, hits int }
 	const many = 10_200
-	costly, paid, calm := minute{many, many / 5}, minute{many, many / 3}, minute{9_900, 0}
+	costly, paid, calm := minute{many, many * 2 / 5}, minute{many, many * 3 / 5}, minute{9_900, 0}
 	four := slices.Repeat([]minute{costly}, 4)
 	for name, test := range map[string]struct {
 		minutes    []minute
