@@ -97,6 +97,8 @@ var faults = []fault{
 		"if j.from.TracksKeys() {", "if j.from.TracksKeys() && !PLANTED {"},
 	{"RequireKeyTracking: FailSafe relies on notes", "internal/redis/servers/health.go",
 		"status.Live && s.PushesAll()", "(OLD || PLANTED && s.Pushes())"},
+	{"RequireKeyTracking: FailSafe ignores a push", "internal/cache/failsafe/keys.go",
+		"s == nil || s.config.KeyTracking == nil", "OLD || PLANTED"},
 
 	// Derived values.
 	{"a derived value ignores the inputs of its inputs", "internal/cache/deps/nested.go",
