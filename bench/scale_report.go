@@ -145,7 +145,7 @@ func drawScaleChart(byTraffic [][]scaleGroup) string {
 	const (
 		title                  = "Redis's CPU time by fleet size. 1× is plain cache-aside, and less is better."
 		width, margin          = 800, 12
-		left, column, barWidth = 170, 208, 160
+		left, column, barWidth = 180, 205, 150
 	)
 	most := 1.0
 	for _, groups := range byTraffic {
