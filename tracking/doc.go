@@ -60,6 +60,9 @@
 // [Options.Resumed] need +info. With +client|trackinginfo, the tracker also verifies the server's view of the connection. Without it,
 // each new connection only adds an entry to ACL LOG. [Probe] also needs +set and write access to the keys under its prefix.
 //
+// From Valkey 9, the tracker tries ROLE last, because it can break the connection to a server with I/O threads.
+// Grant +info there.
+//
 // The server must be Redis 6.2 or later, or Valkey, reached directly or through a proxy that forwards RESP3 pushes. [Probe]
 // verifies this: some proxies, and every server on a RESP2 connection, accept CLIENT TRACKING and push nothing.
 package tracking

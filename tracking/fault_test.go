@@ -339,16 +339,20 @@ func TestFenceSharedByAThousandCallers(t *testing.T) {
 	o := options(s, r)
 	o.Heartbeat, o.Deadline = time.Hour, time.Hour
 	tracker := open(t, o)
+	statistic, ownCalls := "cmdstat_role", 0
+	if avoidsRole(s) {
+		statistic, ownCalls = "cmdstat_info", 1
+	}
 	roles := func() int {
 		info, err := s.Command(t.Context(), "INFO", "commandstats").ToString()
 		check(t, err)
-		_, rest, _ := strings.Cut(redistest.InfoField(info, "cmdstat_role"), "calls=")
+		_, rest, _ := strings.Cut(redistest.InfoField(info, statistic), "calls=")
 		text, _, _ := strings.Cut(rest, ",")
 		n, err := strconv.Atoi(text)
 		check(t, err)
 		return n
 	}
-	before := roles()
+	before := roles() + ownCalls
 	// The server is frozen until all callers wait, so that they share.
 	check(t, s.Pause())
 	var begun, done sync.WaitGroup

@@ -20,6 +20,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -150,11 +151,20 @@ func TestRights(t *testing.T) {
 	}
 }
 
+// avoidsRole reports whether heartbeats send INFO to this server instead of ROLE.
+func avoidsRole(s *redistest.Server) bool {
+	product, version, _ := strings.Cut(s.Version().String(), " ")
+	return reply.RoleDropsOutput(product, version)
+}
+
 // Only what doc.go names is refused to the minimal user, and nothing the default user does shows up.
 func TestMinimalRightsLeaveOneLineInTheLog(t *testing.T) {
 	s := redistest.Start(t, redistest.Config{Users: []string{"minimal on >m " + minimal}})
 	o := options(s, newRecorder(t))
 	o.Redis.Username, o.Redis.Password = "minimal", "m"
+	if avoidsRole(s) {
+		s.Do(t, "ACL", "SETUSER", "minimal", "-role", "+info")
+	}
 	fence(t, open(t, o))
 	entries, err := s.Command(t.Context(), "ACL", "LOG").ToArray()
 	check(t, err)
@@ -422,6 +432,7 @@ func TestProxies(t *testing.T) {
 		{
 			name: "says something else for a role",
 			reply: func(message []byte) []byte {
+				message = bytes.Replace(message, []byte("role:master"), []byte("role:proxy!"), 1)
 				return bytes.Replace(message, []byte("*3\r\n$6\r\nmaster"), []byte("*3\r\n$6\r\nproxy!"), 1)
 			},
 			open: ErrNotPrimary, probe: ErrNotPrimary,

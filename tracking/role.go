@@ -15,7 +15,7 @@ type replicaChecker interface {
 	CheckReplica(info string) error
 }
 
-// roleCommands returns the commands that can report the role and any other required fields, the cheapest first.
+// roleCommands returns the commands that can report the role and any other required fields, the preferred first.
 func (tc *trackingConn) roleCommands() []string {
 	if _, checks := tc.tracker.options.Handler.(replicaChecker); checks {
 		return []string{"INFO replication stats", "INFO"} // Redis 6.2 accepts at most one section
@@ -23,7 +23,14 @@ func (tc *trackingConn) roleCommands() []string {
 	if tc.tracker.options.Position != nil {
 		return []string{"INFO replication"}
 	}
-	return []string{"ROLE", "INFO replication", helloForRole}
+	switch {
+	case !reply.RoleDropsOutput(tc.server.Product, tc.server.Version):
+		return []string{"ROLE", "INFO replication", helloForRole}
+	case tc.conn.readsKeys: // after a dropped reply, a read would receive the value of another key
+		return []string{"INFO replication", helloForRole}
+	default: // the dropped output includes the reply of ROLE, so the heartbeat fails and confirms nothing
+		return []string{"INFO replication", helloForRole, "ROLE"}
+	}
 }
 
 // helloForRole is for a user who may run neither ROLE nor INFO. A server answers HELLO while a script runs and pushes are held back,
@@ -39,6 +46,8 @@ func (tc *trackingConn) roleRequest() request {
 		switch {
 		case reply.IsDenied(err) && slices.Contains(commands, "ROLE"):
 			return tc.noTracking(step, err, "grant the user +role, +info or +ping")
+		case reply.IsDenied(err) && slices.Contains(commands, helloForRole):
+			return tc.noTracking(step, err, "grant the user +info or +ping: ROLE can corrupt replies on Valkey 9")
 		case reply.IsDenied(err):
 			return tc.noTracking(step, err, "grant the user +info")
 		case reply.IsRefusal(err):
@@ -51,14 +60,15 @@ func (tc *trackingConn) roleRequest() request {
 	if commands[tc.refusedRoles] == helloForRole {
 		req.then = "PING"
 	}
-	if next := tc.refusedRoles + 1; next < len(commands) {
-		req.fallback = func(refusal error) (request, bool) {
+	req.fallback = func(refusal error) (request, bool) {
+		for next := tc.refusedRoles + 1; next < len(commands); next++ {
 			if commands[next] == helloForRole && !reply.IsDenied(refusal) {
-				return request{}, false // a proxy that lacks both commands may answer HELLO and PING by itself
+				continue // a proxy that lacks INFO may answer HELLO and PING by itself
 			}
 			tc.refusedRoles = next
 			return tc.roleRequest(), true
 		}
+		return request{}, false
 	}
 	return req
 }

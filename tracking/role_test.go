@@ -2,11 +2,13 @@ package tracking
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -72,4 +74,76 @@ func TestHelloDoesNotReplaceCommandsThatAProxyLacks(t *testing.T) {
 			t.Errorf("Open: %v", err)
 		}
 	})
+}
+
+// A perKeyRecorder makes the tracker track single keys.
+type perKeyRecorder struct{ *recorder }
+
+func (perKeyRecorder) ReadOn(conn.KeyTracking) {}
+
+// answerAs answers as a primary of the given product and version, with an error for each refused command.
+func answerAs(server string, refusals map[string]string) func(*fakeConnection, []string) (string, bool) {
+	const hello = "%%5\r\n+server\r\n+%s\r\n+version\r\n+%s\r\n+proto\r\n:3\r\n+id\r\n:1\r\n+role\r\n+master\r\n"
+	product, version, _ := strings.Cut(server, " ")
+	answers := map[string]string{
+		"HELLO 3":             fmt.Sprintf(hello, product, version),
+		"CLIENT TRACKING ON":  "+OK\r\n",
+		"CLIENT TRACKINGINFO": answerDenied,
+		"INFO replication":    "+role:master\r\n",
+		"PING":                "+PONG\r\n",
+	}
+	return func(_ *fakeConnection, command []string) (string, bool) {
+		if refusal, refused := refusals[command[0]]; refused {
+			return refusal, true
+		}
+		answer, ok := answers[strings.Join(command, " ")]
+		return answer, ok
+	}
+}
+
+func TestHeartbeatsAvoidRoleWhereItDropsOutput(t *testing.T) {
+	deniesInfo := map[string]string{"INFO": answerDenied}
+	lacksInfo := map[string]string{"INFO": "-ERR unknown command\r\n"}
+	onlyRole := map[string]string{"INFO": answerDenied, "PING": answerDenied}
+	for name, c := range map[string]struct {
+		server           string
+		refusals         map[string]string
+		perKey, wantRole bool
+		wantAdvice       string
+	}{
+		"Redis":               {server: "redis 7.2.5", perKey: true, wantRole: true},
+		"Valkey 8":            {server: "valkey 8.1.6", perKey: true, wantRole: true},
+		"Valkey as Redis":     {server: "redis 7.2.4", perKey: true},
+		"keys":                {server: "valkey 9.1.0", perKey: true},
+		"keys, INFO denied":   {server: "valkey 9.1.0", perKey: true, refusals: deniesInfo},
+		"keys, only ROLE":     {server: "valkey 9.1.0", perKey: true, refusals: onlyRole, wantAdvice: "+info or +ping"},
+		"BCAST":               {server: "valkey 9.0.3"},
+		"BCAST, INFO denied":  {server: "valkey 9.1.0", refusals: deniesInfo},
+		"BCAST, INFO unknown": {server: "valkey 9.1.0", refusals: lacksInfo, wantRole: true},
+		"BCAST, only ROLE":    {server: "valkey 9.1.0", refusals: onlyRole, wantRole: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				f, r := newFakeServer(t), newRecorder(t)
+				f.answer = answerAs(c.server, c.refusals)
+				o := timed(f, r)
+				if c.perKey {
+					o.Handler = perKeyRecorder{r}
+				}
+				tracker, err := Open(t.Context(), o)
+				if err == nil {
+					defer closeTracker(t, tracker)
+					fence(t, tracker)
+				} else if !errors.Is(err, ErrNoTracking) || !strings.Contains(err.Error(), c.wantAdvice) {
+					t.Errorf("Open: %v", err)
+				}
+				if (err != nil) != (c.wantAdvice != "") {
+					t.Errorf("Open: %v; want the advice %q", err, c.wantAdvice)
+				}
+				if sent := len(f.last().commands("ROLE")) > 0; sent != c.wantRole {
+					t.Errorf("ROLE was sent: %t, want %t", sent, c.wantRole)
+				}
+			})
+		})
+	}
 }

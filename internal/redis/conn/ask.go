@@ -41,7 +41,7 @@ func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 
 func identify(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	h := handshake{conn: conn, r: bufio.NewReader(conn)}
-	role, info, err := h.greet(username, password)
+	id, info, err := h.greet(username, password)
 	if err != nil {
 		return ID{}, err
 	}
@@ -55,11 +55,12 @@ func identify(ctx context.Context, conn net.Conn, username, password string) (ID
 		}
 		info = replies[0]
 	}
-	return ID{
-		Run:      reply.Info(info.Text).Field("run_id"),
-		Replica:  role.NotPrimary() && role != reply.Sentinel,
-		Sentinel: role == reply.Sentinel,
-	}, nil
+	id.Run = reply.Info(info.Text).Field("run_id")
+	return id, nil
+}
+
+func idWithRole(role reply.Role) ID {
+	return ID{Replica: role.NotPrimary() && role != reply.Sentinel, Sentinel: role == reply.Sentinel}
 }
 
 // refusalOf returns an error reply as an error, and nil for any other reply.
@@ -76,16 +77,16 @@ type handshake struct {
 	r    *bufio.Reader
 }
 
-// greet authenticates, and returns the server's role and its reply to INFO server.
-func (h handshake) greet(username, password string) (role reply.Role, info resp.Value, err error) {
+// greet authenticates, and returns the server's ID without the run ID, and its reply to INFO server.
+func (h handshake) greet(username, password string) (id ID, info resp.Value, err error) {
 	replies, err := h.do(resp.Hello(username, password), infoServer)
 	if err != nil {
-		return role, info, err
+		return id, info, err
 	}
 	hello := replies[0]
 	if hello.Elements == nil {
 		if refusal := refusalOf(hello); reply.Is(refusal, reply.BadCredentials) {
-			return role, info, refusal
+			return id, info, refusal
 		}
 		return h.greetWithoutHello(username, password)
 	}
@@ -93,21 +94,23 @@ func (h handshake) greet(username, password string) (role reply.Role, info resp.
 	for i := 0; i+1 < len(hello.Elements); i += 2 { // names and values alternate, in RESP2 and RESP3
 		fields[hello.Elements[i].Text] = hello.Elements[i+1].Text
 	}
-	return reply.ParseRole(fields), replies[1], nil
+	id = idWithRole(reply.ParseRole(fields))
+	id.roleUnsafe = reply.RoleDropsOutput(fmt.Sprint(fields["server"]), fmt.Sprint(fields["version"]))
+	return id, replies[1], nil
 }
 
 // greetWithoutHello is greet for a server or a proxy that lacks HELLO.
-func (h handshake) greetWithoutHello(username, password string) (role reply.Role, info resp.Value, err error) {
+func (h handshake) greetWithoutHello(username, password string) (id ID, info resp.Value, err error) {
 	if auth := resp.Auth(username, password); auth != nil {
 		if _, err := h.do(auth); err != nil {
-			return role, info, err
+			return id, info, err
 		}
 	}
 	replies, err := h.do([]string{"INFO", "replication"}, infoServer)
 	if err != nil {
-		return role, info, err
+		return id, info, err
 	}
-	return reply.ParseRole(replies[0].Text), replies[1], nil
+	return idWithRole(reply.ParseRole(replies[0].Text)), replies[1], nil
 }
 
 // do sends commands in one round trip, and returns their replies.

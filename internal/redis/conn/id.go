@@ -12,6 +12,8 @@ type ID struct {
 	Run      string // the run ID, which is unique to one server process; "" if this user cannot read it
 	Replica  bool   // the server reports that it is not a primary
 	Sentinel bool
+
+	roleUnsafe bool // see reply.RoleDropsOutput
 }
 
 // Same reports whether two connections are known to have reached the same server.

@@ -53,7 +53,7 @@ type Pinned struct {
 	current  atomic.Pointer[generation]
 	retired  sync.WaitGroup
 
-	roleRefused atomic.Bool // the server has refused ROLE, so the role comes from HELLO
+	avoidsRole atomic.Bool // ROLE is refused or unsafe, so the role comes from HELLO
 
 	mu           sync.Mutex
 	dialed       ID          // the server that the tracking connection reached last

@@ -119,6 +119,7 @@ func (p *Pinned) admit(c *conn, gen *generation) error {
 		gen.pinTo(c.server)
 	}
 	gen.admitted()
+	p.avoidUnsafeRole(c.server)
 	p.failure.clearError()
 	p.failure.endBackoff()
 	return nil

@@ -61,6 +61,7 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 		c.forgetRunID()
 	}
 	p.dialed = c.server
+	p.avoidUnsafeRole(c.server)
 	switch {
 	case !p.dialed.Same(p.current.Load().server): // Live moves the connections
 	case p.dialed.Replica && !p.options.Replica: // the pinned server was demoted

@@ -31,14 +31,23 @@ func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands [
 	return IsFromPrimary(ctx) || roleUnknown && c.retryable(commands)
 }
 
+// AvoidsRole reports whether a server at this address has refused ROLE, or may drop other replies because of it.
+func (p *Pinned) AvoidsRole() bool { return p.avoidsRole.Load() }
+
+func (p *Pinned) avoidUnsafeRole(server ID) {
+	if server.roleUnsafe {
+		p.avoidsRole.Store(true)
+	}
+}
+
 // sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
 // data. Its replies are dropped, so that the commands can be retried.
 func (p *Pinned) sendWithRoleCheck(
 	ctx context.Context, gen *generation, commands []rueidis.Completed,
 ) []rueidis.RedisResult {
-	b, roleRefused := gen.redis.B(), p.roleRefused.Load()
+	b, avoidsRole := gen.redis.B(), p.avoidsRole.Load()
 	all := make([]rueidis.Completed, 1, 1+len(commands))
-	if roleRefused {
+	if avoidsRole {
 		all[0] = b.Hello().Build()
 	} else {
 		all[0] = b.Role().Build()
@@ -47,8 +56,8 @@ func (p *Pinned) sendWithRoleCheck(
 		all = append(all, Rebuild(b, command.Commands(), FlagsOf(command)&(Blocking|UnblockOnCancel|ReadOnly)))
 	}
 	replies := gen.redis.DoMulti(ctx, all...)
-	if reply.IsError(replies[0].Error()) && !roleRefused {
-		p.roleRefused.Store(true)
+	if reply.IsError(replies[0].Error()) && !avoidsRole {
+		p.avoidsRole.Store(true)
 		replies[0] = gen.redis.Do(ctx, b.Hello().Build())
 	}
 	role, _ := replies[0].ToAny()

@@ -76,9 +76,10 @@ func (p *Positions) Watermark(replica tracking.Position) (asOf localcache.Instan
 // from an old file. The commands then fail with ErrBehind.
 type Client struct {
 	rueidis.Client
-	Delivered *atomic.Pointer[tracking.Position] // up to which the replica has pushed; nil while unknown
-	Cluster   bool
-	noRole    atomic.Bool // the replica has refused ROLE, so INFO names the position
+	Delivered  *atomic.Pointer[tracking.Position] // up to which the replica has pushed; nil while unknown
+	Cluster    bool
+	AvoidsRole func() bool // conn.Pinned.AvoidsRole: the replica may have been promoted
+	noRole     atomic.Bool // the replica has refused ROLE, so INFO names the position
 }
 
 // Do is DoMulti for one command.
@@ -90,7 +91,7 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	at := c.Delivered.Load() // the readers were routed here at this position or an earlier one
 	before := rueidis.Commands{c.B().Role().Build()}
-	if c.noRole.Load() {
+	if c.noRole.Load() || c.AvoidsRole() {
 		before[0] = c.B().Info().Section("replication").Build()
 	}
 	if c.Cluster {

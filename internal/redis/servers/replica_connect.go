@@ -20,7 +20,9 @@ func (r *replicaState) connect(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		s.Send.SetRedis(&replica.Client{Client: r.pinned.Client(), Delivered: &r.delivered, Cluster: p.Slotted()})
+		s.Send.SetRedis(&replica.Client{
+			Client: r.pinned.Client(), Delivered: &r.delivered, Cluster: p.Slotted(), AvoidsRole: r.pinned.AvoidsRole,
+		})
 		options.Redis, options.Position = r.pinned.TrackingOption(), r.onPosition
 	}
 	if primary.MayFollowReplica() {
