@@ -312,7 +312,7 @@ func (c *call) show(s *survey) {
 		c.out.wrap(0, fmt.Sprintf("CPU is the server's cost of sending the invalidations to %s.", plural(audience, "client")))
 	}
 	if len(s.Caches) > 0 {
-		rows := table{{"cache", "hits/s", "pushes/s", "by writes", "evicting", "nodes", "unaffected"}}
+		rows := table{{"cache", "hits/s", "pushes/s", "writes", "evicts", "nodes", "unaffected"}}
 		for _, u := range s.Caches {
 			rows = append(rows, []string{
 				cmp.Or(clean(string(u.Prefix)), "(all)"), perSecond(u.Hits), perSecond(u.Told), perSecond(u.Writes),
