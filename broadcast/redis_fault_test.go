@@ -58,9 +58,9 @@ func TestRedisPermissions(t *testing.T) {
 	t.Parallel()
 	const needs = `.*?A user with ACLs needs`
 	users := map[string][]string{
-		"pubsub":  documentedRights(t, "redis_pubsub.go", "NewRedisPubSub makes"+needs),
-		"sharded": documentedRights(t, "redis_pubsub.go", "NewRedisSharded makes"+needs),
-		"streams": documentedRights(t, "redis_streams.go", "NewRedisStreams makes"+needs),
+		"pubsub":  documentedRights(t, "redis_pubsub.go", "NewRedisPubSub returns"+needs),
+		"sharded": documentedRights(t, "redis_pubsub.go", "NewRedisSharded returns"+needs),
+		"streams": documentedRights(t, "redis_streams.go", "NewRedisStreams returns"+needs),
 	}
 	for topology, start := range map[string]func(*testing.T) (*redistest.Server, rueidis.ClientOption, []string){
 		"single": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
