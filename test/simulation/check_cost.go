@@ -402,6 +402,15 @@ func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
 	})
 }
 
+// lostElection reports whether a read may have tried to refresh its item, while another node was just ahead.
+// Under RequestScoped the reader waits for that attempt, which can end before the winner's load begins.
+func (h *history) lostElection(r *read) bool {
+	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0
+	return refreshesInline && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		return l.node != r.node && l.overlaps(r.ended.at, r.ended.at+h.margin())
+	})
+}
+
 // checkHit expects a hit after an earlier read has fetched the item while nothing changed. A hit takes no virtual time.
 func checkHit(h *history, r *read) string {
 	single := func(r *read) bool {
@@ -445,7 +454,7 @@ func checkHit(h *history, r *read) string {
 	} else if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.expiry(r.value)-fetch.began.at))
 	}
-	if busy || r.ended.at > from+ttl {
+	if busy || r.ended.at > from+ttl || h.lostElection(r) {
 		return ""
 	}
 	return fmt.Sprintf("it asked Redis, although %v had fetched the item", fetch.call)

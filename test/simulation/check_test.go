@@ -325,6 +325,9 @@ var nearMisses = []struct {
 	}},
 	{"RequireKeyTracking", "bounded staleness", cacheReader,
 		losingMessages("RequireKeyTracking", step{after: 1100 * ms, do: get})},
+	{"RequestScoped, while no node refreshes", "L1 answers repeated reads", cacheReader, mutant{
+		repeated(60*ms, "RequestScoped", "RefreshAhead"), slowRead(2),
+	}},
 	{"after a full tracking table", "L1 answers repeated reads", cacheReader, mutant{afterFullTable, slowRead(2)}},
 	{"after a full tracking table", "derived values settle", derivedReader, mutant{afterFullTable, computeAgain}},
 	{"after a full tracking table", "FailSafe answers", cacheReader, mutant{
