@@ -31,6 +31,18 @@ var regressions = map[string]scenario{
 		{after: 1100 * ms, do: getItem, level: 2, side: 1},
 		{do: get, level: 3, side: 1, bound: afterFence, repeat: 2, every: 10 * ms},
 	}},
+	"a running fence costs no fill under per-key tracking": {
+		options: []string{"RequireKeyTracking", "latency 2ms", "NegativeTTL"},
+		steps: []step{
+			{do: getItem},
+			{do: getItem},
+			{do: getItem, bound: afterFence, repeat: 2, every: 60 * ms},
+			{do: getItem, key: 1, repeat: 6, every: 60 * ms},
+			{do: getItem, node: everyNode},
+			{after: 1 * ms, do: getItem},
+			{do: getMany, keys: 3, repeat: 2, every: 60 * ms},
+		},
+	},
 	"a full tracking table drops no last good value": {options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: fillTable, lasts: 50 * ms},
 		{after: 2500 * ms, do: failSource, lasts: 300 * ms}, {do: get},

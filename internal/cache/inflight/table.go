@@ -98,7 +98,8 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
 		if from.TracksKeys() {
-			byFetch = byFetch && old.began >= max(notBefore, from.LastFence())
+			fenced := min(from.LastFence(), watermark) // a fence that still runs has promised nothing
+			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}
 		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
 		if !old.ended && (byFetch || byLoad) {
