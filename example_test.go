@@ -884,7 +884,7 @@ func ExampleConfig_clone() {
 	check(scores.Set(ctx, "42", []byte{3, 1, 2}))
 	for range 2 {
 		mine := must(scores.Get(ctx, "42"))
-		fmt.Println(mine)
+		fmt.Printf("%d\n", mine)
 		slices.Sort(mine)
 	}
 

@@ -41,6 +41,9 @@ func startServer(address string, handler http.Handler) (*server, error) {
 // shutdown lets running requests finish until ctx ends, and then closes their connections.
 func (s *server) shutdown(ctx context.Context) error {
 	err := errors.Join(s.http.Shutdown(ctx), s.http.Close())
-	<-s.ended
-	return err
+	serveErr := <-s.ended
+	if errors.Is(serveErr, http.ErrServerClosed) {
+		return err
+	}
+	return errors.Join(err, serveErr)
 }
