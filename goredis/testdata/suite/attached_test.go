@@ -82,7 +82,10 @@ func (repeat) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		if reads[strings.ToLower(cmd.Name())] {
 			for range again {
-				_ = next(ctx, cmd)
+				err := next(ctx, cmd)
+				if redis.HasErrorPrefix(err, "MOVED") { // a repetition would race the reload of the slot map
+					return err
+				}
 			}
 		}
 		return next(ctx, cmd)
