@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// pushesPerHit is the break-even point: with more pushes, Redis uses more CPU time than without any L1.
+	// pushesPerHit is safely above the break-even point, where Redis uses as much CPU time as without any L1.
 	// See "Planning a fleet" in docs/operations.md.
 	pushesPerHit = 2
 
