@@ -22,7 +22,8 @@ const suspicionTime = time.Minute
 // A roleCheck decides when and how the reads of one client ask for the server's role.
 type roleCheck struct {
 	cache          adapter.Cache
-	usesRole       atomic.Bool         // otherwise HELLO, whose reply is longer
+	usesRole       atomic.Bool // otherwise HELLO, whose reply is longer
+	lacksHello     atomic.Bool
 	process        atomic.Pointer[any] // see adapter.Cache.Process
 	suspectedUntil atomic.Int64        // a localcache.Instant
 }
@@ -31,6 +32,9 @@ type roleCheck struct {
 // It waits only briefly, because during a write pause the probe of Open still blocks the connection.
 func (r *roleCheck) start() {
 	r.noteProcess()
+	if r.cache.AvoidsRole() {
+		return
+	}
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
@@ -83,7 +87,7 @@ func (r *roleCheck) suspectFailover() {
 
 // command returns a command whose reply names the role.
 func (r *roleCheck) command(ctx context.Context) *redis.Cmd {
-	if r.usesRole.Load() {
+	if r.usesRole.Load() && (!r.cache.AvoidsRole() || r.lacksHello.Load()) {
 		return redis.NewCmd(ctx, "role")
 	}
 	return redis.NewCmd(ctx, "hello") // no ACL denies it
@@ -93,6 +97,7 @@ func (r *roleCheck) command(ctx context.Context) *redis.Cmd {
 func (r *roleCheck) noteReply(cmd *redis.Cmd) {
 	if adapter.IsRefusal(cmd.Err()) {
 		r.usesRole.Store(cmd.Name() == "hello")
+		r.lacksHello.Store(cmd.Name() == "hello")
 	}
 }
 

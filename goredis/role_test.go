@@ -3,7 +3,9 @@ package goredis_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -209,5 +211,28 @@ func TestFirstReadWithoutROLEAvoidsAReplica(t *testing.T) {
 	name.Lead(demoted)
 	if value, err := rdb.Get(goredis.Fresh(t.Context()), "test:a").Result(); err == nil {
 		t.Errorf("a replica has answered a fresh read with %q", value)
+	}
+}
+
+func TestFreshReadsAvoidROLEWhereItDropsOutput(t *testing.T) {
+	t.Parallel()
+	for version, wantRole := range map[string]bool{"8.1.6": true, "9.1.0": false} {
+		t.Run(version, func(t *testing.T) {
+			server := redistest.Start(t, redistest.Config{})
+			options := optionsOf(server)
+			options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, network, address)
+				return redistest.AsValkey(conn, version), err
+			}
+			rdb := redis.NewClient(options)
+			t.Cleanup(func() { _ = rdb.Close() })
+			attachWith(t, rdb, nearcache.Options{RemoteTimeout: slow})
+			server.Do(t, "SET", "other:a", "1")
+			check(t, rdb.Get(goredis.Fresh(t.Context()), "other:a").Err())
+			stats := rdb.Info(t.Context(), "commandstats").Val()
+			if sent := strings.Contains(stats, "cmdstat_role"); sent != wantRole {
+				t.Errorf("ROLE was sent: %t, want %t", sent, wantRole)
+			}
+		})
 	}
 }

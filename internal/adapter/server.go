@@ -36,6 +36,9 @@ func (c Cache) Process() any { return c.client.Server().Process() }
 // IsProcess reports whether Process would return this value. It does not allocate.
 func (c Cache) IsProcess(process any) bool { return process == c.client.Server().Process() }
 
+// AvoidsRole reports whether the server has refused ROLE, or may drop other replies because of it.
+func (c Cache) AvoidsRole() bool { return c.client.Server().AvoidsRole() }
+
 // SendRole sends ROLE on the nearcache client's own connections, and returns its error.
 func (c Cache) SendRole(ctx context.Context) error {
 	return c.redis.Do(ctx, c.redis.B().Role().Build()).Error()

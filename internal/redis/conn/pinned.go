@@ -54,6 +54,7 @@ type Pinned struct {
 	retired  sync.WaitGroup
 
 	avoidsRole atomic.Bool // ROLE is refused or unsafe, so the role comes from HELLO
+	identified atomic.Bool // a connection has shown whether ROLE is safe
 
 	mu           sync.Mutex
 	dialed       ID          // the server that the tracking connection reached last

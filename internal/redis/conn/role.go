@@ -38,6 +38,7 @@ func (p *Pinned) avoidUnsafeRole(server ID) {
 	if server.roleUnsafe {
 		p.avoidsRole.Store(true)
 	}
+	p.identified.Store(true)
 }
 
 // sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
@@ -45,7 +46,8 @@ func (p *Pinned) avoidUnsafeRole(server ID) {
 func (p *Pinned) sendWithRoleCheck(
 	ctx context.Context, gen *generation, commands []rueidis.Completed,
 ) []rueidis.RedisResult {
-	b, avoidsRole := gen.redis.B(), p.avoidsRole.Load()
+	mayBeUnsafe := !p.identified.Load() && !p.options.Redis.AlwaysRESP2 // a RESP2 proxy may not survive HELLO
+	b, avoidsRole := gen.redis.B(), mayBeUnsafe || p.avoidsRole.Load()
 	all := make([]rueidis.Completed, 1, 1+len(commands))
 	if avoidsRole {
 		all[0] = b.Hello().Build()

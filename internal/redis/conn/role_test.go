@@ -4,29 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
-
-// asValkey is a connection on which HELLO names a version of Valkey.
-type asValkey struct {
-	net.Conn
-	version string
-}
-
-var productAndVersion = regexp.MustCompile(`\$\d\r\n\w+\r\n\$7\r\nversion\r\n\$\d+\r\n[\d.]+`)
-
-func (c asValkey) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	shorter := fmt.Appendf(nil, "+valkey\r\n+version\r\n+%s", c.version)
-	return copy(b, productAndVersion.ReplaceAll(b[:n], shorter)), err
-}
 
 func TestRoleChecksAvoidRoleWhereItDropsOutput(t *testing.T) {
 	for version, wantRole := range map[string]bool{"8.1.6": true, "9.1.0": false} {
@@ -35,7 +19,7 @@ func TestRoleChecksAvoidRoleWhereItDropsOutput(t *testing.T) {
 			pinned := newGuard(t, s.Addr(), func(o *Options) {
 				o.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, _ *tls.Config) (net.Conn, error) {
 					conn, err := d.DialContext(ctx, "tcp", to)
-					return asValkey{conn, version}, err
+					return redistest.AsValkey(conn, version), err
 				}
 			})
 			link(t, pinned)

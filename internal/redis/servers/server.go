@@ -158,6 +158,9 @@ func (s *Server) Process() Process {
 	return Process{connection: s.Status().Server}
 }
 
+// AvoidsRole reports whether the server has refused ROLE, or may drop other replies because of it.
+func (s *Server) AvoidsRole() bool { return s.pinned != nil && s.pinned.AvoidsRole() }
+
 // ShardFor returns the shard under which L1 may keep a reply about a key, or nil.
 // direct is send.Fetched.Direct.
 //
