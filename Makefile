@@ -57,7 +57,7 @@ services: ## a service on Gin, chi, Fiber, GORM and pgx with and without the cac
 	@scripts/install redis-server postgres
 	@cd test/services && go test -tags nomsgpack -count=1 -v -run '^TestSameAnswers$$' -seed $(or $(SEED),0) -seeds $(or $(SEEDS),$(if $(SEED),1,20)) $(TESTFLAGS)
 
-simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one), OPTION (only seeds with it)
+simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one), OPTION (only seeds with these, names with commas)
 	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -option '$(OPTION)' -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
 
 planted: ## how soon the simulation finds each fault that is planted in the library: DURATION (for each, default 2m), RUN (selects faults), SEED, OPTION

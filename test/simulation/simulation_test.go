@@ -20,7 +20,7 @@ import (
 var (
 	duration  = flag.Duration("duration", 0, "how long TestSimulate explores consecutive seeds")
 	firstSeed = flag.Int("seed", 0, "the first seed of TestSimulate (default: a random one); without -duration, the only one")
-	only      = flag.String("option", "", "with -duration, skip the seeds that have no option whose name begins with this")
+	only      = flag.String("option", "", "with -duration, skip the seeds that have no option whose name begins with this; commas require several")
 	shrinks   = flag.Bool("shrink", true, "shrink the scenario of a failure")
 )
 
@@ -124,7 +124,7 @@ func TestSimulate(t *testing.T) {
 			t.Run(fmt.Sprint(worker), func(t *testing.T) {
 				t.Parallel()
 				for seed := first + worker; time.Since(began) < *duration && !c.failed(); seed += workers {
-					if *only == "" || slices.ContainsFunc(optionLists.Example(seed), func(name string) bool { return strings.HasPrefix(name, *only) }) {
+					if *only == "" || hasAll(optionLists.Example(seed), strings.Split(*only, ",")) {
 						c.run(t, seed)
 					}
 				}
@@ -136,4 +136,14 @@ func TestSimulate(t *testing.T) {
 	}
 	t.Logf("%d runs, %.0f per second and core", c.runs, float64(c.runs)/time.Since(began).Seconds()/float64(workers))
 	c.report(t)
+}
+
+// hasAll reports whether each prefix begins the name of an option.
+func hasAll(options, prefixes []string) bool {
+	for _, prefix := range prefixes {
+		if !slices.ContainsFunc(options, func(name string) bool { return strings.HasPrefix(name, prefix) }) {
+			return false
+		}
+	}
+	return true
 }
