@@ -174,7 +174,7 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 	if config.FailSafe.MaxAge > 0 {
 		var keyTracking *failsafe.KeyTracking
 		if client.options.Tracking == RequireKeyTracking {
-			keyTracking = &failsafe.KeyTracking{Spawn: m.Scope.Go, DeletionTime: m.Node.RemoteTimeout}
+			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go}
 		}
 		m.lastGood = failsafe.New[V](m.Node.Local, failsafe.Config{
 			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,

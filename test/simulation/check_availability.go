@@ -197,17 +197,46 @@ func (h *history) lastGood(r *read) *read {
 	return nil
 }
 
+// mayBeUnregistered reports whether a node with per-key tracking may have lost an item's registration between two reads.
+func (h *history) mayBeUnregistered(first, r *read) bool {
+	if !h.tracksKeys(r.node) {
+		return false
+	}
+	from, to := h.askedAt(first), r.ended.at
+	expired := to >= h.heldUntil(first)
+	reloaded := slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		return l != h.loadOf(first) && l.caller != r.call && l.overlaps(from, to+h.margin())
+	})
+	reconnected := slices.ContainsFunc(h.events, func(e *event) bool {
+		ended := slices.Contains(networkFaults, e.do) && from <= e.ended.at && e.ended.at <= to
+		return ended && (e.node == r.node || e.node == everyNode)
+	})
+	neverRegistered := !h.calm(from, first.ended.at+h.margin())
+	evicted := h.affected(everyNode, from, to, evictions...) || h.mayBeCrowdedOut(r.node, from, to)
+	return expired || reloaded || reconnected || neverRegistered || evicted
+}
+
+// mayGetNoTombstone reports whether Redis may not have answered a read's check for deletions in time.
+func (h *history) mayGetNoTombstone(r *read) bool {
+	hurried := r.deadline > 0 && r.deadline/2 < h.margin()
+	return hurried || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, refusal)...)
+}
+
 func checkFailSafe(h *history, r *read) string {
 	if r.strict() || r.bypassed&nearcache.BypassL1 != 0 || r.inner || h.lastGood(r) == nil {
 		return ""
 	}
-	// A value from the tick in which the link came up may be older than the link. On a bus or with per-key tracking, a node asks Redis about every value.
-	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.tracksKeys(r.node) || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
+	// A value from the tick in which the link came up may be older than the link. On a bus, a node asks Redis about every value.
+	mayMissDeletions := h.redis && (h.degraded() || h.requiresBus() || h.lastGood(r).began.at == 0) || slices.ContainsFunc(h.events, func(e *event) bool {
 		return (e.node == r.node || e.node == everyNode) && (e.do == untrack && e.began.before(r.ended) || slices.Contains(networkFaults, e.do) && e.ended.before(r.ended))
 	})
 	allDeleted := h.deletedWhileFull(r.cache, h.askedAt(h.lastGood(r)), r.ended.at)
-	if mayMissDeletions && (r.bypassed&nearcache.BypassRedis != 0 || allDeleted) {
+	needsTombstone := h.mayBeUnregistered(h.lastGood(r), r)
+	if (mayMissDeletions || needsTombstone) && (r.bypassed&nearcache.BypassRedis != 0 || allDeleted) {
 		return ""
+	}
+	if needsTombstone && h.mayGetNoTombstone(r) {
+		return "" // an answer could break "deleted data stays deleted"
 	}
 	soft := h.config.FailSafe.SoftTimeout
 	if !r.stores() || !h.sourced() || h.config.RequestScoped { // a load for one reader cannot go on without that reader

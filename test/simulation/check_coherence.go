@@ -223,7 +223,9 @@ func checkDeleted(h *history, r *read) string {
 	deaf := func(s span) bool {
 		return h.degraded() || h.affected(r.node, s.began.at, s.ended.at, with(networkFaults, untrack)...)
 	}
-	if !r.found || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, cutBus)...) || r.bypassed&nearcache.BypassRedis != 0 && deaf(r.span) {
+	cannotAsk := h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, cutBus)...) ||
+		r.bypassed&nearcache.BypassRedis != 0 && deaf(r.span)
+	if !r.found || cannotAsk && !h.redis {
 		return ""
 	}
 	if !h.redis && h.affected(r.node, r.began.at, r.ended.at, networkFaults...) {
@@ -231,7 +233,12 @@ func checkDeleted(h *history, r *read) string {
 	}
 	hurried := h.redis && slices.ContainsFunc([]time.Duration{r.deadline, h.config.FailSafe.SoftTimeout}, func(d time.Duration) bool { return d > 0 && d/2 < h.margin() })
 	return overwrittenBy(h.missed(r, func(w *write) bool {
-		return (w.do == remove || w.do == forget) && w.acked.at < r.began.at-limit && (!hurried || !deaf(w.span)) &&
+		delivery := w.span
+		if cannotAsk {
+			delivery.ended.at += h.margin() // the fault may have overtaken the push
+		}
+		unnoticed := (hurried || cannotAsk) && deaf(delivery)
+		return (w.do == remove || w.do == forget) && w.acked.at < r.began.at-limit && !unnoticed &&
 			!h.affected(everyNode, w.began.at, w.ended.at, fillRedis, reopenCache)
 	}))
 }

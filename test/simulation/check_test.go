@@ -342,6 +342,24 @@ var nearMisses = []struct {
 			}
 		},
 	}},
+	{"a registered key while Redis hangs", "FailSafe answers", cacheReader, losingLastGood("RequireKeyTracking",
+		step{do: freeze, lasts: 3000 * ms})},
+	{"an expired key while Redis answers", "FailSafe answers", cacheReader, losingLastGood("RequireKeyTracking",
+		step{do: get, key: 2}, step{after: 2500 * ms, do: get, key: 2})},
+	{"a registered key and a deletion in a full Redis", "FailSafe answers", cacheReader,
+		losingLastGood("RequireKeyTracking", step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2})},
+	{"a registered key and BypassRedis", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+			{after: ms, do: get}, {after: 1200 * ms, do: get, bypass: nearcache.BypassRedis},
+		}},
+		failRead(1),
+	}},
+	{"a deletion before Redis hangs", "deleted data stays deleted", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+			{do: get}, {after: 2500 * ms, do: remove, node: 1}, {after: 1100 * ms, do: freeze, lasts: 3000 * ms}, {do: get},
+		}},
+		returnFirst(1),
+	}},
 	{"a gap before the value", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"bus only", "FailSafe"}, steps: []step{
 			{do: cutBus, lasts: 50 * ms}, {after: 100 * ms, do: get, repeat: 1, every: 100 * ms},

@@ -2,6 +2,7 @@ package failsafe
 
 import (
 	"context"
+	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,10 +31,10 @@ type Store[V any] struct {
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
 
-	mu       sync.Mutex // makes the check of a token and the fill one step
-	drops    dropLog
-	suspects map[localcache.Key]struct{} // see suspect
-	checking bool                        // checkSuspects runs
+	mu        sync.Mutex // makes the check of a token and the fill one step
+	drops     dropLog
+	scheduled map[localcache.Key]struct{} // see schedule
+	checking  bool                        // checkScheduled runs
 }
 
 type entry[V any] struct {
@@ -117,28 +118,47 @@ func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
 		if failed := e.failure.Load(); failed != nil && now < failed.until {
 			last.Backoff = failed.err
 		}
+		last.ProvenUntil = math.MinInt64
+		if e.proof != nil {
+			p, lapsed := s.currentProof(e)
+			last.ProvenUntil, last.NeedsProof = p.until, lapsed
+		}
 	}
 	return last
 }
 
 // DropDeleted implements readthrough.FailSafe.
 func (s *Store[V]) DropDeleted(ctx context.Context, hashes []localcache.Key) {
-	var held []localcache.Key
-	var keys []string
-	var entries []*entry[V]
+	items := s.held(hashes)
+	if s.config.KeyTracking != nil {
+		s.checkTombstones(ctx, lists.Filter(items, s.needsTombstone))
+		return
+	}
+	since := lists.Map(items, func(item item[V]) localcache.Instant { return item.fetched })
+	for i, deleted := range s.config.DeletedSince(ctx, keysOf(items), since) {
+		if deleted {
+			s.drop(items[i].hash)
+		}
+	}
+}
+
+// An item is an entry with its hash.
+type item[V any] struct {
+	*entry[V]
+	hash localcache.Key
+}
+
+func (s *Store[V]) held(hashes []localcache.Key) (items []item[V]) {
 	for _, hash := range hashes {
 		if e := s.get(hash); e != nil {
-			held, keys, entries = append(held, hash), append(keys, e.key), append(entries, e)
+			items = append(items, item[V]{e, hash})
 		}
 	}
-	for i, deleted := range s.config.DeletedSince(ctx, keys, lists.Map(entries, s.provenUntil)) {
-		switch {
-		case deleted && s.config.KeyTracking != nil:
-			s.dropEntry(held[i], entries[i])
-		case deleted:
-			s.drop(held[i])
-		}
-	}
+	return items
+}
+
+func keysOf[V any](items []item[V]) []string {
+	return lists.Map(items, func(item item[V]) string { return item.key })
 }
 
 // Forget drops an item that was written or deleted.

@@ -4,76 +4,44 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// KeyTracking configures a store under per-key tracking, where no note is pushed. The push of the item's own key makes
-// the store read the tombstone instead, so that it knows of a deletion before Redis fails.
+// KeyTracking configures a store under per-key tracking, where no note is pushed. The store relies on the push of the
+// item's own key instead. After that push, only the tombstone can rule out a deletion.
+//
+// The store registers no absent key, such as a note or an expired item. Redis removes a key from its tracking table
+// only when the key changes, so absent keys would fill the table.
 type KeyTracking struct {
-	Spawn func(ctx context.Context, do func(context.Context)) bool
-
-	// DeletionTime is how long after its tombstone Config.DeletedSince dates a deletion.
-	DeletionTime time.Duration
+	Node   *node.Node
+	Prefix string
+	Spawn  func(ctx context.Context, do func(context.Context)) bool
 }
 
-// A proof says until when no deletion can have outdated a value. Without it, a tombstone would also drop the value
-// that has followed its deletion. Store.mu guards it.
-type proof struct {
-	until localcache.Instant
-	shard *localcache.Shard // while the key is registered in this epoch, the watermark extends the proof
-	epoch uint64
-}
+func (k *KeyTracking) owner(key string) *servers.Server { return k.Node.Servers.Of(k.Prefix, key) }
 
-// proofBytes is what entry.proof points to.
-const proofBytes = 24
-
-func (p *proof) extend() localcache.Instant {
-	if p.shard != nil {
-		watermark := p.shard.AsOf() // before the epoch, to which it must belong
-		if p.shard.Epoch() == p.epoch {
-			p.until = max(p.until, watermark)
-		}
-	}
-	return p.until
-}
-
-// end records that a push has used up the registration.
-func (p *proof) end() {
-	p.extend()
-	p.shard = nil
-}
-
-// newProof also schedules a check if a deletion may have overtaken the value. The caller holds mu.
+// newProof also schedules a check unless the value's fetch has registered its key. The caller holds mu.
 func (s *Store[V]) newProof(o *readthrough.Observation[V]) *proof {
-	p := &proof{until: o.Fetched}
-	overtaken := !o.Stored
+	k := s.config.KeyTracking
+	owner := k.owner(o.Key)
+	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, epoch: owner.LatestEpoch()}
+	if o.Shard == owner.Shard && o.Fill.Of(o.Shard) && o.Fill.Live() && o.Fill.Current() {
+		p.state = registered
+		return p
+	}
 	if o.Loaded { // the source changes before the tombstone is written, so only a later tombstone counts
-		p.until = o.Fetched.Add(s.config.KeyTracking.DeletionTime)
-	} else {
-		if o.Fill.Of(o.Shard) && o.Fill.Live() {
-			p.shard, p.epoch = o.Shard, o.Shard.Epoch()
-		}
-		overtaken = !o.Fill.Current()
+		p.tombstonesFrom = o.Fetched.Add(k.Node.RemoteTimeout)
 	}
-	if overtaken {
-		p.shard = nil
-		s.suspect(o.Hash)
+	if inRedis := o.Stored || !o.Loaded; inRedis {
+		p.attempts = maxAttempts
 	}
+	s.schedule(o.Hash)
 	return p
-}
-
-// provenUntil returns the instant from which a deletion concerns an entry.
-func (s *Store[V]) provenUntil(e *entry[V]) localcache.Instant {
-	if e.proof == nil {
-		return e.fetched
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return e.proof.extend()
 }
 
 // Pushed takes the push of an item's key, after L1 has applied it. It does not block, and may be called on nil.
@@ -84,38 +52,94 @@ func (s *Store[V]) Pushed(hash localcache.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _, held := s.view.PeekValue(hash.Twin()); held {
-		e.proof.end()
-		s.suspect(hash)
+		e.proof.extend(s.config.KeyTracking.owner(e.key))
+		e.proof.state = pushed
+		s.schedule(hash)
 	}
 }
 
-// suspect schedules a check of an item's tombstone. The caller holds mu.
-func (s *Store[V]) suspect(hash localcache.Key) {
-	lists.Put(&s.suspects, hash, struct{}{})
-	if !s.checking {
-		s.checking = s.config.KeyTracking.Spawn(context.Background(), s.checkSuspects)
-	}
-}
-
-func (s *Store[V]) checkSuspects(ctx context.Context) {
-	for hashes := s.takeSuspects(); len(hashes) > 0; hashes = s.takeSuspects() {
-		s.DropDeleted(ctx, hashes)
-	}
-}
-
-func (s *Store[V]) takeSuspects() []localcache.Key {
+// currentProof returns a copy of an entry's proof, and the result of its extension.
+func (s *Store[V]) currentProof(e *entry[V]) (p proof, lapsed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hashes := slices.Collect(maps.Keys(s.suspects))
-	s.suspects, s.checking = nil, len(hashes) > 0
+	lapsed = e.proof.extend(s.config.KeyTracking.owner(e.key))
+	return *e.proof, lapsed
+}
+
+// schedule checks an item in the background, before Redis can fail or lose the tombstone. The caller holds mu.
+func (s *Store[V]) schedule(hash localcache.Key) {
+	lists.Put(&s.scheduled, hash, struct{}{})
+	if !s.checking {
+		s.checking = s.config.KeyTracking.Spawn(context.Background(), s.checkScheduled)
+	}
+}
+
+func (s *Store[V]) checkScheduled(ctx context.Context) {
+	for hashes := s.takeScheduled(); len(hashes) > 0; hashes = s.takeScheduled() {
+		items := s.held(hashes)
+		epochs := s.register(ctx, items) // first, so that a deletion is either pushed or found
+		for _, item := range s.checkTombstones(ctx, items) {
+			s.markRegistered(item, epochs[item.hash])
+		}
+	}
+}
+
+func (s *Store[V]) takeScheduled() []localcache.Key {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	hashes := slices.Collect(maps.Keys(s.scheduled))
+	s.scheduled, s.checking = nil, len(hashes) > 0
 	return hashes
 }
 
-// dropEntry spares a newer value and the running fetches, which have their own proofs.
-func (s *Store[V]) dropEntry(hash localcache.Key, deleted *entry[V]) {
+// register registers the items that have an attempt left. It returns the epoch of each success.
+func (s *Store[V]) register(ctx context.Context, items []item[V]) (epochs map[localcache.Key]uint64) {
+	k := s.config.KeyTracking
+	s.mu.Lock()
+	items = lists.Filter(items, func(item item[V]) bool { return item.proof.takeAttempt() })
+	s.mu.Unlock()
+	keys := lists.Map(items, func(item item[V]) string { return k.Prefix + item.key })
+	for i, epoch := range k.Node.Remote.Register(ctx, keys) {
+		lists.Put(&epochs, items[i].hash, epoch)
+	}
+	return epochs
+}
+
+func (s *Store[V]) markRegistered(item item[V], epoch uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e, _, _ := s.view.PeekValue(hash.Twin()); e == deleted {
-		s.view.Invalidate(hash.Twin(), localcache.Local)
+	if _, pushedMeanwhile := s.scheduled[item.hash]; epoch != 0 && !pushedMeanwhile {
+		item.proof.state, item.proof.epoch, item.proof.attempts = registered, epoch, 0
 	}
+}
+
+// needsTombstone reports whether an item's deletion from before the bound may not have been pushed.
+func (s *Store[V]) needsTombstone(item item[V]) bool {
+	k := s.config.KeyTracking
+	p, lapsed := s.currentProof(item.entry)
+	late := p.until < localcache.Now().Add(-k.Node.MaxStaleness)
+	return p.state != registered || lapsed || late || !k.owner(item.key).Pushes()
+}
+
+// checkTombstones drops the deleted items, and returns those that Redis has shown not to be deleted.
+// A drop spares a newer value and the running fetches, which have their own proofs.
+func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleared []item[V]) {
+	if len(items) == 0 {
+		return nil
+	}
+	k, began := s.config.KeyTracking, localcache.Now()
+	deletions := k.Node.Remote.Tombstones.LastDeletions(ctx, k.Prefix, keysOf(items))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, item := range items {
+		switch current, _, _ := s.view.PeekValue(item.hash.Twin()); {
+		case current != item.entry:
+		case deletions[i].Until >= item.proof.tombstonesFrom:
+			s.view.Invalidate(item.hash.Twin(), localcache.Local)
+		case !deletions[i].Unknown:
+			item.proof.until = max(item.proof.until, began)
+			cleared = append(cleared, item)
+		}
+	}
+	return cleared
 }

@@ -72,8 +72,8 @@ func (p *Pushes) DeletedSince(ctx context.Context, prefix string, keys []string,
 		}
 	}
 	if len(unsure) > 0 {
-		for j, until := range p.tombstones.DeletedUntil(ctx, prefix, lists.Pick(keys, unsure)) {
-			deleted[unsure[j]] = until >= since[unsure[j]]
+		for j, deletion := range p.tombstones.LastDeletions(ctx, prefix, lists.Pick(keys, unsure)) {
+			deleted[unsure[j]] = deletion.Until >= since[unsure[j]]
 		}
 	}
 	return deleted

@@ -40,6 +40,10 @@ type LastGood[V any] struct {
 	Value   *V // nil if there is none
 	Age     time.Duration
 	Backoff error // the last failure, while the loader is to be spared
+
+	// Only per-key tracking gives and needs proofs.
+	ProvenUntil localcache.Instant // no deletion before this instant has outdated the value
+	NeedsProof  bool               // a later deletion may have gone unnoticed while the tracking connection worked
 }
 
 // An Observation is a value, an absence or a failed load.
@@ -162,6 +166,7 @@ func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
 type waiting[V any] struct {
 	batch        []slot[V]
 	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
+	proven       chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
 	impatientFor []*flight[V]  // nil until half of the caller's time has passed
 	overdue      bool          // the soft deadline has passed
 }
@@ -205,6 +210,9 @@ func (r *read[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
 			return
 		case <-r.connectionTimer():
 			r.goAlone()
+		case <-r.waiting.proven:
+			r.waiting.proven = nil
+			r.fallBack()
 		case <-r.hedgeTimer():
 			r.losePatience()
 		case <-timer:
@@ -278,7 +286,8 @@ func (r *read[V]) checkDeletions() {
 	}
 }
 
-// fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows.
+// fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows,
+// and longer for a value that needs a proof.
 func (r *read[V]) fallBackFailed() {
 	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot[V]) bool { return r.fallbackReason(&s) != nil }) {
 		return
@@ -296,37 +305,57 @@ func (r *read[V]) fallBackFailed() {
 			return
 		}
 	}
-	r.fallBack()
+	if withheld := r.fallBack(); withheld {
+		select {
+		case <-r.waiting.checked:
+			r.fallBack()
+		case <-r.ctx.Done():
+		}
+	}
 }
 
 // fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
 func (r *read[V]) fallBackOverdue() {
 	r.waiting.overdue = true
 	r.checkDeletions()
-	r.fallBack()
+	if withheld := r.fallBack(); withheld {
+		r.waiting.proven = r.waiting.checked
+	}
 }
 
 // fallBack answers the slots whose flights have failed or still run with their last good values.
-func (r *read[V]) fallBack() {
+// It reports whether it has withheld a value that the check may still prove.
+func (r *read[V]) fallBack() (withheld bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		reason := r.fallbackReason(s)
 		if reason == nil {
 			continue
 		}
-		// A read that must not ask Redis gets no value that needs the check.
 		last := r.FailSafe.Peek(s.Hash)
-		if last.Value != nil && (r.plan.asksRedis || !r.mustCheck(s.Key, last)) {
-			r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
-			r.watch.Check(s.Hash, *last.Value)
-			r.Counts.FailSafe.Add(1)
-			r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
-			s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
+		if !r.mayServe(s.Key, last, r.plan.Began) {
+			withheld = withheld || last.NeedsProof
+			continue
 		}
+		r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
+		r.watch.Check(s.Hash, *last.Value)
+		r.Counts.FailSafe.Add(1)
+		r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
+		s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
 	}
+	return withheld
 }
 
-// mustCheck reports whether Redis must be asked for a missed deletion before a last good value is served.
-func (p *Pipeline[V]) mustCheck(key string, last LastGood[V]) bool {
-	return p.Node.Pushes.MustCheck(p.Keys.Prefix, key, localcache.Now().Add(-last.Age))
+// mayServe reports whether there is a last good value, and the node knows enough about its deletions.
+func (r *read[V]) mayServe(key string, last LastGood[V], asked localcache.Instant) bool {
+	switch {
+	case last.Value == nil:
+		return false
+	case last.ProvenUntil >= asked.Add(-r.Node.MaxStaleness):
+		return true
+	case last.NeedsProof:
+		return false
+	}
+	// A read that must not ask Redis gets no value that needs the check.
+	return r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, key, localcache.Now().Add(-last.Age))
 }

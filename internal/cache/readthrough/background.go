@@ -151,7 +151,9 @@ func (p *Pipeline[V]) Refill(ctx context.Context, from *servers.Server, items []
 			batch = append(batch, slot[V]{Lookup: Lookup[V]{Key: item.Name, Hash: item.Key}})
 		}
 	}
-	p.run(ctx, plan[V]{asksRedis: true, fillsL1: true, batch: true, refill: from}, trace.SpanContext{}, batch)
+	pl := plan[V]{asksRedis: true, fillsL1: true, batch: true, refill: from}
+	pl.remembers = p.FailSafe != nil && from.TracksKeys() // the last good values have lost their registrations too
+	p.run(ctx, pl, trace.SpanContext{}, batch)
 	for _, s := range batch {
 		if s.flight == nil {
 			continue

@@ -194,7 +194,7 @@ func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Conte
 	switch {
 	case previous != nil && r.plan.seesPrevious && r.plan.load != nil:
 		return context.WithValue(ctx, previousKey{}, func() (none V, ok bool) {
-			if unchecked && !r.survivesCheck(ctx, a.Key) {
+			if unchecked && !r.survivesCheck(ctx, a.flight) {
 				return none, false
 			}
 			return r.CopyForReader(*previous), true
@@ -205,11 +205,11 @@ func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Conte
 	return ctx
 }
 
-// survivesCheck reports whether fail-safe keeps a last good value after it has looked for a missed deletion.
-func (r *read[V]) survivesCheck(ctx context.Context, hash localcache.Key) bool {
-	if !r.plan.asksRedis {
-		return false
+// survivesCheck reports whether fail-safe may serve a last good value after it has looked for a missed deletion.
+func (r *read[V]) survivesCheck(ctx context.Context, f *flight[V]) bool {
+	asked := localcache.Now()
+	if r.plan.asksRedis {
+		r.FailSafe.DropDeleted(ctx, []localcache.Key{f.Key})
 	}
-	r.FailSafe.DropDeleted(ctx, []localcache.Key{hash})
-	return r.FailSafe.Peek(hash).Value != nil
+	return r.mayServe(f.Data.key, r.FailSafe.Peek(f.Key), asked)
 }

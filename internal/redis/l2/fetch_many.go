@@ -159,6 +159,27 @@ func (r *Store) FetchTTLs(ctx context.Context, keys []string, from []*servers.Se
 	})
 }
 
+// Register makes Redis push the next change of each key under per-key tracking. It returns the epoch of each
+// registration. That is 0 after a failure, and for an absent key, whose deletion Redis would not push.
+func (r *Store) Register(ctx context.Context, keys []string) (epochs []uint64) {
+	epochs = make([]uint64, len(keys))
+	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, indexes []int, part []string) error {
+		epoch := s.Shard.Epoch()
+		if !s.Pushes() {
+			return nil
+		}
+		build := func(redis rueidis.Client, n int) rueidis.Completed { return redis.B().Pttl().Key(part[n]).Build() }
+		results, direct := s.Send.Each(ctx, s.Send.ValueReader(), "PIPELINE PTTL", len(part), build)
+		for n, i := range indexes {
+			if pttl, err := results[n].AsInt64(); err == nil && pttl != AbsentKey && s.ShardFor(part[n], direct[n]) != nil {
+				epochs[i] = epoch
+			}
+		}
+		return nil
+	})
+	return epochs
+}
+
 // RefuseOtherTypes marks the Missing keys that exist with another type as Refused. It rereads keys that have since become strings.
 func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []Reply) error {
 	if !slices.ContainsFunc(replies, func(answer Reply) bool { return answer.State == Missing }) {

@@ -24,7 +24,7 @@ import (
 //   - The lag tombstone serves Config.SourceLag. Its TTL is SourceLag plus the TTL of a lease. It therefore outlives the lease of any load
 //     that began within SourceLag of the deletion, and lua.Replace does not store the result of such a load. A write sets it too: see WriteLag.
 //   - The gone tombstone serves Config.FailSafe. A node that was disconnected during the deletion checks it before serving a last good
-//     value: see DeletedUntil.
+//     value: see LastDeletions.
 //
 // Connected nodes drop their last good values at once, because Redis pushes the deletion of a note that is deleted with the key.
 // A tombstone cannot do that job, because Redis also pushes its expiry.
@@ -206,26 +206,38 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 	return withNotes, nil
 }
 
-// DeletedUntil reads the gone tombstones of the keys under a prefix, and of the prefix itself. For each key it returns the latest
-// instant at which the key may have been deleted.
-func (t *Tombstones) DeletedUntil(ctx context.Context, prefix string, keys []string) []localcache.Instant {
-	names := append(lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) }), prefix+GoneSuffix+EveryKey)
+// A Deletion is what the gone tombstones say about a key.
+type Deletion struct {
+	Until   localcache.Instant // the latest instant at which the key may have been deleted
+	Unknown bool               // a tombstone could not be read, so there may be a later deletion
+}
+
+// LastDeletions reads the gone tombstones of the keys under a prefix, and of the prefix itself.
+func (t *Tombstones) LastDeletions(ctx context.Context, prefix string, keys []string) []Deletion {
+	names := lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) })
+	names = append(names, prefix+GoneSuffix+EveryKey)
 	replies := t.store.FetchMany(ctx, names)
 	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
 		t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)
 	}
-	until := lists.Map(replies, func(tombstone Reply) localcache.Instant {
-		if tombstone.State != Held {
-			return math.MinInt64
-		}
-		ttl, err := strconv.ParseInt(string(tombstone.Data), 10, 64)
-		if err != nil {
-			return localcache.Never
-		}
-		marked := localcache.Now().Add(tombstone.TTL - time.Duration(ttl)*time.Millisecond)
-		return marked.Add(t.store.RemoteTimeout) // the deletion follows its tombstone within this time
+	ofAll := t.deletionOf(replies[len(keys)])
+	return lists.Map(replies[:len(keys)], func(tombstone Reply) Deletion {
+		own := t.deletionOf(tombstone)
+		return Deletion{Until: max(own.Until, ofAll.Until), Unknown: own.Unknown || ofAll.Unknown}
 	})
-	return lists.Map(until[:len(keys)], func(own localcache.Instant) localcache.Instant { return max(own, until[len(keys)]) })
+}
+
+func (t *Tombstones) deletionOf(tombstone Reply) Deletion {
+	if tombstone.State != Held {
+		return Deletion{Until: math.MinInt64, Unknown: tombstone.State != Missing}
+	}
+	ttl, err := strconv.ParseInt(string(tombstone.Data), 10, 64)
+	if err != nil {
+		return Deletion{Until: localcache.Never}
+	}
+	marked := localcache.Now().Add(tombstone.TTL - time.Duration(ttl)*time.Millisecond)
+	deleted := marked.Add(t.store.RemoteTimeout) // the deletion follows its tombstone within this time
+	return Deletion{Until: deleted, Unknown: tombstone.TTLErr != nil}
 }
 
 // Emptied is a cache whose items may all have been deleted, with the TTLs of its tombstones.

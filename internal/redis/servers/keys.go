@@ -24,3 +24,11 @@ func (p *Pool) registers(key string) bool { return lists.UnderOneOf(key, p.wante
 
 // TracksKeys reports whether the server pushes only registered keys.
 func (s *Server) TracksKeys() bool { return s.tracksKeys }
+
+// LatestEpoch returns the shard's epoch, or else the one that has ended with the last tracking connection.
+func (s *Server) LatestEpoch() uint64 {
+	if epoch := s.Shard.Epoch(); epoch != 0 {
+		return epoch
+	}
+	return s.mode.lostEpoch.Load()
+}

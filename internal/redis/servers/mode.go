@@ -37,11 +37,12 @@ func (m Mode) String() string {
 // A mode gets worse before the new epoch starts, and better after it.
 // So a reader whose token is still valid has seen the worse of the two modes.
 type modeState struct {
-	shard   *localcache.Shard
-	closed  *atomic.Bool      // the pool's
-	changed background.Signal // wakes recoveryLoop
-	mode    atomic.Int32
-	gaps    atomic.Uint64 // see Server.Gaps
+	shard     *localcache.Shard
+	closed    *atomic.Bool      // the pool's
+	changed   background.Signal // wakes recoveryLoop
+	mode      atomic.Int32
+	gaps      atomic.Uint64 // see Server.Gaps
+	lostEpoch atomic.Uint64 // see Server.LatestEpoch
 
 	mu          sync.Mutex
 	up          bool      // the tracking connection is live, trusted or not
@@ -100,6 +101,9 @@ func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	// A closed connection or a timeout says nothing against earlier pushes. Any other reason does.
 	step := failedStep(why)
 	m.up = false
+	if epoch := m.shard.Epoch(); epoch != 0 {
+		m.lostEpoch.Store(epoch)
+	}
 	m.distrusted = step != conn.StepConnection && step != conn.StepHeartbeat
 	m.changed.Give()
 	switch {

@@ -171,8 +171,23 @@ func TestKeyTrackingWakesTheWaiterOfALease(t *testing.T) {
 	}
 }
 
+// expire removes "k" without a tombstone.
+func expire(t *testing.T, f keyFleet) { f.server.Do(t, "DEL", items+"k") }
+
 func TestKeyTrackingDeletionsReachFailSafe(t *testing.T) {
 	deleteItem := func(t *testing.T, f keyFleet) { f.change(t, absent) }
+	loadOnce := func(t *testing.T, f keyFleet) {
+		f.change(t, "loaded")
+		time.Sleep(longer)
+		f.want(t, "loaded")
+	}
+	thenDelete := func(first func(*testing.T, keyFleet)) func(*testing.T, keyFleet) {
+		return func(t *testing.T, f keyFleet) {
+			first(t, f)
+			time.Sleep(longer)
+			deleteItem(t, f)
+		}
+	}
 	for name, test := range map[string]struct {
 		event func(*testing.T, keyFleet)
 		want  string
@@ -182,6 +197,18 @@ func TestKeyTrackingDeletionsReachFailSafe(t *testing.T) {
 		"a prefix": {func(t *testing.T, f keyFleet) {
 			Check(t, f.peer.InvalidatePrefix(Bounded(t), items))
 		}, failed},
+		"a refill": {func(t *testing.T, f keyFleet) {
+			f.reconnect(t)
+			Eventually(t, "L1 is refilled", func() bool { return InLocal(f.cache, "k") })
+		}, "old"},
+		"a load":                 {loadOnce, "loaded"},
+		"Delete after a load":    {thenDelete(loadOnce), failed},
+		"Delete after an expiry": {thenDelete(expire), failed},
+		"Delete after a write":   {thenDelete(func(t *testing.T, f keyFleet) { f.overwrite(t, "new") }), failed},
+		"Delete in a full table": {thenDelete(func(t *testing.T, f keyFleet) {
+			f.server.Server.LimitTrackedKeys(1)
+			_, _ = f.cache.GetMany(Bounded(t), Numbered("other", 100))
+		}), failed},
 		"Delete after a refill": {func(t *testing.T, f keyFleet) {
 			f.reconnect(t)
 			Eventually(t, "L1 is refilled", func() bool { return InLocal(f.cache, "k") })
@@ -201,6 +228,7 @@ func TestKeyTrackingDeletionsReachFailSafe(t *testing.T) {
 				time.Sleep(maxStaleness)
 				f.proxy.Refuse(true) // so no tombstone can be read
 				AwaitDown(t, f.node)
+				time.Sleep(longer)
 				f.sourceDown.Store(true)
 				f.want(t, test.want)
 			})
@@ -348,7 +376,7 @@ func TestKeyTrackingKeepsLastGoodValues(t *testing.T) {
 			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
 				event(t, f)
 				time.Sleep(longer)
-				f.server.Do(t, "DEL", items+"k") // like an expiry
+				expire(t, f)
 				time.Sleep(longer)
 				f.sourceDown.Store(true)
 				f.want(t, "old")
@@ -389,5 +417,24 @@ func TestKeyTrackingFlushRevivesNoDeletedValue(t *testing.T) {
 		Fence(t, f.node)
 		f.sourceDown.Store(true)
 		f.want(t, failed)
+	})
+}
+
+func TestKeyTrackingWaitsForALateTombstone(t *testing.T) {
+	soft := failSafe
+	soft.SoftTimeout = maxStaleness / 100
+	withKeyTracking(t, soft, func(t *testing.T, f keyFleet) {
+		f.warm(t)
+		expire(t, f)
+		time.Sleep(longer)
+		f.loaded.Arm() // the load hangs
+		defer f.loaded.Release()
+		f.proxy.Hold(DataReplies)
+		time.AfterFunc(2*soft.SoftTimeout, func() { f.proxy.Release(DataReplies) })
+		began := time.Now()
+		item, err := f.cache.GetItem(Bounded(t), "k")
+		if took := time.Since(began); err != nil || !item.Stale || took > 3*soft.SoftTimeout {
+			t.Errorf("got %+v, %v after %v", item, err, took)
+		}
 	})
 }

@@ -95,8 +95,8 @@ var faults = []fault{
 		"if from.TracksKeys() {", "if from.TracksKeys() && !PLANTED {"},
 	{"RequireKeyTracking: a lease takes the place of a fetch", pipeline + "fetch.go",
 		"if j.from.TracksKeys() {", "if j.from.TracksKeys() && !PLANTED {"},
-	{"RequireKeyTracking: FailSafe relies on notes", "internal/redis/servers/health.go",
-		"status.Live && s.PushesAll()", "(OLD || PLANTED && s.Pushes())"},
+	{"RequireKeyTracking: FailSafe ignores the push of its item", "internal/cache/failsafe/keys.go",
+		"s.config.KeyTracking == nil", "OLD || PLANTED"},
 	{"RequireKeyTracking: FailSafe ignores a push", "internal/cache/failsafe/keys.go",
 		"s == nil || s.config.KeyTracking == nil", "OLD || PLANTED"},
 

@@ -1,0 +1,56 @@
+package failsafe
+
+import (
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A proof is what the node knows about the deletions of one value under per-key tracking. Store.mu guards it.
+type proof struct {
+	until localcache.Instant // no deletion before this instant has outdated the value
+
+	// tombstonesFrom is the earliest l2.Deletion.Until that concerns the value. Without it, a tombstone would also
+	// drop the value that has followed its deletion.
+	tombstonesFrom localcache.Instant
+
+	epoch    uint64 // of the key's server; a registration ends with it
+	state    registration
+	attempts uint8 // left to register the key
+}
+
+// proofBytes is the size of a proof.
+const proofBytes = 32
+
+// maxAttempts allows for the push of the node's own store, which can overlap the first attempt.
+// Without a limit, a full tracking table would cause a loop.
+const maxAttempts = 2
+
+type registration uint8
+
+const (
+	unregistered registration = iota
+	registered                // Redis pushes the key's next change
+	pushed                    // a push has used up the registration
+)
+
+// extend advances a registered key's proof to the watermark. It reports whether the proof has lapsed: a deletion may
+// have gone unnoticed while the tracking connection worked.
+func (p *proof) extend(owner *servers.Server) (lapsed bool) {
+	watermark := owner.Shard.AsOf() // before the epoch, to which it must belong
+	if p.state == pushed || p.epoch != owner.LatestEpoch() {
+		return true
+	}
+	if p.state == registered {
+		p.until = max(p.until, watermark)
+		p.tombstonesFrom = max(p.tombstonesFrom, watermark)
+	}
+	return p.until < watermark
+}
+
+func (p *proof) takeAttempt() bool {
+	if p.attempts == 0 {
+		return false
+	}
+	p.attempts--
+	return true
+}
