@@ -76,12 +76,18 @@ func (l *Work) Close(ctx context.Context, while time.Duration) error {
 	return fmt.Errorf("nearcache: loads were still running and have been cancelled: %w", Cause(ctx))
 }
 
-// Attach gives a load its context: the values of the caller that started it, and an end with the client.
-func (l *Work) Attach(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(l.ctx, func() { cancel(l.ended) })
-	return ctx, func() {
-		stop()
-		cancel(context.Canceled)
+// Attach returns a context that has the values of ctx, and ends when the work is cancelled.
+func (l *Work) Attach(ctx context.Context) context.Context { return &attached{l.ctx, ctx} }
+
+type attached struct {
+	context.Context // of the work
+	values          context.Context
+}
+
+// Value asks the work's context first. That context has only the key by which package context finds its cancellation.
+func (a *attached) Value(key any) any {
+	if own := a.Context.Value(key); own != nil {
+		return own
 	}
+	return a.values.Value(key)
 }

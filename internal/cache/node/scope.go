@@ -96,9 +96,7 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 	background.Go(func() {
 		defer n.Work.End()
 		defer owner.End()
-		ctx, release := owner.Attach(ctx)
-		defer release()
-		n.Survive(func() { do(ctx) })
+		n.Survive(func() { do(owner.Attach(ctx)) })
 	})
 }
 

@@ -63,8 +63,10 @@ var calls = map[string]struct {
 	do     func(context.Context, rueidis.Client) error
 	change func(*rueidis.ClientOption)
 }{
-	"shared":    {do: setShared},
-	"prompt":    {do: func(ctx context.Context, c rueidis.Client) error { return setShared(WithPromptCancel(ctx), c) }},
+	"shared": {do: setShared},
+	"prompt": {do: func(ctx context.Context, c rueidis.Client) error {
+		return setShared(context.WithValue(ctx, PromptCancelKey{}, true), c)
+	}},
 	"exclusive": {do: getExclusive},
 	"long pipeline": {change: func(o *rueidis.ClientOption) { o.BlockingPipeline = 2 }, do: func(ctx context.Context, c rueidis.Client) error {
 		return c.DoMulti(ctx, c.B().Get().Key("k").Build(), c.B().Get().Key("k").Build())[1].NonRedisError()

@@ -8,13 +8,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-type promptCancelKey struct{}
-
-// WithPromptCancel returns a context whose commands never wait for a shared connection on the caller's goroutine. Other
-// commands do so in one case: their connection has broken, and another caller begins to dial it at the same instant.
-func WithPromptCancel(ctx context.Context) context.Context {
-	return context.WithValue(ctx, promptCancelKey{}, true)
-}
+// PromptCancelKey is the context key of commands that never wait for a shared connection on the caller's goroutine.
+// Other commands do so in one case: their connection has broken, and another caller begins to dial it at that instant.
+type PromptCancelKey struct{}
 
 // A sender sends n commands with a context.
 type sender func(context.Context) []rueidis.RedisResult
@@ -25,7 +21,7 @@ func (c *connector) mayTryShared(ctx context.Context) bool {
 	if !c.single {
 		return ctx.Done() == nil
 	}
-	return c.connecting.Load() == 0 && ctx.Value(promptCancelKey{}) == nil
+	return c.connecting.Load() == 0 && ctx.Value(PromptCancelKey{}) == nil
 }
 
 // sendShared sends n commands on another goroutine, which dials their shared connection if necessary. It waits until

@@ -34,7 +34,7 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 	s := r.Servers.Of("", key)
 	_, err = s.Send.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
 		detached := trace.ContextWithSpan(ownCommand, trace.SpanFromContext(ctx))
-		ended, left := make(chan outcome), ctx.Done()
+		ended, left := make(chan outcome), make(chan struct{})
 		r.Work.More()
 		background.Go(func() {
 			defer r.Work.End()
@@ -52,13 +52,13 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 				r.announceLater(key) // the caller's announcement may have preceded the command
 			}
 		})
-		select {
-		case o := <-ended:
-			ok = o.ok
-			return o.err
-		case <-ctx.Done():
+		o, answered := send.Await(ctx, ended)
+		if !answered {
+			close(left)
 			return background.Cause(ctx)
 		}
+		ok = o.ok
+		return o.err
 	})
 	s.Send.Refusals.Record(ctx, send.WriteOperation(operation), key, err)
 	return ok, err

@@ -108,9 +108,6 @@ func (c *Client) markSlow()    { c.slow.start(c.RemoteTimeout) }
 func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
 	c.inFlight.Add(1)
 	defer c.inFlight.Add(-1)
-	if ctx.Done() != nil {
-		ctx = conn.WithPromptCancel(ctx)
-	}
 	timeout := withLazyTimeout(ctx, c.timeoutFor(ctx))
 	defer timeout.cancel()
 	traced, span := c.Telemetry.StartRedis(timeout, operation, c.Name, commands)

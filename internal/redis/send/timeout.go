@@ -17,6 +17,7 @@ import (
 type lazyTimeout struct {
 	context.Context // the caller's
 	deadline        time.Time
+	cancellable     bool // the caller's context can end
 	start           sync.Once
 	timed           atomic.Pointer[timed] // nil until Done is called
 }
@@ -28,7 +29,7 @@ type timed struct {
 
 // withLazyTimeout returns a context that ends after a time, or with ctx. The caller must call cancel.
 func withLazyTimeout(ctx context.Context, after time.Duration) *lazyTimeout {
-	l := &lazyTimeout{Context: ctx, deadline: time.Now().Add(after)}
+	l := &lazyTimeout{Context: ctx, deadline: time.Now().Add(after), cancellable: ctx.Done() != nil}
 	if sooner, ok := ctx.Deadline(); ok && sooner.Before(l.deadline) {
 		l.deadline = sooner
 	}
@@ -70,13 +71,37 @@ func (l *lazyTimeout) awaitEarlier(other context.Context) {
 	}
 }
 
+// Await receives a result, or reports false when the context of a round trip ends. It uses a bare timer, which costs a
+// fraction of the contexts behind Done.
+func Await[T any](ctx context.Context, results <-chan T) (result T, ok bool) {
+	if l, lazy := ctx.(*lazyTimeout); lazy {
+		select {
+		case result = <-results:
+			return result, true
+		case <-l.Context.Done():
+		case <-time.After(time.Until(l.deadline)):
+		}
+	}
+	select {
+	case result = <-results:
+		return result, true
+	case <-ctx.Done():
+		return result, false
+	}
+}
+
 // Err is nil until Done is closed, as for every context. So it needs no clock.
 func (l *lazyTimeout) Err() error { return l.inner().Err() }
 
-// Value also marks the commands as the library's own, which saves an allocation for each round trip.
+// Value also answers the keys of package conn, which saves two allocations for each round trip.
 func (l *lazyTimeout) Value(key any) any {
-	if _, limited := key.(conn.LimitedKey); limited {
+	switch key.(type) {
+	case conn.LimitedKey:
 		return true
+	case conn.PromptCancelKey:
+		if l.cancellable {
+			return true
+		}
 	}
 	return l.inner().Value(key)
 }
