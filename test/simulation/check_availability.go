@@ -211,15 +211,15 @@ func (h *history) mayBeUnregistered(first, r *read) bool {
 		ended := slices.Contains(networkFaults, e.do) && from <= e.ended.at && e.ended.at <= to
 		return ended && (e.node == r.node || e.node == everyNode)
 	})
-	neverRegistered := !h.calm(from, first.ended.at+h.margin())
-	evicted := h.affected(everyNode, from, to, evictions...) || h.mayBeCrowdedOut(r.node, from, to)
+	neverRegistered := h.affected(r.node, from, first.ended.at+h.margin(), disturbances...)
+	evicted := h.affected(r.node, from, to, evictions...) || h.mayBeCrowdedOut(r.node, from, to)
 	return expired || reloaded || reconnected || neverRegistered || evicted
 }
 
 // mayGetNoTombstone reports whether Redis may not have answered a read's check for deletions in time.
 func (h *history) mayGetNoTombstone(r *read) bool {
 	hurried := r.deadline > 0 && r.deadline/2 < h.margin()
-	return hurried || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut, refusal)...)
+	return hurried || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut)...)
 }
 
 func checkFailSafe(h *history, r *read) string {

@@ -348,6 +348,16 @@ var nearMisses = []struct {
 		step{do: get, key: 2}, step{after: 2500 * ms, do: get, key: 2})},
 	{"a registered key and a deletion in a full Redis", "FailSafe answers", cacheReader,
 		losingLastGood("RequireKeyTracking", step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2})},
+	{"an expired key after Redis was full, with a long deadline", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+			{after: ms, do: get}, {after: 100 * ms, do: fillRedis, lasts: 50 * ms},
+			{after: 2500 * ms, do: get, deadline: 300 * ms},
+		}},
+		failRead(1),
+	}},
+	{"a full tracking table under BCAST", "L1 answers repeated reads", cacheReader, mutant{
+		scenario{steps: []step{{do: fillTable, lasts: 3000 * ms}, {do: getItem, repeat: 3, every: 100 * ms}}}, slowRead(2),
+	}},
 	{"a registered key and BypassRedis", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
 			{after: ms, do: get}, {after: 1200 * ms, do: get, bypass: nearcache.BypassRedis},

@@ -13,13 +13,16 @@ type proof struct {
 	// drop the value that has followed its deletion.
 	tombstonesFrom localcache.Instant
 
+	// limit caps tombstonesFrom, so that a tombstone from after the fetch counts even if its push was lost.
+	limit localcache.Instant
+
 	epoch    uint64 // of the key's server; a registration ends with it
 	state    registration
 	attempts uint8 // left to register the key
 }
 
-// proofBytes is the size of a proof.
-const proofBytes = 32
+// proofBytes is the heap that a proof takes.
+const proofBytes = 48
 
 // maxAttempts allows for the push of the node's own store, which can overlap the first attempt.
 // Without a limit, a full tracking table would cause a loop.
@@ -42,7 +45,7 @@ func (p *proof) extend(owner *servers.Server) (lapsed bool) {
 	}
 	if p.state == registered {
 		p.until = max(p.until, watermark)
-		p.tombstonesFrom = max(p.tombstonesFrom, watermark)
+		p.tombstonesFrom = max(p.tombstonesFrom, min(watermark, p.limit))
 	}
 	return p.until < watermark
 }

@@ -98,6 +98,9 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		if s := &batch[i]; !s.answered {
 			if r.retries(s) {
 				again = true
+				if s.flight.Data.outcome.backedOff {
+					r.unpaused.Store(true)
+				}
 			} else {
 				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
@@ -135,7 +138,9 @@ func (r *read[V]) maySteal(f *flight[V]) bool {
 func (r *read[V]) retries(s *slot[V]) bool {
 	j := &s.flight.Data
 	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
-		return r.FailSafe.Peek(s.Hash).Value == nil
+		last := r.FailSafe.Peek(s.Hash)
+		unproven := last.NeedsProof && r.waiting.checkEnded && !r.mayServe(s.Key, last, r.plan.Began)
+		return last.Value == nil || unproven
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
@@ -168,6 +173,7 @@ type waiting[V any] struct {
 	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
 	proven       chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
 	impatientFor []*flight[V]  // nil until half of the caller's time has passed
+	checkEnded   bool          // no withheld value will get its proof any more
 	overdue      bool          // the soft deadline has passed
 }
 
@@ -309,12 +315,14 @@ func (r *read[V]) fallBackFailed() {
 		select {
 		case <-r.waiting.checked:
 			r.fallBack()
+			r.waiting.checkEnded = true
 		case <-r.ctx.Done():
 		}
 	}
 }
 
 // fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
+// A value that needs a proof is served when the check ends.
 func (r *read[V]) fallBackOverdue() {
 	r.waiting.overdue = true
 	r.checkDeletions()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -21,11 +22,18 @@ func (r *read[V]) logIfHidden(ctx context.Context, attempts []*attempt[V]) {
 			continue
 		}
 		unawaited := (r.plan.priority == inflight.Background || r.caller.left.Load()) && !followed(a.flight)
-		covered := r.plan.fallsBack && r.FailSafe.Peek(a.Key).Value != nil
+		covered := r.plan.fallsBack && r.expectsFallback(a.flight)
 		if (unawaited || covered) && r.failureLog.Allow(time.Second) {
 			r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError,
 				"nearcache: a loader failed, and no caller got the error: check the loader and its source",
 				append([]slog.Attr{slog.String("cache", r.Keys.Cache)}, r.Describe(a.err)...)...)
 		}
 	}
+}
+
+// expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
+func (r *read[V]) expectsFallback(f *flight[V]) bool {
+	last := r.FailSafe.Peek(f.Key)
+	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
+	return last.Value != nil && (!last.NeedsProof || redisAnswers)
 }

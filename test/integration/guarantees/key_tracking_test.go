@@ -438,3 +438,24 @@ func TestKeyTrackingWaitsForALateTombstone(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyTrackingPausesNoLoaderForAWithheldValue(t *testing.T) {
+	pausing := failSafe
+	pausing.RetryAfter = time.Minute
+	withKeyTracking(t, pausing, func(t *testing.T, f keyFleet) {
+		f.change(t, "new")
+		time.Sleep(longer)
+		f.overwrite(t, "old")
+		f.warm(t)
+		expire(t, f)
+		time.Sleep(longer)
+		f.sourceDown.Store(true)
+		f.want(t, "old")
+		f.sourceDown.Store(false)
+		time.Sleep(longer)
+		f.want(t, "old") // Redis confirms the value, so the pause holds
+		f.proxy.Refuse(true)
+		time.Sleep(longer)
+		f.want(t, "new")
+	})
+}

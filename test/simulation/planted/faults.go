@@ -95,8 +95,8 @@ var faults = []fault{
 		"if from.TracksKeys() {", "if from.TracksKeys() && !PLANTED {"},
 	{"RequireKeyTracking: a lease takes the place of a fetch", pipeline + "fetch.go",
 		"if j.from.TracksKeys() {", "if j.from.TracksKeys() && !PLANTED {"},
-	{"RequireKeyTracking: FailSafe ignores the push of its item", "internal/cache/failsafe/keys.go",
-		"s.config.KeyTracking == nil", "OLD || PLANTED"},
+	{"RequireKeyTracking: FailSafe reads no tombstone for a reader", "internal/cache/failsafe/failsafe.go",
+		"s.checkTombstones(ctx, lists.Filter(items, s.needsTombstone))", "if !PLANTED { OLD }"},
 	{"RequireKeyTracking: FailSafe ignores a push", "internal/cache/failsafe/keys.go",
 		"s == nil || s.config.KeyTracking == nil", "OLD || PLANTED"},
 
