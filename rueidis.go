@@ -77,10 +77,10 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	case n.Servers.Client == nil:
 		return nil, fmt.Errorf("%w: to get a rueidis.Client, leave Options.Bus out and set Options.Redis", ErrNoRedis)
 	case !n.Servers.Capabilities().SeesOtherWriters:
-		return nil, fmt.Errorf("%w: a drop-in client needs it, and Options.Tracking is RequireBus: "+
+		return nil, fmt.Errorf("%w: a drop-in client needs tracking, and Options.Tracking is RequireBus: "+
 			"use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
 	case !n.Servers.Capabilities().PushesUnreadKeys:
-		return nil, fmt.Errorf("%w: a drop-in client needs those of all keys, and Options.Tracking is RequireKeyTracking: "+
+		return nil, fmt.Errorf("%w: a drop-in client needs BCAST tracking, and Options.Tracking is RequireKeyTracking: "+
 			"use typed caches, or set it to RequireTracking", ErrNoTracking)
 	case n.Closed():
 		return nil, ErrClosed

@@ -39,8 +39,11 @@ func (a *api) getAirport(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(r.Header.Get("Cache-Control"), "no-cache") {
 		options = append(options, nearcache.Fresh())
 	}
+	// With a deadline, the read calls the loader itself if another node dies during its load.
+	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
+	defer cancel()
 	began := time.Now()
-	airport, err := a.airports.Get(r.Context(), code, options...)
+	airport, err := a.airports.Get(ctx, code, options...)
 	// curl -i shows this header, in milliseconds.
 	w.Header().Set("Server-Timing", fmt.Sprintf("cache;dur=%.4f", time.Since(began).Seconds()*1000))
 	if err != nil {
