@@ -77,11 +77,11 @@ func (l *Work) Close(ctx context.Context, while time.Duration) error {
 }
 
 // Attach returns a context that has the values of ctx, and ends when the work is cancelled.
-func (l *Work) Attach(ctx context.Context) context.Context { return &attached{l.ctx, ctx} }
+func (l *Work) Attach(ctx context.Context) context.Context { return &attached{ctx, l.ctx} }
 
 type attached struct {
-	context.Context // of the work
-	values          context.Context
+	values          context.Context // first, because package reqctx follows it as the parent
+	context.Context                 // of the work
 }
 
 // Value asks the work's context first. That context has only the key by which package context finds its cancellation.

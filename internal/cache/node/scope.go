@@ -93,7 +93,7 @@ func (n *Node) spawn(ctx context.Context, cache *background.Work, do func(contex
 }
 
 func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.Context)) {
-	background.Go(func() {
+	background.GoDeep(func() {
 		defer n.Work.End()
 		defer owner.End()
 		n.Survive(func() { do(owner.Attach(ctx)) })

@@ -33,7 +33,10 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 	}
 	s := r.Servers.Of("", key)
 	_, err = s.Send.Once(ctx, operation, func(ctx context.Context, redis rueidis.Client) error {
-		detached := trace.ContextWithSpan(ownCommand, trace.SpanFromContext(ctx))
+		detached := ownCommand
+		if span := trace.SpanFromContext(ctx); span.SpanContext().IsValid() {
+			detached = trace.ContextWithSpan(ownCommand, span)
+		}
 		ended, left := make(chan outcome), make(chan struct{})
 		r.Work.More()
 		background.Go(func() {
