@@ -2,6 +2,8 @@ package gossip
 
 import (
 	"cmp"
+	"crypto/fips140"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -100,6 +102,10 @@ func (o Options) validate() (_ Options, bind, advertise address, err error) {
 		if _, err := parseSeed(text); err != nil {
 			return o, bind, advertise, fmt.Errorf(`gossip: Options.Seeds[%d] is %q: %w`, i, text, err)
 		}
+	}
+	if o.Keyring != nil && fips140.Enforced() {
+		return o, bind, advertise, errors.New("gossip: Options.Keyring does not work with GODEBUG=fips140=only, which " +
+			"forbids memberlist's use of GCM: set fips140=on, encrypt the network instead, or use a broker with TLS")
 	}
 	if o.MinMembers < 0 {
 		return o, bind, advertise, fmt.Errorf("gossip: Options.MinMembers is %d: it must be positive, or 0 for more than "+
