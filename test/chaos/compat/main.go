@@ -5,6 +5,7 @@
 // First a node of each leaves behind whatever a node can leave in Redis, and one of the other finds it: values, marks of absent items, tagged items, invalidated
 // tags, and the lease of a load that its node did not survive. Each follows a replica by the beats that the other writes. Then two nodes of each read, load, write,
 // delete and invalidate tags on one Redis, and announce changes to each other on a bus over Pub/Sub and one over Streams. One of the two follows the replica.
+// A third current node has RequireKeyTracking.
 // It exits with 1 if one did not understand the other.
 package main
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/compat/pipe"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
@@ -53,19 +54,20 @@ func together(ctx context.Context, server *redistest.Server, following pipe.Setu
 		return err
 	}
 	defer f.redis.Close()
-	for i, name := range []string{"released", "current", "released", "current"} {
-		setup := following
-		if i < 2 {
-			setup.Replica = ""
-		}
-		m, err := startMember(ctx, name, programs[name], i, setup)
+	direct := pipe.Setup{Redis: following.Redis}
+	byKey := pipe.Setup{Redis: following.Redis, Tracking: int(nearcache.RequireKeyTracking)}
+	for i, node := range []struct {
+		name  string
+		setup pipe.Setup
+	}{{"released", direct}, {"current", direct}, {"current", byKey}, {"released", following}, {"current", following}} {
+		m, err := startMember(ctx, node.name, programs[node.name], i, node.setup)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, m.close()) }()
 		f.members = append(f.members, m)
 	}
-	for _, m := range f.members[2:] {
+	for _, m := range f.members[3:] {
 		if _, err := m.awaitFollowing(ctx); err != nil {
 			return err
 		}
@@ -245,7 +247,7 @@ func (f *fleet) result(duration time.Duration) error {
 	for _, n := range f.oracle.Counts().Violations {
 		violations += n
 	}
-	fmt.Printf("two nodes of each, side by side for %v: %d reads judged, %d writes, %d calls failed, %d violations\n",
+	fmt.Printf("two released and three current nodes, side by side for %v: %d reads judged, %d writes, %d calls failed, %d violations\n",
 		duration, f.reads.Load(), f.writes.Load(), f.failed.Load(), violations)
 	if violations > 0 || f.failed.Load() > 0 {
 		return errors.New("the release and the working tree do not understand each other")

@@ -92,6 +92,7 @@ func open(ctx context.Context, setup pipe.Setup) (*node, error) {
 	n := &node{source: source, caches: map[string]cache{}, buses: map[string]*broadcast.Bus{}}
 	redis.DisableCache = false
 	options := nearcache.Options{Redis: redis, Prefixes: []string{"compat:"}, RemoteTimeout: timeout}
+	options.Tracking = nearcache.TrackingPolicy(setup.Tracking)
 	if follow := reflect.ValueOf(&options).Elem().FieldByName("FollowReplicas"); follow.IsValid() && setup.Replica != "" { // the first release has no such option
 		follow.SetBool(true)
 		options.Redis.Standalone.ReplicaAddress = []string{setup.Replica}

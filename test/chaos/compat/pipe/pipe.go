@@ -15,8 +15,9 @@ func Lines(from io.Reader) *bufio.Scanner {
 
 // A Setup is the first line that a node is told.
 type Setup struct {
-	Redis   string // address
-	Replica string // the address of a replica to follow, if the release can; "" for none
+	Redis    string // address
+	Replica  string // the address of a replica to follow, if the release can; "" for none
+	Tracking int    // a nearcache.TrackingPolicy, whose later constants the releases lack
 }
 
 // The caches of a node.
