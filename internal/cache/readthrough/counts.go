@@ -1,11 +1,9 @@
 package readthrough
 
 import (
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -45,31 +43,12 @@ type Rejection struct {
 }
 
 // Rejections remembers the last rejection of some keys, for Explain.
-type Rejections struct {
-	mu   sync.Mutex
-	last map[localcache.Key]Rejection
-}
-
-// maxRejections is the number of keys at which all are dropped.
-const maxRejections = 512
+type Rejections struct{ lastByKey[Rejection] }
 
 func (r *Rejections) note(k localcache.Key, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.last) >= maxRejections {
-		clear(r.last)
-	}
-	lists.Put(&r.last, k, Rejection{Reason: reason, At: time.Now()})
-}
-
-// Of returns the last rejection of a key, or nil.
-func (r *Rejections) Of(k localcache.Key) *Rejection {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if last, ok := r.last[k]; ok {
-		return &last
-	}
-	return nil
+	r.put(k, Rejection{Reason: reason, At: time.Now()})
 }
 
 // countPush counts a push, which has evicted an entry or has found none.

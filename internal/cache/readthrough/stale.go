@@ -2,11 +2,9 @@ package readthrough
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -20,13 +18,7 @@ type StaleAnswer struct {
 }
 
 // StaleAnswers remembers the last stale answer of some keys, for Explain.
-type StaleAnswers struct {
-	mu   sync.Mutex
-	last map[localcache.Key]StaleAnswer
-}
-
-// maxStaleAnswers is the number of keys at which all are dropped.
-const maxStaleAnswers = 512
+type StaleAnswers struct{ lastByKey[StaleAnswer] }
 
 // note skips the answer if another is being noted. During an outage every hit comes here, and must not block.
 func (s *StaleAnswers) note(k localcache.Key, answer StaleAnswer) {
@@ -34,20 +26,7 @@ func (s *StaleAnswers) note(k localcache.Key, answer StaleAnswer) {
 		return
 	}
 	defer s.mu.Unlock()
-	if len(s.last) >= maxStaleAnswers {
-		clear(s.last)
-	}
-	lists.Put(&s.last, k, answer)
-}
-
-// Of returns the last stale answer of a key, or nil.
-func (s *StaleAnswers) Of(k localcache.Key) *StaleAnswer {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if last, ok := s.last[k]; ok {
-		return &last
-	}
-	return nil
+	s.put(k, answer)
 }
 
 // staleOption returns the option that allows a stale answer with this reason. It returns "" for a degraded L1, which
