@@ -264,7 +264,7 @@ func TestRedisUnsubscribeWhileBusy(t *testing.T) {
 			go func() {
 				ended <- looping.Do(t.Context(), looping.B().Eval().Script("while true do end").Numkeys(0).Build()).Error()
 			}()
-			eventually(t, "BUSY", func() bool { return operator.Do(t.Context(), operator.B().Ping().Build()).Error() != nil })
+			server.AwaitBusy(t)
 			testutil.Check(t, other.Close(t.Context()))
 			err := testutil.ErrorAtDeadline(t, "BUSY", func(ctx context.Context) error { // its reply follows that of UNSUBSCRIBE
 				_, err := bus.Subscribe(ctx, "third", broadcasttest.NewRecorder(nil).Handler())

@@ -264,6 +264,9 @@ func handOver(t testing.TB, old, next *redistest.Server) {
 	eventually(t, "the old server to know its replica", func() bool {
 		return strings.Contains(must1[string](t)(new(old.Do(t, "CLUSTER", "NODES")).ToString()), "slave "+primary)
 	})
+	eventually(t, "the old server to be ready to vote", func() bool { // Valkey 9 does not vote just after its start
+		return strings.Contains(must1[string](t)(new(old.Do(t, "CLUSTER", "INFO")).ToString()), "cluster_state:ok")
+	})
 	next.Do(t, "CLUSTER", "FAILOVER")
 	awaitInfo(t, next, "role", "master")
 }

@@ -185,10 +185,7 @@ func TestBusyScript(t *testing.T) {
 					t.Errorf("script: %v", err)
 				}
 			})
-			eventually(t, "the script runs", func() bool {
-				err := s.Command(t.Context(), "DBSIZE").Error()
-				return err != nil && strings.HasPrefix(err.Error(), "BUSY")
-			})
+			s.AwaitBusy(t)
 			from := 0
 			if deadline < patience {
 				i, lost := r.awaitMethod("lost", 0)

@@ -47,7 +47,7 @@ func TestBusyServerDecidesNothing(t *testing.T) {
 	go func() {
 		ended <- looping.Do(t.Context(), looping.B().Eval().Script("while true do end").Numkeys(0).Build()).Error()
 	}()
-	testutil.Eventually(t, "BUSY", func() bool { return operator.Do(t.Context(), operator.B().Ping().Build()).Error() != nil })
+	server.AwaitBusy(t)
 	source := topology.NewUnknown(topology.Options{Redis: rueidis.ClientOption{InitAddress: []string{server.Addr()}}, Timeout: time.Minute})
 	if _, err := source.Discover(t.Context(), nil); !reply.IsBusy(err) || source.Kind() != topology.Unknown {
 		t.Errorf("during the script: kind %d, %v", source.Kind(), err)

@@ -1,12 +1,17 @@
 package redistest
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // Start is [Run] for a test: a server that cannot be started fails the test, and the server is closed when the test ends. If
@@ -85,4 +90,22 @@ func StartSentinel(t testing.TB, config SentinelConfig) *Sentinel {
 	s, err := RunSentinel(t.Context(), config)
 	closeAfter(t, s, err, func() []*Server { return slices.Concat(s.Servers, s.Sentinels) })
 	return s
+}
+
+// AwaitBusy waits until a script makes the server answer BUSY. Each probe has a short timeout, because a server with
+// I/O threads does not answer a command that it has read together with the script.
+func (s *Server) AwaitBusy(t testing.TB) {
+	t.Helper()
+	err := awaitTrue(t.Context(), "the server is busy", func() error {
+		probe, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		err := s.Command(probe, "PING").Error()
+		if reply.IsBusy(err) {
+			return nil
+		}
+		return cmp.Or(err, errors.New("it answers PING"))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
@@ -44,10 +43,8 @@ func TestFact15BusyServerRefusesPing(t *testing.T) {
 	Check(t, killer.Do(Bounded(t), killer.B().Ping().Build()).Error())
 	ended := make(chan error, 1)
 	go func() { ended <- server.Command(Bounded(t), "EVAL", "while true do end", "0").Error() }()
-	Eventually(t, "the script runs", func() bool {
-		err := connection.Do(Bounded(t), connection.B().Get().Key("k").Build()).Error()
-		return err != nil && strings.HasPrefix(err.Error(), "BUSY")
-	})
+	server.AwaitBusy(t)
+	Mentions(t, connection.Do(Bounded(t), connection.B().Get().Key("k").Build()).Error(), "BUSY")
 	Mentions(t, ping(), "BUSY")
 	Check(t, killer.Do(Bounded(t), killer.B().ScriptKill().Build()).Error())
 	Mentions(t, Receive(t, "the script ends", ended), "killed")

@@ -191,10 +191,7 @@ func TestFact03FenceIsTwoRoundTrips(t *testing.T) {
 			defer close(busy)
 			_ = n.Server.Command(context.Background(), "EVAL", "while true do end", "0").Error() // it is killed below
 		}()
-		Eventually(t, "the server is busy", func() bool {
-			err := n.Server.Command(t.Context(), "PING").Error()
-			return err != nil && strings.HasPrefix(err.Error(), "BUSY")
-		})
+		n.Server.AwaitBusy(t)
 		AwaitPast(time.Now().Add(Bound))
 		ctx, cancel := context.WithTimeout(t.Context(), Bound)
 		defer cancel()

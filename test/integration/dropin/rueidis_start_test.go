@@ -184,7 +184,7 @@ func TestNewRueidisDoesNotOutwaitAScript(t *testing.T) {
 	defer looping.Close()
 	defer server.Kill()
 	running.Go(func() { looping.Do(t.Context(), looping.B().Eval().Script("while true do end").Numkeys(0).Build()) })
-	Eventually(t, "Redis is busy", func() bool { return server.Command(t.Context(), "PING").Error() != nil })
+	server.AwaitBusy(t)
 	options := OptionsFor(server)
 	options.RemoteTimeout, options.Redis.Dialer.Timeout = time.Second, time.Hour
 	_, err = nearcache.NewRueidisWithOptions(options)

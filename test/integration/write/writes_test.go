@@ -416,9 +416,7 @@ func TestWriteThroughWhileRedisIsBusy(t *testing.T) {
 		defer close(ended)
 		_ = server.Command(context.Background(), "EVAL", "while true do end", "0").Error() // it is killed below
 	}()
-	Eventually(t, "the server is busy", func() bool {
-		return strings.HasPrefix(fmt.Sprint(server.Command(t.Context(), "GET", "any").Error()), "BUSY")
-	})
+	server.AwaitBusy(t)
 	if err := cache.Set(Bounded(t), "k", "new"); err == nil || !strings.Contains(err.Error(), "BUSY") {
 		t.Errorf("set gave %v, want what the server says", err)
 	}
