@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,8 +106,9 @@ func (n *ClusterNode) Hold(t *testing.T, key, value string) {
 	n.Settles(t, key, value, n.Write(t, key, value))
 	Eventually(t, "the write's push has arrived", func() bool { // it would evict an earlier fill
 		err := n.Client.Fence(Bounded(t))
-		if errors.Is(err, replica.ErrBehind) {
-			return false // on a busy machine, a follower returns to the primary
+		dropped := err != nil && strings.Contains(err.Error(), "the replica is no longer followed")
+		if dropped || errors.Is(err, replica.ErrBehind) {
+			return false // a follower returns to the primary on a busy machine, and while the topology changes
 		}
 		Check(t, err)
 		return true
