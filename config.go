@@ -217,7 +217,8 @@ type FailSafe struct {
 	SoftTimeout time.Duration
 
 	// RetryAfter is how long after a failure this node does not call the loader for that key. Meanwhile reads get the last good value,
-	// or the failure if they use Fresh, MaxStaleness or BypassL1. Redis is still read. Default 0: every read tries.
+	// or the failure if they use Fresh, MaxStaleness or BypassL1. Redis is still read. With RequireKeyTracking, the pause
+	// does not apply while Redis cannot confirm the value. Default 0: every read tries.
 	RetryAfter time.Duration
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -98,9 +99,6 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		if s := &batch[i]; !s.answered {
 			if r.retries(s) {
 				again = true
-				if s.flight.Data.outcome.backedOff {
-					r.unpaused.Store(true)
-				}
 			} else {
 				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
@@ -138,9 +136,7 @@ func (r *read[V]) maySteal(f *flight[V]) bool {
 func (r *read[V]) retries(s *slot[V]) bool {
 	j := &s.flight.Data
 	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
-		last := r.FailSafe.Peek(s.Hash)
-		unproven := last.NeedsProof && r.waiting.checkEnded && !r.mayServe(s.Key, last, r.plan.Began)
-		return last.Value == nil || unproven
+		return r.FailSafe.Peek(s.Hash).Value == nil
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
@@ -173,7 +169,6 @@ type waiting[V any] struct {
 	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
 	proven       chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
 	impatientFor []*flight[V]  // nil until half of the caller's time has passed
-	checkEnded   bool          // no withheld value will get its proof any more
 	overdue      bool          // the soft deadline has passed
 }
 
@@ -315,7 +310,6 @@ func (r *read[V]) fallBackFailed() {
 		select {
 		case <-r.waiting.checked:
 			r.fallBack()
-			r.waiting.checkEnded = true
 		case <-r.ctx.Done():
 		}
 	}
@@ -366,4 +360,11 @@ func (r *read[V]) mayServe(key string, last LastGood[V], asked localcache.Instan
 	}
 	// A read that must not ask Redis gets no value that needs the check.
 	return r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, key, localcache.Now().Add(-last.Age))
+}
+
+// expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
+func (r *read[V]) expectsFallback(f *flight[V]) bool {
+	last := r.FailSafe.Peek(f.Key)
+	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
+	return last.Value != nil && (!last.NeedsProof || redisAnswers)
 }

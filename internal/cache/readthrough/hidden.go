@@ -7,7 +7,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -29,11 +28,4 @@ func (r *read[V]) logIfHidden(ctx context.Context, attempts []*attempt[V]) {
 				append([]slog.Attr{slog.String("cache", r.Keys.Cache)}, r.Describe(a.err)...)...)
 		}
 	}
-}
-
-// expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
-func (r *read[V]) expectsFallback(f *flight[V]) bool {
-	last := r.FailSafe.Peek(f.Key)
-	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
-	return last.Value != nil && (!last.NeedsProof || redisAnswers)
 }

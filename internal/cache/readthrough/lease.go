@@ -104,7 +104,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 		return true
 	}
 	var backoff error
-	if r.plan.foreground && r.FailSafe != nil && !r.unpaused.Load() {
+	if r.plan.foreground && r.FailSafe != nil && r.expectsFallback(f) {
 		backoff = r.FailSafe.Peek(f.Key).Backoff
 	}
 	if err := cmp.Or(backoff, background.Cause(ctx)); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -59,7 +58,6 @@ type read[V any] struct {
 	queue    queue[V]
 	caller   caller[V]
 	waiting  waiting[V]
-	unpaused atomic.Bool // FailSafe.RetryAfter does not apply, because fail-safe has not answered
 }
 
 // Look is the first look at L1.
