@@ -87,10 +87,11 @@ func (w *watched) Err() error {
 	return w.Context.Err()
 }
 
-// Start reports false if the loader must not be called, because it is cancelled or needs a caller that has left.
+// Start reports false if the loader must not be called, because it is cancelled or overdue, or needs a caller that
+// has left.
 func (l *Load) Start() bool {
 	l.started.Store(true)
-	if l.cancelled.Load() {
+	if l.cancelled.Load() || l.overdue() {
 		l.abort()
 		return false
 	}
@@ -170,15 +171,16 @@ func (l *Load) take(key any) value {
 	return v
 }
 
+func (l *Load) overdue() bool { return !l.deadline.IsZero() && !time.Now().Before(l.deadline) }
+
 func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && l.origin.Spoiled() }
 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {
-	overdue := !l.deadline.IsZero() && !time.Now().Before(l.deadline)
 	if request, ok := l.origin.(*Request); ok && l.exclusive.Load() && request.GaveUp() {
 		return false // a driver may have rolled the transaction back already
 	}
-	if overdue || l.isSpoiled() || l.cancelled.Load() && l.obeys.Load() {
+	if l.overdue() || l.isSpoiled() || l.cancelled.Load() && l.obeys.Load() {
 		return false
 	}
 	l.keys.loaded.Store(true)
