@@ -212,6 +212,9 @@ func (h *history) mayBeUnregistered(first, r *read) bool {
 		return ended && (e.node == r.node || e.node == everyNode)
 	})
 	neverRegistered := h.affected(r.node, from, first.ended.at+h.margin(), disturbances...)
+	if l := h.loadOf(first); l != nil && l.node == r.node { // it is not stored beside the lease of a stalled node
+		neverRegistered = neverRegistered || h.affected(everyNode, from, l.began.at, with(dataStalls, cut)...)
+	}
 	evicted := h.affected(r.node, from, to, evictions...) || h.mayBeCrowdedOut(r.node, from, to)
 	return expired || reloaded || reconnected || neverRegistered || evicted
 }

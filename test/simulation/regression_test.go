@@ -24,6 +24,10 @@ var regressions = map[string]scenario{
 		{after: 20 * ms, do: invalidate, node: 2, key: 1},
 		{after: 1490 * ms, do: getItem, node: 1, key: 1, level: 2, side: 1, bound: bounded, repeat: 3, every: 210 * ms},
 	}},
+	"FailSafe remembers a load beside a dead node's lease": {options: []string{"SoftTimeout"}, steps: []step{
+		{do: get}, {after: 10 * ms, do: freeze, lasts: 1500 * ms},
+		{do: getItem, node: 1, deadline: 160 * ms, repeat: 1, every: 1200 * ms},
+	}},
 	"Update without a loader refuses a value of another version": {options: []string{"Version", "mirror"}, steps: []step{
 		{do: garble, cache: mirrored}, {after: 20 * ms, do: update, cache: mirrored},
 	}},

@@ -70,6 +70,9 @@ func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 		r.end(hedge, outcome[V]{err: errDeclined})
 		return j.hedge.done
 	}
+	if r.plan.remembers {
+		hedge.Data.lastGood.Store(r.FailSafe.Token(f.Key))
+	}
 	hedge.Data.readers.followers.Store(1)
 	hedge.Data.queued.Store(true)
 	r.queue.aside.hedges.Store(true)
