@@ -191,7 +191,7 @@ func TestFact03FenceIsTwoRoundTrips(t *testing.T) {
 			defer close(busy)
 			_ = n.Server.Command(context.Background(), "EVAL", "while true do end", "0").Error() // it is killed below
 		}()
-		n.Server.AwaitBusy(t)
+		n.Server.(*redistest.Server).AwaitBusy(t)
 		AwaitPast(time.Now().Add(Bound))
 		ctx, cancel := context.WithTimeout(t.Context(), Bound)
 		defer cancel()
