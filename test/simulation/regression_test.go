@@ -28,6 +28,19 @@ var regressions = map[string]scenario{
 		{do: get}, {after: 10 * ms, do: freeze, lasts: 1500 * ms},
 		{do: getItem, node: 1, deadline: 160 * ms, repeat: 1, every: 1200 * ms},
 	}},
+	"a read waits for a fence that follows another": {
+		options: []string{"latency 2ms", "MaxStaleness 400ms", "RemoteTimeout 200ms", "TTL 1m", "Codec", "derived"},
+		steps: []step{
+			{do: invalidate, node: 1},
+			{after: 60 * ms, do: slowSource, node: 1, lasts: 1500 * ms},
+			{do: getItem, node: 1, level: 1, repeat: 2, every: 10 * ms},
+			{do: getItem, level: 1},
+			{do: invalidate},
+			{do: getItem, repeat: 6, every: 410 * ms},
+			{after: 1 * ms, do: getItem, cache: 1, level: 1},
+			{do: getItem, cache: 1, level: 1},
+		},
+	},
 	"Update without a loader refuses a value of another version": {options: []string{"Version", "mirror"}, steps: []step{
 		{do: garble, cache: mirrored}, {after: 20 * ms, do: update, cache: mirrored},
 	}},

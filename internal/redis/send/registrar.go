@@ -164,8 +164,9 @@ func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 	return c.Register(brief, keys...) == nil
 }
 
-// PatientRoundTrips is how many usual round trips Patience lasts. A fence takes two, after the one in progress.
-const PatientRoundTrips = 4
+// PatientRoundTrips is how many usual round trips Patience lasts. A fence takes two, and may first wait for the two of
+// the fence in progress. The fifth is a margin.
+const PatientRoundTrips = 5
 
 const minPatienceShare = 20 // of RemoteTimeout, which allows for a busy scheduler
 
