@@ -29,15 +29,15 @@ func (k *KeyTracking) owner(key string) *servers.Server { return k.Node.Servers.
 func (s *Store[V]) newProof(o *readthrough.Observation[V]) *proof {
 	k := s.config.KeyTracking
 	owner := k.owner(o.Key)
-	p := &proof{
-		until: o.Fetched, tombstonesFrom: o.Fetched, limit: o.Fetched.Add(k.Node.RemoteTimeout), epoch: owner.LatestEpoch(),
-	}
+	dated := o.Fetched.Add(k.Node.RemoteTimeout) // the date of a tombstone that was written at the fetch
+	limit := dated.Add(k.Node.RemoteTimeout)     // a slow reply makes that date later
+	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, limit: limit, epoch: owner.LatestEpoch()}
 	if o.Shard == owner.Shard && o.Fill.Of(o.Shard) && o.Fill.Live() && o.Fill.Current() {
 		p.state = registered
 		return p
 	}
 	if o.Loaded { // the source changes before the tombstone is written, so only a later tombstone counts
-		p.tombstonesFrom = p.limit
+		p.tombstonesFrom = dated
 	}
 	if inRedis := o.Stored || !o.Loaded; inRedis {
 		p.attempts = maxAttempts

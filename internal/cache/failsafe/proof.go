@@ -13,7 +13,7 @@ type proof struct {
 	// drop the value that has followed its deletion.
 	tombstonesFrom localcache.Instant
 
-	// limit caps tombstonesFrom, so that a tombstone from after the fetch counts even if its push was lost.
+	// limit caps tombstonesFrom, so that a tombstone from well after the fetch counts even if its push was lost.
 	limit localcache.Instant
 
 	epoch    uint64 // of the key's server; a registration ends with it

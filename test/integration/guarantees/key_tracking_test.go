@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -365,6 +366,15 @@ func TestKeyTrackingKeepsLastGoodValues(t *testing.T) {
 		"fetched just after a deletion": func(t *testing.T, f keyFleet) {
 			f.change(t, "old")
 			f.warm(t)
+		},
+		"fetched after a deletion that is dated too late": func(t *testing.T, f keyFleet) {
+			f.change(t, "old")
+			f.warm(t)
+			time.Sleep(maxStaleness / 100)
+			tombstone := l2.CompanionKey(items+"k", l2.GoneSuffix)
+			ttl, err := new(f.server.Do(t, "GET", tombstone)).ToString()
+			Check(t, err)
+			f.server.Do(t, "PEXPIRE", tombstone, ttl) // as rounding or a slow reply would have it
 		},
 		"loaded just after a deletion": func(t *testing.T, f keyFleet) {
 			f.change(t, "old")
