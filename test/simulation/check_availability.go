@@ -186,8 +186,8 @@ func (h *history) lastGood(r *read) *read {
 	for _, earlier := range t.reads {
 		expired := h.config.Entry != nil && earlier.ended.at > h.expiry(earlier.value)-h.margin()
 		tainted := h.loadOf(earlier) != nil && h.loadOf(earlier).staleInput
-		if !h.redis && h.sawGap(r.node, h.askedAt(earlier), r.ended.at) {
-			continue // a lost message may have been a deletion
+		if !h.redis && h.sawGap(r.node, h.askedAt(earlier)-h.config.SourceLag, r.ended.at) {
+			continue // a lost message may have been a deletion, which a lagging source does not show yet
 		}
 		if earlier.node == r.node && earlier.ended.before(r.began) && earlier.found && earlier.ordinary() && !expired && !tainted &&
 			(h.sourced() || last.acked.at < earlier.began.at-h.margin()) && h.keptBy(earlier) <= r.began.at {

@@ -376,6 +376,19 @@ var nearMisses = []struct {
 		}},
 		failRead(1),
 	}},
+	{"a gap more than SourceLag before the value", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"bus only", "FailSafe", "SourceLag"}, steps: []step{
+			{do: cutBus, lasts: 50 * ms}, {after: 200 * ms, do: get, repeat: 1, every: 100 * ms},
+		}},
+		failRead(1),
+	}},
+	{"a load beside a fault of another node's tracking connection", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+			{do: freezeLink, node: 1, lasts: 300 * ms}, {after: ms, do: get},
+			{after: 1200 * ms, do: get, bypass: nearcache.BypassRedis},
+		}},
+		failRead(1),
+	}},
 	{"a gap of another node", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
 		step{do: cutLink, node: 1, lasts: 50 * ms, trimmed: true})},
 	{"a cut with a replay", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
