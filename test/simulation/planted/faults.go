@@ -35,7 +35,7 @@ var faults = []fault{
 
 	// Fail-safe.
 	{"FailSafe ignores deletion markers", failSafe,
-		"lists.Map(entries, s.provenUntil)) {", "OLD\nif PLANTED { deleted = false }"},
+		"keysOf(items), since) {", "OLD\nif PLANTED { deleted = false }"},
 	{"FailSafe answers Fresh", pipeline + "plan.go",
 		"p.FailSafe != nil && !bounded", "OLD || PLANTED && p.FailSafe != nil"},
 	{"FailSafe serves for three times MaxAge", failSafe,
