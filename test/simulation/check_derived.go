@@ -36,7 +36,10 @@ func (h *history) mayBeTainted(m *computation) bool {
 	inherits := slices.ContainsFunc(h.computations, func(input *computation) bool { // also from one that failed, and so returned no value
 		return input.node == m.node && slices.Contains(below, input.key) && input.overlaps(since, m.ended.at) && h.mayBeTainted(input)
 	})
-	return inherits || h.degraded() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
+	// If one tag is stale and another cannot be read, the loader answers. The item is then not marked as stale.
+	staleTag := h.of(m.key.Cache).tagged && h.options.StaleLimit > 0 &&
+		h.affected(m.node, m.began.at, m.ended.at, with(dataStalls, cut)...)
+	return inherits || staleTag || h.degraded() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
 		// An absence is stale if its loader has read a stale value, but a read does not report that.
 		return h.of(m.key.Cache).mayBeStale(r) || !r.found && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
 			return l.node == r.node && l.staleInput && h.mayShare(r, l)

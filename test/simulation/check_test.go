@@ -389,6 +389,12 @@ var nearMisses = []struct {
 		}},
 		failRead(1),
 	}},
+	{"tags under ServeStale, while another node is cut off", "a read computes each value once", cacheReader, mutant{
+		scenario{options: []string{"Tagged", "ServeStale", "derived"}, steps: []step{
+			{do: cut, node: 1, lasts: 300 * ms}, {after: 10 * ms, do: getItem, level: 1, bound: fresh},
+		}},
+		func(h *history, _ []*read) { h.computations = append(h.computations, new(*h.computations[0])) },
+	}},
 	{"a gap of another node", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
 		step{do: cutLink, node: 1, lasts: 50 * ms, trimmed: true})},
 	{"a cut with a replay", "FailSafe answers", cacheReader, losingLastGood("RequireBus without Redis",
