@@ -76,8 +76,13 @@ func (l *Work) Close(ctx context.Context, while time.Duration) error {
 	return fmt.Errorf("nearcache: loads were still running and have been cancelled: %w", Cause(ctx))
 }
 
-// Attach returns a context that has the values of ctx, and ends when the work is cancelled.
-func (l *Work) Attach(ctx context.Context) context.Context { return &attached{ctx, l.ctx} }
+// WithValues returns a context that has the values of ctx, and ends when the work is cancelled.
+func (l *Work) WithValues(ctx context.Context) context.Context { return &attached{ctx, l.ctx} }
+
+// Attach is WithValues with a cancel function. Released modules may call it: see scripts/boundary.
+func (l *Work) Attach(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithCancel(l.WithValues(ctx))
+}
 
 type attached struct {
 	values          context.Context // first, because package reqctx follows it as the parent

@@ -96,7 +96,7 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 	background.GoDeep(func() {
 		defer n.Work.End()
 		defer owner.End()
-		n.Survive(func() { do(owner.Attach(ctx)) })
+		n.Survive(func() { do(owner.WithValues(ctx)) })
 	})
 }
 
