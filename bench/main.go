@@ -78,9 +78,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	var err error
-	if cell := os.Getenv(cellVariable); cell != "" {
+	switch cell := os.Getenv(cellVariable); {
+	case cell != "":
 		err = serveFleet(ctx, cell)
-	} else {
+	case os.Getenv(writesVariable) != "":
+		err = serveWrites(ctx)
+	default:
 		err = run(ctx, *only, *rounds, *write)
 	}
 	if err != nil {

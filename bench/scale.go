@@ -18,7 +18,7 @@ var (
 	cellsFlag = flag.String("cells", "",
 		"scale: the workloads, fleet sizes and strategies to run, such as B,100,keys,aside; also prints Redis's commandstats")
 	baselineFlag = flag.String("baseline", "",
-		"scale: other builds of this program, separated by commas, whose nearcache takes part too")
+		"scale, writes: other builds of this program, separated by commas, to compare nearcache with")
 )
 
 const (

@@ -2,12 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"runtime"
 	"strconv"
 	"strings"
@@ -18,42 +12,12 @@ import (
 // cellVariable is the environment variable that makes this program a fleetProcess. Its value names a cell.
 const cellVariable = "NEARCACHE_BENCH_CELL"
 
-// A fleetProcess runs one liveFleet, so that no strategy pays for the timers and the garbage of another.
-// It reads the number of a round from its input, and replies with the round's usage.
-type fleetProcess struct {
-	command *exec.Cmd
-	rounds  io.WriteCloser
-	usages  *json.Decoder
-}
+// A fleetProcess runs one liveFleet. It gets the number of a round, and replies with the round's usage.
+type fleetProcess = process[int, usage]
 
 func startFleet(program string, g scaleGroup, strategyID string) (*fleetProcess, error) {
-	command := exec.Command(program)
 	cell := strings.Join([]string{g.traffic.name, strconv.Itoa(g.nodes), strategyID}, ",")
-	command.Env = append(os.Environ(), cellVariable+"="+cell)
-	command.Stderr = os.Stderr
-	rounds, err := command.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	usages, err := command.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	return &fleetProcess{command, rounds, json.NewDecoder(usages)}, command.Start()
-}
-
-func (p *fleetProcess) round(number int) (u usage, err error) {
-	if _, err := fmt.Fprintln(p.rounds, number); err != nil {
-		return u, err
-	}
-	err = p.usages.Decode(&u)
-	return u, err
-}
-
-// stop ends the process. A process that has failed has printed its error, and has failed a round.
-func (p *fleetProcess) stop() {
-	_ = p.rounds.Close()
-	_ = p.command.Wait()
+	return startProcess[int, usage](program, cellVariable+"="+cell)
 }
 
 // serveFleet is the main function of a fleetProcess.
@@ -76,21 +40,5 @@ func serveFleet(ctx context.Context, cell string) error {
 		return err
 	}
 	runtime.GC()
-	for {
-		var number int
-		_, err := fmt.Scanln(&number)
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		u, err := fleet.round(ctx, number)
-		if err != nil {
-			return err
-		}
-		if err := json.NewEncoder(os.Stdout).Encode(u); err != nil {
-			return err
-		}
-	}
+	return serveRounds(func(number int) (usage, error) { return fleet.round(ctx, number) })
 }

@@ -247,6 +247,9 @@ func (v *service) reloadTrips(ctx context.Context, net *network) (trips int, err
 }
 
 func structWrites(ctx context.Context, server *redistest.Server, rounds int) (report, error) {
+	if *baselineFlag != "" {
+		return writesAgainst(listed(*baselineFlag), rounds)
+	}
 	return writeWorkload(ctx, server, rounds, "structs", strategiesFor(structRows), structScenarios)
 }
 
