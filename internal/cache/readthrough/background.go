@@ -24,9 +24,9 @@ import (
 
 // runOne reads one key without a look at L1, and returns how its flight ended.
 func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcome[V] {
-	batch := []slot[V]{{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}}}
-	p.run(ctx, pl, trace.SpanContextFromContext(ctx), batch)
-	return batch[0].flight.Data.outcome
+	s := slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}}
+	p.runSlot(ctx, &pl, trace.SpanContextFromContext(ctx), &s)
+	return s.flight.Data.outcome
 }
 
 // Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long

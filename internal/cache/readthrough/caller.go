@@ -35,6 +35,9 @@ func (r *read[V]) borrow() *reqctx.Request {
 	return r.caller.request
 }
 
+// stayedAlone reports whether no other goroutine can refer to the read.
+func (c *caller[V]) stayedAlone() bool { return c.request == nil }
+
 // origin returns where the read's loaders get their context values.
 func (r *read[V]) origin() reqctx.Origin {
 	if r.plan.origin != nil {
@@ -47,7 +50,7 @@ func (r *read[V]) origin() reqctx.Origin {
 func (r *read[V]) leave() {
 	c := &r.caller
 	r.endDemand()
-	if c.request == nil {
+	if c.stayedAlone() {
 		return
 	}
 	c.left.Store(true)

@@ -19,6 +19,7 @@ package readthrough
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -126,6 +127,8 @@ type Pipeline[V any] struct {
 	names    *names.List                        // of the keys in L1, for refills; may be nil
 	lag      *LagMarks                          // may be nil
 
+	spareReads *sync.Pool // of *read[V]; a pointer, because the runtime's list of pools must not keep the pipeline alive
+
 	spellingLog, stuckLog, failureLog ratelimit.Limit
 }
 
@@ -137,6 +140,7 @@ func New[V any](config Config[V]) *Pipeline[V] {
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.NoRedis
 	p.watch = readonly.NewWatch[localcache.Key, V](config.Keys.Cache, n.OnModified)
+	p.spareReads = new(sync.Pool)
 	p.Init(n)
 	if n.Names != nil {
 		p.reader.Refilled, p.names = true, names.NewList(n.Names, p.needsName)

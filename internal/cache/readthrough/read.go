@@ -58,6 +58,7 @@ type read[V any] struct {
 	queue    queue[V]
 	caller   caller[V]
 	waiting  waiting[V]
+	single   [1]slot[V] // the batch of runSlot
 }
 
 // Look is the first look at L1.
@@ -79,11 +80,9 @@ func (p *Pipeline[V]) Get(ctx context.Context, l Lookup[V], q Query, caller Load
 		if p.TraceKeys {
 			span.SetKey(p.Keys.Full(l.Key))
 		}
-		missed := batch // run moves its batch to the heap, which an answer from L1 must not pay for
-		p.run(ctx, pl, span.SpanContext(), missed[:])
-		p.serveStale(ctx, &pl, q, missed[:])
-		s = &missed[0]
-		p.reportStale(span, missed[:])
+		p.runSlot(ctx, &pl, span.SpanContext(), s)
+		p.serveStale(ctx, &pl, q, batch[:])
+		p.reportStale(span, batch[:])
 		span.End(errs.Failure(s.answer.Err))
 	} else if s.answer.Stale {
 		p.reportStaleHits(ctx, batch[:])
@@ -183,14 +182,35 @@ func (p *Pipeline[V]) readMany(ctx context.Context, pl plan[V], q Query, batch [
 // run answers the open slots of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline[V]) run(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
 	r := &read[V]{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	r.runStages(batch)
+}
+
+// runSlot is run for one slot, which stays on its caller's stack. Most misses start no goroutine, so their read is reused.
+func (p *Pipeline[V]) runSlot(ctx context.Context, pl *plan[V], span trace.SpanContext, s *slot[V]) {
+	r, ok := p.spareReads.Get().(*read[V])
+	if !ok {
+		r = new(read[V])
+	}
+	r.Pipeline, r.plan, r.ctx, r.span = p, *pl, ctx, span
+	r.single[0] = *s
+	r.runStages(r.single[:])
+	*s = r.single[0]
+	if r.caller.stayedAlone() {
+		*r = read[V]{}
+		p.spareReads.Put(r)
+	}
+}
+
+func (r *read[V]) runStages(batch []slot[V]) {
 	r.caller.batch = batch
 	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()
-	if pl.softDeadline != 0 && !slices.ContainsFunc(batch, func(s slot[V]) bool { return p.FailSafe.Peek(s.Hash).Value != nil }) {
+	hasLastGood := func(s slot[V]) bool { return r.FailSafe.Peek(s.Hash).Value != nil }
+	if r.plan.softDeadline != 0 && !slices.ContainsFunc(batch, hasLastGood) {
 		r.plan.softDeadline = 0
 	}
-	if pl.inputs != nil {
-		defer p.recordMisses(pl.inputs, pl.NotBefore, batch)()
+	if r.plan.inputs != nil {
+		defer r.recordMisses(r.plan.inputs, r.plan.NotBefore, batch)()
 	}
 	for again := true; again; {
 		// The read starts all its own flights before it waits for another reader's, so two reads never wait for each other.
