@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // An Ending is how a function ended that did not return.
@@ -46,7 +48,7 @@ func Run(do func()) *Ending {
 // The goroutine does not wait for a receiver, so the caller may abandon it.
 func Go[T any](do func() T, caught func(*Ending) T) <-chan T {
 	result := make(chan T, 1)
-	go func() { Catch(func() { result <- do() }, func(e *Ending) { result <- caught(e) }) }()
+	background.Go(func() { Catch(func() { result <- do() }, func(e *Ending) { result <- caught(e) }) })
 	return result
 }
 

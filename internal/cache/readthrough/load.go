@@ -48,7 +48,7 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 	var outcomes []outcome[V]
 	defer r.cancelIfUnwanted(attempts, load.Cancel)()
 	if load.Start() {
-		outcomes = r.callWithin(load.Watch(ctx), call, keys)
+		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys)
 	}
 	if !load.Usable() {
 		span.End(errDeclined)
@@ -81,18 +81,27 @@ const (
 )
 
 // callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
-func (r *read[V]) callWithin(ctx context.Context, call *inflight.Call, keys []string) []outcome[V] {
+// ended is the context's Done channel, which only the loader may ask ctx for: see reqctx.Load.Watch.
+func (r *read[V]) callWithin(
+	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string,
+) []outcome[V] {
 	failAll := func(err error) []outcome[V] { return slices.Repeat([]outcome[V]{{err: err}}, len(keys)) }
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
 		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
 	}
+	began := localcache.Now()
 	done := usercode.Go(
 		func() []outcome[V] { return r.callLoader(ctx, call, keys) },
 		func(ending *usercode.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
 	select {
 	case outcomes := <-done:
 		return outcomes
-	case <-time.After(r.LoadTimeout + min(r.LoadTimeout/10, maxGrace)):
+	case <-ended: // only such a call needs a second timer
+	}
+	select {
+	case outcomes := <-done:
+		return outcomes
+	case <-at(began.Add(r.LoadTimeout + min(r.LoadTimeout/10, maxGrace))):
 	}
 	r.Counts.Abandoned.Add(1)
 	stuck := r.Counts.Stuck.Add(1)
