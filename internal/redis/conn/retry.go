@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -20,6 +21,7 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		return nil
 	}
 	saved := c.save(commands)
+	defer saved.release()
 	retry := retrier{timeout: c.retryTimeout, backoff: background.Backoff{Min: time.Millisecond, Max: minDialBackoff}}
 	var positions []int // the index in results of each command; nil until a refusal
 	for {
@@ -32,7 +34,7 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		}
 		first := replies[0].Error()
 		unsent := first != nil && Misdirected(first) && c.retryable(commands) // then none of the commands was sent
-		refused := demoted && saved.parts != nil
+		refused := demoted && saved != nil
 		if !unsent && !refused {
 			return results
 		}
@@ -74,37 +76,55 @@ func (r *retrier) wait(ctx context.Context) bool {
 
 // savedCommands can be sent again after rueidis has recycled the originals.
 type savedCommands struct {
-	parts [][]string // nil if the commands cannot be retried once they were sent
+	all   []string // the memory of parts
+	parts [][]string
 	reads []bool
 	flags Flags // of all commands
 }
 
+var spareSaved = sync.Pool{New: func() any { return new(savedCommands) }}
+
 // save copies the arguments of commands that a demoted server may refuse.
-func (c *Client) save(commands []rueidis.Completed) savedCommands {
+// It returns nil if the commands cannot be retried once they were sent.
+func (c *Client) save(commands []rueidis.Completed) *savedCommands {
 	size, writes := 0, false
 	for i := range commands {
 		size += len(commands[i].Commands())
 		writes = writes || mayWrite(&commands[i])
 	}
 	if !writes || !c.retryable(commands) {
-		return savedCommands{}
+		return nil
 	}
-	all := make([]string, 0, size)
-	saved := savedCommands{parts: make([][]string, len(commands)), reads: make([]bool, len(commands))}
+	saved := spareSaved.Get().(*savedCommands)
+	saved.all = slices.Grow(saved.all, size)
 	for i := range commands {
-		from := len(all)
-		all = append(all, commands[i].Commands()...)
-		saved.parts[i] = all[from:]
-		saved.reads[i] = commands[i].IsReadOnly()
+		from := len(saved.all)
+		saved.all = append(saved.all, commands[i].Commands()...)
+		saved.parts = append(saved.parts, saved.all[from:])
+		saved.reads = append(saved.reads, commands[i].IsReadOnly())
 		if commands[i].IsBlock() {
 			saved.flags = Blocking
 		}
 	}
 	hasMulti := slices.ContainsFunc(saved.parts, func(parts []string) bool { return isCommand(parts, "MULTI") })
 	if hasMulti && !isTransaction(saved.parts) {
-		return savedCommands{} // a retry would repeat only part of a transaction
+		saved.release()
+		return nil // a retry would repeat only part of a transaction
 	}
 	return saved
+}
+
+// maxSpareArguments keeps the memory of a huge pipeline out of the pool.
+const maxSpareArguments = 1024
+
+// release lets another call reuse the memory. It may be called on nil.
+func (s *savedCommands) release() {
+	if s == nil || len(s.all) > maxSpareArguments {
+		return
+	}
+	clear(s.all)
+	*s = savedCommands{all: s.all[:0], parts: s.parts[:0], reads: s.reads[:0]}
+	spareSaved.Put(s)
 }
 
 // rebuild returns the commands to retry after a refusal, and their indexes in results.

@@ -37,31 +37,28 @@ func (r *Store) write(ctx context.Context, overwrites bool, key, operation strin
 		if span := trace.SpanFromContext(ctx); span.SpanContext().IsValid() {
 			detached = trace.ContextWithSpan(ownCommand, span)
 		}
-		ended, left := make(chan outcome), make(chan struct{})
-		r.Work.More()
+		ended := make(chan outcome, 1)
 		background.Go(func() {
-			defer r.Work.End()
 			var o outcome
 			failures, done := r.Pending.awaitDeletesFor(detached, overwrites, key)
 			if o.err = reply.FirstError(failures...); o.err == nil {
 				o.ok, o.err = do(detached, s.Send.Isolating(s.Send.Batched(redis))) // ConnWriteTimeout bounds it
 				done(key, o.err)
 			}
-			select {
-			case ended <- o:
-			case <-left:
-				late(o.err)
-				r.evictUnpushed(key)
-				r.announceLater(key) // the caller's announcement may have preceded the command
-			}
+			ended <- o
 		})
-		o, answered := send.Await(ctx, ended)
-		if !answered {
-			close(left)
-			return background.Cause(ctx)
+		if o, answered := send.Await(ctx, ended); answered {
+			ok = o.ok
+			return o.err
 		}
-		ok = o.ok
-		return o.err
+		r.Work.More()
+		go func() {
+			defer r.Work.End()
+			late((<-ended).err)
+			r.evictUnpushed(key)
+			r.announceLater(key) // the caller's announcement may have preceded the command
+		}()
+		return background.Cause(ctx)
 	})
 	s.Send.Refusals.Record(ctx, send.WriteOperation(operation), key, err)
 	return ok, err
