@@ -68,7 +68,16 @@ func (b *broker) Stop(testing.TB) {
 	b.live.WaitForShutdown()
 }
 
-// reload changes the server's configuration as an operator would.
+// restart changes the server's configuration, and ends all connections.
+func (b *broker) restart(t testing.TB, vary func(*server.Options)) {
+	t.Helper()
+	b.Stop(t)
+	vary(&b.options)
+	b.Start(t)
+}
+
+// reload changes the server's configuration, and keeps the connections. No client may connect meanwhile, because a
+// login during a reload is a data race within nats-server.
 func (b *broker) reload(t testing.TB, vary func(*server.Options)) {
 	t.Helper()
 	vary(&b.options)
@@ -111,12 +120,10 @@ func conforming(t testing.TB, options server.Options, make_ func(natsbus.Options
 	return h
 }
 
-// Expire gives the nodes' user another password and ends all connections. It starts the server anew: a reload under load is a data race within nats-server.
+// Expire gives the nodes' user another password and ends all connections.
 func (h *harness) Expire(t testing.TB) (renew func()) {
 	t.Helper()
-	h.Stop(t)
-	h.options.Users = users("second")
-	h.Start(t)
+	h.restart(t, func(o *server.Options) { o.Users = users("second") })
 	return func() { h.password.Store(new("second")) }
 }
 
@@ -181,20 +188,17 @@ func (h *harness) BlackHole(_ testing.TB, node broadcast.Transport) (heal func()
 func (h *harness) Narrow(t testing.TB, bytes int) (restore func()) {
 	t.Helper()
 	before := h.options.MaxPayload
-	h.reload(t, func(o *server.Options) { o.MaxPayload = int32(bytes) })
-	return func() {
-		h.reload(t, func(o *server.Options) { o.MaxPayload = before })
-		h.Break(t)
-	}
+	h.restart(t, func(o *server.Options) { o.MaxPayload = int32(bytes) })
+	return func() { h.restart(t, func(o *server.Options) { o.MaxPayload = before }) }
 }
 
-// permit sets the permissions of the nodes' user. Like Expire it starts the server anew.
+// permit sets the permissions of the nodes' user.
 func (h *harness) permit(t testing.TB, permissions *server.Permissions) {
 	t.Helper()
-	h.Stop(t)
-	h.options.Users = users("first")
-	h.options.Users[0].Permissions = permissions
-	h.Start(t)
+	h.restart(t, func(o *server.Options) {
+		o.Users = users("first")
+		o.Users[0].Permissions = permissions
+	})
 }
 
 // Forbid denies the nodes' user the subjects of a topic.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,7 +61,7 @@ func TestPermissions(t *testing.T) {
 			r.Await(t, 30*time.Second, "all messages", func() bool { return len(r.Messages()) == messages })
 
 			// Without the first of them, which is to publish on topics:
-			b.reload(t, func(o *server.Options) { o.Users = []*server.User{limited(test.publish[1:], test.subscribe)} })
+			b.restart(t, func(o *server.Options) { o.Users = []*server.User{limited(test.publish[1:], test.subscribe)} })
 			err := join().Publish(t.Context(), broadcast.Message{Topic: "refused"})
 			if subject := strings.TrimSuffix(test.publish[0], ">") + "refused"; !errors.Is(err, broadcast.ErrRejected) || !strings.Contains(err.Error(), subject) {
 				t.Errorf("publish without the right gave %v, want ErrRejected and %q", err, subject)
@@ -71,8 +72,13 @@ func TestPermissions(t *testing.T) {
 
 // TestRepliesRefused: without the permission for JetStream's replies every call is rejected. The node recovers when it is granted.
 func TestRepliesRefused(t *testing.T) {
-	b := startBroker(t, server.Options{JetStream: true, Users: []*server.User{limited([]string{">"}, []string{"other"})}})
-	transport, err := makeStored(natsbus.Options{URLs: []string{b.URL()}, Client: []nats.Option{nats.UserInfo("service", "secret")}})
+	refused, granted := limited([]string{">"}, []string{"other"}), limited([]string{">"}, []string{"_INBOX.>"})
+	granted.Username = "granted"
+	b := startBroker(t, server.Options{JetStream: true, Users: []*server.User{refused, granted}})
+	var user atomic.Pointer[server.User] // of the next login, which the node must start by itself
+	user.Store(refused)
+	login := nats.UserInfoHandler(func() (name, password string) { return user.Load().Username, "secret" })
+	transport, err := makeStored(natsbus.Options{URLs: []string{b.URL()}, Client: []nats.Option{login}})
 	bus := newBus(t, transport, err)
 	subscribe := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience)
@@ -85,7 +91,7 @@ func TestRepliesRefused(t *testing.T) {
 			t.Fatalf("subscribe gave %v, want ErrRejected", err)
 		}
 	}
-	b.reload(t, func(o *server.Options) { o.Users = []*server.User{limited([]string{">"}, []string{"_INBOX.>"})} })
+	user.Store(granted)
 	testutil.Eventually(t, "a subscription", func() bool { return subscribe() == nil })
 }
 
