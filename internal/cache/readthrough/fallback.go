@@ -1,0 +1,194 @@
+package readthrough
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// FailSafe keeps the last good value of each item.
+type FailSafe[V any] interface {
+	// Token is taken before a fetch, and is never 0. A later local write or deletion of the key voids it.
+	Token(hash localcache.Key) uint64
+
+	// Release must be called once for each token, after the last Observe with it.
+	Release(hash localcache.Key, token uint64)
+
+	// Observe records how a fetch or a load ended.
+	Observe(Observation[V])
+
+	// Peek returns what is remembered of a key.
+	Peek(hash localcache.Key) LastGood[V]
+
+	// DropDeleted drops the values whose deletion this node has missed. It may ask Redis, and comes before they are served.
+	DropDeleted(ctx context.Context, hashes []localcache.Key)
+}
+
+// LastGood is a result of FailSafe.Peek.
+type LastGood[V any] struct {
+	Value   *V // nil if there is none
+	Age     time.Duration
+	Backoff error // the last failure, while the loader is to be spared
+
+	// Only per-key tracking gives and needs proofs.
+	ProvenUntil localcache.Instant // no deletion before this instant has outdated the value
+	NeedsProof  bool               // a later deletion may have gone unnoticed while the tracking connection worked
+}
+
+// An Observation is a value, an absence or a failed load.
+type Observation[V any] struct {
+	Key              string
+	Hash             localcache.Key
+	Token            uint64
+	Value            V
+	Bytes            int64 // that Value references
+	Absent           bool
+	Err              error
+	Loaded           bool // it comes from the source, not from Redis
+	Fetched, Expires localcache.Instant
+
+	Stored bool              // Redis has accepted the loaded value
+	Fill   localcache.Token  // of the fetch
+	Shard  *localcache.Shard // see l2.Reply.Shard
+}
+
+var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
+
+// staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
+// early, a slow item would never be loaded.
+func (r *read[V]) staysForLoad() bool {
+	last := lastMoment(r.ctx, r.plan.Began)
+	if last == r.plan.softDeadline || !r.borrow().Scoped() {
+		return false
+	}
+	r.plan.softDeadline = last
+	return true
+}
+
+// fallbackReason returns why a last good value is the better answer for a slot, or nil.
+func (r *read[V]) fallbackReason(s *slot[V]) error {
+	if s.answered {
+		return nil
+	}
+	if r.flights.Done(s.flight) != nil {
+		return errSlowLoad
+	}
+	o := &s.flight.Data.outcome
+	if errors.Is(o.err, errs.ErrNotFound) || errors.Is(o.err, errs.ErrClosed) || o.wrongType || r.retries(s) {
+		return nil
+	}
+	return o.err
+}
+
+// checkDeletions starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
+func (r *read[V]) checkDeletions() {
+	if r.waiting.checked != nil {
+		return
+	}
+	var hashes []localcache.Key
+	for i := range r.waiting.batch {
+		s := &r.waiting.batch[i]
+		if !r.plan.asksRedis || r.fallbackReason(s) == nil {
+			continue
+		}
+		if r.FailSafe.Peek(s.Hash).Value != nil {
+			hashes = append(hashes, s.Hash)
+		}
+	}
+	checked, failSafe := make(chan struct{}), r.FailSafe
+	r.waiting.checked = checked
+	if len(hashes) == 0 || !r.Scope.Go(r.borrow(), func(ctx context.Context) {
+		defer close(checked)
+		failSafe.DropDeleted(ctx, hashes)
+	}) {
+		close(checked)
+	}
+}
+
+// fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows,
+// and longer for a value that needs a proof.
+func (r *read[V]) fallBackFailed() {
+	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot[V]) bool { return r.fallbackReason(&s) != nil }) {
+		return
+	}
+	var timer <-chan time.Time
+	if r.plan.softDeadline != 0 {
+		timer = at(r.plan.softDeadline)
+	}
+	r.checkDeletions()
+	select {
+	case <-r.waiting.checked:
+	case <-timer:
+	case <-r.ctx.Done():
+		if !errors.Is(r.ctx.Err(), context.DeadlineExceeded) {
+			return
+		}
+	}
+	if withheld := r.fallBack(); withheld {
+		select {
+		case <-r.waiting.checked:
+			r.fallBack()
+		case <-r.ctx.Done():
+		}
+	}
+}
+
+// fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
+// A value that needs a proof is served when the check ends.
+func (r *read[V]) fallBackOverdue() {
+	r.waiting.overdue = true
+	r.checkDeletions()
+	if withheld := r.fallBack(); withheld {
+		r.waiting.proven = r.waiting.checked
+	}
+}
+
+// fallBack answers the slots whose flights have failed or still run with their last good values.
+// It reports whether it has withheld a value that the check may still prove.
+func (r *read[V]) fallBack() (withheld bool) {
+	for i := range r.waiting.batch {
+		s := &r.waiting.batch[i]
+		reason := r.fallbackReason(s)
+		if reason == nil {
+			continue
+		}
+		last := r.FailSafe.Peek(s.Hash)
+		if !r.mayServe(s.Key, last, r.plan.Began) {
+			withheld = withheld || last.NeedsProof
+			continue
+		}
+		r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
+		r.watch.Check(s.Hash, *last.Value)
+		r.Counts.FailSafe.Add(1)
+		r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
+		s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
+	}
+	return withheld
+}
+
+// mayServe reports whether there is a last good value, and the node knows enough about its deletions.
+func (r *read[V]) mayServe(key string, last LastGood[V], asked localcache.Instant) bool {
+	switch {
+	case last.Value == nil:
+		return false
+	case last.ProvenUntil >= asked.Add(-r.Node.MaxStaleness):
+		return true
+	case last.NeedsProof:
+		return false
+	}
+	// A read that must not ask Redis gets no value that needs the check.
+	return r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, key, localcache.Now().Add(-last.Age))
+}
+
+// expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
+func (r *read[V]) expectsFallback(f *flight[V]) bool {
+	last := r.FailSafe.Peek(f.Key)
+	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
+	return last.Value != nil && (!last.NeedsProof || redisAnswers)
+}
