@@ -117,13 +117,25 @@ func checkCallError(h *history, c *call) string {
 	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].loads, func(l *load) bool {
 		return l.caller == c && (l.outcome != succeeded || l.staleInput || during(untrack))
 	}):
-	case c.do == update && h.metGarbled(c):
+	case c.do == update && (h.metGarbled(c) || h.lagOutlasts(c)):
 	case c.do == touch && errors.Is(c.err, nearcache.ErrNotFound):
 	case errors.Is(c.err, nearcache.ErrInvalidValue) && slices.ContainsFunc(c.items(), func(i item) bool { return !h.fits(i) }):
 	default:
 		return fmt.Sprintf("no fault explains the error %.200q", c.err)
 	}
 	return ""
+}
+
+// lagOutlasts reports whether Update has failed early because SourceLag, after another call's write, ends past its deadline.
+func (h *history) lagOutlasts(c *call) bool {
+	refused := errors.Is(c.err, context.DeadlineExceeded) && strings.Contains(c.err.Error(), "Config.SourceLag")
+	if !refused || !h.writeThrough || c.deadline == 0 {
+		return false
+	}
+	since := c.began.at + c.deadline - h.config.SourceLag - h.margin()
+	return slices.ContainsFunc(h.items[c.items()[0]].writes[1:], func(w *write) bool {
+		return w.call != c && w.overlaps(since, c.ended.at)
+	})
 }
 
 // metGarbled reports whether Update has refused a garbled value that Redis may still have held. Without a loader,

@@ -472,9 +472,13 @@ func checkCommands(h *history, c *call) string {
 	if c.inner || !h.alone(c) {
 		return ""
 	}
-	n := 0
+	n, counted := 0, lists.Map(c.items(), func(i item) string { return prefixOf(i.cache) + keysOf([]item{i})[0] })
 	for _, m := range h.commands[c.node] {
-		if c.began.before(m) && m.before(c.ended) {
+		switch {
+		case !c.began.before(m.moment) || !m.before(c.ended):
+		case m.tombstoneOf != "" && h.tracksKeys(c.node) && !slices.Contains(counted, m.tombstoneOf):
+			counted = append(counted, m.tombstoneOf) // FailSafe reads it once in the background when another item expires
+		default:
 			n++
 		}
 	}

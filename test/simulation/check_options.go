@@ -68,7 +68,7 @@ func checkAbsence(h *history, r *read) string {
 
 // askedSince reports whether the node of a read may have got its answer from Redis or its loader since some time.
 func (h *history) askedSince(r *read, from time.Duration) bool {
-	return slices.ContainsFunc(h.commands[r.node], func(m moment) bool { return m.at >= from && m.before(r.ended) }) ||
+	return slices.ContainsFunc(h.commands[r.node], func(m sent) bool { return m.at >= from && m.before(r.ended) }) ||
 		slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
 			return l.node == r.node && l.overlaps(from, r.ended.at) && (!r.found || l == h.loadOf(r))
 		})

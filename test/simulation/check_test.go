@@ -2,7 +2,9 @@ package simulation
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -500,6 +502,21 @@ var nearMisses = []struct {
 		keepingBypass(step{do: freezeLink, node: 1, lasts: 300 * ms})},
 	{"an earlier setting has arrived", "the later bypass holds", cacheReader,
 		keepingBypass(step{do: bypassByClock, bypass: nearcache.NoStore, lasts: 300 * ms})},
+	{"a SourceLag that ends before the deadline", "errors of writes and fences have a cause", cacheReader, mutant{
+		scenario{options: []string{"Store and Remove", "SourceLag"}, steps: []step{
+			{do: invalidate}, {after: 50 * ms, do: update, deadline: 500 * ms},
+		}},
+		func(h *history, _ []*read) {
+			h.calls[1].err = fmt.Errorf("within Config.SourceLag: %w", context.DeadlineExceeded)
+		},
+	}},
+	{"repeated reads of another item's tombstone", "commands are bounded", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{{do: get, repeat: 1, every: 200 * ms}}},
+		func(h *history, reads []*read) {
+			during := slices.IndexFunc(h.commands[0], func(m sent) bool { return reads[0].began.before(m.moment) })
+			h.commands[0] = append(h.commands[0], slices.Repeat([]sent{{h.commands[0][during].moment, "b:1"}}, 20)...)
+		},
+	}},
 	{"a garbled value that was replaced", "errors of writes and fences have a cause", cacheReader,
 		failingUpdate("cannot decode", step{do: garble}, step{do: set})},
 	{"a garbled value, and a cache without a version", "errors of writes and fences have a cause", cacheReader,

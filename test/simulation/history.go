@@ -38,7 +38,7 @@ type history struct {
 	computations  []*computation
 	increments    []increment
 	items         map[item]*timeline
-	commands      [][]moment // by node: when Redis received a command for a key
+	commands      [][]sent // by node
 	mirrorFetches []mirrorFetch
 	stats         []nearcache.Stats // by node, at the end; nil if a node did not start
 	leaks         []string
@@ -134,6 +134,12 @@ type write struct {
 	acked     moment // its recipe has succeeded
 	delivered moment // acked, or when the node had delivered the invalidation that was pending
 	binding   moment // from here on, the writer's node must not read anything older
+}
+
+// sent is a command for a key, with the moment at which Redis received it.
+type sent struct {
+	moment
+	tombstoneOf string // the Redis key whose tombstone it reads, or ""
 }
 
 type outcome string

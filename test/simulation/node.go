@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/session"
 )
@@ -64,7 +65,9 @@ func (w *world) openNode(id int) (err error) {
 			!slices.ContainsFunc(command, func(arg string) bool {
 				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix)
 			}) {
-			w.record(func(now moment) { w.h.commands[id] = append(w.h.commands[id], now) })
+			w.record(func(now moment) {
+				w.h.commands[id] = append(w.h.commands[id], sent{now, tombstoneReadBy(command)})
+			})
 		}
 	})
 	options := w.options
@@ -210,4 +213,15 @@ func (k keyed) Delete(ctx context.Context, key string) error {
 
 func (k keyed) Invalidate(ctx context.Context, keys ...string) error {
 	return k.byNumber.Invalidate(ctx, lists.Map(keys, number)...)
+}
+
+// tombstoneReadBy returns the first Redis key whose tombstone a command reads, or "".
+func tombstoneReadBy(command []string) string {
+	if command[0] != "MGET" {
+		return ""
+	}
+	if key, _, isTombstone := strings.Cut(command[1], l2.GoneSuffix); isTombstone {
+		return key
+	}
+	return ""
 }

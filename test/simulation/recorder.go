@@ -15,7 +15,7 @@ type recorder struct {
 }
 
 func newRecorder(s *settings) *recorder {
-	return &recorder{h: &history{settings: s, start: time.Now(), items: map[item]*timeline{}, commands: make([][]moment, s.nodes)}}
+	return &recorder{h: &history{settings: s, start: time.Now(), items: map[item]*timeline{}, commands: make([][]sent, s.nodes)}}
 }
 
 // record runs a change of the history as one atomic step, at a new moment.

@@ -380,6 +380,12 @@ var regressions = map[string]scenario{
 	"no refresh starts in the last milliseconds of a value": {options: []string{"RefreshAhead", "Until"}, steps: []step{
 		{do: get}, {after: 2038400 * time.Microsecond, do: get}, {after: 100 * ms, do: get, node: 1},
 	}},
+	"Update fails early if SourceLag outlasts its deadline": {options: []string{"Store and Remove", "SourceLag"}, steps: []step{
+		{do: invalidate}, {after: 3 * ms, do: update, deadline: 80 * ms},
+	}},
+	"FailSafe checks expired items beside a read": {options: []string{"RequireKeyTracking", "LoadMany", "FailSafe", "Jitter"}, steps: []step{
+		{do: getMany, cache: 1, keys: 200}, {after: 1400 * ms, do: get, key: 1, repeat: 4, every: 150 * ms},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
