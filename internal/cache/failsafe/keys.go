@@ -141,6 +141,10 @@ func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleare
 		case !deletions[i].Unknown:
 			item.proof.until = max(item.proof.until, began)
 			cleared = append(cleared, item)
+		default:
+			if lapsed := item.proof.extend(k.owner(item.key)); lapsed {
+				item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too
+			}
 		}
 	}
 	return cleared

@@ -469,3 +469,24 @@ func TestKeyTrackingPausesNoLoaderForAWithheldValue(t *testing.T) {
 		f.want(t, "new")
 	})
 }
+
+// In a cluster, the item's shard may answer while that of the cache's tombstone does not.
+func TestKeyTrackingPausesNoLoaderWithoutTombstones(t *testing.T) {
+	pausing := failSafe
+	pausing.RetryAfter = time.Minute
+	withKeyTracking(t, pausing, func(t *testing.T, f keyFleet) {
+		f.change(t, "new")
+		time.Sleep(longer)
+		f.overwrite(t, "old")
+		f.warm(t)
+		expire(t, f)
+		time.Sleep(longer)
+		f.server.Server.Disable("MGET")
+		f.sourceDown.Store(true)
+		if got, err := f.cache.Get(Bounded(t), "k"); err == nil {
+			t.Fatalf("got %q without a confirmation, want the loader's error", got)
+		}
+		f.sourceDown.Store(false)
+		f.want(t, "new")
+	})
+}
