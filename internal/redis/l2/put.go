@@ -26,6 +26,7 @@ var ownCommand = context.WithValue(context.Background(), conn.LimitedKey{}, true
 
 // write sends a command after the key's pending deletions; for overwrites see awaitDeletesFor. When ctx or RemoteTimeout ends, write returns
 // an error and the command goes on. Its outcome is then passed to late. A nil reply is not an error.
+// The caller has begun Work.
 func (r *Store) write(ctx context.Context, overwrites bool, key, operation string, do command, late func(error)) (ok bool, err error) {
 	type outcome struct {
 		ok  bool
