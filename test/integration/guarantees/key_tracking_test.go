@@ -481,7 +481,7 @@ func TestKeyTrackingPausesNoLoaderWithoutTombstones(t *testing.T) {
 		f.warm(t)
 		expire(t, f)
 		time.Sleep(longer)
-		f.server.Server.Disable("MGET")
+		f.server.Do(t, "SET", items+l2.GoneSuffix+l2.EveryKey, l2.AbsentMarker) // unreadable, as on a dead shard
 		f.sourceDown.Store(true)
 		if got, err := f.cache.Get(Bounded(t), "k"); err == nil {
 			t.Fatalf("got %q without a confirmation, want the loader's error", got)
