@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -25,6 +26,10 @@ type KeyTracking struct {
 
 func (k *KeyTracking) owner(key string) *servers.Server { return k.Node.Servers.Of(k.Prefix, key) }
 
+func (k *KeyTracking) promptUntil() localcache.Instant {
+	return localcache.Now().Add(k.Node.RemoteTimeout)
+}
+
 // newProof also schedules a check unless the value's fetch has registered its key. The caller holds mu.
 func (s *Store[V]) newProof(o *readthrough.Observation[V]) *proof {
 	k := s.config.KeyTracking
@@ -32,6 +37,7 @@ func (s *Store[V]) newProof(o *readthrough.Observation[V]) *proof {
 	dated := o.Fetched.Add(k.Node.RemoteTimeout) // the date of a tombstone that was written at the fetch
 	limit := dated.Add(k.Node.RemoteTimeout)     // a slow reply makes that date later
 	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, limit: limit, epoch: owner.LatestEpoch()}
+	p.promptUntil = k.promptUntil()
 	if o.Shard == owner.Shard && o.Fill.Of(o.Shard) && o.Fill.Live() && o.Fill.Current() {
 		p.state = registered
 		return p
@@ -54,7 +60,9 @@ func (s *Store[V]) Pushed(hash localcache.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _, held := s.view.PeekValue(hash.Twin()); held {
-		e.proof.extend(s.config.KeyTracking.owner(e.key))
+		if lapsed := e.proof.extend(s.config.KeyTracking.owner(e.key)); !lapsed {
+			e.proof.promptUntil = s.config.KeyTracking.promptUntil()
+		}
 		e.proof.state = pushed
 		s.schedule(hash)
 	}
@@ -123,7 +131,7 @@ func (s *Store[V]) needsTombstone(item item[V]) bool {
 	return p.state != registered || lapsed || late || !k.owner(item.key).Pushes()
 }
 
-// checkTombstones drops the deleted items, and returns those that Redis has shown not to be deleted.
+// checkTombstones drops the items that may be deleted, and returns those that Redis has shown not to be deleted.
 // A drop spares a newer value and the running fetches, which have their own proofs.
 func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleared []item[V]) {
 	if len(items) == 0 {
@@ -131,21 +139,50 @@ func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleare
 	}
 	k, began := s.config.KeyTracking, localcache.Now()
 	deletions := k.Node.Remote.Tombstones.LastDeletions(ctx, k.Prefix, keysOf(items))
+	counts := s.countLosses(ctx, items, deletions, began)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, item := range items {
+		deleted := deletions[i].Until >= item.proof.tombstonesFrom
+		lapsed := item.proof.extend(k.owner(item.key))
+		unprovable := lapsed && counts[i].known() && item.proof.mayMissTombstone(counts[i], began)
 		switch current, _, _ := s.view.PeekValue(item.hash.Twin()); {
 		case current != item.entry:
-		case deletions[i].Until >= item.proof.tombstonesFrom:
+		case deleted, unprovable:
 			s.view.Invalidate(item.hash.Twin(), localcache.Local)
-		case !deletions[i].Unknown:
+		case counts[i].known():
 			item.proof.until = max(item.proof.until, began)
+			item.proof.losses = counts[i]
 			cleared = append(cleared, item)
-		default:
-			if lapsed := item.proof.extend(k.owner(item.key)); lapsed {
-				item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too
-			}
+		case lapsed:
+			item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too
 		}
 	}
 	return cleared
+}
+
+// countLosses follows the read of the tombstones, and skips the items whose tombstones are unknown.
+// Prompt checks are frequent, so they share a recent count.
+func (s *Store[V]) countLosses(
+	ctx context.Context, items []item[V], deletions []l2.Deletion, began localcache.Instant,
+) []losses {
+	k, after := s.config.KeyTracking, localcache.Now()
+	s.mu.Lock()
+	if !slices.ContainsFunc(items, func(item item[V]) bool { return began > item.proof.promptUntil }) {
+		after = after.Add(-k.Node.MaxStaleness)
+	}
+	s.mu.Unlock()
+	counts, byServer := make([]losses, len(items)), make(map[*servers.Server]*servers.LossCount)
+	for i, item := range items {
+		if deletions[i].Unknown {
+			continue
+		}
+		for n, server := range k.Node.Remote.Tombstones.GoneOwners(k.Prefix, item.key) {
+			if _, asked := byServer[server]; !asked {
+				byServer[server] = server.LossCount(ctx, after)
+			}
+			counts[i][n] = byServer[server]
+		}
+	}
+	return counts
 }

@@ -16,13 +16,17 @@ type proof struct {
 	// limit caps tombstonesFrom, so that a tombstone from well after the fetch counts even if its push was lost.
 	limit localcache.Instant
 
+	// A missing tombstone proves nothing if Redis may have lost it since the last check.
+	losses      losses             // at that check
+	promptUntil localcache.Instant // an earlier check directly follows the fetch or push, and so ignores evictions
+
 	epoch    uint64 // of the key's server; a registration ends with it
 	state    registration
 	attempts uint8 // left to register the key
 }
 
 // proofBytes is the heap that a proof takes.
-const proofBytes = 48
+const proofBytes = 64
 
 // maxAttempts allows for the push of the node's own store, which can overlap the first attempt.
 // Without a limit, a full tracking table would cause a loop.
@@ -56,4 +60,28 @@ func (p *proof) takeAttempt() bool {
 	}
 	p.attempts--
 	return true
+}
+
+// losses are the counts of the servers with the item's tombstone and the cache's tombstone. nil means unknown.
+type losses [2]*servers.LossCount
+
+func (l losses) known() bool { return l[0] != nil && l[1] != nil }
+
+// mayMissTombstone reports whether Redis may have lost the tombstone of an unnoticed deletion before a check.
+func (p *proof) mayMissTombstone(current losses, checked localcache.Instant) bool {
+	for i, now := range current {
+		before := p.losses[i]
+		evicted := now.Evicted > 0
+		switch {
+		case before == nil:
+		case before.Run == now.Run:
+			evicted = now.Evicted != before.Evicted
+		case p.state != registered: // the former server has pushed no deletion
+			return true
+		}
+		if evicted && checked > p.promptUntil {
+			return true
+		}
+	}
+	return false
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -225,6 +226,12 @@ func (t *Tombstones) LastDeletions(ctx context.Context, prefix string, keys []st
 		own := t.deletionOf(tombstone)
 		return Deletion{Until: max(own.Until, ofAll.Until), Unknown: own.Unknown || ofAll.Unknown}
 	})
+}
+
+// GoneOwners returns the servers of the two tombstones that LastDeletions reads for a key.
+func (t *Tombstones) GoneOwners(prefix, key string) [2]*servers.Server {
+	pool := t.store.Servers
+	return [2]*servers.Server{pool.Of("", tombstoneKey(prefix+key, GoneSuffix)), pool.Of(prefix, GoneSuffix+EveryKey)}
 }
 
 func (t *Tombstones) deletionOf(tombstone Reply) Deletion {

@@ -34,6 +34,7 @@ type Server struct {
 	placement  placementCheck
 	loops      background.Group
 	lateFence  atomic.Int64 // when the last fence began that a read gave up on: see FenceBriefly
+	lossCount  atomic.Pointer[LossCount]
 	warnTooFar sync.Once
 }
 

@@ -29,6 +29,7 @@ type Server struct {
 	dialled     int
 	changes     int
 	expired     int
+	evicted     int
 	full        bool
 	loading     bool
 	closed      bool
@@ -65,6 +66,22 @@ func (s *Server) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
+}
+
+// Evict removes a key of database 0, as maxmemory does.
+func (s *Server) Evict(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.remove(place{key: key}) {
+		s.evicted++
+	}
+}
+
+// NewRun gives the server another run ID, as a restart does.
+func (s *Server) NewRun() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.run = rand.Text()
 }
 
 // SetLoading makes the server behave as one that reads its data after a restart: it accepts connections, and answers other commands with LOADING.

@@ -1,0 +1,39 @@
+package servers
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A LossCount changes whenever a server may have lost keys by a restart or an eviction.
+// Run and Evicted are zero if the server refuses INFO.
+type LossCount struct {
+	Run     string
+	Evicted int64
+
+	asked localcache.Instant
+	epoch uint64
+}
+
+// LossCount returns a count that was requested after the given instant, or nil if the server does not answer.
+func (s *Server) LossCount(ctx context.Context, after localcache.Instant) *LossCount {
+	count := &LossCount{asked: localcache.Now(), epoch: s.LatestEpoch()}
+	if last := s.lossCount.Load(); last != nil && last.asked > after && last.epoch == count.epoch {
+		return last
+	}
+	err := s.Send.Read(ctx, "PIPELINE INFO", 2, func(ctx context.Context) error {
+		b := s.Send.Redis.B()
+		results := s.Send.Redis.DoMulti(ctx, b.Info().Section("server").Build(), b.Info().Section("stats").Build())
+		server, serverErr := results[0].ToString()
+		stats, statsErr := results[1].ToString()
+		count.Run, count.Evicted = reply.Info(server).Field("run_id"), reply.Info(stats).Int("evicted_keys")
+		return reply.FirstError(serverErr, statsErr)
+	})
+	if err != nil && !reply.IsError(err) {
+		return nil
+	}
+	s.lossCount.Store(count)
+	return count
+}

@@ -1,0 +1,46 @@
+package guarantees_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
+	type step func(*testing.T, keyFleet)
+	deleteItem := func(t *testing.T, f keyFleet) { f.change(t, absent) }
+	evictTombstone := func(_ *testing.T, f keyFleet) { f.server.Server.Evict(l2.CompanionKey(items+"k", l2.GoneSuffix)) }
+	evictItem := func(_ *testing.T, f keyFleet) { f.server.Server.Evict(items + "k") }
+	reconnect := func(t *testing.T, f keyFleet) { f.reconnect(t) }
+	restart := func(t *testing.T, f keyFleet) {
+		f.server.Kill()
+		f.server.Server.NewRun()
+		Check(t, f.server.Restart(t.Context()))
+	}
+	refuseInfo := func(_ *testing.T, f keyFleet) { f.server.Server.Disable("INFO") }
+	for name, c := range map[string]struct {
+		steps []step
+		want  string
+	}{
+		"an evicted tombstone":            {[]step{expire, deleteItem, evictTombstone}, failed},
+		"a restart after a deletion":      {[]step{expire, deleteItem, restart}, failed},
+		"an eviction before the check":    {[]step{evictItem}, "old"},
+		"a restart with a registered key": {[]step{restart}, "old"},
+		"a reconnect":                     {[]step{expire, reconnect}, "old"},
+		"a server without INFO":           {[]step{refuseInfo, expire}, "old"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
+				f.warm(t)
+				for _, step := range c.steps {
+					step(t, f)
+					time.Sleep(longer)
+				}
+				f.sourceDown.Store(true)
+				f.want(t, c.want)
+			})
+		})
+	}
+}
