@@ -98,10 +98,11 @@ func (s *Store[V]) remember(o readthrough.Observation[V]) {
 		failure: new(atomic.Pointer[failure]),
 	}
 	twin, cost := o.Hash.Twin(), o.Bytes+int64(len(o.Key))+failureBytes
+	known := s.config.KeyTracking.knownLosses(o.Key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.config.KeyTracking != nil {
-		e.proof = s.newProof(&o)
+		e.proof = s.newProof(&o, known)
 		cost += proofBytes
 	}
 	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.

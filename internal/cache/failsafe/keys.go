@@ -30,16 +30,30 @@ func (k *KeyTracking) promptUntil() localcache.Instant {
 	return localcache.Now().Add(k.Node.RemoteTimeout)
 }
 
+// knownLosses may be called on nil.
+func (k *KeyTracking) knownLosses(key string) (known losses) {
+	if k == nil {
+		return known
+	}
+	for i, server := range k.Node.Remote.Tombstones.GoneOwners(k.Prefix, key) {
+		known[i] = server.KnownLosses()
+	}
+	return known
+}
+
 // newProof also schedules a check unless the value's fetch has registered its key. The caller holds mu.
-func (s *Store[V]) newProof(o *readthrough.Observation[V]) *proof {
+func (s *Store[V]) newProof(o *readthrough.Observation[V], known losses) *proof {
 	k := s.config.KeyTracking
 	owner := k.owner(o.Key)
 	dated := o.Fetched.Add(k.Node.RemoteTimeout) // the date of a tombstone that was written at the fetch
 	limit := dated.Add(k.Node.RemoteTimeout)     // a slow reply makes that date later
 	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, limit: limit, epoch: owner.LatestEpoch()}
-	p.promptUntil = k.promptUntil()
+	p.promptUntil = dated
+	if o.Stored { // a deletion during the load would have ended its lease
+		p.promptUntil = k.promptUntil()
+	}
 	if o.Shard == owner.Shard && o.Fill.Of(o.Shard) && o.Fill.Live() && o.Fill.Current() {
-		p.state = registered
+		p.state, p.losses = registered, known
 		return p
 	}
 	if o.Loaded { // the source changes before the tombstone is written, so only a later tombstone counts
@@ -60,9 +74,11 @@ func (s *Store[V]) Pushed(hash localcache.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _, held := s.view.PeekValue(hash.Twin()); held {
-		if lapsed := e.proof.extend(s.config.KeyTracking.owner(e.key)); !lapsed {
+		lapsed := e.proof.extend(s.config.KeyTracking.owner(e.key))
+		if !lapsed {
 			e.proof.promptUntil = s.config.KeyTracking.promptUntil()
 		}
+		e.proof.outlivedEpoch = e.proof.outlivedEpoch || lapsed && e.proof.state == registered
 		e.proof.state = pushed
 		s.schedule(hash)
 	}
@@ -152,7 +168,7 @@ func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleare
 			s.view.Invalidate(item.hash.Twin(), localcache.Local)
 		case counts[i].known():
 			item.proof.until = max(item.proof.until, began)
-			item.proof.losses = counts[i]
+			item.proof.losses, item.proof.outlivedEpoch = counts[i], false
 			cleared = append(cleared, item)
 		case lapsed:
 			item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too

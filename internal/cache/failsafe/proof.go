@@ -23,6 +23,8 @@ type proof struct {
 	epoch    uint64 // of the key's server; a registration ends with it
 	state    registration
 	attempts uint8 // left to register the key
+
+	outlivedEpoch bool // the registration lasted to the end of its epoch, and no check has followed the later push
 }
 
 // proofBytes is the heap that a proof takes.
@@ -73,10 +75,10 @@ func (p *proof) mayMissTombstone(current losses, checked localcache.Instant) boo
 		before := p.losses[i]
 		evicted := now.Evicted > 0
 		switch {
-		case before == nil:
+		case before == nil, now.Run == "":
 		case before.Run == now.Run:
 			evicted = now.Evicted != before.Evicted
-		case p.state != registered: // the former server has pushed no deletion
+		case p.state != registered && !p.outlivedEpoch: // the former server has pushed no deletion
 			return true
 		}
 		if evicted && checked > p.promptUntil {

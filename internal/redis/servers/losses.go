@@ -2,6 +2,7 @@ package servers
 
 import (
 	"context"
+	"math"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -31,9 +32,26 @@ func (s *Server) LossCount(ctx context.Context, after localcache.Instant) *LossC
 		count.Run, count.Evicted = reply.Info(server).Field("run_id"), reply.Info(stats).Int("evicted_keys")
 		return reply.FirstError(serverErr, statsErr)
 	})
-	if err != nil && !reply.IsError(err) {
+	if err != nil && !reply.IsRefusal(err) {
 		return nil
 	}
 	s.lossCount.Store(count)
 	return count
+}
+
+// KnownLosses returns an earlier count of a primary without a round trip, or nil if its run ID is unknown.
+func (s *Server) KnownLosses() *LossCount {
+	var run string
+	if s.pinned != nil {
+		run = s.pinned.RunID()
+	}
+	if run == "" {
+		return nil
+	}
+	if last := s.lossCount.Load(); last != nil && last.Run == run {
+		return last
+	}
+	atStart := &LossCount{Run: run, asked: math.MinInt64}
+	s.lossCount.Store(atStart)
+	return atStart
 }

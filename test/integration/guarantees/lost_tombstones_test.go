@@ -19,6 +19,14 @@ func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
 		f.server.Server.NewRun()
 		Check(t, f.server.Restart(t.Context()))
 	}
+	crashBeforeCheck := func(t *testing.T, f keyFleet) {
+		f.proxy.Hold(DataReplies)
+		defer f.proxy.Release(DataReplies)
+		deleteItem(t, f)
+		time.Sleep(maxStaleness / 100)
+		f.proxy.Cut(func(bool) bool { return true })
+		restart(t, f)
+	}
 	refuseInfo := func(_ *testing.T, f keyFleet) { f.server.Server.Disable("INFO") }
 	for name, c := range map[string]struct {
 		steps []step
@@ -26,6 +34,7 @@ func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
 	}{
 		"an evicted tombstone":            {[]step{expire, deleteItem, evictTombstone}, failed},
 		"a restart after a deletion":      {[]step{expire, deleteItem, restart}, failed},
+		"a restart just after a push":     {[]step{crashBeforeCheck}, failed},
 		"an eviction before the check":    {[]step{evictItem}, "old"},
 		"a restart with a registered key": {[]step{restart}, "old"},
 		"a reconnect":                     {[]step{expire, reconnect}, "old"},
@@ -43,4 +52,19 @@ func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestKeyTrackingTrustsNoTombstoneLostDuringALoad(t *testing.T) {
+	withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
+		expire(t, f)
+		f.loaded.Arm()
+		go func() { _, _ = f.cache.Get(t.Context(), "k") }()
+		time.Sleep(longer)
+		f.change(t, absent)
+		f.server.Server.Evict(l2.CompanionKey(items+"k", l2.GoneSuffix))
+		f.loaded.Release()
+		time.Sleep(longer)
+		f.sourceDown.Store(true)
+		f.want(t, failed)
+	})
 }
