@@ -360,6 +360,13 @@ var nearMisses = []struct {
 	{"a full tracking table under BCAST", "L1 answers repeated reads", cacheReader, mutant{
 		scenario{steps: []step{{do: fillTable, lasts: 3000 * ms}, {do: getItem, repeat: 3, every: 100 * ms}}}, slowRead(2),
 	}},
+	{"a flush before the value", "FailSafe answers", cacheReader, mutant{
+		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
+			{do: flushRedis}, {after: 50 * ms, do: get, repeat: 1, every: 200 * ms},
+		}},
+		failRead(1),
+	}},
+	{"a flush under BCAST", "FailSafe answers", cacheReader, losingLastGood("TTL 1m", step{do: flushRedis})},
 	{"a registered key and BypassRedis", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
 			{after: ms, do: get}, {after: 1200 * ms, do: get, bypass: nearcache.BypassRedis},
