@@ -201,7 +201,9 @@ func (h *history) lastGood(r *read) *read {
 		if !h.redis && h.sawGap(r.node, h.askedAt(earlier)-h.config.SourceLag, r.ended.at) {
 			continue // a lost message may have been a deletion, which a lagging source does not show yet
 		}
-		flushes := func(e *event) bool { return e.do == flushRedis && e.overlaps(h.askedAt(earlier)-h.margin(), r.ended.at) }
+		flushes := func(e *event) bool {
+			return e.do == flushRedis && e.overlaps(h.askedAt(earlier)-h.margin(), r.ended.at)
+		}
 		if h.tracksKeys(r.node) && slices.ContainsFunc(h.events, flushes) {
 			continue // the flush has removed the tombstones
 		}

@@ -29,19 +29,21 @@ func (h *history) awaited(r *read) (n int) {
 			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= r.began.at+h.margin() && l != h.loadOf(r))
 		return l.shared() && !ahead && l.took() > 0 && (!local || l.node == r.node) && l.began.before(r.ended)
 	})
+	waits := append(h.orphanedLeases(r), lists.Map(loads, func(l *load) span { return l.span })...)
+	slices.SortFunc(waits, func(a, b span) int { return a.began.order - b.began.order })
 	explained := r.began.at
-	for _, l := range loads {
+	for _, l := range waits {
 		if l.began.before(r.began) {
 			explained = max(explained, l.ended.at)
 		}
 	}
-	for i, first := range loads {
+	for i, first := range waits {
 		if min(first.ended.at, r.ended.at) <= explained {
 			continue
 		}
 		// The next wait begins within a few round trips. It is for whichever load lasts longest.
 		latest := max(explained, first.began.at) + h.margin()
-		for _, l := range loads[i:] {
+		for _, l := range waits[i:] {
 			if l.began.at <= latest {
 				explained = max(explained, l.ended.at)
 			}
@@ -49,6 +51,28 @@ func (h *history) awaited(r *read) (n int) {
 		n++
 	}
 	return n
+}
+
+// orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
+// A read without a deadline waits until such a lease expires or its holder returns, whatever other reads load.
+func (h *history) orphanedLeases(r *read) (leases []span) {
+	if !h.redis || r.limit != 0 {
+		return nil
+	}
+	for _, l := range h.items[r.item].loads {
+		if !l.shared() || l.node == r.node || r.ended.before(l.began) {
+			continue
+		}
+		for _, e := range h.events {
+			losesRedis := e.node == l.node && slices.Contains(with(dataStalls, cut), e.do)
+			if losesRedis && l.overlaps(e.began.at-h.margin(), e.began.at+h.margin()) {
+				lease := l.span
+				lease.ended.at = min(e.ended.at, e.began.at+h.leaseTTL())
+				leases = append(leases, lease)
+			}
+		}
+	}
+	return leases
 }
 
 func checkConvoy(h *history, r *read) string {

@@ -465,6 +465,10 @@ var nearMisses = []struct {
 			h.computations = append(h.computations, &third)
 		},
 	}},
+	{"a load that began after its node was cut", "a read waits for few loads", cacheReader, mutant{
+		scenario{steps: []step{{do: cut, node: 1, lasts: 1500 * ms}, {after: 100 * ms, do: getItem}, {after: 10 * ms, do: getItem, node: 1}}},
+		repeatLoad,
+	}},
 	{"later reads of a Tagged under a limit", "a read waits for few loads", cacheReader, mutant{
 		repeated(20*ms, "Tagged", "MaxConcurrentLoads"),
 		func(h *history, reads []*read) {

@@ -386,6 +386,11 @@ var regressions = map[string]scenario{
 	"FailSafe checks expired items beside a read": {options: []string{"RequireKeyTracking", "LoadMany", "FailSafe", "Jitter"}, steps: []step{
 		{do: getMany, cache: 1, keys: 200}, {after: 1400 * ms, do: get, key: 1, repeat: 4, every: 150 * ms},
 	}},
+	"a read waits for one orphaned lease while others load": {options: []string{"latency 0"}, steps: []step{
+		{do: getItem, node: everyNode, bound: fresh, repeat: 2, every: 60 * ms},
+		{do: cut, lasts: 1500 * ms},
+		{do: getItem, node: everyNode, bound: fresh, deadline: 100 * ms},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
