@@ -75,7 +75,9 @@ func (p *proof) mayMissTombstone(current losses, checked localcache.Instant) boo
 		before := p.losses[i]
 		evicted := now.Evicted > 0
 		switch {
-		case before == nil, now.Run == "":
+		case now.Run == "": // without INFO, nothing rules out a loss
+			evicted = true
+		case before == nil:
 		case before.Run == now.Run:
 			evicted = now.Evicted != before.Evicted
 		case p.state != registered && !p.outlivedEpoch: // the former server has pushed no deletion

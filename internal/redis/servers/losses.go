@@ -2,9 +2,11 @@ package servers
 
 import (
 	"context"
+	"log/slog"
 	"math"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -35,8 +37,20 @@ func (s *Server) LossCount(ctx context.Context, after localcache.Instant) *LossC
 	if err != nil && !reply.IsRefusal(err) {
 		return nil
 	}
+	if count.Run == "" {
+		s.warnOfUnknownLosses(ctx)
+	}
 	s.lossCount.Store(count)
 	return count
+}
+
+func (s *Server) warnOfUnknownLosses(ctx context.Context) {
+	s.warnNoInfo.Do(func() {
+		s.pool.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
+			"nearcache: FailSafe serves no expired or changed item: with RequireKeyTracking it needs INFO "+
+				"to rule out a deletion: grant the user +info, or use the default Options.Tracking",
+			slog.String("server", s.Node.Address))
+	})
 }
 
 // KnownLosses returns an earlier count of a primary without a round trip, or nil if its run ID is unknown.

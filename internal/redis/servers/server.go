@@ -36,6 +36,7 @@ type Server struct {
 	lateFence  atomic.Int64 // when the last fence began that a read gave up on: see FenceBriefly
 	lossCount  atomic.Pointer[LossCount]
 	warnTooFar sync.Once
+	warnNoInfo sync.Once
 }
 
 // newServer makes a server. configure sets the fields of its send.Config that depend on its kind.

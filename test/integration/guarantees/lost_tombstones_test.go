@@ -1,6 +1,7 @@
 package guarantees_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -14,8 +15,9 @@ func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
 	evictTombstone := func(_ *testing.T, f keyFleet) { f.server.Server.Evict(l2.CompanionKey(items+"k", l2.GoneSuffix)) }
 	evictItem := func(_ *testing.T, f keyFleet) { f.server.Server.Evict(items + "k") }
 	reconnect := func(t *testing.T, f keyFleet) { f.reconnect(t) }
+	crash := func(_ *testing.T, f keyFleet) { f.server.Kill() }
 	restart := func(t *testing.T, f keyFleet) {
-		f.server.Kill()
+		crash(t, f)
 		f.server.Server.NewRun()
 		Check(t, f.server.Restart(t.Context()))
 	}
@@ -38,7 +40,9 @@ func TestKeyTrackingTrustsNoLostTombstone(t *testing.T) {
 		"an eviction before the check":    {[]step{evictItem}, "old"},
 		"a restart with a registered key": {[]step{restart}, "old"},
 		"a reconnect":                     {[]step{expire, reconnect}, "old"},
-		"a server without INFO":           {[]step{refuseInfo, expire}, "old"},
+		"an eviction without INFO":        {[]step{refuseInfo, expire, deleteItem, evictTombstone}, failed},
+		"a restart without INFO":          {[]step{refuseInfo, expire, deleteItem, restart}, failed},
+		"a registered key without INFO":   {[]step{refuseInfo, crash}, "old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withKeyTracking(t, failSafe, func(t *testing.T, f keyFleet) {
@@ -66,5 +70,26 @@ func TestKeyTrackingTrustsNoTombstoneLostDuringALoad(t *testing.T) {
 		time.Sleep(longer)
 		f.sourceDown.Store(true)
 		f.want(t, failed)
+	})
+}
+
+func TestKeyTrackingWarnsOnceThatFailSafeLacksInfo(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, logs := StartMemory(t), new(Logs)
+		server.Server.Disable("INFO")
+		options := optionsAt(server.Addr())
+		options.Logger = logs.Logger()
+		TrackKeys(&options)
+		nodes := deployment{node: Open(t, options), peer: Open(t, optionsAt(server.Addr()))}
+		f := newFleet(t, mode{}, nodes, failSafe)
+		for _, value := range []string{"first", "second"} {
+			f.change(t, value)
+			time.Sleep(longer)
+			f.want(t, value)
+			time.Sleep(longer)
+		}
+		if n := strings.Count(logs.String(), "grant the user +info"); n != 1 {
+			t.Errorf("the node warned %d times, want once:\n%s", n, logs)
+		}
 	})
 }
