@@ -243,6 +243,14 @@ func (h *history) mayGetNoTombstone(r *read) bool {
 	return hurried || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut)...)
 }
 
+// pushesExceedBound reports whether late pushes may hold a node's watermark beyond the bound during a read.
+// A watermark takes two round trips, and ages for a third until the next one arrives.
+func (h *history) pushesExceedBound(r *read) bool {
+	return 3*pushDelay > h.options.MaxStaleness && slices.ContainsFunc(h.events, func(e *event) bool {
+		return e.do == delayPushes && (e.node == r.node || e.node == everyNode) && e.overlaps(r.began.at, r.ended.at)
+	})
+}
+
 func checkFailSafe(h *history, r *read) string {
 	if r.strict() || r.bypassed&nearcache.BypassL1 != 0 || r.inner || h.lastGood(r) == nil {
 		return ""
@@ -255,6 +263,9 @@ func checkFailSafe(h *history, r *read) string {
 	needsTombstone := h.mayBeUnregistered(h.lastGood(r), r)
 	if (mayMissDeletions || needsTombstone) && (r.bypassed&nearcache.BypassRedis != 0 || allDeleted) {
 		return ""
+	}
+	if allDeleted && h.pushesExceedBound(r) {
+		return "" // the node must ask Redis, whose tombstone covers the whole cache
 	}
 	if needsTombstone && h.mayGetNoTombstone(r) {
 		return "" // an answer could break "deleted data stays deleted"

@@ -415,6 +415,10 @@ var nearMisses = []struct {
 		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, cache: 1})},
 	{"a deletion in a full Redis, with tracking", "FailSafe answers", cacheReader, losingLastGood("tracking",
 		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2})},
+	{"a deletion in a full Redis, and pushes within the bound", "FailSafe answers", cacheReader, losingLastGood("tracking",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2}, step{do: delayPushes, lasts: 1500 * ms})},
+	{"pushes beyond the bound, and no deletion", "FailSafe answers", cacheReader, losingLastGood("MaxStaleness 400ms",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: delayPushes, lasts: 1500 * ms})},
 	{"BypassRedis after a cut of another node", "FailSafe answers", cacheReader, mutant{
 		scenario{options: []string{"FailSafe"}, steps: []step{
 			{after: ms, do: get}, {after: 100 * ms, do: cut, node: 1}, {after: 100 * ms, do: get, bypass: nearcache.BypassRedis},
