@@ -209,7 +209,7 @@ func (s *Server) configuration() []byte {
 	}
 	if s.config.cluster {
 		line("cluster-enabled yes")
-		line("cluster-config-file nodes.conf")
+		line("cluster-config-file " + clusterConfigFile)
 		line("cluster-node-timeout %d", failureTimeout.Milliseconds())
 		line("cluster-replica-validity-factor 0") // however long a replica was cut off, it may be promoted
 		line("cluster-migration-barrier 99")      // replicas stay where the test put them
@@ -338,6 +338,9 @@ func (s *Server) restart(ctx context.Context, empty bool) error {
 	}
 	if err := s.shutdown(ctx); err != nil {
 		return err
+	}
+	if err := s.alignShardIDs(); err != nil {
+		return fmt.Errorf("redistest: %w", err)
 	}
 	if empty {
 		for _, pattern := range []string{"*.rdb", "*.aof", "appendonlydir"} {
