@@ -199,8 +199,7 @@ func TestPromise2FreshReads(t *testing.T) {
 		Want(t, n.Cache, "k", "new", nearcache.Fresh())
 	})
 
-	t.Run("move no value that has not changed", func(t *testing.T) {
-		t.Parallel()
+	RunVirtual(t, "move no value that has not changed", func(t *testing.T) {
 		n := StartNetwork(t, func(o *nearcache.Options) { o.MaxStaleness = Endless })
 		before, hits := n.Proxy.Count("GET"), StatsOf(n.Client).LocalHits
 		for range 20 {

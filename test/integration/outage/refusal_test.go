@@ -69,7 +69,9 @@ func TestRefusals(t *testing.T) {
 				t.Helper()
 				Eventually(t, "L1 has what was loaded", func() bool {
 					_ = Get(t, cache, "k")
-					Want(t, cache, "held", "v", nearcache.Fresh()) // waits for the pushes; Client.Fence would also drop the item
+					if fault.what == "write" { // a refused read takes no lease, so it causes no push
+						awaitFreshHit(t, client, cache, "held", "v") // Client.Fence would also drop the item
+					}
 					return cache.Explain(t.Context(), "k").Local.Late
 				})
 			}
@@ -237,6 +239,31 @@ func TestRefusedConnections(t *testing.T) {
 			})
 		})
 	}
+}
+
+// awaitFreshHit waits until L1 answers a read with Fresh, which shows that all earlier pushes have arrived.
+// One read is not enough, because it gives up on a slow fence.
+func awaitFreshHit(t *testing.T, client *nearcache.Client, cache *nearcache.Cache[string], key, want string) {
+	t.Helper()
+	Eventually(t, "L1 answers a read with Fresh", func() bool {
+		hits := StatsOf(client).LocalHits
+		Want(t, cache, key, want, nearcache.Fresh())
+		return StatsOf(client).LocalHits > hits
+	})
+}
+
+func TestFreshHitWhileRedisRefusesReads(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		load, _ := counting()
+		cache := StringCache(t, client, load)
+		server.Do(t, "SET", Prefix+"held", "v")
+		Warm(t, cache, "held", "v")
+		server.Server.Disable("GET")
+		Want(t, cache, "k", "load 1")
+		Want(t, cache, "held", "v", nearcache.Fresh())
+	})
 }
 
 // Items with tags are read through while Redis is full, though it takes no generation.
