@@ -132,11 +132,19 @@ func (h *history) undisturbed(series []*computation) bool {
 		return false
 	}
 	for _, m := range series[:len(series)-1] {
-		if m.failed() || slices.ContainsFunc(m.input.reads, func(r *read) bool { return !h.lasts(r, first, to) }) {
+		unusable := m.failed() || h.endedWithReader(m)
+		if unusable || slices.ContainsFunc(m.input.reads, func(r *read) bool { return !h.lasts(r, first, to) }) {
 			return false
 		}
 	}
 	return true
+}
+
+// endedWithReader reports whether a request-scoped computation lasted until its reader's deadline. Its result may then
+// be incomplete, so it is not kept.
+func (h *history) endedWithReader(m *computation) bool {
+	reader := m.caller.outermost()
+	return h.config.RequestScoped && reader.deadline != 0 && m.ended.at >= reader.began.at+reader.deadline
 }
 
 // mayRememberCold reports whether the outermost read of m had read a lower value before a cold computation ended. A read

@@ -317,6 +317,20 @@ var nearMisses = []struct {
 		scenario{steps: []step{{do: getItem, repeat: 1, every: 100 * ms}, {after: 1600 * ms, do: getItem}}},
 		func(h *history, _ []*read) { h.config.RequestScoped, h.config.RefreshAhead = true, 0.5 },
 	}},
+	{"RequestScoped, just before the reader's deadline", "derived values settle", derivedReader, mutant{
+		repeated(100*ms, "RequestScoped"),
+		func(h *history, reads []*read) {
+			reads[1].deadline = reads[1].took() + 1
+			computeAgain(h, reads)
+		},
+	}},
+	{"at the reader's deadline, without RequestScoped", "derived values settle", derivedReader, mutant{
+		repeated(100 * ms),
+		func(h *history, reads []*read) {
+			reads[1].deadline = reads[1].took()
+			computeAgain(h, reads)
+		},
+	}},
 	{"well after late pushes", "derived values settle", derivedReader, mutant{
 		scenario{steps: []step{{do: delayPushes, lasts: 300 * ms}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms}}},
 		computeAgain,

@@ -391,6 +391,12 @@ var regressions = map[string]scenario{
 		{do: cut, lasts: 1500 * ms},
 		{do: getItem, node: everyNode, bound: fresh, deadline: 100 * ms},
 	}},
+	"a computation ends at its reader's deadline": {options: []string{"latency 0", "RequestScoped", "derived"}, steps: []step{
+		{after: 20 * ms, do: getItem, level: 1, repeat: 2, every: 100 * ms},
+		{after: 300 * ms, do: invalidate, node: 1},
+		{after: 5510 * ms, do: getItem, level: 1},
+		{after: 10 * ms, do: getItem, level: 1, deadline: 20 * ms, repeat: 2, every: 60 * ms},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
