@@ -64,6 +64,7 @@ func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 	}
 	needed := func() bool { return j.readers.impatient.Load() > 0 && r.flights.Done(f) != nil }
 	hedge := &flight[V]{Name: f.Name, Token: f.Token, Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply}}
+	hedge.Data.beganAt = j.beganAt
 	hedge.Data.hedge = hedging[V]{state: isHedge, needed: needed}
 	j.hedge = hedging[V]{state: hedgeStarted, job: &hedge.Data, done: r.flights.Done(hedge)}
 	if !r.plan.loads() { // the impatient reader has a loader, and starts over

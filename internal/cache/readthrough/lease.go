@@ -111,7 +111,10 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
 		return true
 	}
-	return r.plan.shared && !f.Data.isHedge() && (r.takeShared(f) || r.endWithUnstored(f))
+	if f.Data.isHedge() {
+		return r.takeShared(f) // only a load can be passed on to its flight, not an entry of L1: see takeHedge
+	}
+	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))
 }
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.

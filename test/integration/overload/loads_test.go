@@ -1,7 +1,10 @@
 package overload_test
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -126,6 +129,40 @@ func TestDeadNodesLeaseFailsNoRead(t *testing.T) {
 			t.Errorf("a reader without a deadline waited only %v", took)
 		}
 	})
+}
+
+// Each read with Fresh has its own flight, and so its own hedge.
+func TestHedgesThatQueueShareOneLoad(t *testing.T) {
+	for name, result := range map[string]error{"value": nil, "absence": nearcache.ErrNotFound, "failure": io.EOF} {
+		RunVirtual(t, name, func(t *testing.T) {
+			db, slow, server := &source{took: 100 * time.Millisecond}, &source{took: 600 * time.Millisecond}, StartMemory(t)
+			cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{
+				MaxConcurrentLoads: 1,
+				Load: func(ctx context.Context, key string) (string, error) {
+					if key == "slow" {
+						return slow.load(ctx, key)
+					}
+					value, err := db.load(ctx, key)
+					return value, cmp.Or(err, result)
+				},
+			})
+			server.Do(t, "SET", Prefix+"k", l2.NewLease(""), "PX", "6000")
+			var readers sync.WaitGroup
+			readers.Go(func() { Check(t, errorOf(cache.Get(t.Context(), "slow"))) })
+			for range 10 {
+				readers.Go(func() {
+					if _, err := cache.Get(within(t, time.Second), "k", nearcache.Fresh()); !errors.Is(err, result) {
+						t.Errorf("got %v, want %v", err, result)
+					}
+				})
+				time.Sleep(5 * time.Millisecond)
+			}
+			readers.Wait()
+			if n := db.queries.Load(); n != 1 {
+				t.Errorf("%d queries, want 1", n)
+			}
+		})
+	}
 }
 
 func TestReaderStillTakesTheResultOfALiveNode(t *testing.T) {
