@@ -54,9 +54,9 @@ func (h *history) awaited(r *read) (n int) {
 }
 
 // orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
-// A read without a deadline waits until such a lease expires or its holder returns, whatever other reads load.
+// A read waits until such a lease expires, its holder returns or half its own time is over, whatever other reads load.
 func (h *history) orphanedLeases(r *read) (leases []span) {
-	if !h.redis || r.limit != 0 {
+	if !h.redis {
 		return nil
 	}
 	for _, l := range h.items[r.item].loads {
@@ -68,6 +68,9 @@ func (h *history) orphanedLeases(r *read) (leases []span) {
 			if losesRedis && l.overlaps(e.began.at-h.margin(), e.began.at+h.margin()) {
 				lease := l.span
 				lease.ended.at = min(e.ended.at, e.began.at+h.leaseTTL())
+				if r.limit != 0 {
+					lease.ended.at = min(lease.ended.at, r.began.at+r.limit/2)
+				}
 				leases = append(leases, lease)
 			}
 		}

@@ -487,6 +487,17 @@ var nearMisses = []struct {
 		scenario{steps: []step{{do: cut, node: 1, lasts: 1500 * ms}, {after: 100 * ms, do: getItem}, {after: 10 * ms, do: getItem, node: 1}}},
 		repeatLoad,
 	}},
+	{"after half of the time behind an orphaned lease", "a read waits for few loads", cacheReader, mutant{
+		scenario{steps: []step{
+			{do: getItem, node: 1},
+			{after: 10 * ms, do: cut, node: 1, lasts: 1500 * ms},
+			{after: 10 * ms, do: getItem, deadline: 500 * ms},
+		}},
+		func(h *history, _ []*read) {
+			h.loads = h.loads[1:] // the hedge comes first
+			repeatLoad(h, h.items[item{}].reads[1:])
+		},
+	}},
 	{"later reads of a Tagged under a limit", "a read waits for few loads", cacheReader, mutant{
 		repeated(20*ms, "Tagged", "MaxConcurrentLoads"),
 		func(h *history, reads []*read) {

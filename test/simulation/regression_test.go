@@ -391,6 +391,12 @@ var regressions = map[string]scenario{
 		{do: cut, lasts: 1500 * ms},
 		{do: getItem, node: everyNode, bound: fresh, deadline: 100 * ms},
 	}},
+	"hedges that queue share one load": {options: []string{"MaxConcurrentLoads"}, steps: []step{
+		{do: getItem, node: 1},
+		{after: 10 * ms, do: cut, node: 1, lasts: 1500 * ms},
+		{after: 10 * ms, do: getItem, bound: fresh, deadline: 500 * ms, repeat: 8, every: 2 * ms},
+		{after: 240 * ms, do: getItem, key: 2},
+	}},
 	"a computation ends at its reader's deadline": {options: []string{"latency 0", "RequestScoped", "derived"}, steps: []step{
 		{after: 20 * ms, do: getItem, level: 1, repeat: 2, every: 100 * ms},
 		{after: 300 * ms, do: invalidate, node: 1},
