@@ -92,7 +92,8 @@ func checkConvoy(h *history, r *read) string {
 		}
 	}
 	for _, l := range h.items[r.item].loads { // under RequestScoped a load ends with its caller, and the others start over
-		dropped := h.config.RequestScoped && l.outcome == failed && l.caller != nil && l.caller != r.call && l.caller.left
+		dropped := h.config.RequestScoped && l.outcome == failed && l.caller != nil && l.caller != r.call &&
+			h.ranOutOfTime(l.caller)
 		if dropped && l.node == r.node && l.overlaps(r.began.at, r.ended.at) {
 			limit++
 		}
@@ -101,6 +102,12 @@ func checkConvoy(h *history, r *read) string {
 		return fmt.Sprintf("it waited for %d loads, one after another", n)
 	}
 	return ""
+}
+
+// ranOutOfTime reports whether a call returned because of its context. FailSafe answers shortly before the deadline.
+func (h *history) ranOutOfTime(c *call) bool {
+	lastMoment := c.deadline - min(c.deadline/10, 20*ms)
+	return c.left || h.config.FailSafe.MaxAge > 0 && c.deadline != 0 && c.took() >= lastMoment
 }
 
 // checkSingleLoad looks for a load of an item that another load was about to store, or had stored.

@@ -498,6 +498,16 @@ var nearMisses = []struct {
 			repeatLoad(h, h.items[item{}].reads[1:])
 		},
 	}},
+	{"FailSafe, after failed loads whose caller had time left", "a read waits for few loads", cacheReader, mutant{
+		repeated(20*ms, "RequestScoped", "FailSafe"),
+		func(h *history, reads []*read) {
+			repeatLoad(h, reads)
+			reads[1].deadline = reads[1].took() * 8 / 7
+			for _, l := range h.items[item{}].loads[1:] {
+				l.caller, l.outcome = reads[1].call, failed
+			}
+		},
+	}},
 	{"later reads of a Tagged under a limit", "a read waits for few loads", cacheReader, mutant{
 		repeated(20*ms, "Tagged", "MaxConcurrentLoads"),
 		func(h *history, reads []*read) {
