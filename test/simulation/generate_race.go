@@ -25,6 +25,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.target.cache == mirrored && oneIn(t, 6) {
 		return r.withoutLink()
 	}
+	if r.of(r.target.cache).config.FailSafe.MaxAge > 0 && oneIn(t, 5) {
+		return r.sourceOutage()
+	}
 	if r.requiresBus() && oneIn(t, 3) {
 		return r.onBus()
 	}
