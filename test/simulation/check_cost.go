@@ -106,7 +106,8 @@ func checkConvoy(h *history, r *read) string {
 
 // ranOutOfTime reports whether a call returned because of its context. FailSafe answers shortly before the deadline.
 func (h *history) ranOutOfTime(c *call) bool {
-	lastMoment := c.deadline - min(c.deadline/10, 20*ms)
+	const maxReserve = 20 * ms // of the caller's time, in which FailSafe answers
+	lastMoment := c.deadline - min(c.deadline/10, maxReserve)
 	return c.left || h.config.FailSafe.MaxAge > 0 && c.deadline != 0 && c.took() >= lastMoment
 }
 
