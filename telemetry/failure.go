@@ -11,6 +11,7 @@ import (
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
@@ -101,10 +102,11 @@ func errorType(err error) string {
 
 var other = semconv.ErrorTypeOther.Value.AsString()
 
-// anonymousTypes are the types behind errors.New, fmt.Errorf with several wrapped errors, and errors.Join.
+// anonymousTypes are the types behind errors.New, errs.Sentinel, fmt.Errorf with several wrapped errors, and errors.Join.
 var anonymousTypes = map[string]bool{
 	reflect.TypeOf(errors.New("")).String():                      true,
 	reflect.TypeOf(fmt.Errorf("%w %w", errAny, errAny)).String(): true,
+	reflect.TypeOf(errs.Sentinel("")).String():                   true,
 	reflect.TypeOf(errors.Join(errAny)).String():                 true,
 }
 

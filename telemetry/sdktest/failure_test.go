@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"os"
+
+	"github.com/go-nearcache/nearcache"
 )
 
 // reply is an error reply as rueidis hands it out: a type that can tell a nil reply, with the generic code ERR cut away.
@@ -42,6 +44,8 @@ var failures = map[string]struct {
 	"joined":              {errors.Join(errPlain, errPlain), "_OTHER"},
 	"typed, wrapped":      {fmt.Errorf("%w: %w", errPlain, &typed{}), "*sdktest.typed"},
 	"typed, joined":       {fmt.Errorf("load 42: %w", errors.Join(errPlain, &typed{})), "*sdktest.typed"},
+	"sentinel":            {fmt.Errorf("load 42: %w", nearcache.ErrUnavailable), "_OTHER"},
+	"sentinel, typed":     {fmt.Errorf("%w: %w", nearcache.ErrUnavailable, &typed{}), "*sdktest.typed"},
 	"named":               {fmt.Errorf("load 42: %w", named{}), "locked"},
 	"typed":               {fmt.Errorf("load 42: %w", &typed{}), "*sdktest.typed"},
 	"end of file":         {fmt.Errorf("read 42: %w", io.EOF), "eof"},
