@@ -206,7 +206,7 @@ func linkStats(n *node.Node) []LinkStats {
 }
 
 func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
-	staleness := localcache.Now().Sub(s.Shard.AsOf())
+	staleness := max(localcache.Now().Sub(s.Shard.AsOf()), 0) // a heartbeat can arrive between the two readings
 	switch {
 	case s.Degraded():
 		staleness = -1

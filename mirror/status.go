@@ -56,7 +56,8 @@ func (m *Mirror[V]) Stats() Stats {
 	if oldest == unknown {
 		oldest = m.emptied
 	}
-	stats.Age, stats.Err = now.Sub(oldest), cmp.Or(m.broken, stats.Err, ofKey, ofAll, ofRead, ofLease)
+	stats.Age = max(now.Sub(oldest), 0) // the watermark can have passed now
+	stats.Err = cmp.Or(m.broken, stats.Err, ofKey, ofAll, ofRead, ofLease)
 	return stats
 }
 

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
@@ -164,5 +166,16 @@ func TestTheErrorForAHashPointsToTheDropInClients(t *testing.T) {
 		err := f.wantError("hash", nil, nearcache.Fresh())
 		_, wrong := errors.AsType[*nearcache.WrongTypeError](err)
 		return wrong && strings.Contains(err.Error(), "drop-in client")
+	})
+}
+
+// A heartbeat can advance the watermark past the clock reading of Stats.
+func TestAgeIsNotNegative(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, nil)
+		extension.NodeOf(f.client).Servers.All()[0].Shard.Confirm(localcache.Now().Add(time.Millisecond))
+		if age := f.Stats().Age; age != 0 {
+			t.Errorf("the age is %v, want 0", age)
+		}
 	})
 }

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // counted sums up what L1 did for the reads of a cache: each read is counted once.
@@ -156,4 +158,15 @@ func TestHealth(t *testing.T) {
 	if closed := n.Client.Health(); closed.Ready || closed.Reason != nearcache.ErrClosed.Error() {
 		t.Errorf("%+v", closed)
 	}
+}
+
+// A heartbeat can advance the watermark past the clock reading of Stats. A negative staleness would mean "degraded".
+func TestStalenessOfALiveLinkIsNotNegative(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client := Open(t, OptionsFor(StartMemory(t)))
+		extension.NodeOf(client).Servers.All()[0].Shard.Confirm(localcache.Now().Add(time.Millisecond))
+		if staleness := client.Stats().Link.Staleness; staleness != 0 {
+			t.Errorf("the staleness is %v, want 0", staleness)
+		}
+	})
 }
