@@ -446,6 +446,15 @@ func (h *history) lostElection(r *read) bool {
 	})
 }
 
+// leftRefresh reports whether a read's time ended while it refreshed a due item inside its call.
+// The loader may not have begun by then.
+func (h *history) leftRefresh(r *read) bool {
+	_, ttl := h.ttl()
+	due := h.heldUntil(r) - time.Duration(h.config.RefreshAhead*float64(ttl)) - h.margin()
+	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0 && r.began.at >= due
+	return refreshesInline && r.deadline != 0 && r.took() >= r.deadline
+}
+
 // checkHit expects a hit after an earlier read has fetched the item while nothing changed. A hit takes no virtual time.
 func checkHit(h *history, r *read) string {
 	single := func(r *read) bool {
@@ -489,7 +498,7 @@ func checkHit(h *history, r *read) string {
 	} else if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.expiry(r.value)-fetch.began.at))
 	}
-	if busy || r.ended.at > from+ttl || h.lostElection(r) {
+	if busy || r.ended.at > from+ttl || h.lostElection(r) || h.leftRefresh(r) {
 		return ""
 	}
 	return fmt.Sprintf("it asked Redis, although %v had fetched the item", fetch.call)

@@ -344,6 +344,12 @@ var nearMisses = []struct {
 	{"RequestScoped, while no node refreshes", "L1 answers repeated reads", cacheReader, mutant{
 		repeated(60*ms, "RequestScoped", "RefreshAhead"), slowRead(2),
 	}},
+	{"RequestScoped with a deadline, before the item is due", "L1 answers repeated reads", cacheReader, mutant{
+		scenario{options: []string{"RequestScoped", "RefreshAhead"}, steps: []step{
+			{do: getItem, deadline: 100 * ms, repeat: 3, every: 60 * ms},
+		}},
+		slowRead(2),
+	}},
 	{"after a full tracking table", "L1 answers repeated reads", cacheReader, mutant{afterFullTable, slowRead(2)}},
 	{"after a full tracking table", "derived values settle", derivedReader, mutant{afterFullTable, computeAgain}},
 	{"after a full tracking table", "FailSafe answers", cacheReader, mutant{

@@ -403,6 +403,18 @@ var regressions = map[string]scenario{
 		{after: 5510 * ms, do: getItem, level: 1},
 		{after: 10 * ms, do: getItem, level: 1, deadline: 20 * ms, repeat: 2, every: 60 * ms},
 	}},
+	"a reader's deadline ends its refresh before the load": {
+		options: []string{"MaxStaleness 10s", "ServeStale", "TTL 1m", "RefreshAhead", "RequestScoped"},
+		steps: []step{
+			{after: 20 * ms, do: getItem, repeat: 2, every: 100 * ms},
+			{after: 300 * ms, do: delayPushes, lasts: 1500 * ms},
+			{do: getItem, node: everyNode, bound: fresh},
+			{do: invalidate, node: 1},
+			{do: invalidate, node: 1},
+			{after: 10010 * ms, do: getItem},
+			{after: 20010 * ms, do: getItem, deadline: ms, repeat: 2, every: 60 * ms},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
