@@ -1,11 +1,15 @@
 package localcache
 
+import "unsafe"
+
 // Carry returns the value of k if it may be stored again under t, merged with new data. The entry must have the generation and epoch of t.
 // Then no invalidation of k began between the two tokens, and a later one invalidates the fill under t.
 // This lets one key hold a set of values, where each addition refills the whole set. The value may have expired. It is shared and must not be modified.
 //
 // Carry often returns nil for an entry that [View.Get] would serve: a later invalidation of another key in the stripe is enough.
-func (v *View[V]) Carry(k Key, t Token) *V {
+func (v *View[V]) Carry(k Key, t Token) *V { return (*V)(v.carry(k, t)) }
+
+func (v *view) carry(k Key, t Token) unsafe.Pointer {
 	c := v.cache
 	if !t.Live() || v.closed.Load() || c.closed() {
 		return nil
@@ -17,5 +21,5 @@ func (v *View[V]) Carry(k Key, t Token) *V {
 	if e == nil || e.view != v.id || e.origin != originOf(t.epoch, t.shard.index) || t.stripe.Load() != t.generation {
 		return nil
 	}
-	return &typed[V](e).value
+	return e.value()
 }

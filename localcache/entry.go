@@ -7,12 +7,12 @@ import (
 
 // entry is one allocation: the header and the value inline.
 type entry[V any] struct {
-	header
-	value V
+	header header
+	value  V
 }
 
-// typed returns the entry of a header that belongs to a view of V: its address is the entry's, since the header comes first.
-func typed[V any](h *header) *entry[V] { return (*entry[V])(unsafe.Pointer(h)) }
+// value returns the address of the value in the header's entry. No type needs padding after a whole cache line.
+func (h *header) value() unsafe.Pointer { return unsafe.Add(unsafe.Pointer(h), unsafe.Sizeof(*h)) }
 
 // header fills one CPU cache line. It is immutable except for its list pointers and hit count.
 type header struct {

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"sync"
 	"time"
+	"unsafe"
 )
 
 // State is why an entry is servable or not.
@@ -47,22 +48,27 @@ type Info struct {
 }
 
 // Peek describes the entry of k, if there is one, servable or not. It is not counted as a read.
-func (v *View[V]) Peek(k Key) (Info, bool) {
-	_, info, ok := v.PeekValue(k)
+func (v *view) Peek(k Key) (Info, bool) {
+	_, info, ok := v.peek(k)
 	return info, ok
 }
 
 // PeekValue is [View.Peek] with the value, whose address tells whether it is the one that an earlier Get returned.
 func (v *View[V]) PeekValue(k Key) (*V, Info, bool) {
+	value, info, ok := v.peek(k)
+	return (*V)(value), info, ok
+}
+
+func (v *view) peek(k Key) (value unsafe.Pointer, info Info, ok bool) {
 	e := v.cache.index.find(k)
 	if e == nil || e.view != v.id || v.closed.Load() {
 		return nil, Info{}, false
 	}
-	info, ok := v.cache.describe(e, Now())
+	info, ok = v.cache.describe(e, Now())
 	if !ok {
 		return nil, Info{}, false
 	}
-	return &typed[V](e).value, info, true
+	return e.value(), info, true
 }
 
 // describe reports false if the cache has been closed.
@@ -95,22 +101,27 @@ func (c *Cache) describe(e *header, now Instant) (Info, bool) {
 // It collects the entries first, so the loop may use the cache, and a yielded entry may already be gone.
 func (v *View[V]) All() iter.Seq2[Info, *V] {
 	return func(yield func(Info, *V) bool) {
-		if v.closed.Load() {
+		v.all(func(info Info, value unsafe.Pointer) bool { return yield(info, (*V)(value)) })
+	}
+}
+
+func (v *view) all(yield func(Info, unsafe.Pointer) bool) {
+	if v.closed.Load() {
+		return
+	}
+	now := Now()
+	var entries []*header
+	for _, p := range v.cache.pages() {
+		for e := range p.all {
+			if e.view == v.id {
+				entries = append(entries, e)
+			}
+		}
+	}
+	for _, e := range entries {
+		info, ok := v.cache.describe(e, now)
+		if !ok || !yield(info, e.value()) {
 			return
-		}
-		now := Now()
-		var entries []*header
-		for _, p := range v.cache.pages() {
-			for e := range p.all {
-				if e.view == v.id {
-					entries = append(entries, e)
-				}
-			}
-		}
-		for _, e := range entries {
-			if info, ok := v.cache.describe(e, now); !ok || !yield(info, &typed[V](e).value) {
-				return
-			}
 		}
 	}
 }
@@ -123,7 +134,7 @@ type Invalidation struct {
 
 // LastInvalidation returns the last invalidation that evicted an entry of k, if it is still remembered. The cache
 // remembers one for each of 1,024 groups of keys.
-func (v *View[V]) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
+func (v *view) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
 
 const (
 	recentGroups = 1024

@@ -3,6 +3,7 @@ package localcache
 import (
 	"math"
 	"slices"
+	"unsafe"
 )
 
 // When a tracking connection is lost, Hold keeps its entries without serving them. The next connection shows whether the server changed anything meanwhile.
@@ -117,7 +118,7 @@ func (t *shardTable) keeps(o origin) bool {
 }
 
 // keptEntry returns the view's kept entry of k, or nil, and the watermark of the kept entries.
-func (v *View[V]) keptEntry(k Key, s *Shard) (*header, Instant) {
+func (v *view) keptEntry(k Key, s *Shard) (*header, Instant) {
 	s.mustBelongTo(v.cache)
 	state := s.state() // before the lookup: see shardTable
 	e := v.cache.index.find(k)
@@ -129,7 +130,7 @@ func (v *View[V]) keptEntry(k Key, s *Shard) (*header, Instant) {
 
 // Reread returns a token for k if the shard has kept an entry of k. The caller then fetches k and fills it.
 // Another fetch of k in the meantime invalidates the token: see [View.Token].
-func (v *View[V]) Reread(k Key, s *Shard) (t Token, ok bool) {
+func (v *view) Reread(k Key, s *Shard) (t Token, ok bool) {
 	t, _ = v.token(k, s) // before the lookup: removing the entry invalidates the token
 	e, _ := v.keptEntry(k, s)
 	return t, e != nil
@@ -138,6 +139,11 @@ func (v *View[V]) Reread(k Key, s *Shard) (t Token, ok bool) {
 // GetKept looks up k among the shard's kept entries after Get has missed. It returns nil if the entry is absent, expired or stale.
 // Otherwise [View.Lookups] counts a hit instead of the miss. asOf is the watermark at the loss: a write acknowledged later may have been missed.
 func (v *View[V]) GetKept(k Key, s *Shard, now, notBefore Instant) (value *V, asOf Instant) {
+	found, asOf := v.getKept(k, s, now, notBefore)
+	return (*V)(found), asOf
+}
+
+func (v *view) getKept(k Key, s *Shard, now, notBefore Instant) (value unsafe.Pointer, asOf Instant) {
 	e, asOf := v.keptEntry(k, s)
 	if e == nil || now >= e.deadline || asOf < notBefore {
 		return nil, 0
@@ -146,11 +152,11 @@ func (v *View[V]) GetKept(k Key, s *Shard, now, notBefore Instant) (value *V, as
 	cell := v.found.cell()
 	cell.found[Hit].Add(1)
 	cell.found[Miss].Add(^uint64(0))
-	return &typed[V](e).value, asOf
+	return e.value(), asOf
 }
 
 // FilledAt returns when the entry of k was filled, servable or not, if there is one.
-func (v *View[V]) FilledAt(k Key) (Instant, bool) {
+func (v *view) FilledAt(k Key) (Instant, bool) {
 	e := v.cache.index.find(k)
 	if e == nil || e.view != v.id || v.closed.Load() {
 		return 0, false

@@ -85,7 +85,7 @@ type Lookups struct {
 }
 
 // Lookups returns the view's counts. Counting costs each read one atomic addition.
-func (v *View[V]) Lookups() Lookups {
+func (v *view) Lookups() Lookups {
 	var l Lookups
 	for cell := range v.found.all {
 		l.Hits += cell.found[Hit].Load()

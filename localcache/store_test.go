@@ -59,7 +59,7 @@ func stall(c *Cache) (resume func()) {
 func TestRistrettoHoldsEntriesUntilTheyAreInvalidated(t *testing.T) {
 	r := openReader(t)
 	r.read(0, 100)
-	if e, ok := r.store.cache.Get(r.key(0).storeKey()); !ok || typed[int](e).value != 0 {
+	if e, ok := r.store.cache.Get(r.key(0).storeKey()); !ok || *(*int)(e.value()) != 0 {
 		t.Fatal("ristretto does not hold the entry")
 	}
 	r.view.Invalidate(r.key(0), Tracking)

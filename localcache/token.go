@@ -19,7 +19,7 @@ type Token struct {
 //
 // While the shard has kept entries (see [Shard.Hold]), Token removes the kept entry of k and invalidates its token from [View.Reread].
 // The fetch may find a newer value, and later readers must not get the older one.
-func (v *View[V]) Token(k Key, s *Shard) Token {
+func (v *view) Token(k Key, s *Shard) Token {
 	s.mustBelongTo(v.cache)
 	t, keeps := v.token(k, s)
 	if keeps {
@@ -30,7 +30,7 @@ func (v *View[V]) Token(k Key, s *Shard) Token {
 }
 
 // token is Token without side effects. keeps reports whether the shard has kept entries.
-func (v *View[V]) token(k Key, s *Shard) (t Token, keeps bool) {
+func (v *view) token(k Key, s *Shard) (t Token, keeps bool) {
 	stripe := v.cache.stripe(k)
 	generation, state := stripe.Load(), s.state()
 	return Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}, state.kept != epochNone

@@ -8,7 +8,10 @@ import (
 )
 
 // A View is a typed cache that shares the store and the budget of its [Cache] with other views. It is usable until either is closed.
-type View[V any] struct {
+type View[V any] struct{ view }
+
+// view is the part of a View that needs no value. Go compiles it once, however many value types a program has.
+type view struct {
 	cache    *Cache
 	hi, lo   maphash.Seed
 	id       uint32
@@ -23,20 +26,25 @@ var lastView atomic.Uint32
 
 // NewView returns an empty view on c. The name is only a label. Views with the same name share no entries, because each has its own random hash seeds.
 func NewView[V any](c *Cache, name string) *View[V] {
-	v := &View[V]{
+	v := new(View[V])
+	v.init(c, name, unsafe.Sizeof(entry[V]{}))
+	return v
+}
+
+func (v *view) init(c *Cache, name string, entrySize uintptr) {
+	*v = view{
 		cache:    c,
 		hi:       maphash.MakeSeed(),
 		lo:       maphash.MakeSeed(),
-		overhead: allocated(int(unsafe.Sizeof(entry[V]{}))),
+		overhead: allocated(int(entrySize)),
 		id:       lastView.Add(1) &^ twinView,
 		name:     name,
 	}
 	c.Reserve(v.bytes())
-	return v
 }
 
 // bytes is the memory of the view itself.
-func (v *View[V]) bytes() int64 {
+func (v *view) bytes() int64 {
 	bytes := int64(unsafe.Sizeof(*v))
 	if v.found.grown.Load() {
 		bytes += int64(len(v.found.cells)) * int64(unsafe.Sizeof(counterCell{}))
@@ -46,7 +54,7 @@ func (v *View[V]) bytes() int64 {
 
 // Close drops the view's entries in the background. Afterwards Get misses, Fill is refused and Invalidate does nothing.
 // It may be called more than once, and is not required before [Cache.Close].
-func (v *View[V]) Close() {
+func (v *view) Close() {
 	c := v.cache
 	c.mu.Lock() // a fill that is under way ends first
 	closed := v.closed.Swap(true)
@@ -62,10 +70,10 @@ func (v *View[V]) Close() {
 }
 
 // Name returns the name given to [NewView].
-func (v *View[V]) Name() string { return v.name }
+func (v *view) Name() string { return v.name }
 
 // Key hashes a user's key for this view.
-func (v *View[V]) Key(s string) Key {
+func (v *view) Key(s string) Key {
 	// Comparable reaches the same hash function as String in fewer calls, which saves 8 % of a hit.
 	return Key{hi: maphash.Comparable(v.hi, s), lo: maphash.Comparable(v.lo, s)}
 }
@@ -109,6 +117,11 @@ func (r Result) String() string {
 //
 // Get does not allocate and does not block.
 func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
+	value, result := v.get(k, now, notBefore)
+	return (*V)(value), result
+}
+
+func (v *view) get(k Key, now, notBefore Instant) (value unsafe.Pointer, result Result) {
 	c := v.cache
 	e, result := c.read(c.shards.Load(), v.id, k, now, notBefore)
 	if result != Hit || v.closed.Load() {
@@ -118,17 +131,17 @@ func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
 		v.grow()
 	}
 	v.found.pick().found[Hit].Add(1)
-	return &typed[V](e).value, Hit
+	return e.value(), Hit
 }
 
 // miss is the slow path of Get, for a miss or a stale entry.
-func (v *View[V]) miss(e *header, result Result) (*V, Result) {
+func (v *view) miss(e *header, result Result) (unsafe.Pointer, Result) {
 	if result != Stale || v.closed.Load() {
 		v.found.cell().found[Miss].Add(1)
 		return nil, Miss
 	}
 	v.found.cell().found[Stale].Add(1)
-	return &typed[V](e).value, Stale
+	return e.value(), Stale
 }
 
 // read looks k up after the table was read; see shardTable.
@@ -155,7 +168,7 @@ func (c *Cache) read(table *shardTable, view uint32, k Key, now, notBefore Insta
 }
 
 // grow gives the view its cells.
-func (v *View[V]) grow() {
+func (v *view) grow() {
 	c := v.cache
 	c.shardsMu.Lock()
 	defer c.shardsMu.Unlock()
@@ -209,18 +222,28 @@ func (r FillResult) String() string {
 // A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may win.
 // Once the later of two fills has returned, the earlier value is no longer served. Fill does not block.
 func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) FillResult {
-	c := v.cache
 	result := v.check(k, t, cost)
-	if result == Filled {
-		e := &entry[V]{value: value}
-		e.hi, e.lo = k.hi, k.lo
-		e.origin = originOf(t.epoch, t.shard.index)
-		e.deadline = deadline
-		e.seen.Store(uint64(Now()) << hitBits)
-		e.view = v.id
-		e.weight = weightOf(v.cost(cost))
-		return c.put(&e.header, t, &v.closed)
+	if result != Filled {
+		return v.refuse(k, t, result)
 	}
+	e := &entry[V]{value: value}
+	return v.put(k, t, &e.header, deadline, cost)
+}
+
+// put completes a new entry, and stores it.
+func (v *view) put(k Key, t Token, e *header, deadline Instant, cost int64) FillResult {
+	e.hi, e.lo = k.hi, k.lo
+	e.origin = originOf(t.epoch, t.shard.index)
+	e.deadline = deadline
+	e.seen.Store(uint64(Now()) << hitBits)
+	e.view = v.id
+	e.weight = weightOf(v.cost(cost))
+	return v.cache.put(e, t, &v.closed)
+}
+
+// refuse counts a fill that check has rejected.
+func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
+	c := v.cache
 	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
 		c.dropKept(k) // the refused value may be newer than the kept one
 	}
@@ -231,7 +254,7 @@ func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) Fi
 }
 
 // check rejects a fill early, to save work. The authoritative checks come later: put checks the generation, and reads check the epoch.
-func (v *View[V]) check(k Key, t Token, cost int64) FillResult {
+func (v *view) check(k Key, t Token, cost int64) FillResult {
 	c := v.cache
 	switch {
 	case v.closed.Load() || c.closed():
@@ -247,7 +270,7 @@ func (v *View[V]) check(k Key, t Token, cost int64) FillResult {
 }
 
 // cost is what the budget is charged for a payload.
-func (v *View[V]) cost(payload int64) int64 {
+func (v *view) cost(payload int64) int64 {
 	payload = max(payload, 0)
 	if payload > math.MaxInt64-v.overhead {
 		return math.MaxInt64
@@ -284,7 +307,7 @@ func (c Cause) String() string {
 
 // Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a value filled with such a token.
 // It reports whether there was an entry to evict.
-func (v *View[V]) Invalidate(k Key, cause Cause) (evicted bool) {
+func (v *view) Invalidate(k Key, cause Cause) (evicted bool) {
 	if v.closed.Load() || !v.cache.invalidate(k, cause) {
 		return false
 	}
@@ -294,6 +317,6 @@ func (v *View[V]) Invalidate(k Key, cause Cause) (evicted bool) {
 
 // Discard is [View.Invalidate] for a change that is no write, such as the caller's own load. It does not count as an
 // invalidation, and an evicted entry counts as replaced.
-func (v *View[V]) Discard(k Key) (evicted bool) {
+func (v *view) Discard(k Key) (evicted bool) {
 	return !v.closed.Load() && v.cache.invalidate(k, uncounted)
 }
