@@ -15,7 +15,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
@@ -26,26 +28,32 @@ import (
 //
 // All readers of a node share the value that Get returns. Treat what it points to as read-only, or set Config.Clone.
 type Cache[V any] struct {
-	reads  *readthrough.Pipeline[V]
-	writes *write.Writer[V]
-	member *member[V]
+	// Go compiles the methods of Cache again for each V, in each package that uses it. So they only convert values.
+	core  cache
+	clone *func(V) V // nil without Config.Clone; a pointer, because a Cache must stay comparable
+}
+
+// cache is a Cache without its value type.
+type cache struct {
+	reads  *readthrough.Pipeline
+	writes *write.Writer
+	member *member
 }
 
 // New makes a cache on a client. If the config is invalid, the error names the field, the value and the rule. New also fails if
 // another cache of the client has the same name or prefix.
 func New[V any](client *Client, config Config[V]) (*Cache[V], error) {
-	if client == nil {
-		return nil, errs.NilClient(config.Name)
-	}
-	c := new(Cache[V])
-	if err := openCache(c, client, config, tagRole{}); err != nil {
+	c := &Cache[V]{clone: cloneOf(config.Clone)}
+	if err := c.core.open(client, erase(config), tagRole{}); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
 // Name returns Config.Name.
-func (c *Cache[V]) Name() string { return c.reads.Keys.Cache }
+func (c *Cache[V]) Name() string { return c.core.name() }
+
+func (c *cache) name() string { return c.reads.Keys.Cache }
 
 // Close ends this cache and frees its name and prefix, for example after a tenant has left. Its items stay in Redis.
 // [Client.Close] closes all caches, so they need not be closed first.
@@ -56,10 +64,12 @@ func (c *Cache[V]) Name() string { return c.reads.Keys.Cache }
 //
 // The cache's pending invalidations get one attempt, even if ctx has ended, for at most Options.RemoteTimeout.
 // The client goes on delivering those that are left.
-func (c *Cache[V]) Close(ctx context.Context) error { return c.close(ctx, c.reads.Keys.Prefix) }
+func (c *Cache[V]) Close(ctx context.Context) error {
+	return c.core.close(ctx, c.core.reads.Keys.Prefix)
+}
 
 // close is Close with an attempt for the pending invalidations under the prefixes.
-func (c *Cache[V]) close(ctx context.Context, prefixes ...string) error {
+func (c *cache) close(ctx context.Context, prefixes ...string) error {
 	m := c.member
 	m.Set(readthrough.Closed, true)
 	m.Node.Inputs.Bypass(m.Keys.Prefix)
@@ -73,13 +83,14 @@ func (c *Cache[V]) close(ctx context.Context, prefixes ...string) error {
 }
 
 // emptyCacheBytes is what a cache takes from the budget of L1 besides its views. TestManyCachesAreSmall measures it.
-// Any value type would do, and this package compiles the cache of generations anyway.
-const emptyCacheBytes = 1500 + int64(unsafe.Sizeof(readthrough.Pipeline[tags.Generation]{})+
-	unsafe.Sizeof(member[tags.Generation]{})+unsafe.Sizeof(write.Writer[tags.Generation]{}))
+const emptyCacheBytes = 1500 +
+	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
-// openCache validates the config, assembles the cache and registers it with the client.
-func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRole) error {
-	isJSON := config.Codec.Encode == nil && config.Codec.Decode == nil
+// open validates the config, assembles the cache and registers it with the client.
+func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
+	if client == nil {
+		return errs.NilClient(config.Name)
+	}
 	config = config.withDefaults()
 	if err := config.validate(client.options); err != nil {
 		return err
@@ -87,8 +98,8 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	if client.options.Testing.ImitateRedis { // a refresh needs Redis, so the item expires and loads again
 		config.RefreshAhead, config.StaleWhileRevalidate = 0, 0
 	}
-	if isJSON && client.options.encodes() {
-		if err := valuecodec.CheckJSON[V](); err != nil {
+	if config.isJSON && client.options.encodes() {
+		if err := valuecodec.CheckJSON(config.valueType); err != nil {
 			return errs.Config(config.Name, "Codec", "not set", "is required for types that JSON cannot decode: "+err.Error())
 		}
 	}
@@ -103,26 +114,26 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 	if role.items != nil {
 		keys.Hidden = tags.LocationBytes
 	}
-	m := &member[V]{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
+	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.entry.Supply.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
-		m.Pipeline = readthrough.New(readthrough.Config[V]{
+		m.Pipeline = readthrough.New(readthrough.Config{
 			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure,
-			Codec: config.Codec.forCache(keys, config, client.options, isJSON), Expiry: config.expiry(keys),
-			Load: safeLoad(config.Load), LoadMany: safeLoadMany(config.Name, config.LoadMany), Clone: config.Clone,
+			Values: config.values, Codec: config.codec(keys, client.options), Expiry: config.expiry(keys),
+			Load: config.loader, LoadMany: config.safeLoadMany(),
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
 			MaxConcurrentLoads: config.MaxConcurrentLoads, TraceKeys: client.options.TraceKeys,
 		})
 		m.attach(client, config, role)
 		read := m.ForUpdate
 		if config.Store != nil {
-			read = func(ctx context.Context, key string) (V, bool, l2.Reply, error) {
+			read = func(ctx context.Context, key string) (erased.Value, bool, l2.Reply, error) {
 				return m.ForStore(ctx, key, &c.writes.Contexts)
 			}
 		}
-		*c = Cache[V]{reads: m.Pipeline, member: m, writes: &write.Writer[V]{
+		*c = cache{reads: m.Pipeline, member: m, writes: &write.Writer{
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
 			Check: m.Check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
@@ -141,23 +152,23 @@ func openCache[V any](c *Cache[V], client *Client, config Config[V], role tagRol
 
 // A member connects a cache's optional features to its pipeline, and passes the node's invalidations to them.
 // It implements node.Member and node.Typed.
-type member[V any] struct {
-	*readthrough.Pipeline[V]
+type member struct {
+	*readthrough.Pipeline
 	entry  node.Cache
-	tagged taggedCache // the Tagged whose items these are, or nil
+	tagged *tagged // the Tagged whose items these are, or nil
 	feed   feed
 
-	lastGood *failsafe.Store[V] // nil without Config.FailSafe
-	hot      *refresh.Hot[V]    // nil without Config.RefreshInvalidated
-	rereads  atomic.Uint64      // that hot has started
-	refused  atomic.Uint64      // refreshes and rereads that a limit has prevented
+	lastGood *failsafe.Store // nil without Config.FailSafe
+	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
+	rereads  atomic.Uint64   // that hot has started
+	refused  atomic.Uint64   // refreshes and rereads that a limit has prevented
 
 	verified, shadowed audit.Counts
 	shadows            bool
 }
 
 // attach creates the features that the config asks for.
-func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
+func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
 	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
 	if role.items != nil {
@@ -176,9 +187,9 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		if client.options.Tracking == RequireKeyTracking {
 			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go}
 		}
-		m.lastGood = failsafe.New[V](m.Node.Local, failsafe.Config{
+		m.lastGood = failsafe.New(m.Node.Local, failsafe.Config{
 			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,
-			KeyTracking: keyTracking,
+			KeyTracking: keyTracking, VariableBytes: heapsize.New(config.valueType).Variable(),
 			DeletedSince: func(ctx context.Context, keys []string, since []localcache.Instant) []bool {
 				return m.Node.Pushes.DeletedSince(ctx, m.Keys.Prefix, keys, since)
 			},
@@ -189,19 +200,19 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 		m.Origins = m.Node.Origins
 	}
 	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
-		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Refresh, Batches: config.LoadMany != nil, Refused: &m.refused}
+		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Refresh, Batches: config.LoadMany != nil, Refused: &m.refused}
 	} else if role.generations && !m.Node.NoRedis {
 		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
-		m.Refresher = &refresh.Ahead[V]{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
+		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
 	}
 	if client.verifier != nil {
-		m.Samplers = append(m.Samplers, &audit.Verify[V]{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})
+		m.Samplers = append(m.Samplers, &audit.Verify{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})
 	}
 	if m.shadows = config.Shadow.SampleRate > 0; m.shadows {
 		m.Samplers = append(m.Samplers, audit.NewShadow(audit.Options(config.Shadow), m.Pipeline, &m.shadowed))
 	}
 	if config.RefreshInvalidated > 0 {
-		m.hot = &refresh.Hot[V]{
+		m.hot = &refresh.Hot{
 			Spawn: m.Scope.Go, Read: m.reread, Observe: m.Contexts.Observe, Batches: config.LoadMany != nil,
 			PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
 		}
@@ -211,18 +222,18 @@ func (m *member[V]) attach(client *Client, config Config[V], role tagRole) {
 }
 
 // reread reads hot keys for nobody. The next reader gets any error again.
-func (m *member[V]) reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
+func (m *member) reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
 	if m.Flags()&readthrough.Bypass != 0 {
 		return
 	}
 	if m.tagged != nil {
-		keys = m.tagged.current(ctx, keys)
+		keys = m.tagged.index.Current(ctx, keys)
 	}
 	m.rereads.Add(uint64(len(keys)))
 	m.Reread(ctx, keys, observed)
 }
 
-func (m *member[V]) Invalidate(full string, cause localcache.Cause) {
+func (m *member) Invalidate(full string, cause localcache.Cause) {
 	if (m.entry.GoneTTL > 0 || m.entry.LagTTL > 0) && m.deletionNotice(full) {
 		return
 	}
@@ -250,7 +261,7 @@ func (m *member[V]) Invalidate(full string, cause localcache.Cause) {
 }
 
 // deletionNotice handles the key that another node deletes to tell fail-safe of a deleted item or an emptied cache.
-func (m *member[V]) deletionNotice(full string) bool {
+func (m *member) deletionNotice(full string) bool {
 	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
 	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
 		m.Node.Servers.RaiseAllFloors()
@@ -262,31 +273,31 @@ func (m *member[V]) deletionNotice(full string) bool {
 	return isNotice
 }
 
-func (m *member[V]) Overwritten(full string) {
+func (m *member) Overwritten(full string) {
 	if key, ok := strings.CutPrefix(full, m.Keys.Prefix); ok && m.lastGood != nil {
 		m.lastGood.Forget(m.View.Key(key))
 	}
 }
 
-func (m *member[V]) Emptied() {
+func (m *member) Emptied() {
 	m.Pipeline.Emptied()
 	m.lastGood.Flush()
 }
 
-func (m *member[V]) Flushed(why servers.FlushReason) {
+func (m *member) Flushed(why servers.FlushReason) {
 	if why == servers.FlushAll && m.Node.Servers.TrackKeys { // the tombstones of missed deletions are gone
 		m.lastGood.Flush()
 	}
 	m.feed.send(EventFlush, "", why.String(), nil)
 }
 
-func (m *member[V]) Shutdown()               { m.feed.close() }
-func (m *member[V]) SetTracked(tracked bool) { m.Set(readthrough.Untracked, !tracked) }
-func (m *member[V]) SetWatched(watched bool) { m.Set(readthrough.Watched, watched) }
+func (m *member) Shutdown()               { m.feed.close() }
+func (m *member) SetTracked(tracked bool) { m.Set(readthrough.Untracked, !tracked) }
+func (m *member) SetWatched(watched bool) { m.Set(readthrough.Watched, watched) }
 
-func (m *member[V]) Bypass() uint8 { return uint8(m.Flags() & readthrough.Bypass) }
+func (m *member) Bypass() uint8 { return uint8(m.Flags() & readthrough.Bypass) }
 
-func (m *member[V]) SetBypass(flags uint8) {
+func (m *member) SetBypass(flags uint8) {
 	m.Replace(readthrough.Bypass, readthrough.Flags(flags))
 	if Bypass(flags)&BypassL1 != 0 {
 		m.Node.Inputs.Bypass(m.Keys.Prefix)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 	"time"
 
@@ -12,11 +13,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// The user's functions may panic, call runtime.Goexit, or return a nil pointer as an error. The adapters in this file make
-// them safe for the internal packages. The pipeline itself runs each loader on a goroutine of its own.
+// The adapters in this file prepare the user's functions for the internal packages, which know no value type.
+// The functions may panic, call runtime.Goexit, or return a nil pointer as an error. The pipeline itself runs each loader
+// on a goroutine of its own.
 
 func panicked(function string, ending *usercode.Ending) error {
 	return &PanicError{Value: ending.Value, Stack: slices.Concat(ending.Stack, []byte(functionLine+function+"\n"))}
@@ -48,22 +52,75 @@ func safeError(err error) error {
 	})
 }
 
-func safeLoad[V any](load readthrough.LoadFunc[V]) readthrough.LoadFunc[V] {
+// erase is the only part of New that depends on V.
+func erase[V any](c Config[V]) erasedConfig {
+	e := erasedConfig{loader: loaderOf(c.Load), valueType: reflect.TypeFor[V](), values: readthrough.ValueTypeOf(c.Clone)}
+	e.Config = Config[erased.Value]{
+		Name: c.Name, Prefix: c.Prefix, Version: c.Version, MaxValueBytes: c.MaxValueBytes, Remove: c.Remove,
+		TTL: c.TTL, LocalTTL: c.LocalTTL, NegativeTTL: c.NegativeTTL, Jitter: c.Jitter,
+		LoadTimeout: c.LoadTimeout, MaxConcurrentLoads: c.MaxConcurrentLoads, RequestScoped: c.RequestScoped,
+		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate,
+		RefreshInvalidated: c.RefreshInvalidated, SourceLag: c.SourceLag, Shadow: c.Shadow, FailSafe: c.FailSafe,
+	}
+	if load := c.LoadMany; load != nil {
+		e.LoadMany = func(ctx context.Context, keys []string) (map[string]erased.Value, error) {
+			items, err := load(ctx, keys)
+			return erased.OfMap(items), err
+		}
+	}
+	if entry := c.Entry; entry != nil {
+		e.Entry = func(key string, value erased.Value) EntryOptions { return entry(key, erased.As[V](value)) }
+	}
+	if store := c.Store; store != nil {
+		e.Store = func(ctx context.Context, key string, value erased.Value) error {
+			return store(ctx, key, erased.As[V](value))
+		}
+	}
+	if encode := c.Codec.Encode; encode != nil {
+		e.Codec.Encode = func(value erased.Value) ([]byte, error) { return encode(erased.As[V](value)) }
+	}
+	e.Codec.Decode = erased.Decoder(c.Codec.Decode)
+	return e
+}
+
+func cloneOf[V any](clone func(V) V) *func(V) V {
+	if clone == nil {
+		return nil
+	}
+	return &clone
+}
+
+// A loadFunc is Config.Load, or the loader of GetFunc.
+type loadFunc[V any] func(ctx context.Context, key string) (V, error)
+
+// loaderOf returns nil for nil. It does not allocate.
+func loaderOf[V any](load loadFunc[V]) readthrough.Loader {
 	if load == nil {
 		return nil
 	}
-	return func(ctx context.Context, key string) (V, error) {
-		value, err := load(ctx, key)
-		return value, unambiguous(safeError(err), 1)
+	return load
+}
+
+func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, error) {
+	value, err := load(ctx, key)
+	return erased.Of(&value), unambiguous(safeError(err), 1)
+}
+
+// eraseChange converts the function of Update.
+func eraseChange[V any](change func(V, bool) (V, error)) write.Change {
+	return func(current erased.Value, exists bool) (erased.Value, error) {
+		next, err := change(erased.As[V](current), exists)
+		return erased.Of(&next), err
 	}
 }
 
 // safeLoadMany also splits the loader's error by key.
-func safeLoadMany[V any](cache string, load func(context.Context, []string) (map[string]V, error)) readthrough.LoadManyFunc[V] {
-	if load == nil {
+func (c erasedConfig) safeLoadMany() readthrough.LoadManyFunc {
+	if c.LoadMany == nil {
 		return nil
 	}
-	return func(ctx context.Context, keys []string) (map[string]V, map[string]error, error) {
+	cache, load := c.Name, c.LoadMany
+	return func(ctx context.Context, keys []string) (map[string]erased.Value, map[string]error, error) {
 		values, err := load(ctx, slices.Clone(keys))
 		if err == nil {
 			return values, nil, nil
@@ -73,17 +130,17 @@ func safeLoadMany[V any](cache string, load func(context.Context, []string) (map
 	}
 }
 
-func (c Config[V]) safeStore() func(context.Context, string, V) error {
+func (c erasedConfig) safeStore() func(context.Context, string, erased.Value) error {
 	if c.Store == nil {
 		return nil
 	}
 	store, timeout := c.Store, c.LoadTimeout
-	return func(ctx context.Context, key string, value V) error {
+	return func(ctx context.Context, key string, value erased.Value) error {
 		return callSource(ctx, "Config.Store", timeout, func(ctx context.Context) error { return store(ctx, key, value) })
 	}
 }
 
-func (c Config[V]) safeRemove() func(context.Context, string) error {
+func (c erasedConfig) safeRemove() func(context.Context, string) error {
 	if c.Remove == nil {
 		return nil
 	}
@@ -102,11 +159,11 @@ func callSource(ctx context.Context, function string, timeout time.Duration, do 
 	return background.MaskCause(ctx, err)
 }
 
-func safeEntry[V any](keys keycodec.Space, entry func(string, V) EntryOptions) func(string, V) (expiry.Entry, error) {
+func safeEntry(keys keycodec.Space, entry func(string, erased.Value) EntryOptions) func(string, erased.Value) (expiry.Entry, error) {
 	if entry == nil {
 		return nil
 	}
-	return func(key string, value V) (e expiry.Entry, err error) {
+	return func(key string, value erased.Value) (e expiry.Entry, err error) {
 		defer func() {
 			if r := recover(); r != nil {
 				err = panicked("Config.Entry", usercode.Caught(r))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/readonly"
 )
@@ -28,8 +29,14 @@ type Codec[V any] struct {
 // A value, an element or a map entry that is null does not decode if its type cannot be null. A null struct field counts as absent.
 // The codec also reads what other languages write: a byte-order mark, 42.0 for an integer, and times such as "2024-03-04 10:00:00+0100".
 func JSON[V any]() Codec[V] {
-	encode, decode := valuecodec.JSON[V]()
-	return Codec[V]{Encode: encode, Decode: decode}
+	encode, decode := valuecodec.JSON(reflect.TypeFor[V]())
+	return Codec[V]{
+		Encode: func(value V) ([]byte, error) { return encode(erased.Of(&value)) },
+		Decode: func(data []byte) (V, error) {
+			value, err := decode(data)
+			return erased.As[V](value), err
+		},
+	}
 }
 
 // String stores a string as its bytes.
@@ -54,18 +61,21 @@ func Bytes() Codec[[]byte] {
 //
 // VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. A type that
 // encodes and decodes its own JSON or text, as time.Time does, counts only by its name. After such a change, append a number of your own.
-func VersionOf[V any]() string { return valuecodec.VersionOf[V]() }
+func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V]()) }
 
 // Sized is a value, or a part of one, that knows its size in memory. Its method HeapBytes returns the bytes that it references,
 // without its own fields, and they count towards Options.MaxBytes. Other values are measured when L1 stores them, and must not be
 // modified meanwhile.
 type Sized = heapsize.Sized
 
-func (c Codec[V]) forCache(keys keycodec.Space, config Config[V], options Options, isJSON bool) *valuecodec.Codec[V] {
-	return &valuecodec.Codec[V]{
-		Keys: keys, Marshal: safeConvert("Encode", c.Encode), Unmarshal: safeConvert("Decode", readonly.Decoder(c.Decode)),
-		Version: config.Version, MaxBytes: config.MaxValueBytes, Logger: options.Logger,
-		IsJSON:  isJSON,
-		Borrows: !isJSON && reflect.TypeFor[V]().Kind() != reflect.String, Unused: !options.encodes(), CompareAll: options.Testing.CompareValues,
+func (c erasedConfig) codec(keys keycodec.Space, options Options) *valuecodec.Codec {
+	return &valuecodec.Codec{
+		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
+		Marshal:    safeConvert("Encode", c.Codec.Encode),
+		Unmarshal:  safeConvert("Decode", readonly.Decoder(c.valueType, c.Codec.Decode)),
+		IsJSON:     c.isJSON,
+		Borrows:    !c.isJSON && c.valueType.Kind() != reflect.String,
+		Unused:     !options.encodes(),
+		CompareAll: options.Testing.CompareValues,
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
@@ -264,12 +267,22 @@ func LoadFromGetter[Sink any](get func(ctx context.Context, key string, destinat
 	}
 }
 
-func (c Config[V]) withDefaults() Config[V] {
+// An erasedConfig is a Config whose functions take and return erased values. Its Load and Clone are unused.
+type erasedConfig struct {
+	Config[erased.Value]
+	loader    readthrough.Loader // nil without Config.Load
+	valueType reflect.Type
+	values    readthrough.ValueType
+	isJSON    bool // withDefaults has set the Codec
+}
+
+func (c erasedConfig) withDefaults() erasedConfig {
 	c.TTL = cmp.Or(c.TTL, DefaultTTL)
 	c.LocalTTL = cmp.Or(c.LocalTTL, c.TTL)
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
 	if c.Codec.Encode == nil && c.Codec.Decode == nil {
-		c.Codec = JSON[V]()
+		c.Codec.Encode, c.Codec.Decode = valuecodec.JSON(c.valueType)
+		c.isJSON = true
 	}
 	if c.Shadow.SampleRate != 0 {
 		c.Shadow.MaxPerSecond = cmp.Or(c.Shadow.MaxPerSecond, DefaultShadowPerSecond)
@@ -277,7 +290,7 @@ func (c Config[V]) withDefaults() Config[V] {
 	return c
 }
 
-func (c Config[V]) validate(client Options) error {
+func (c erasedConfig) validate(client Options) error {
 	loads, without, stale := c.loads(), client.withoutRedis(), c.StaleWhileRevalidate
 	busOnly := without && !client.Testing.ImitateRedis
 	return firstBroken(func(field string, value any, text string) error { return errs.Config(c.Name, field, value, text) }, []rule{
@@ -330,10 +343,10 @@ func (s Shadow) rules(loads bool) []rule {
 	}
 }
 
-func (c Config[V]) loads() bool { return c.Load != nil || c.LoadMany != nil }
+func (c erasedConfig) loads() bool { return c.loader != nil || c.LoadMany != nil }
 
-func (c Config[V]) expiry(keys keycodec.Space) *expiry.Policy[V] {
-	return &expiry.Policy[V]{
+func (c erasedConfig) expiry(keys keycodec.Space) *expiry.Policy {
+	return &expiry.Policy{
 		TTL: c.TTL, LocalTTL: c.LocalTTL, NegativeTTL: c.NegativeTTL, StaleWhileRevalidate: c.StaleWhileRevalidate,
 		Jitter: c.Jitter, RefreshAhead: c.RefreshAhead, Entry: safeEntry(keys, c.Entry),
 	}

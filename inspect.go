@@ -87,10 +87,10 @@ type RemoteExplanation struct {
 
 // Explain reports what L1 and Redis hold for a key. It changes nothing and never loads. If ctx has ended, it looks only at L1.
 func (c *Cache[V]) Explain(ctx context.Context, key string) Explanation {
-	return c.member.explain(ctx, key)
+	return c.core.member.explain(ctx, key)
 }
 
-func (m *member[V]) explain(ctx context.Context, key string) Explanation {
+func (m *member) explain(ctx context.Context, key string) Explanation {
 	hash, s := m.View.Key(key), m.Node.Servers.Of(m.Keys.Prefix, key)
 	e := Explanation{Key: m.Keys.Full(key), Link: linkStatsOf(m.Node, s), LastRejection: (*Rejection)(m.Rejections.Of(hash))}
 	e.LastStale = (*StaleAnswer)(m.StaleAnswers.Of(hash))
@@ -316,14 +316,7 @@ func InspectHandler(client *Client) http.Handler {
 	})
 }
 
-// An explainer is a typed cache of any value type.
-type explainer interface {
-	explain(ctx context.Context, key string) Explanation
-	compare(ctx context.Context, key string) audit.Verdict
-	asTagged() taggedCache // the open Tagged whose items these are, or nil
-}
-
-func (m *member[V]) compare(ctx context.Context, key string) audit.Verdict {
+func (m *member) compare(ctx context.Context, key string) audit.Verdict {
 	return audit.Compare(ctx, m.Pipeline, key)
 }
 
@@ -359,7 +352,7 @@ func (s CacheStats) localAnswers() uint64 { return s.LocalHits + s.LocalNegative
 func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, explanation Explanation) {
 	e := compared{Explanation: explanation}
 	for entry := range c.node.Caches.Holders(e.Key) {
-		cache, typed := entry.Member.(explainer)
+		cache, typed := entry.Member.(*member)
 		if typed && e.Local.Present && e.Remote.Err == nil && e.comparison == audit.Unresolved {
 			e.comparison = cache.compare(r.Context(), e.Key[len(entry.Prefix):])
 		}
@@ -369,13 +362,13 @@ func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, expla
 
 func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.Values) {
 	for _, entry := range c.node.Caches.All() {
-		switch cache, typed := entry.Member.(explainer); {
+		switch cache, typed := entry.Member.(*member); {
 		case !typed || entry.Name != query.Get("cache"):
 			continue
 		case !query.Has("key"):
 			http.Error(w, "give the key of an item, too", http.StatusBadRequest)
 		case cache.asTagged() != nil:
-			c.answerExplanation(w, r, cache.asTagged().Explain(r.Context(), query.Get("key")))
+			c.answerExplanation(w, r, cache.asTagged().explain(r.Context(), query.Get("key")))
 		default:
 			c.answerExplanation(w, r, cache.explain(r.Context(), query.Get("key")))
 		}
@@ -392,14 +385,14 @@ func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 // explainKey asks the cache with the longest prefix of the key, or else the Tagged cache that has such an item: see Client.Invalidate.
 func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
 	for entry := range c.node.Caches.Holders(full) {
-		if cache, typed := entry.Member.(explainer); typed {
+		if cache, typed := entry.Member.(*member); typed {
 			c.answerExplanation(w, r, cache.explain(r.Context(), full[len(entry.Prefix):]))
 			return
 		}
 	}
 	for _, t := range c.taggedCaches() {
 		if key, ok := t.itemOf(full); ok {
-			c.answerExplanation(w, r, t.Explain(r.Context(), key))
+			c.answerExplanation(w, r, t.explain(r.Context(), key))
 			return
 		}
 	}

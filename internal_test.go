@@ -56,7 +56,7 @@ func TestObservedRequestsNeverDecrease(t *testing.T) {
 		_, err := cache.Get(t.Context(), "k")
 		return err == nil && observed()[0] > 0
 	})
-	before, counts := observed(), &cache.member.Counts
+	before, counts := observed(), &cache.core.member.Counts
 	counts.LocalNegatives.Add(1)
 	counts.LookedBefore.Add(1)
 	counts.LoadErrors.Add(1)
@@ -118,5 +118,42 @@ func BenchmarkHit(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// A field that erase forgets would be ignored without an error.
+func TestEraseKeepsEveryField(t *testing.T) {
+	t.Parallel()
+	var fill func(reflect.Value)
+	fill = func(v reflect.Value) {
+		switch v.Kind() {
+		case reflect.Struct:
+			for _, field := range v.Fields() {
+				fill(field)
+			}
+		case reflect.Func:
+			v.Set(reflect.MakeFunc(v.Type(), nil))
+		case reflect.Bool:
+			v.SetBool(true)
+		case reflect.String:
+			v.SetString("set")
+		default:
+			v.Set(reflect.ValueOf(1).Convert(v.Type()))
+		}
+	}
+	for field := range reflect.TypeFor[Config[int]]().Fields() {
+		var config Config[int]
+		fill(reflect.ValueOf(&config).Elem().FieldByIndex(field.Index))
+		e := erase(config)
+		kept := !reflect.ValueOf(e.Config).FieldByIndex(field.Index).IsZero()
+		switch field.Name {
+		case "Load":
+			kept = e.loader != nil
+		case "Clone":
+			kept = !reflect.ValueOf(e.values).IsZero()
+		}
+		if !kept {
+			t.Errorf("erase drops Config.%s", field.Name)
+		}
 	}
 }

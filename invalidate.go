@@ -20,8 +20,12 @@ import (
 // The command is sent even if ctx ends first. An error that wraps [ErrPending] means that Redis has not accepted it yet. This node
 // then delivers it later. For several keys, the error joins a KeyError for each key that is not delivered.
 func (c *Cache[V]) Invalidate(ctx context.Context, keys ...string) error {
+	return c.core.invalidate(ctx, keys)
+}
+
+func (c *cache) invalidate(ctx context.Context, keys []string) error {
 	failures, err := c.writes.Delete(ctx, keys, false)
-	return writeFailure(c.Name(), "invalidate", err, failureOfKeys(keys, failures))
+	return writeFailure(c.name(), "invalidate", err, failureOfKeys(keys, failures))
 }
 
 // Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item of a
@@ -60,7 +64,7 @@ func (c *Client) invalidate(ctx context.Context, keys []string, goneTTL time.Dur
 }
 
 // itemsOf returns the items of a Tagged cache that Redis keys stand for, and their indexes in keys.
-func itemsOf(t taggedCache, keys []string) (items []string, indexes []int) {
+func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 	for i, key := range keys {
 		if item, ok := t.itemOf(key); ok {
 			items, indexes = append(items, item), append(indexes, i)
@@ -85,7 +89,7 @@ func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
-			err = errs.Join(err, t.InvalidateAll(ctx)) // the Redis keys of its items do not begin with the prefix
+			err = errs.Join(err, t.index.InvalidateAll(ctx)) // the Redis keys of its items do not begin with the prefix
 		}
 	}
 	return err
@@ -142,16 +146,20 @@ func (c *Client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 // Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how many keys it
 // removed, also with an error. Call it again to continue.
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	return c.core.clear(ctx, options)
+}
+
+func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	p := c.reads
-	pause, err := options.pacer(c.Name())
+	pause, err := options.pacer(c.name())
 	if err = cmp.Or(err, p.Scope.Err()); err != nil {
 		return 0, err
 	}
 	if p.Node.NoRedis {
-		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.Name())
+		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.name())
 	}
 	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
-	return removed, writeFailure(c.Name(), "clear", nil, err)
+	return removed, writeFailure(c.name(), "clear", nil, err)
 }
 
 // BulkOptions pace Warm and Clear, which go through many keys and must leave the server to its other users.

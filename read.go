@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -28,14 +29,42 @@ import (
 // A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
+	hit, value, err := c.core.get(ctx, key, options)
+	if hit != nil {
+		return readthrough.CopyForReader(*erased.After[V](hit), c.clone), nil
+	}
+	return forReader(value, err, c.clone)
+}
+
+// get returns the record of a plain hit, or else the answer of the pipeline.
+func (c *cache) get(
+	ctx context.Context, key string, options []ReadOption,
+) (hit *readthrough.Record, _ erased.Value, _ error) {
 	p := c.reads
 	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
 	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
-		return p.CopyForReader(found.Value), nil
+		return found, erased.Value{}, nil
 	}
-	answer := p.Get(ctx, readthrough.Lookup[V]{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
-	return answer.Value, answer.Err
+	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
+	return nil, answer.Value, answer.Err
+}
+
+// getItem reads one item. load is the loader of GetFunc, or nil.
+func (c *cache) getItem(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
+	if load != nil {
+		c.member.entry.Supply.NoteGetFunc()
+	}
+	q := c.reads.Query(ctx, readOptions(options))
+	return c.reads.Get(ctx, c.reads.Look(key, q), q, load)
+}
+
+// forReader returns the reader's copy of an answer.
+func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
+	if err != nil {
+		return none, err
+	}
+	return readthrough.CopyForReader(erased.As[V](value), clone), nil
 }
 
 // GetFunc is [Cache.Get] with a loader for this call in place of Config.Load. Use it for a source that only the caller knows,
@@ -51,12 +80,8 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 // with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.
 // From its first GetFunc, the cache has a loader for Health.Serving and for pending invalidations: see docs/errors.md.
 func (c *Cache[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (V, error) {
-	if load != nil {
-		c.member.entry.Supply.NoteGetFunc()
-	}
-	q := c.reads.Query(ctx, readOptions(options))
-	answer := c.reads.Get(ctx, c.reads.Look(key, q), q, safeLoad(load))
-	return answer.Value, answer.Err
+	answer := c.core.getItem(ctx, key, loaderOf(load), options)
+	return forReader(answer.Value, answer.Err, c.clone)
 }
 
 // An Item is a value with its freshness: see [Cache.GetItem].
@@ -82,9 +107,12 @@ type Item[V any] struct {
 
 // GetItem is Get for a caller that needs to know whether the value is stale.
 func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
-	q := c.reads.Query(ctx, readOptions(options))
-	a := c.reads.Get(ctx, c.reads.Look(key, q), q, nil)
-	return Item[V]{Value: a.Value, Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason}, a.Err
+	return itemForReader(c.core.getItem(ctx, key, nil, options), c.clone)
+}
+
+func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], error) {
+	value, err := forReader(a.Value, a.Err, clone)
+	return Item[V]{Value: value, Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason}, err
 }
 
 // GetMany returns the items that exist, by key. It reads what L1 lacks from Redis, in as few round trips as the size allows,
@@ -94,19 +122,27 @@ func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOptio
 // Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, a few running loads
 // finish for later readers. Other loads that no reader waits for are cancelled or dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	items, failures, _ := c.reads.GetMany(ctx, keys, readOptions(options))
-	var failed keyErrors
+	items, report := readthrough.GetMany(ctx, c.core.reads, keys, readOptions(options), c.clone)
+	return items, c.core.joinFailures(keyErrors{}, report.Failures)
+}
+
+// joinFailures returns the error of a batch. failed has the keys that failed before it.
+func (c *cache) joinFailures(failed keyErrors, failures []readthrough.Failure) error {
 	for _, failure := range failures {
 		failed.add(c.reads.Keys.User(failure.Key), failure.Err)
 	}
-	return items, failed.orNil()
+	return failed.orNil()
 }
 
 // Warm reads items into L1, and from the source into Redis if necessary. Use it so that a new node does not start empty.
 // It reads like GetMany, in paced batches, and skips items that do not exist. If some items fail, it still reads the others.
 // The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a loaded item one more read of Redis.
 func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
-	pause, err := options.pacer(c.Name())
+	return c.core.warm(ctx, keys, options)
+}
+
+func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+	pause, err := options.pacer(c.name())
 	if err != nil {
 		return err
 	}
@@ -116,8 +152,7 @@ func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options Bulk
 		if err := background.Cause(ctx); err != nil {
 			return errors.Join(failed.orNil(), err)
 		}
-		_, failures, _ := c.reads.GetMany(ctx, batch, readthrough.Options{Flags: readthrough.Warming})
-		for _, failure := range failures {
+		for _, failure := range c.reads.Warm(ctx, batch) {
 			switch {
 			case errors.Is(failure.Err, ErrClosed):
 				return errors.Join(failed.orNil(), ErrClosed)
@@ -225,10 +260,10 @@ func (b Bypass) String() string {
 
 // SetBypass applies b to all reads of this cache on this node, until the next call of this method or of [Client.SetBypass].
 // 0 ends the bypass, and unknown flags are ignored. Use it during an incident, or to measure what a tier is worth.
-func (c *Cache[V]) SetBypass(b Bypass) { c.member.SetBypass(uint8(b)) }
+func (c *Cache[V]) SetBypass(b Bypass) { c.core.member.SetBypass(uint8(b)) }
 
 // Bypass returns the tiers that reads of this cache skip on this node.
-func (c *Cache[V]) Bypass() Bypass { return Bypass(c.reads.Flags() & readthrough.Bypass) }
+func (c *Cache[V]) Bypass() Bypass { return Bypass(c.core.member.Bypass()) }
 
 // SkipLocal is BypassL1.
 //

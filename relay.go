@@ -65,7 +65,7 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 	}
 	for _, entry := range c.node.Caches.All() {
 		prefix, kind := entry.Prefix, slices.Clone(common)
-		if typed, ok := entry.Member.(explainer); ok && typed.asTagged() != nil {
+		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
 			prefix, kind = typed.asTagged().prefix(), append(kind, relay.Tagged)
 		}
 		if entry.LagTTL > 0 {
@@ -97,7 +97,7 @@ func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline tim
 	defer c.node.End()
 	for _, t := range client.taggedCaches() {
 		if sweep.First && overlap(t.prefix(), sweep.Prefix) {
-			if err := t.InvalidateAll(ctx); err != nil {
+			if err := t.index.InvalidateAll(ctx); err != nil {
 				return err
 			}
 		}

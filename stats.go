@@ -176,7 +176,7 @@ func hitsAndUnheld(entry *node.Cache) (hits, unheld uint64) {
 	return stats.LocalHits + stats.LocalNegatives + stats.LocalStale, stats.Unheld
 }
 
-func (m *member[V]) stats() (_ CacheStats, shadows bool) {
+func (m *member) stats() (_ CacheStats, shadows bool) {
 	n, verified, shadowed := &m.Counts, &m.verified, &m.shadowed
 	stats := CacheStats{
 		LocalNegatives: n.LocalNegatives.Load(), LocalStale: n.LocalStale.Load(), Coalesced: n.Coalesced.Load(), LeaseWaits: n.LeaseWaits.Load(),

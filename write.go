@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
@@ -40,17 +42,25 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 // other than one of validation or encoding, the write may or may not have happened. If the error wraps ErrPending, the node
 // deletes the key when Redis answers again. It never delivers the value late.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
-	ttl, err := ttlOverride(c.Name(), options)
+	return c.core.set(ctx, key, erased.Of(&value), options)
+}
+
+func (c *cache) set(ctx context.Context, key string, value erased.Value, options []WriteOption) error {
+	ttl, err := ttlOverride(c.name(), options)
 	if err != nil {
 		return err
 	}
 	failures, err := c.writes.Set(ctx, key, value, ttl)
-	return writeFailure(c.Name(), "set", err, failureOfOne(failures))
+	return writeFailure(c.name(), "set", err, failureOfOne(failures))
 }
 
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time.
 // If some items fail, the error joins a KeyError for each.
 func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
+	return c.core.setMany(ctx, erased.OfMap(items), options)
+}
+
+func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error {
 	if len(items) == 0 {
 		return nil
 	}
@@ -59,21 +69,21 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 		failures := make([]error, len(keys))
 		c.writes.Contexts.ForEach(ctx, len(keys), func(i int) {
 			failures[i] = new(PanicError) // in case the codec exits this goroutine
-			failures[i] = c.Set(ctx, keys[i], values[i], options...)
+			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
 		return eachKeyError(keys, failures)
 	}
-	ttl, err := ttlOverride(c.Name(), options)
+	ttl, err := ttlOverride(c.name(), options)
 	if err != nil {
 		return err
 	}
 	failures, err := c.writes.SetMany(ctx, keys, values, ttl)
-	return writeFailure(c.Name(), "set", err, eachKeyError(keys, failures))
+	return writeFailure(c.name(), "set", err, eachKeyError(keys, failures))
 }
 
-func split[V any](items map[string]V) (keys []string, values []V) {
+func split(items map[string]erased.Value) (keys []string, values []erased.Value) {
 	keys = slices.AppendSeq(make([]string, 0, len(items)), maps.Keys(items))
-	return keys, lists.Map(keys, func(key string) V { return items[key] })
+	return keys, lists.Map(keys, func(key string) erased.Value { return items[key] })
 }
 
 // Update changes an item by compare-and-set. It calls change with the current value, or with exists false if there is none.
@@ -96,36 +106,49 @@ func split[V any](items map[string]V) (keys []string, values []V) {
 //
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
 func (c *Cache[V]) Update(ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption) (V, error) {
-	ttl, err := ttlOverride(c.Name(), options)
+	value, err := c.core.update(ctx, key, eraseChange(change), options)
+	return erased.As[V](value), err
+}
+
+func (c *cache) update(ctx context.Context, key string, change write.Change, options []WriteOption) (erased.Value, error) {
+	ttl, err := ttlOverride(c.name(), options)
 	if err != nil {
-		return *new(V), err
+		return erased.Value{}, err
 	}
 	value, failures, err := c.writes.Update(ctx, key, change, ttl)
-	return value, writeFailure(c.Name(), "update", err, failureOfOne(failures))
+	return value, writeFailure(c.name(), "update", err, failureOfOne(failures))
 }
 
 // Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option overrides it.
 // If Redis holds no item, the error is ErrNotFound. Neither a lease nor an absence marker counts as an item.
 func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption) error {
-	ttl, err := ttlOverride(c.Name(), options)
+	return c.core.touch(ctx, key, options)
+}
+
+func (c *cache) touch(ctx context.Context, key string, options []WriteOption) error {
+	ttl, err := ttlOverride(c.name(), options)
 	if err != nil {
 		return err
 	}
 	failures, err := c.writes.Touch(ctx, key, ttl)
-	return writeFailure(c.Name(), "touch", err, failureOfOne(failures))
+	return writeFailure(c.name(), "touch", err, failureOfOne(failures))
 }
 
 // Delete removes the item from Redis and from every node, and voids a running load of it. With Config.Remove it removes the item
 // from the source first. What Set says about reads and errors applies. Deleting a missing item is not an error.
 func (c *Cache[V]) Delete(ctx context.Context, key string) error {
-	return c.DeleteMany(ctx, []string{key})
+	return c.core.deleteMany(ctx, []string{key})
 }
 
 // DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers may fail.
 // The error then joins a KeyError for each key that may remain.
 func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
+	return c.core.deleteMany(ctx, keys)
+}
+
+func (c *cache) deleteMany(ctx context.Context, keys []string) error {
 	failures, err := c.writes.Delete(ctx, keys, true)
-	return writeFailure(c.Name(), "delete", err, failureOfKeys(keys, failures))
+	return writeFailure(c.name(), "delete", err, failureOfKeys(keys, failures))
 }
 
 // writeFailure returns the reason why a write was rejected, or else its failure with the names of the cache and the operation.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/compress"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -143,8 +145,8 @@ func shape[V any](ctx context.Context, server *redistest.Server, name string, co
 		}
 	}
 	before := heap() - client.Stats().Local.Bytes
-	sizer, example := heapsize.New[V](), made(1)
-	each := sizer.Of(&example) + 300 // what an entry needs besides
+	sizer, example := heapsize.New(reflect.TypeFor[V]()), made(1)
+	each := sizer.Of(erased.Of(&example)) + 300 // what an entry needs besides
 	total := int(10 * shapesBudget / each)
 	portion := int(min(max(shapesBudget/4/each, 1), 500))
 	for from := 0; from < total; from += portion {
@@ -186,7 +188,7 @@ func shape[V any](ctx context.Context, server *redistest.Server, name string, co
 		}
 		began = time.Now()
 		for range 10 {
-			sizer.Of(&value)
+			sizer.Of(erased.Of(&value))
 		}
 		sizing = append(sizing, time.Since(began)/10)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
-	"reflect"
 	"sync"
 	"time"
 
@@ -57,19 +56,26 @@ type Config[K comparable, V any] struct {
 	Timeout time.Duration
 }
 
-func (c Config[K, V]) validate() error {
+// An erasedConfig is a Config without its type parameters.
+type erasedConfig struct {
+	Name         string
+	TTL, Timeout time.Duration
+	types
+}
+
+func (c erasedConfig) validate() error {
 	switch {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the cache in errors and telemetry")
-	case c.Compute == nil:
+	case c.compute == nil:
 		return errs.Config(c.Name, "Compute", "nil", "is required")
 	case c.TTL != 0 && c.TTL < time.Millisecond:
 		return errs.Config(c.Name, "TTL", c.TTL, "must be at least 1ms, or 0 to keep a value until an input expires")
 	case c.Timeout < time.Millisecond:
 		return errs.Config(c.Name, "Timeout", c.Timeout, "must be at least 1ms, or 0 for the default")
 	}
-	if err := keycodec.CheckType(reflect.TypeFor[K](), true); err != nil {
-		return fmt.Errorf("nearcache: cache %q: %v cannot be a key: %w", c.Name, reflect.TypeFor[K](), err)
+	if err := keycodec.CheckType(c.key, true); err != nil {
+		return fmt.Errorf("nearcache: cache %q: %v cannot be a key: %w", c.Name, c.key, err)
 	}
 	return nil
 }
@@ -78,70 +84,89 @@ func (c Config[K, V]) validate() error {
 //
 // K is any key type of nearcache.Keyed. All readers of a node share a value, so treat what it points to as read-only.
 type Cache[K comparable, V any] struct {
+	// Go compiles the methods of Cache again for each K and V, in each package that uses it. So they only convert values.
+	_    [0]*payload[K, V] // prevents a conversion to a Cache of other types
+	core cache
+}
+
+// cache is a Cache without its type parameters.
+type cache struct {
 	// The hit path reads these.
-	view     *localcache.View[result[K, V]]
+	view     *resultView // only config.fill may fill it
 	switches readthrough.Switches
 	seed     maphash.Seed
 	base     localcache.Key
 
-	config     Config[K, V]
+	config     erasedConfig
 	node       *node.Node
 	scope      *node.Scope
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
 	contexts   reqctx.Keys
-	demand     inflight.Demand[K]
-	keySizes   heapsize.Sizer[K]
-	valueSizes heapsize.Sizer[V]
-	watch      *readonly.Watch[K, V] // nil outside nearcachetest
+	demand     inflight.Demand[anyKey]
+	keySizes   heapsize.Sizer
+	valueSizes heapsize.Sizer
+	watch      *readonly.Watch[localcache.Key] // nil outside nearcachetest
 	counts     counts
 
 	mu     sync.Mutex
-	queues map[K]*queue[K, V]
+	queues map[anyKey]*queue
 }
 
 // New makes a cache of derived values on a client. If the config is invalid, the error names the field and the rule.
 func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*Cache[K, V], error) {
-	config.Timeout = cmp.Or(config.Timeout, nearcache.DefaultLoadTimeout)
-	if err := config.validate(); err != nil {
-		return nil, err
-	}
-	if client == nil {
-		return nil, errs.NilClient(config.Name)
-	}
-	n := extension.NodeOf(client)
-	if n.Closed() {
-		return nil, nearcache.ErrClosed
-	}
-	n.Servers.KeepMissingKeys() // an input may be absent
-	c := &Cache[K, V]{
-		config: config, node: n, seed: maphash.MakeSeed(), keySizes: heapsize.New[K](), valueSizes: heapsize.New[V](),
-		queues: make(map[K]*queue[K, V]),
-	}
-	c.scope, c.view = n.NewScope(config.Name), localcache.NewView[result[K, V]](n.Local, config.Name)
-	c.base = c.view.Key("")
-	c.switches.Init(n)
-	c.watch = readonly.NewWatch[K, V](config.Name, n.OnModified)
-	c.switches.Set(readthrough.Sampled, c.watch != nil)
-	var err error
-	c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{
-		Bypass: c.bypass, SetBypass: c.setBypass, Snapshot: c.snapshot, Hits: func() uint64 { return c.Stats().Hits },
-	})
-	if err != nil {
-		c.view.Close()
+	untyped := erasedConfig{Name: config.Name, TTL: config.TTL, Timeout: config.Timeout, types: typesOf(config.Compute)}
+	c := new(Cache[K, V])
+	if err := c.core.open(client, untyped); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
+func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
+	config.Timeout = cmp.Or(config.Timeout, nearcache.DefaultLoadTimeout)
+	if err := config.validate(); err != nil {
+		return err
+	}
+	if client == nil {
+		return errs.NilClient(config.Name)
+	}
+	n := extension.NodeOf(client)
+	if n.Closed() {
+		return nearcache.ErrClosed
+	}
+	n.Servers.KeepMissingKeys() // an input may be absent
+	*c = cache{
+		config: config, node: n, seed: maphash.MakeSeed(),
+		keySizes: heapsize.New(config.key), valueSizes: heapsize.New(config.value),
+		queues: make(map[anyKey]*queue),
+	}
+	c.scope, c.view = n.NewScope(config.Name), config.newView(n.Local, config.Name)
+	c.base = c.view.Key("")
+	c.switches.Init(n)
+	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)
+	c.switches.Set(readthrough.Sampled, c.watch != nil)
+	var err error
+	c.shard, err = n.Caches.RegisterDerived(config.Name, node.Derived{
+		Bypass: c.bypass, SetBypass: c.setBypass, Snapshot: c.snapshot, Hits: func() uint64 { return c.stats().Hits },
+	})
+	if err != nil {
+		c.view.Close()
+		return err
+	}
+	return nil
+}
+
 // Name returns Config.Name.
-func (c *Cache[K, V]) Name() string { return c.config.Name }
+func (c *Cache[K, V]) Name() string { return c.core.config.Name }
 
 // Close drops the cache's values and frees its name. Client.Close closes all caches, so they need not be closed first.
 //
 // New reads fail with an error that matches nearcache.ErrClosed. Running computations may finish until ctx ends, and are then
 // cancelled, in which case the error wraps that of ctx. A second call waits for the first.
-func (c *Cache[K, V]) Close(ctx context.Context) error {
+func (c *Cache[K, V]) Close(ctx context.Context) error { return c.core.close(ctx) }
+
+func (c *cache) close(ctx context.Context) error {
 	c.switches.Set(readthrough.Closed, true)
 	return c.scope.Close(ctx, func() {
 		c.view.Close()
@@ -149,23 +174,23 @@ func (c *Cache[K, V]) Close(ctx context.Context) error {
 	})
 }
 
-func (c *Cache[K, V]) bypass() uint8 { return uint8(c.switches.Flags() & readthrough.Bypass) }
+func (c *cache) bypass() uint8 { return uint8(c.switches.Flags() & readthrough.Bypass) }
 
-func (c *Cache[K, V]) setBypass(flags uint8) {
+func (c *cache) setBypass(flags uint8) {
 	c.switches.Replace(readthrough.Bypass, readthrough.Flags(flags))
 	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
 		c.node.Inputs.Bypass("") // any other derived value may be built on one of these
 	}
 }
 
-// hash returns the key in L1. It has only 64 bits of entropy, so a lookup also compares the key of the result.
+// hash returns the key in L1.
 func (c *Cache[K, V]) hash(key K) localcache.Key {
-	return c.base.Derive(maphash.Comparable(c.seed, key))
+	return c.core.base.Derive(maphash.Comparable(c.core.seed, key))
 }
 
 // peek returns the last result of a key that L1 holds, valid or not, or nil.
-func (c *Cache[K, V]) peek(key K) *result[K, V] {
-	if found, _, ok := c.view.PeekValue(c.hash(key)); ok && found.key == key {
+func (c *cache) peek(key anyKey) *result {
+	if found, _, ok := c.view.PeekValue(key.hash); ok && c.config.hasKey(found, key.value) {
 		return found
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -22,28 +23,27 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A result is how a computation ended. It never changes.
-type result[K comparable, V any] struct {
-	key    K
-	inputs *deps.Set
-	value  V
-	err    error
-
+// A result is how a computation ended. It never changes. Its payload follows it: see types.newResult.
+type result struct {
 	ended         localcache.Instant
 	kept          bool
 	invalidatedBy string // the input that invalidated an earlier value of the key
 	pin           *pin
 	valuePin      *pin // only the copies with the value have it
+
+	// A hit reads these, so they are next to the payload.
+	inputs *deps.Set
+	err    error
 }
 
 // A pin is shared by the copies of a result. L1 does not report evictions, so the inputs are dropped when the pin is garbage.
 type pin struct{ _ *byte } // the runtime batches small objects without pointers, which would delay that
 
 // A computation is one call of Compute.
-type computation[K comparable, V any] struct {
+type computation struct {
 	progress
 
-	key       K
+	key       anyKey
 	text      string             // of the key, for the search for cycles
 	notBefore localcache.Instant // the bound of its reads
 	own       readthrough.Flags  // of its reads; if there are any, it serves one reader and is not kept
@@ -52,11 +52,11 @@ type computation[K comparable, V any] struct {
 	claim  inflight.Claim
 
 	done   chan struct{}
-	answer answer[K, V] // set before done is closed
+	answer answer // set before done is closed
 }
 
-func newComputation[K comparable, V any](key K, text string, r reader, own readthrough.Flags) *computation[K, V] {
-	run := &computation[K, V]{key: key, text: text, notBefore: r.notBefore, own: own, done: make(chan struct{})}
+func newComputation(key anyKey, text string, r reader, own readthrough.Flags) *computation {
+	run := &computation{key: key, text: text, notBefore: r.notBefore, own: own, done: make(chan struct{})}
 	run.pass, run.setbacks = r.pass, r.setbacks
 	run.flight.BlockOn(&run.claim)
 	return run
@@ -72,7 +72,7 @@ const (
 
 // wait returns an error if ctx ends first, or if the computation waits for the reader.
 // A wait forReuse returns no result if the reader may overtake the computation.
-func (run *computation[K, V]) wait(ctx context.Context, r reader, why need) (none answer[K, V], err error) {
+func (run *computation) wait(ctx context.Context, r reader, why need) (none answer, err error) {
 	ctx, release := run.flight.Watch(ctx)
 	defer release()
 	r.enclosing.raise(nesting)
@@ -98,8 +98,9 @@ func (run *computation[K, V]) wait(ctx context.Context, r reader, why need) (non
 }
 
 // start runs a computation on a goroutine of its own. It calls ended after the result is in L1, and before the readers get it.
-func (c *Cache[K, V]) start(request *reqctx.Request, run *computation[K, V], ended func()) {
-	r := &result[K, V]{key: run.key, inputs: c.node.Inputs.NewSet(c.node.Servers), err: nearcache.ErrClosed, pin: new(pin)}
+func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
+	r := c.config.newResult(run.key.value)
+	r.inputs, r.err, r.pin = c.node.Inputs.NewSet(c.node.Servers), nearcache.ErrClosed, new(pin)
 	run.answer.result = r
 	finish := func() {
 		_ = r.inputs.Seal() // compute has reported the error
@@ -119,7 +120,7 @@ func (c *Cache[K, V]) start(request *reqctx.Request, run *computation[K, V], end
 var errDiscarded = fmt.Errorf("nearcache: the computation was dropped, because its reader has left: %w", context.Canceled)
 
 // compute fills in the answer of a computation, and stores it.
-func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run *computation[K, V]) {
+func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *computation) {
 	r, previous := run.answer.result, c.peek(run.key)
 	if run.own == 0 {
 		c.settle(ctx, previous)
@@ -132,13 +133,14 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	ctx, load := c.contexts.NewLoad(ctx, request)
 	defer load.End()
 	ctx, span := c.node.Telemetry.StartCompute(ctx, c.config.Name)
-	r.value, run.answer.stale, r.err = c.call(ctx, load, run)
+	var computed erased.Value
+	computed, run.answer.stale, r.err = c.call(ctx, load, run)
 	isOvertaken := run.finish() == overtaken
 	if isOvertaken {
 		r.inputs.Refuse("", "a later computation started while this one waited for nested values that were not kept")
 	}
 	if !load.Usable() {
-		r.value, run.answer.stale, r.err = *new(V), nil, errDiscarded
+		run.answer.stale, r.err = nil, errDiscarded
 		r.inputs.Refuse("", errDiscarded.Error())
 		span.End(0, false, r.err)
 		return
@@ -149,11 +151,11 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	if err := r.inputs.Seal(); err != nil {
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
-	if r.err != nil {
-		r.value = *new(V)
+	_, value := c.config.payloadOf(r)
+	if r.err == nil {
+		value.Set(readonly.Clip(computed))
 	}
-	r.value = readonly.Clip(r.value)
-	c.watch.Share(r.key, r.value)
+	c.watch.Share(run.key.hash, value)
 	r.ended = localcache.Now()
 	failure := errs.Failure(r.err)
 	if failure != nil {
@@ -161,7 +163,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 	}
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
 		if run.own == 0 && !isOvertaken {
-			c.store(r, previous)
+			c.store(run.key, r, previous)
 		}
 		if previous != nil {
 			previous.inputs.Release() // later reads must not go back to it
@@ -173,7 +175,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, request *reqctx.Request, run 
 
 // settle waits for the invalidations of the writes that the previous computation has seen, such as the lease and the value of a
 // cold input. They may still be on their way, and would invalidate the next value too. So a value settles in two computations.
-func (c *Cache[K, V]) settle(ctx context.Context, previous *result[K, V]) {
+func (c *cache) settle(ctx context.Context, previous *result) {
 	if previous != nil && previous.inputs.Written() && !c.node.NoRedis {
 		// A server that takes longer than the bound answers no hits, so waiting for it is useless.
 		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.MaxStaleness).Time())
@@ -193,7 +195,7 @@ const (
 )
 
 // call calls Compute. It survives whatever Compute does.
-func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computation[K, V]) (value V, stale *inflight.Staleness, err error) {
+func (c *cache) call(ctx context.Context, load *reqctx.Load, run *computation) (value erased.Value, stale *inflight.Staleness, err error) {
 	ctx, call, err := c.limiter.Enter(ctx, c.config.Name, []string{run.text}, []*inflight.Claim{&run.claim})
 	if err != nil {
 		return value, nil, err
@@ -207,7 +209,7 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if run.own == 0 {
-		defer c.demand.Begin([]K{run.key}, localcache.Never, load.Cancel)()
+		defer c.demand.Begin([]anyKey{run.key}, localcache.Never, load.Cancel)()
 	}
 	if !load.Start() {
 		return value, nil, errDiscarded
@@ -216,11 +218,11 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 	limit, stop := context.WithTimeout(load.Worker(), c.config.Timeout) // ctx also ends when the readers leave
 	defer stop()
 	type returned struct {
-		value V
+		value erased.Value
 		err   error
 	}
 	done := usercode.Go(func() returned {
-		value, err := c.config.Compute(load.Watch(ctx), run.key)
+		value, err := c.config.compute(load.Watch(ctx), run.key.value)
 		return returned{value, usercode.Error(err, nil)}
 	}, func(ending *usercode.Ending) returned { return returned{err: c.node.Panicked("Compute", ending)} })
 	var r returned
@@ -243,23 +245,26 @@ func (c *Cache[K, V]) call(ctx context.Context, load *reqctx.Load, run *computat
 const noteTTL = time.Minute
 
 // store puts a result into L1. If the result is not valid, L1 gets it without its value.
-func (c *Cache[K, V]) store(r, previous *result[K, V]) {
+func (c *cache) store(key anyKey, r, previous *result) {
 	r.invalidatedBy = previous.lastInvalidation()
 	if previous.invalidation() != "" {
 		c.counts.invalidations.Add(1)
 	}
-	hash, deadline := c.hash(r.key), r.inputs.Deadline()
-	bytes := c.keySizes.Of(&r.key) + int64(len(r.invalidatedBy)) + r.inputs.Bytes()
-	fill := func(r result[K, V], deadline localcache.Instant, bytes int64) bool {
-		return c.view.Fill(hash, c.view.Token(hash, c.shard), r, deadline, bytes) == localcache.Filled
+	deadline := r.inputs.Deadline()
+	ownKey, value := c.config.payloadOf(r)
+	bytes := c.keySizes.Of(ownKey) + int64(len(r.invalidatedBy)) + r.inputs.Bytes()
+	fill := func(r *result, deadline localcache.Instant, bytes int64) bool {
+		return c.config.fill(c.view, key.hash, c.view.Token(key.hash, c.shard), r, deadline, bytes) == localcache.Filled
 	}
 	if r.inputs.End() == nil && r.ended < deadline {
 		r.kept, r.valuePin = true, new(pin)
-		if fill(*r, deadline, bytes+heapsize.OfShared(c.valueSizes, r.value, c.node.SharedParts, r.valuePin)) {
+		if fill(r, deadline, bytes+heapsize.OfShared(c.valueSizes, value, c.node.SharedParts, r.valuePin)) {
 			return
 		}
 		r.kept = false
 	}
 	r.inputs.Discard("L1 had no room for the value, or an input had already expired: see Options.MaxBytes")
-	fill(result[K, V]{key: r.key, inputs: r.inputs, ended: r.ended, invalidatedBy: r.invalidatedBy, pin: r.pin}, r.ended.Add(noteTTL), bytes)
+	note := c.config.newResult(key.value)
+	*note = result{inputs: r.inputs, ended: r.ended, invalidatedBy: r.invalidatedBy, pin: r.pin}
+	fill(note, r.ended.Add(noteTTL), bytes)
 }

@@ -48,7 +48,9 @@ func (e Explanation) String() string {
 }
 
 // Explain describes what L1 knows of a key. It computes nothing and does not use the network. L1 forgets all this when it evicts the key.
-func (c *Cache[K, V]) Explain(key K) Explanation {
+func (c *Cache[K, V]) Explain(key K) Explanation { return c.core.explain(anyKey{key, c.hash(key)}) }
+
+func (c *cache) explain(key anyKey) Explanation {
 	r := c.peek(key)
 	if r == nil {
 		return Explanation{Reason: "L1 has no result: the key was not read, its computation failed, or it has expired or was evicted"}
@@ -70,7 +72,7 @@ func (c *Cache[K, V]) Explain(key K) Explanation {
 }
 
 // invalidation returns the input whose change has invalidated a kept value, or "". r may be nil.
-func (r *result[K, V]) invalidation() string {
+func (r *result) invalidation() string {
 	if r != nil && r.kept {
 		if end := r.inputs.End(); end != nil && end.Changed {
 			return end.Input
@@ -80,7 +82,7 @@ func (r *result[K, V]) invalidation() string {
 }
 
 // lastInvalidation is invalidation for this value or an earlier one.
-func (r *result[K, V]) lastInvalidation() string {
+func (r *result) lastInvalidation() string {
 	if r == nil {
 		return ""
 	}
@@ -116,7 +118,9 @@ func (n *counts) computed(kept bool, failure error) {
 }
 
 // Stats returns the counts of this cache on this node.
-func (c *Cache[K, V]) Stats() Stats {
+func (c *Cache[K, V]) Stats() Stats { return c.core.stats() }
+
+func (c *cache) stats() Stats {
 	n := &c.counts
 	hits, refused := c.view.Lookups().Hits, n.refused.Load()
 	return Stats{
@@ -125,8 +129,8 @@ func (c *Cache[K, V]) Stats() Stats {
 	}
 }
 
-func (c *Cache[K, V]) snapshot() telemetry.CacheSnapshot {
-	stats := c.Stats()
+func (c *cache) snapshot() telemetry.CacheSnapshot {
+	stats := c.stats()
 	return c.counts.reported.Raise(telemetry.CacheSnapshot{
 		Name:      c.config.Name,
 		Local:     telemetry.Results{Hit: int64(stats.Hits), Miss: int64(stats.Misses)},

@@ -20,15 +20,15 @@ import (
 type pass struct {
 	serial       uint64 // orders the passes, which equal clock readings cannot
 	began        localcache.Instant
-	computations sync.Map // a passEntry[K, V] to its *computation[K, V]
+	computations sync.Map // a passEntry to its *computation
 }
 
 var lastPass atomic.Uint64
 
 // A passEntry identifies a computation within a pass.
-type passEntry[K comparable, V any] struct {
-	cache *Cache[K, V]
-	key   K
+type passEntry struct {
+	cache *cache
+	key   anyKey
 	own   readthrough.Flags
 }
 
@@ -54,7 +54,7 @@ type reader struct {
 }
 
 // newReader places a read in a pass. o are its own options, without those that it inherits.
-func (c *Cache[K, V]) newReader(ctx context.Context, key K, q readthrough.Query, o readthrough.Options) reader {
+func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options) reader {
 	r, call := reader{Query: q, notBefore: q.NotBefore}, inflight.CallOf(ctx)
 	bounded := o.Flags&readthrough.Bounded != 0
 	// Such a read must see writes that are later than the enclosing pass.
@@ -90,7 +90,7 @@ func (r reader) firstFlags() readthrough.Flags {
 }
 
 // serves reports whether the result of a computation answers a reader, whatever happens to its inputs. run may be nil.
-func (run *computation[K, V]) serves(r reader) bool {
+func (run *computation) serves(r reader) bool {
 	if run == nil || run.pass.serial < r.pass.serial || run.notBefore < r.notBefore {
 		return false
 	}
@@ -103,13 +103,13 @@ func (run *computation[K, V]) serves(r reader) bool {
 }
 
 // remembered returns the computation of a key that the reader's pass has used, or nil. It may still run.
-func (c *Cache[K, V]) remembered(r reader, key K, own readthrough.Flags) *computation[K, V] {
-	found, _ := r.pass.computations.Load(passEntry[K, V]{c, key, own})
-	run, _ := found.(*computation[K, V])
+func (c *cache) remembered(r reader, key anyKey, own readthrough.Flags) *computation {
+	found, _ := r.pass.computations.Load(passEntry{c, key, own})
+	run, _ := found.(*computation)
 	return run
 }
 
 // remember adds a computation that has started, or that the caller is about to start. The caller holds mu.
-func (c *Cache[K, V]) remember(p *pass, run *computation[K, V]) {
-	p.computations.Store(passEntry[K, V]{c, run.key, run.own}, run)
+func (c *cache) remember(p *pass, run *computation) {
+	p.computations.Store(passEntry{c, run.key, run.own}, run)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -33,79 +33,116 @@ import (
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
-	q := c.switches.Query(ctx, extension.ReadOptions(options))
-	found, _ := c.view.Get(c.hash(key), q.Began, q.Began)
-	if found != nil && q.Flags() == 0 && found.key == key && found.inputs.Covers(q.NotBefore) && !found.boundBy(ctx) {
-		return found.value, found.err
+	hash := c.hash(key)
+	q, found, satisfies := c.core.look(ctx, hash, options)
+	if satisfies && q.Flags() == 0 {
+		if p := erased.After[payload[K, V]](found); p.key == key {
+			return p.value, found.err
+		}
 	}
-	item, err := c.read(ctx, key, q, options, found)
+	item, err := c.read(ctx, key, lookup{hash, q, found, satisfies}, options)
 	return item.Value, err
 }
 
 // GetItem is Get for a caller that needs to know whether the value is stale. It is stale if an input was, or if
 // nearcache.ServeStale serves it while a tracking connection is down.
 func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.ReadOption) (nearcache.Item[V], error) {
-	q := c.switches.Query(ctx, extension.ReadOptions(options))
-	found, _ := c.view.Get(c.hash(key), q.Began, q.Began)
-	return c.read(ctx, key, q, options, found)
+	hash := c.hash(key)
+	q, found, satisfies := c.core.look(ctx, hash, options)
+	return c.read(ctx, key, lookup{hash, q, found, satisfies}, options)
 }
 
-// An answer is a result for one reader.
-type answer[K comparable, V any] struct {
-	*result[K, V]
-	stale *inflight.Staleness
-	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
+// A lookup is a hash with the results of look.
+type lookup struct {
+	hash      localcache.Key
+	query     readthrough.Query
+	found     *result
+	satisfies bool
 }
 
-func (a answer[K, V]) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
-
-// failedForAnother reports whether the computation has failed in another request's transaction.
-func (a answer[K, V]) failedForAnother(r reader) bool {
-	return a.owner != nil && r.request != nil && a.owner != r.request.Outermost()
+// look starts a read. It returns the result in L1, or nil, and whether that satisfies the read if it has the right key.
+func (c *cache) look(
+	ctx context.Context, hash localcache.Key, options []nearcache.ReadOption,
+) (q readthrough.Query, found *result, satisfies bool) {
+	q = c.switches.Query(ctx, extension.ReadOptions(options))
+	found, _ = c.view.Get(hash, q.Began, q.Began)
+	usesL1 := found != nil && q.NotBefore != localcache.Never
+	return q, found, usesL1 && found.inputs.Covers(q.NotBefore) && !found.boundBy(ctx)
 }
 
-// boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
-func (r *result[K, V]) boundBy(ctx context.Context) bool {
-	return r.inputs.DropIn() && extension.OptionsIn(ctx).Flags != 0
-}
-
-// read continues after the lookup in L1. It also tells an enclosing loader or Compute what it has read.
-func (c *Cache[K, V]) read(ctx context.Context, key K, q readthrough.Query, options []nearcache.ReadOption, found *result[K, V]) (item nearcache.Item[V], err error) {
-	a := answer[K, V]{result: found}
-	if found == nil || found.key != key || q.NotBefore == localcache.Never || !found.inputs.Covers(q.NotBefore) || found.boundBy(ctx) {
-		a, err = c.resolve(ctx, key, q, extension.ReadOptions(options), found)
-	}
-	outer := inflight.InputsOf(ctx)
-	if err == nil {
-		outer.Include(a.inputs)
-		item.Value, err = a.value, a.err
+// read continues after the lookup in L1. Only a miss converts the key to an interface, which allocates.
+func (c *Cache[K, V]) read(
+	ctx context.Context, key K, l lookup, options []nearcache.ReadOption,
+) (item nearcache.Item[V], err error) {
+	a := answer{result: l.found}
+	if !l.satisfies || erased.After[payload[K, V]](l.found).key != key {
+		a, err = c.core.resolve(ctx, anyKey{key, l.hash}, l.query, extension.ReadOptions(options), l.found)
 	}
 	if err == nil {
-		c.watch.Check(key, item.Value)
-	} else if errors.Is(err, errs.ErrNotFound) {
-		inflight.NoteAbsence(ctx)
+		item.Value = erased.After[payload[K, V]](a.result).value
 	}
-	if outer != nil && errs.Failure(err) != nil {
-		outer.Refuse("", "a read of the derived cache "+c.config.Name+" failed")
-	}
-	if a.stale != nil {
-		inflight.CallOf(ctx).Taint(*a.stale)
-		if errs.Failure(err) == nil {
-			item.Stale, item.Age, item.Reason = true, a.stale.Age, a.stale.Reason
-		}
+	stale, err := c.core.report(ctx, l.hash, a, err)
+	if stale != nil {
+		item.Stale, item.Age, item.Reason = true, stale.Age, stale.Reason
 	}
 	return item, err
 }
 
+// An answer is a result for one reader.
+type answer struct {
+	*result
+	stale *inflight.Staleness
+	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
+}
+
+func (a answer) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
+
+// failedForAnother reports whether the computation has failed in another request's transaction.
+func (a answer) failedForAnother(r reader) bool {
+	return a.owner != nil && r.request != nil && a.owner != r.request.Outermost()
+}
+
+// boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
+func (r *result) boundBy(ctx context.Context) bool {
+	return r.inputs.DropIn() && extension.OptionsIn(ctx).Flags != 0
+}
+
+// report tells an enclosing loader or Compute what a read has got. err is the error of a read without an answer.
+// It returns the staleness and the error for the reader.
+func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err error) (*inflight.Staleness, error) {
+	outer := inflight.InputsOf(ctx)
+	if err == nil {
+		outer.Include(a.inputs)
+		err = a.err
+	}
+	if err == nil && c.watch != nil {
+		_, value := c.config.payloadOf(a.result)
+		c.watch.Check(hash, value)
+	}
+	if errors.Is(err, errs.ErrNotFound) {
+		inflight.NoteAbsence(ctx)
+	}
+	if a.stale != nil {
+		inflight.CallOf(ctx).Taint(*a.stale)
+	}
+	if errs.Failure(err) == nil {
+		return a.stale, err
+	}
+	if outer != nil {
+		outer.Refuse("", "a read of the derived cache "+c.config.Name+" failed")
+	}
+	return nil, err
+}
+
 // resolve answers a read that is no plain hit. found is the result in L1, or nil.
-func (c *Cache[K, V]) resolve(ctx context.Context, key K, q readthrough.Query, o readthrough.Options, found *result[K, V]) (answer[K, V], error) {
+func (c *cache) resolve(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options, found *result) (answer, error) {
 	if carried := extension.OptionsIn(ctx); carried.Flags != 0 && !c.node.Unbounded {
 		o = c.tighten(o, carried)
 		q = c.switches.Query(ctx, o)
 	}
 	r := c.newReader(ctx, key, q, o)
 	if found != nil {
-		if found.key == key && !c.remembered(r, key, r.firstFlags()).serves(r) { // a fence may be slow, so the pass comes first
+		if c.config.hasKey(found, key.value) && !c.remembered(r, key, r.firstFlags()).serves(r) { // a fence may be slow, so the pass comes first
 			if a := c.reuse(ctx, found, q); a.result != nil {
 				return a, nil
 			}
@@ -116,7 +153,7 @@ func (c *Cache[K, V]) resolve(ctx context.Context, key K, q readthrough.Query, o
 }
 
 // tighten adds the options of a context to those of a read. They never loosen the bound, because typed inputs would not obey them.
-func (c *Cache[K, V]) tighten(o, carried readthrough.Options) readthrough.Options {
+func (c *cache) tighten(o, carried readthrough.Options) readthrough.Options {
 	if carried.Flags&readthrough.Bounded != 0 {
 		if o.Flags&readthrough.Bounded == 0 {
 			o.Staleness = c.node.MaxStaleness
@@ -128,12 +165,12 @@ func (c *Cache[K, V]) tighten(o, carried readthrough.Options) readthrough.Option
 }
 
 // reuse answers with a result from before the read, if its inputs satisfy the read, after a fence if necessary.
-func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.Query) (none answer[K, V]) {
+func (c *cache) reuse(ctx context.Context, r *result, q readthrough.Query) (none answer) {
 	switch {
 	case q.NotBefore == localcache.Never || r.inputs.End() != nil || localcache.Now() >= r.inputs.Deadline():
 		return none
 	case r.inputs.Covers(q.NotBefore):
-		return answer[K, V]{result: r}
+		return answer{result: r}
 	}
 	bounded := q.Flags()&readthrough.Bounded != 0
 	wants := readpolicy.Query{Began: q.Began, NotBefore: q.NotBefore, Nested: inflight.CallOf(ctx) != nil, Offline: !q.AsksRedis()}
@@ -145,7 +182,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 			notBefore = min(notBefore, q.Began) // see readpolicy.Fresh
 		}
 		if r.inputs.Covers(notBefore) && localcache.Now() < r.inputs.Deadline() {
-			return answer[K, V]{result: r}
+			return answer{result: r}
 		}
 	}
 	behind, asOf := r.inputs.Behind(q.NotBefore)
@@ -154,7 +191,7 @@ func (c *Cache[K, V]) reuse(ctx context.Context, r *result[K, V], q readthrough.
 	rules, now := c.node.Rules, localcache.Now()
 	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !r.inputs.Mirrored() // a mirror has a StaleLimit of its own
 	if servesStale && len(behind) > 0 && disconnected && now < r.inputs.Deadline() && r.inputs.Covers(now.Add(-rules.StaleLimit)) {
-		return answer[K, V]{result: r, stale: &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
+		return answer{result: r, stale: &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
 	}
 	return none
 }
@@ -164,15 +201,16 @@ func fence(ctx context.Context, primaries []*servers.Server) error {
 }
 
 // miss answers a read with a computation. refused is the result in L1 that has not satisfied it, or nil.
-func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result[K, V]) (a answer[K, V], err error) {
+func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result) (a answer, err error) {
 	if err := c.scope.Err(); err != nil {
 		return a, err
 	}
 	if ctx.Err() != nil {
 		return a, background.Cause(ctx)
 	}
-	key = reqctx.Clone(key)           // the computation outlives the read, whose caller may reuse the memory
-	text, err := keycodec.Format(key) // it may call the user's code, whose panic belongs to the reader
+	// The computation outlives the read, whose caller may reuse the key's memory.
+	own, text, err := c.config.ownKey(key.value) // it may call the user's code, whose panic belongs to the reader
+	key.value = own
 	if err != nil {
 		return a, err
 	}
@@ -196,13 +234,13 @@ func (c *Cache[K, V]) miss(ctx context.Context, key K, r reader, refused *result
 			return a, err
 		}
 		if send.Expired(ctx) {
-			return answer[K, V]{}, cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
+			return answer{}, cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
 		}
 	}
 }
 
 // await joins or starts a computation, and waits for it.
-func (c *Cache[K, V]) await(ctx context.Context, key K, text string, r reader, refused *result[K, V]) (a answer[K, V], err error) {
+func (c *cache) await(ctx context.Context, key anyKey, text string, r reader, refused *result) (a answer, err error) {
 	if r.firstFlags() == 0 {
 		// A shared computation accepts stale inputs. A read with a bound of its own then has to compute again.
 		if a, err = c.share(ctx, key, text, r, refused); err != nil || a.stale == nil || r.own() == 0 {

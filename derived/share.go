@@ -6,11 +6,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A queue lets one shared computation of a key run at a time, apart from overtaken ones. Cache.mu guards it.
-type queue[K comparable, V any] struct {
-	running *computation[K, V] // may be nil
-	next    *computation[K, V] // has not started, so its readers may still raise its bound and its pass; may be nil
-	holders int                // the readers in share, and the running computations
+// A queue lets one shared computation of a key run at a time, apart from overtaken ones. cache.mu guards it.
+type queue struct {
+	running *computation // may be nil
+	next    *computation // has not started, so its readers may still raise its bound and its pass; may be nil
+	holders int          // the readers in share, and the running computations
 }
 
 // share answers a read with a shared computation.
@@ -18,22 +18,22 @@ type queue[K comparable, V any] struct {
 // A computation that is already running may have read its inputs before the reader's own write, fence or bound. Unless it serves
 // the reader, its result answers only as one from L1 would. Otherwise the next computation does, which the first reader that
 // needs it starts. That one runs in the latest pass of its readers, so it serves them all.
-func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, refused *result[K, V]) (answer[K, V], error) {
+func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, refused *result) (answer, error) {
 	c.mu.Lock()
 	line := c.queues[key]
 	if line == nil {
-		line = new(queue[K, V])
+		line = new(queue)
 		c.queues[key] = line
 	}
 	if line.next == nil {
-		line.next = newComputation[K, V](key, text, r, 0)
+		line.next = newComputation(key, text, r, 0)
 	}
 	mine := line.next
 	if mine.notBefore = max(mine.notBefore, r.notBefore); r.pass.serial > mine.pass.serial {
 		mine.pass = r.pass
 	}
 	line.holders++
-	var slow *computation[K, V] // the reader may overtake it
+	var slow *computation // the reader may overtake it
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -41,7 +41,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 	}()
 	for line.next == mine {
 		earlier, last := line.running, c.peek(key)
-		for _, run := range [...]*computation[K, V]{c.remembered(r, key, 0), earlier} {
+		for _, run := range [...]*computation{c.remembered(r, key, 0), earlier} {
 			if run.serves(r) {
 				return c.join(ctx, r, run)
 			}
@@ -72,7 +72,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 			return a, nil
 		}
 		if ctx.Err() != nil { // it may have cut the fence short, and the result is then as good as before
-			return answer[K, V]{}, background.Cause(ctx)
+			return answer{}, background.Cause(ctx)
 		}
 		if earlier != nil {
 			r.enclosing.raise(delayed)
@@ -83,7 +83,7 @@ func (c *Cache[K, V]) share(ctx context.Context, key K, text string, r reader, r
 }
 
 // startNext starts the next computation of a queue, and waits for it. The caller holds mu, which startNext unlocks.
-func (c *Cache[K, V]) startNext(ctx context.Context, r reader, line *queue[K, V]) (answer[K, V], error) {
+func (c *cache) startNext(ctx context.Context, r reader, line *queue) (answer, error) {
 	run := line.next
 	line.running, line.next = run, nil
 	line.holders++
@@ -102,12 +102,12 @@ func (c *Cache[K, V]) startNext(ctx context.Context, r reader, line *queue[K, V]
 }
 
 // computeAlone answers a read with a computation that has the reader's flags. Only the reader's pass shares it.
-func (c *Cache[K, V]) computeAlone(ctx context.Context, key K, text string, r reader) (answer[K, V], error) {
+func (c *cache) computeAlone(ctx context.Context, key anyKey, text string, r reader) (answer, error) {
 	c.mu.Lock()
 	if run := c.remembered(r, key, r.own()); run.serves(r) {
 		return c.join(ctx, r, run)
 	}
-	run := newComputation[K, V](key, text, r, r.own())
+	run := newComputation(key, text, r, r.own())
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.start(r.request, run, func() {})
@@ -115,7 +115,7 @@ func (c *Cache[K, V]) computeAlone(ctx context.Context, key K, text string, r re
 }
 
 // join waits for a computation that another reader has started. The caller holds mu, which join unlocks.
-func (c *Cache[K, V]) join(ctx context.Context, r reader, run *computation[K, V]) (answer[K, V], error) {
+func (c *cache) join(ctx context.Context, r reader, run *computation) (answer, error) {
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.counts.coalesced.Add(1)
@@ -123,7 +123,7 @@ func (c *Cache[K, V]) join(ctx context.Context, r reader, run *computation[K, V]
 }
 
 // leave removes a queue with its last holder. The caller holds mu.
-func (c *Cache[K, V]) leave(key K, line *queue[K, V]) {
+func (c *cache) leave(key anyKey, line *queue) {
 	if line.holders--; line.holders == 0 {
 		delete(c.queues, key)
 	}

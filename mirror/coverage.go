@@ -68,7 +68,7 @@ func (s scope) primaries() []*servers.Server {
 func (s scope) checkTracked() error { return s.pool.CheckTracked(s.prefix, s.primaries()) }
 
 // A coverage knows the slots whose keys may have changed without a push. A slot is covered from its scan until one of its holders
-// has a gap, or its holders change. A server outside a cluster holds all slots. Mirror.mu guards a coverage.
+// has a gap, or its holders change. A server outside a cluster holds all slots. mirror.mu guards a coverage.
 type coverage struct {
 	scope
 	seen    map[*servers.Server]observation

@@ -14,26 +14,26 @@ import (
 
 // A flight fetches one key for the reads that the copy cannot answer. A key has at most one running flight, and one that waits for it.
 // Reads join only the waiting one, so its reply includes every write from before them.
-type flight[V any] struct {
-	next *flight[V] // guarded by Mirror.mu
+type flight struct {
+	next *flight // guarded by mirror.mu
 	done chan struct{}
 
 	// The results.
-	entry   *entry[V]
+	entry   *entry
 	tracked bool  // the reply comes from the tracked owner of the key
 	err     error // why there is no entry
 }
 
 // ask returns a flight of a key that has not begun yet. The caller holds mu, and has seen that the mirror is not closed.
-func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
+func (m *mirror) ask(ctx context.Context, key string) *flight {
 	if running := m.flights[key]; running != nil {
 		if running.next == nil {
-			running.next = &flight[V]{done: make(chan struct{})}
+			running.next = &flight{done: make(chan struct{})}
 		}
 		return running.next
 	}
 	key = strings.Clone(key) // the flights outlive the read, whose caller may reuse the memory
-	first := &flight[V]{done: make(chan struct{})}
+	first := &flight{done: make(chan struct{})}
 	lists.Put(&m.flights, key, first)
 	request := reqctx.Borrow(ctx)
 	request.Leave()
@@ -52,7 +52,7 @@ func (m *Mirror[V]) ask(ctx context.Context, key string) *flight[V] {
 var errNotConnected = errors.New("no Redis server has been reached yet")
 
 // fetch sets the results of a flight. Concurrent fetches share round trips, as the misses of a cache do.
-func (m *Mirror[V]) fetch(ctx context.Context, key string, f *flight[V]) {
+func (m *mirror) fetch(ctx context.Context, key string, f *flight) {
 	keys := []string{m.keys.Full(key)}
 	replies := []l2.Reply{m.node.Remote.Fetch(ctx, keys[0])}
 	if replies[0].Unsure {
@@ -71,7 +71,7 @@ func (m *Mirror[V]) fetch(ctx context.Context, key string, f *flight[V]) {
 }
 
 // land ends a flight, and returns the next one or nil.
-func (m *Mirror[V]) land(key string, f *flight[V]) *flight[V] {
+func (m *mirror) land(key string, f *flight) *flight {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer close(f.done)

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -19,6 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
@@ -69,7 +72,31 @@ type Config[V any] struct {
 	StaleLimit time.Duration
 }
 
-func (c Config[V]) validate(n *node.Node) error {
+// A valueType has what a mirror needs to know about the type of its values.
+type valueType struct {
+	reflect.Type
+	newEntry   func() *entry
+	entryBytes int64 // with the value
+	valueOf    func(*entry) erased.Value
+}
+
+func valueTypeOf[V any]() valueType {
+	return valueType{
+		Type:       reflect.TypeFor[V](),
+		newEntry:   func() *entry { return &new(erased.Inline[entry, V]).Header },
+		entryBytes: int64(unsafe.Sizeof(erased.Inline[entry, V]{})),
+		valueOf:    func(e *entry) erased.Value { return erased.Of(erased.After[V](e)) },
+	}
+}
+
+// An erasedConfig is a Config without its value type.
+type erasedConfig struct {
+	Config[erased.Value] // without Codec.Encode
+	values               valueType
+	encodes              bool // Codec.Encode is set
+}
+
+func (c erasedConfig) validate(n *node.Node) error {
 	switch prefixes, tagged := n.Prefixes, overlappingTagged(n.Caches.All(), c.Prefix); {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
@@ -96,10 +123,10 @@ func (c Config[V]) validate(n *node.Node) error {
 		return errs.Config(c.Name, "StaleLimit", c.StaleLimit, fmt.Sprintf("must be 0, or more than Options.MaxStaleness, which is %v", n.MaxStaleness))
 	case c.Codec.Decode != nil:
 		return nil
-	case c.Codec.Encode != nil:
+	case c.encodes:
 		return errs.Config(c.Name, "Codec", "incomplete", "must have Decode")
 	}
-	if err := valuecodec.CheckJSON[V](); err != nil {
+	if err := valuecodec.CheckJSON(c.values.Type); err != nil {
 		return errs.Config(c.Name, "Codec", "not set", "is required for types that JSON cannot decode: "+err.Error())
 	}
 	return nil
@@ -121,13 +148,13 @@ func overlappingTagged(caches []*node.Cache, prefix string) *node.Cache {
 // errNoItem tells the codec's own ErrNotFound from that for a missing version.
 var errNoItem = errors.New("no item")
 
-func (c Config[V]) decoder() func([]byte) (V, error) {
+func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
 	decode := c.Codec.Decode
 	if decode == nil {
-		decode = nearcache.JSON[V]().Decode
+		_, decode = valuecodec.JSON(c.values.Type)
 	}
-	decode = readonly.Decoder(decode)
-	return func(data []byte) (value V, err error) {
+	decode = readonly.Decoder(c.values.Type, decode)
+	return func(data []byte) (value erased.Value, err error) {
 		if l2.IsReserved(data) {
 			return value, errors.New("it is a marker of a later release")
 		}
@@ -143,16 +170,24 @@ func (c Config[V]) decoder() func([]byte) (V, error) {
 // A Mirror is a complete local copy of the keys under a prefix. Make it with [New]. All methods may be called from any goroutine.
 // All readers share its values, so treat what they point to as read-only.
 type Mirror[V any] struct {
+	// Go compiles the methods of Mirror again for each V, in each package that uses it. So they only convert values.
+	_    [0]*V // prevents a conversion to a Mirror of another type
+	core mirror
+}
+
+// mirror is a Mirror without its value type.
+type mirror struct {
 	switches readthrough.Switches
 	hitAsOf  atomic.Int64  // the watermark of the whole copy for hit, or unknown
 	drops    atomic.Uint64 // how often the table was emptied
-	table    table[V]      // changed under mu
+	table    table         // changed under mu
 
 	node       *node.Node
 	member     node.Mirror
 	keys       keycodec.Space
-	codec      valuecodec.Codec[V]
-	sizer      heapsize.Sizer[V]
+	values     valueType
+	codec      valuecodec.Codec
+	sizer      heapsize.Sizer
 	maxBytes   int64
 	staleLimit time.Duration
 	telemetry  *telemetry.Mirror
@@ -180,11 +215,11 @@ type Mirror[V any] struct {
 	marks      map[string]*mark
 	marked     uint64 // marks so far
 	queue      []string
-	batch      []string              // the Redis keys that run is reading
-	backlog    int64                 // bytes of the entries that only hold a mark
-	volatile   int                   // present keys with a TTL
-	flights    map[string]*flight[V] // the running ones
-	schedule   schedule[V]
+	batch      []string           // the Redis keys that run is reading
+	backlog    int64              // bytes of the entries that only hold a mark
+	volatile   int                // present keys with a TTL
+	flights    map[string]*flight // the running ones
+	schedule   schedule
 	timer      *time.Timer   // for the schedule
 	progress   chan struct{} // closed when a waiting read should look again; nil if none waits
 	watchers   map[*watcher]struct{}
@@ -203,18 +238,35 @@ type Mirror[V any] struct {
 // The error wraps ErrTooLarge, or nearcache's ErrNoRedis, ErrNoTracking or ErrUnavailable, or it names an invalid field. With
 // Options.StartWithoutRedis, an unreachable Redis is no error: the client is not serving until the first scan is complete.
 func New[V any](ctx context.Context, client *nearcache.Client, config Config[V]) (*Mirror[V], error) {
+	untyped := erasedConfig{values: valueTypeOf[V](), encodes: config.Codec.Encode != nil}
+	untyped.Config = Config[erased.Value]{
+		Name: config.Name, Prefix: config.Prefix, Version: config.Version,
+		MaxBytes: config.MaxBytes, StaleLimit: config.StaleLimit,
+	}
+	untyped.Codec.Decode = erased.Decoder(config.Codec.Decode)
+	m := new(Mirror[V])
+	if err := m.core.open(ctx, client, untyped); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+func (m *mirror) open(ctx context.Context, client *nearcache.Client, config erasedConfig) error {
 	if client == nil {
-		return nil, fmt.Errorf("nearcache: mirror %q: the client is nil: pass the result of nearcache.Open", config.Name)
+		return fmt.Errorf("nearcache: mirror %q: the client is nil: pass the result of nearcache.Open", config.Name)
 	}
 	n := extension.NodeOf(client)
 	if err := config.validate(n); err != nil {
-		return nil, err
+		return err
 	}
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
-	m := &Mirror[V]{
-		node: n, keys: keys, codec: valuecodec.Codec[V]{Keys: keys, Unmarshal: config.decoder(), Version: config.Version, Logger: n.Logger},
-		sizer: heapsize.New[V](), maxBytes: cmp.Or(config.MaxBytes, DefaultMaxBytes), staleLimit: config.StaleLimit,
-		wake: background.NewSignal(), done: make(chan struct{}), table: table[V]{seed: maphash.MakeSeed()}, watchers: make(map[*watcher]struct{}),
+	*m = mirror{
+		node: n, keys: keys, values: config.values,
+		codec: valuecodec.Codec{
+			Keys: keys, Type: config.values.Type, Unmarshal: config.decoder(), Version: config.Version, Logger: n.Logger,
+		},
+		sizer: heapsize.New(config.values.Type), maxBytes: cmp.Or(config.MaxBytes, DefaultMaxBytes), staleLimit: config.StaleLimit,
+		wake: background.NewSignal(), done: make(chan struct{}), table: table{seed: maphash.MakeSeed()}, watchers: make(map[*watcher]struct{}),
 	}
 	m.scope = scopeOf(n.Servers, config.Prefix)
 	m.coverage.scope = m.scope
@@ -222,13 +274,13 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 	m.timer = time.AfterFunc(time.Hour, func() { m.locked(func() { m.expire(localcache.Now()); m.progressed() }) })
 	m.drop(nil)
 	m.member = node.Mirror{
-		Name: config.Name, Prefix: config.Prefix, Changed: m.changed, Wake: m.wake.Give, Health: m.health, Close: m.Close,
+		Name: config.Name, Prefix: config.Prefix, Changed: m.changed, Wake: m.wake.Give, Health: m.health, Close: m.close,
 		Fenced:  func(began localcache.Instant) { m.locked(func() { m.fenced = max(m.fenced, began); m.barrier() }) },
 		Flushed: func() { m.locked(func() { m.flush(m.scope.slots()) }) },
 	}
 	var err error
 	if m.telemetry, err = n.Telemetry.NewMirror(config.Name, m.snapshot); err != nil {
-		return nil, err
+		return err
 	}
 	life, cancel := context.WithCancel(context.Background())
 	m.life = life
@@ -243,7 +295,7 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 		return m.telemetry.Close()
 	})
 	if err := n.Mirrors.Add(&m.member); err != nil {
-		return nil, errs.Join(err, m.stop())
+		return errs.Join(err, m.stop())
 	}
 	started := make(chan error, 1)
 	go m.run(life, first, started)
@@ -252,16 +304,16 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 	case <-m.done:
 		err = errs.ErrClosed
 	case <-ctx.Done():
-		return nil, errs.Join(fmt.Errorf("nearcache: start the mirror %q: %w", config.Name, background.Cause(ctx)), m.stop())
+		return errs.Join(fmt.Errorf("nearcache: start the mirror %q: %w", config.Name, background.Cause(ctx)), m.stop())
 	}
 	if err != nil {
-		return nil, errs.Join(m.unavailable(err), m.Close(ctx))
+		return errs.Join(m.unavailable(err), m.close(ctx))
 	}
 	m.locked(func() { m.published = true })
-	return m, nil
+	return nil
 }
 
-func (m *Mirror[V]) locked(do func()) {
+func (m *mirror) locked(do func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	do()
@@ -269,6 +321,8 @@ func (m *Mirror[V]) locked(do func()) {
 
 // Close ends the mirror, its reads and its watches, and frees its name and memory. Client.Close does the same.
 // ctx bounds the wait for a running batch.
-func (m *Mirror[V]) Close(ctx context.Context) error {
+func (m *Mirror[V]) Close(ctx context.Context) error { return m.core.close(ctx) }
+
+func (m *mirror) close(ctx context.Context) error {
 	return errs.Join(m.stop(), background.Wait(ctx, m.done))
 }

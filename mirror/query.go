@@ -18,7 +18,7 @@ import (
 )
 
 // A query is a read that takes the lock.
-type query[V any] struct {
+type query struct {
 	began, notBefore localcache.Instant
 	flags            readthrough.Flags
 	key              string         // empty for all keys
@@ -30,9 +30,9 @@ type query[V any] struct {
 	late             bool           // a read of one key, or of a Compute, has used up its patience
 	last             bool           // the read cannot wait any longer
 
-	flight   *flight[V] // the one that the read waits for
-	answered *flight[V] // the one that has its answer
-	unasked  error      // why the last one had none
+	flight   *flight // the one that the read waits for
+	answered *flight // the one that has its answer
+	unasked  error   // why the last one had none
 
 	// Mirror.barriers at the first attempt. The read need not wait for later fences, which might never end.
 	barriers  int
@@ -53,8 +53,8 @@ type query[V any] struct {
 // A read of one key waits this fraction of RemoteTimeout for a fence or a batch. Then it asks Redis itself.
 const patienceShare = 4
 
-func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key string) query[V] {
-	q := query[V]{began: from.Began, notBefore: from.NotBefore, flags: from.Flags(), key: key, call: inflight.CallOf(ctx), inputs: inflight.InputsOf(ctx), last: !from.AsksRedis()}
+func (m *mirror) begin(ctx context.Context, from readthrough.Query, key string) query {
+	q := query{began: from.Began, notBefore: from.NotBefore, flags: from.Flags(), key: key, call: inflight.CallOf(ctx), inputs: inflight.InputsOf(ctx), last: !from.AsksRedis()}
 	if q.notBefore == localcache.Never {
 		q.notBefore = q.began.Add(-readpolicy.Fresh)
 	}
@@ -74,7 +74,7 @@ func (m *Mirror[V]) begin(ctx context.Context, from readthrough.Query, key strin
 
 // await calls answer under the lock, once the mirror as a whole satisfies the read, until it succeeds or waiting cannot help.
 // A read of one key may get the answer of a flight instead.
-func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error) (err error) {
+func (m *mirror) await(ctx context.Context, q *query, answer func() error) (err error) {
 	progress, err := m.attempt(ctx, q, answer)
 	if q.waits {
 		traced, span := m.node.Telemetry.StartGet(ctx, m.keys.Cache)
@@ -110,7 +110,7 @@ func (m *Mirror[V]) await(ctx context.Context, q *query[V], answer func() error)
 }
 
 // wait does what the last attempt has asked for. It returns when another attempt may succeed, or ctx ends.
-func (m *Mirror[V]) wait(ctx context.Context, q *query[V], progress <-chan struct{}, retry *background.Backoff) {
+func (m *mirror) wait(ctx context.Context, q *query, progress <-chan struct{}, retry *background.Backoff) {
 	switch {
 	case q.asks:
 		m.awaitFlight(ctx, q, retry)
@@ -125,7 +125,7 @@ func (m *Mirror[V]) wait(ctx context.Context, q *query[V], progress <-chan struc
 }
 
 // awaitFlight asks Redis for the key of a read. It pauses first if the last flight has failed or found a lease.
-func (m *Mirror[V]) awaitFlight(ctx context.Context, q *query[V], retry *background.Backoff) {
+func (m *mirror) awaitFlight(ctx context.Context, q *query, retry *background.Backoff) {
 	if q.flight == nil && ctx.Err() == nil && (q.unasked == nil || retry.Wait(ctx)) {
 		m.locked(func() {
 			if m.broken == nil {
@@ -141,7 +141,7 @@ func (m *Mirror[V]) awaitFlight(ctx context.Context, q *query[V], retry *backgro
 }
 
 // attempt is one try of await. If the read has to wait, it returns what is closed when the mirror has made progress.
-func (m *Mirror[V]) attempt(ctx context.Context, q *query[V], answer func() error) (progress <-chan struct{}, err error) {
+func (m *mirror) attempt(ctx context.Context, q *query, answer func() error) (progress <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !q.attempted {
@@ -179,7 +179,7 @@ var (
 )
 
 // judgeAll returns why the mirror's unmarked keys do not satisfy a read, or nil. The caller holds mu.
-func (m *Mirror[V]) judgeAll(q *query[V]) error {
+func (m *mirror) judgeAll(q *query) error {
 	m.advance()
 	c, unmarked := &m.coverage, m.stateOf(q.key)
 	var cause error
@@ -222,7 +222,7 @@ func (m *Mirror[V]) judgeAll(q *query[V]) error {
 }
 
 // flightErr returns why no flight has answered the read, or nil if it has had none.
-func (q *query[V]) flightErr() error {
+func (q *query) flightErr() error {
 	if q.flight != nil {
 		return cmp.Or(q.unasked, errNoReply)
 	}
@@ -230,15 +230,15 @@ func (q *query[V]) flightErr() error {
 }
 
 // prefersCurrent reports whether a read that has an old answer briefly tries for a current one. The result of a Compute can then be kept.
-func (q *query[V]) prefersCurrent() bool {
+func (q *query) prefersCurrent() bool {
 	return q.inputs != nil && q.unasked == nil && !q.late && !q.last
 }
 
 // failed reports whether Redis has not answered the read's last flight.
-func (q *query[V]) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
+func (q *query) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
 
 // judgeKey returns why the entry of a key with this mark does not satisfy a read, or nil. The caller holds mu.
-func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
+func (m *mirror) judgeKey(q *query, key string, k *mark) error {
 	if k == nil || k.asOf > q.began || q.asOf != 0 && k.serial > q.marked && k.asOf >= q.asOf {
 		return nil
 	}
@@ -262,7 +262,7 @@ func (m *Mirror[V]) judgeKey(q *query[V], key string, k *mark) error {
 }
 
 // usable reports whether a state that may have changed since is within the read's bound, and notes that the answer is old.
-func (m *Mirror[V]) usable(q *query[V], s state) bool {
+func (m *mirror) usable(q *query, s state) bool {
 	if s.asOf < q.notBefore || s.passed < max(q.barriers, m.flushed) {
 		return false
 	}
@@ -272,7 +272,7 @@ func (m *Mirror[V]) usable(q *query[V], s state) bool {
 
 // servesStale reports whether Config.StaleLimit allows a state, and notes its age. A read after a fence, and a picky one, tries for
 // a current state first, unless Redis is failing already.
-func (m *Mirror[V]) servesStale(q *query[V], s state, failing bool) bool {
+func (m *mirror) servesStale(q *query, s state, failing bool) bool {
 	now, triesFirst := localcache.Now(), !failing && (q.picky || s.passed < m.barriers)
 	if m.staleLimit == 0 || q.flags&(readthrough.Bounded|readthrough.BypassL1) != 0 || triesFirst && !q.last ||
 		s.passed < m.flushed || s.asOf < now.Add(-m.staleLimit) || errors.Is(q.unasked, ErrLeased) {
@@ -283,7 +283,7 @@ func (m *Mirror[V]) servesStale(q *query[V], s state, failing bool) bool {
 }
 
 // unavailable is the error of a read that the mirror cannot answer.
-func (m *Mirror[V]) unavailable(cause error) error {
+func (m *mirror) unavailable(cause error) error {
 	switch {
 	case errors.Is(cause, ErrTooLarge) || errors.Is(cause, errs.ErrClosed):
 		return cause

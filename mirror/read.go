@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -26,30 +27,52 @@ type Item[V any] struct {
 	Age     time.Duration // of a stale answer
 }
 
+// An entryItem is an Item with the entry that holds its value, or with nil.
+type entryItem = Item[*entry]
+
+func typedItem[V any](item entryItem) Item[V] {
+	typed := Item[V]{Key: item.Key, Deleted: item.Deleted, Stale: item.Stale, Age: item.Age}
+	if item.Value != nil {
+		typed.Value = *erased.After[V](item.Value)
+	}
+	return typed
+}
+
+func typedYield[V any](yield func(Item[V], error) bool) func(entryItem, error) bool {
+	return func(item entryItem, err error) bool { return yield(typedItem[V](item), err) }
+}
+
 // Get returns the value of a key, or nearcache.ErrNotFound. Any other error means that the key may exist.
 // While the copy cannot answer, as during a scan, Get asks Redis.
 //
 // Fresh and MaxStaleness work as for a cache. BypassL1 means Fresh, and a read with BypassRedis fails instead of using the network.
 func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value V, err error) {
-	q := m.switches.Query(ctx, extension.ReadOptions(options))
-	if e, hit := m.hit(q, key); hit && e == nil {
-		return value, notFound(ctx)
-	} else if hit {
-		return e.value, nil
+	e, _, err := m.core.lookUp(ctx, key, options)
+	if e != nil {
+		value = *erased.After[V](e)
 	}
-	item, err := m.get(ctx, q, key)
-	return item.Value, err
+	return value, err
 }
 
 // GetItem is Get for a caller that needs to know whether the answer is stale. It also sets Stale and Age beside ErrNotFound.
 func (m *Mirror[V]) GetItem(ctx context.Context, key string, options ...nearcache.ReadOption) (Item[V], error) {
+	e, age, err := m.core.lookUp(ctx, key, options)
+	return typedItem[V](entryItem{Key: key, Value: e, Stale: age > 0, Age: age}), err
+}
+
+// lookUp returns the entry of a present key, or nil. age is 0 unless the answer is stale.
+func (m *mirror) lookUp(
+	ctx context.Context, key string, options []nearcache.ReadOption,
+) (e *entry, age time.Duration, err error) {
 	q := m.switches.Query(ctx, extension.ReadOptions(options))
-	if e, hit := m.hit(q, key); hit && e == nil {
-		return Item[V]{Key: key}, notFound(ctx)
-	} else if hit {
-		return Item[V]{Key: key, Value: e.value}, nil
+	e, hit := m.hit(q, key)
+	switch {
+	case !hit:
+		return m.get(ctx, q, key)
+	case e == nil:
+		return nil, 0, notFound(ctx)
 	}
-	return m.get(ctx, q, key)
+	return e, 0, nil
 }
 
 func notFound(ctx context.Context) error {
@@ -59,7 +82,7 @@ func notFound(ctx context.Context) error {
 
 // hit answers a read without the lock if it can, with nil for an absent key. It must not allocate or block: measure changes with
 // "make bench". The watermark is read before the entry, as in L1.
-func (m *Mirror[V]) hit(q readthrough.Query, key string) (e *entry[V], hit bool) {
+func (m *mirror) hit(q readthrough.Query, key string) (e *entry, hit bool) {
 	drops := m.drops.Load()
 	if int64(q.NotBefore) > m.hitAsOf.Load() || q.Flags()&readthrough.Recorded != 0 {
 		return nil, false
@@ -70,13 +93,13 @@ func (m *Mirror[V]) hit(q readthrough.Query, key string) (e *entry[V], hit bool)
 	return nil, m.drops.Load() == drops && key != "" && !strings.Contains(key, "nearcache") // see reserved
 }
 
-func (m *Mirror[V]) get(ctx context.Context, from readthrough.Query, key string) (Item[V], error) {
+func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*entry, time.Duration, error) {
 	if reserved(key) {
-		return Item[V]{Key: key}, fmt.Errorf("%w: nearcache reserves %.100q for itself", errs.ErrInvalidKey, key)
+		return nil, 0, fmt.Errorf("%w: nearcache reserves %.100q for itself", errs.ErrInvalidKey, key)
 	} else if err := m.keys.Check(key); err != nil {
-		return Item[V]{Key: key}, err
+		return nil, 0, err
 	}
-	var e *entry[V]
+	var e *entry
 	var due localcache.Instant
 	q := m.begin(ctx, from, key)
 	if err := m.await(ctx, &q, func() error {
@@ -87,7 +110,7 @@ func (m *Mirror[V]) get(ctx context.Context, from readthrough.Query, key string)
 		}
 		return m.judgeKey(&q, key, m.marks[key])
 	}); err != nil {
-		return Item[V]{Key: key}, err
+		return nil, 0, err
 	}
 	if f := q.answered; f != nil {
 		if e, due = f.entry, f.entry.due; !f.tracked { // otherwise the inputs get the push of each later write
@@ -95,17 +118,19 @@ func (m *Mirror[V]) get(ctx context.Context, from readthrough.Query, key string)
 		}
 	}
 	q.inputs.ExpireAt(due)
-	item := Item[V]{Key: key, Stale: q.age > 0, Age: q.age}
 	if e == nil || !e.present {
-		return item, notFound(ctx)
+		return nil, q.age, notFound(ctx)
 	}
-	item.Value = e.value
-	return item, e.err
+	return e, q.age, e.err
 }
 
 // Len returns the number of keys, including those whose value does not decode. It fails if Get cannot tell whether some key exists.
 // Stats has the age of a stale answer.
 func (m *Mirror[V]) Len(ctx context.Context, options ...nearcache.ReadOption) (n int, err error) {
+	return m.core.len(ctx, options)
+}
+
+func (m *mirror) len(ctx context.Context, options []nearcache.ReadOption) (n int, err error) {
 	q := m.begin(ctx, m.switches.Query(ctx, extension.ReadOptions(options)), "")
 	err = m.await(ctx, &q, func() error {
 		for key, k := range m.marks {
@@ -123,34 +148,36 @@ func (m *Mirror[V]) Len(ctx context.Context, options ...nearcache.ReadOption) (n
 // the error that Get would return, and the loop continues. If the whole mirror fails, All yields only the error, with
 // an empty Key.
 func (m *Mirror[V]) All(ctx context.Context, options ...nearcache.ReadOption) iter.Seq2[Item[V], error] {
-	return func(yield func(Item[V], error) bool) {
-		var entries []*entry[V]
-		var failures map[string]error
-		q := m.begin(ctx, m.switches.Query(ctx, extension.ReadOptions(options)), "")
-		if err := m.await(ctx, &q, func() error {
-			failures = nil
-			for key, k := range m.marks {
-				if err := m.judgeKey(&q, key, k); err != nil && q.waits {
-					return err
-				} else if err != nil {
-					lists.Put(&failures, key, err)
-					q.inputs.Refuse(m.keys.Full(key), "could not be read")
-				}
+	return func(yield func(Item[V], error) bool) { m.core.all(ctx, options, typedYield(yield)) }
+}
+
+func (m *mirror) all(ctx context.Context, options []nearcache.ReadOption, yield func(entryItem, error) bool) {
+	var entries []*entry
+	var failures map[string]error
+	q := m.begin(ctx, m.switches.Query(ctx, extension.ReadOptions(options)), "")
+	if err := m.await(ctx, &q, func() error {
+		failures = nil
+		for key, k := range m.marks {
+			if err := m.judgeKey(&q, key, k); err != nil && q.waits {
+				return err
+			} else if err != nil {
+				lists.Put(&failures, key, err)
+				q.inputs.Refuse(m.keys.Full(key), "could not be read")
 			}
-			entries = m.table.all()
-			return nil
-		}); err != nil {
-			yield(Item[V]{}, err)
-			return
 		}
-		for _, e := range entries {
-			item, err := Item[V]{Key: e.key, Stale: q.age > 0, Age: q.age}, failures[e.key]
-			if err == nil {
-				item.Value, err = e.value, e.err
-			}
-			if (e.present || err != nil) && !yield(item, err) {
-				return
-			}
+		entries = m.table.all()
+		return nil
+	}); err != nil {
+		yield(entryItem{}, err)
+		return
+	}
+	for _, e := range entries {
+		item, err := entryItem{Key: e.key, Stale: q.age > 0, Age: q.age}, failures[e.key]
+		if err == nil {
+			item.Value, err = e, e.err
+		}
+		if (e.present || err != nil) && !yield(item, err) {
+			return
 		}
 	}
 }

@@ -24,7 +24,7 @@ var (
 
 // scan restores the slots that are not covered. Tracking began earlier, so a listing has each key that does not change or move
 // meanwhile, and a push names each other one.
-func (m *Mirror[V]) scan(ctx context.Context) error {
+func (m *mirror) scan(ctx context.Context) error {
 	if err := m.node.Servers.CheckPlacement(ctx, m.scope.primaries(), localcache.Now()); err != nil {
 		return err
 	}
@@ -67,9 +67,9 @@ func (m *Mirror[V]) scan(ctx context.Context) error {
 }
 
 // reread reads the keys that the copy has in the slots of a plan. It comes first, so that deleted keys make room.
-func (m *Mirror[V]) reread(ctx context.Context, p *plan, known []*entry[V]) error {
+func (m *mirror) reread(ctx context.Context, p *plan, known []*entry) error {
 	if !p.slots.Full() {
-		known = lists.Filter(known, func(e *entry[V]) bool { return p.slots.Has(tracking.Slot(m.keys.Prefix, e.key)) })
+		known = lists.Filter(known, func(e *entry) bool { return p.slots.Has(tracking.Slot(m.keys.Prefix, e.key)) })
 	}
 	for batch := range slices.Chunk(known, send.MaxBatchKeys) {
 		for _, e := range batch {
@@ -84,7 +84,7 @@ func (m *Mirror[V]) reread(ctx context.Context, p *plan, known []*entry[V]) erro
 
 // discover lists the primaries of a plan side by side, and reads the keys that the copy lacks. walked means that it has used SCAN.
 // listErr concerns only some primaries, whose slots stay missing.
-func (m *Mirror[V]) discover(ctx context.Context, p *plan) (walked bool, listErr, err error) {
+func (m *mirror) discover(ctx context.Context, p *plan) (walked bool, listErr, err error) {
 	listing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	found := make(chan []string)
@@ -125,7 +125,7 @@ func (m *Mirror[V]) discover(ctx context.Context, p *plan) (walked bool, listErr
 }
 
 // list sends the keys of one primary that the copy lacks.
-func (m *Mirror[V]) list(ctx context.Context, p *plan, s *servers.Server, found chan<- []string) (walked bool, err error) {
+func (m *mirror) list(ctx context.Context, p *plan, s *servers.Server, found chan<- []string) (walked bool, err error) {
 	return m.node.Remote.Scanner.List(ctx, s, m.keys.Prefix, p.byServer[s], func(keys []string) (err error) {
 		m.locked(func() {
 			if m.advance(); m.coverage.lost.Contains(p.byServer[s]) {
@@ -144,7 +144,7 @@ func (m *Mirror[V]) list(ctx context.Context, p *plan, s *servers.Server, found 
 }
 
 // step reads the changed keys and some further ones, and keeps the watermark of the covered slots moving. An error ends the scan.
-func (m *Mirror[V]) step(ctx context.Context, p *plan, keys []string) error {
+func (m *mirror) step(ctx context.Context, p *plan, keys []string) error {
 	failure := cmp.Or(m.drain(ctx), m.read(ctx, keys))
 	_, _ = m.checkPlacement(ctx), m.checkLimit(ctx) // the end of the scan repeats both
 	m.mu.Lock()
@@ -164,7 +164,7 @@ func (m *Mirror[V]) step(ctx context.Context, p *plan, keys []string) error {
 }
 
 // commit covers the slots of a finished scan.
-func (m *Mirror[V]) commit(p *plan, walked bool) error {
+func (m *mirror) commit(p *plan, walked bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.advance(); m.dropped {

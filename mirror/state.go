@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"unsafe"
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -28,12 +27,8 @@ type state struct {
 }
 
 // An entry is the last state that was read for a key. An absent key has an entry only while it is marked.
-type entry[V any] struct {
-	hash     uint64
-	key      string
-	hitUntil atomic.Int64 // hit may return the value before this instant
-	value    V
-
+// The value follows the entry: see newEntry.
+type entry struct {
 	present  bool
 	volatile bool               // it has a TTL
 	err      error              // why a present key has no value
@@ -41,9 +36,21 @@ type entry[V any] struct {
 	bytes    int64              // towards MaxBytes
 	expired  localcache.Instant // from when the key has certainly expired
 
-	// Guarded by Mirror.mu.
+	// Guarded by mirror.mu.
 	due   localcache.Instant // when the key may expire, or is read again
-	place int                // in Mirror.schedule, from 1; 0 for none
+	place int                // in mirror.schedule, from 1; 0 for none
+
+	// A hit reads these, so they are next to the value.
+	hash     uint64
+	key      string
+	hitUntil atomic.Int64 // hit may return the value before this instant
+}
+
+// newEntry returns the entry of an absent key, followed by a zero value.
+func (m *mirror) newEntry(key string) *entry {
+	e := m.values.newEntry()
+	e.key, e.due = key, localcache.Never
+	return e
 }
 
 // A content tells the states of a key apart.
@@ -52,7 +59,7 @@ type content struct {
 	sum               uint64
 }
 
-func (e *entry[V]) content() content {
+func (e *entry) content() content {
 	if e == nil || !e.present {
 		return content{}
 	}
@@ -91,7 +98,7 @@ func reserved(key string) bool {
 }
 
 // changed handles a push, or a write of this node.
-func (m *Mirror[V]) changed(full string, own bool) {
+func (m *mirror) changed(full string, own bool) {
 	key := full[len(m.keys.Prefix):]
 	if key == "" || reserved(full) {
 		return
@@ -125,10 +132,10 @@ func (m *Mirror[V]) changed(full string, own bool) {
 // minBacklog is the least memory for the changed keys that the mirror does not hold. Their limit is otherwise Config.MaxBytes.
 const minBacklog = 1 << 20
 
-func (m *Mirror[V]) backlogged() bool { return m.backlog > max(m.maxBytes, minBacklog) }
+func (m *mirror) backlogged() bool { return m.backlog > max(m.maxBytes, minBacklog) }
 
 // slotOf returns the least that a scan for a key restores.
-func (m *Mirror[V]) slotOf(key string) *topology.SlotSet {
+func (m *mirror) slotOf(key string) *topology.SlotSet {
 	if !m.node.Servers.Slotted() {
 		return m.scope.slots()
 	}
@@ -137,7 +144,7 @@ func (m *Mirror[V]) slotOf(key string) *topology.SlotSet {
 
 // answered keeps later reads from returning an older state than a flight has. It does not store the answer, whose order against
 // the batches is unknown.
-func (m *Mirror[V]) answered(key string, answer content) {
+func (m *mirror) answered(key string, answer content) {
 	e, k, raced := m.table.find(key), m.marks[key], slices.Contains(m.batch, m.keys.Full(key))
 	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
 		return
@@ -154,14 +161,14 @@ func (m *Mirror[V]) answered(key string, answer content) {
 
 // barrier keeps later reads from using what is marked or out of sync now, even within their bound. Barriers are counted, because
 // equal clock readings prove no order.
-func (m *Mirror[V]) barrier() {
+func (m *mirror) barrier() {
 	m.barriers++
 	m.hitAsOf.Store(int64(unknown))
 	m.advance()
 }
 
 // flush keeps later reads from using the present state of some slots, even under Config.StaleLimit.
-func (m *Mirror[V]) flush(slots *topology.SlotSet) {
+func (m *mirror) flush(slots *topology.SlotSet) {
 	m.coverage.lose(slots)
 	m.barrier()
 	m.flushed = m.barriers
@@ -169,7 +176,7 @@ func (m *Mirror[V]) flush(slots *topology.SlotSet) {
 }
 
 // stateOf returns the state of a key unless it is marked. The empty key stands for all keys.
-func (m *Mirror[V]) stateOf(key string) state {
+func (m *mirror) stateOf(key string) state {
 	if m.coverage.covers(key) {
 		return m.coverage.covered
 	}
@@ -177,13 +184,13 @@ func (m *Mirror[V]) stateOf(key string) state {
 }
 
 // mark returns the mark of a key. A new mark is as old as the mirror's watermark, so the bound covers the time until the key is read.
-func (m *Mirror[V]) mark(key string) *mark {
+func (m *mirror) mark(key string) *mark {
 	if k := m.marks[key]; k != nil {
 		return k
 	}
 	e := m.table.find(key)
 	if e == nil {
-		e = &entry[V]{key: strings.Clone(key), due: localcache.Never}
+		e = m.newEntry(strings.Clone(key))
 		m.replace(nil, e)
 	}
 	e.hitUntil.Store(0)
@@ -193,7 +200,7 @@ func (m *Mirror[V]) mark(key string) *mark {
 	return k
 }
 
-func (m *Mirror[V]) enqueue(key string, k *mark) {
+func (m *mirror) enqueue(key string, k *mark) {
 	if k.step != queued {
 		e := m.table.find(key)
 		m.plan(e, localcache.Never)
@@ -203,7 +210,7 @@ func (m *Mirror[V]) enqueue(key string, k *mark) {
 }
 
 // apply stores what a read that started at began, after so many barriers, has found. A key that has changed since then stays queued.
-func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Instant, barriers int) {
+func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, barriers int) {
 	if reply.State == l2.Unavailable || reply.State == l2.Leased {
 		m.park(next.key, reply)
 		return
@@ -234,14 +241,16 @@ func (m *Mirror[V]) apply(next *entry[V], reply *l2.Reply, began localcache.Inst
 }
 
 // park keeps the previous state of a key whose read has told nothing, and plans another read. Redis may announce a lease's expiry late.
-func (m *Mirror[V]) park(key string, reply *l2.Reply) {
+func (m *mirror) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
 	if k.raced, k.err = false, reply.Err; errors.Is(k.err, l2.ErrJustWritten) {
 		k.err = nil // Redis is not failing, and the push of that write follows
 	} else if reply.State == l2.Leased {
 		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
 		if k.asOf == unknown { // there is no previous state
-			m.replace(m.table.find(key), &entry[V]{key: key, present: true, err: m.unavailable(ErrLeased), due: localcache.Never})
+			leased := m.newEntry(key)
+			leased.present, leased.err = true, m.unavailable(ErrLeased)
+			m.replace(m.table.find(key), leased)
 		}
 	}
 	if k.step != queued {
@@ -251,7 +260,7 @@ func (m *Mirror[V]) park(key string, reply *l2.Reply) {
 }
 
 // expire handles the entries that are due.
-func (m *Mirror[V]) expire(now localcache.Instant) {
+func (m *mirror) expire(now localcache.Instant) {
 	for len(m.schedule) > 0 && m.schedule[0].due <= now {
 		e := m.schedule[0]
 		switch k := m.marks[e.key]; {
@@ -271,7 +280,7 @@ func (m *Mirror[V]) expire(now localcache.Instant) {
 }
 
 // plan sets when an entry is due.
-func (m *Mirror[V]) plan(e *entry[V], due localcache.Instant) {
+func (m *mirror) plan(e *entry, due localcache.Instant) {
 	if e.place != 0 {
 		heap.Remove(&m.schedule, e.place-1)
 	}
@@ -284,9 +293,9 @@ func (m *Mirror[V]) plan(e *entry[V], due localcache.Instant) {
 const overhead = 64
 
 // replace exchanges the entry of a key, and tells the watchers. Either entry may be nil.
-func (m *Mirror[V]) replace(old, next *entry[V]) {
+func (m *mirror) replace(old, next *entry) {
 	if next != nil {
-		next.bytes += int64(unsafe.Sizeof(*next)) + int64(len(m.keys.Prefix)+len(next.key)) + overhead
+		next.bytes += m.values.entryBytes + int64(len(m.keys.Prefix)+len(next.key)) + overhead
 		m.count(next, 1)
 		m.table.put(next)
 	} else if old != nil {
@@ -304,13 +313,13 @@ func (m *Mirror[V]) replace(old, next *entry[V]) {
 	}
 }
 
-func (m *Mirror[V]) notify(key string, was, is bool) {
+func (m *mirror) notify(key string, was, is bool) {
 	for w := range m.watchers {
 		w.add(key, was, is)
 	}
 }
 
-func (m *Mirror[V]) count(e *entry[V], sign int) {
+func (m *mirror) count(e *entry, sign int) {
 	if !e.present {
 		m.backlog += int64(sign) * e.bytes
 		return
@@ -326,12 +335,12 @@ func (m *Mirror[V]) count(e *entry[V], sign int) {
 }
 
 // overflow gives up the whole copy. A part of it would answer "not there" wrongly.
-func (m *Mirror[V]) overflow() {
+func (m *mirror) overflow() {
 	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
 }
 
 // drop empties the mirror. Reads and watches fail with the given error.
-func (m *Mirror[V]) drop(why error) {
+func (m *mirror) drop(why error) {
 	m.hitAsOf.Store(int64(unknown))
 	m.drops.Add(1) // between the two, so that hit does not apply the old watermark to the empty table
 	m.table.rebuild(nil)
@@ -353,7 +362,7 @@ func (m *Mirror[V]) drop(why error) {
 }
 
 // advance moves the mirror's watermarks.
-func (m *Mirror[V]) advance() {
+func (m *mirror) advance() {
 	c := &m.coverage
 	if c.observe(); !c.live {
 		return
@@ -367,7 +376,7 @@ func (m *Mirror[V]) advance() {
 }
 
 // progressed wakes the waiting reads, and sets the timer for the next entry that is due.
-func (m *Mirror[V]) progressed() {
+func (m *mirror) progressed() {
 	if m.progress != nil {
 		close(m.progress)
 		m.progress = nil

@@ -28,7 +28,9 @@ type Stats struct {
 }
 
 // Stats returns the current statistics. It does not use the network.
-func (m *Mirror[V]) Stats() Stats {
+func (m *Mirror[V]) Stats() Stats { return m.core.currentStats() }
+
+func (m *mirror) currentStats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, stats := localcache.Now(), m.stats
@@ -62,15 +64,15 @@ func (m *Mirror[V]) Stats() Stats {
 }
 
 // whyBehind returns why the copy as a whole is too old. The caller holds mu.
-func (m *Mirror[V]) whyBehind() error {
+func (m *mirror) whyBehind() error {
 	if m.coverage.live && !m.coverage.incomplete() {
 		return cmp.Or(m.stats.Err, errBehind)
 	}
 	return cmp.Or(m.scope.checkTracked(), m.stats.Err, errRescans)
 }
 
-func (m *Mirror[V]) snapshot() telemetry.MirrorSnapshot {
-	s := m.Stats()
+func (m *mirror) snapshot() telemetry.MirrorSnapshot {
+	s := m.currentStats()
 	if errors.Is(s.Err, ErrTooLarge) { // an alert on the usage must not clear
 		s.Bytes = m.maxBytes
 	}
@@ -81,8 +83,8 @@ func (m *Mirror[V]) snapshot() telemetry.MirrorSnapshot {
 }
 
 // health is the mirror's part of Client.Health.
-func (m *Mirror[V]) health() (h node.MirrorHealth) {
-	stats, evicts := m.Stats(), m.evictingPolicy()
+func (m *mirror) health() (h node.MirrorHealth) {
+	stats, evicts := m.currentStats(), m.evictingPolicy()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	bound := m.node.MaxStaleness
@@ -104,7 +106,7 @@ func (m *Mirror[V]) health() (h node.MirrorHealth) {
 const evictionRemedy = "use noeviction, or a volatile policy and keys without a TTL"
 
 // evictingPolicy returns a maxmemory-policy under which a primary can evict a key of the mirror, or "".
-func (m *Mirror[V]) evictingPolicy() string {
+func (m *mirror) evictingPolicy() string {
 	var volatile bool
 	m.locked(func() { volatile = m.volatile > 0 })
 	for _, s := range m.scope.primaries() {
@@ -116,7 +118,7 @@ func (m *Mirror[V]) evictingPolicy() string {
 }
 
 // warnOfEviction logs each evicting policy once. Only run calls it.
-func (m *Mirror[V]) warnOfEviction(ctx context.Context) {
+func (m *mirror) warnOfEviction(ctx context.Context) {
 	if policy := m.evictingPolicy(); policy != "" && policy != m.loggedPolicy {
 		m.loggedPolicy = policy
 		m.node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,

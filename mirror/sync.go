@@ -8,6 +8,7 @@ import (
 	"hash/maphash"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -28,7 +29,7 @@ var errOtherVersion = errors.New("it is stored in another version: give the mirr
 
 // run is the only goroutine that puts replies into the copy, so no reply can overtake a later one. It reports how the start went.
 // The first scan belongs to the trace of New.
-func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
+func (m *mirror) run(ctx, first context.Context, started chan<- error) {
 	defer close(m.done)
 	defer m.flying.Wait()
 	giveUp := localcache.Never // counts from the first failure, which may come late in a long scan
@@ -59,7 +60,7 @@ func (m *Mirror[V]) run(ctx, first context.Context, started chan<- error) {
 }
 
 // sync reads the changed keys, and scans if pushes may have been missed. It returns why the mirror is not in sync.
-func (m *Mirror[V]) sync(ctx context.Context) error {
+func (m *mirror) sync(ctx context.Context) error {
 	m.mu.Lock()
 	changes, err := len(m.queue), m.stats.Err
 	m.mu.Unlock()
@@ -91,7 +92,7 @@ func passes(err error) bool {
 }
 
 // restore covers the missing slots, if there are any. After a failure it sets when to try again.
-func (m *Mirror[V]) restore(ctx context.Context, began localcache.Instant) (err error) {
+func (m *mirror) restore(ctx context.Context, began localcache.Instant) (err error) {
 	var live, incomplete bool
 	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete() }
 	if m.locked(look); !live {
@@ -113,7 +114,7 @@ func (m *Mirror[V]) restore(ctx context.Context, began localcache.Instant) (err 
 }
 
 // checkPlacement looks for slot moves about once a heartbeat. A derived value depends on all primaries, even if its mirror does not.
-func (m *Mirror[V]) checkPlacement(ctx context.Context) error {
+func (m *mirror) checkPlacement(ctx context.Context) error {
 	pool := m.node.Servers
 	notBefore := localcache.Now().Add(-m.node.Heartbeat / 2)
 	err := pool.CheckPlacement(ctx, m.scope.primaries(), notBefore)
@@ -123,7 +124,7 @@ func (m *Mirror[V]) checkPlacement(ctx context.Context) error {
 	return err
 }
 
-func (m *Mirror[V]) fence(ctx context.Context) error {
+func (m *mirror) fence(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.node.RemoteTimeout)
 	defer cancel()
 	return m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
@@ -131,7 +132,7 @@ func (m *Mirror[V]) fence(ctx context.Context) error {
 
 // checkLimit gives up a copy that exceeds Config.MaxBytes. The copy may still hold deleted keys beside those that replace them.
 // So it counts only the keys that are unmarked after a fence, which Redis has held at the same time.
-func (m *Mirror[V]) checkLimit(ctx context.Context) error {
+func (m *mirror) checkLimit(ctx context.Context) error {
 	var suspect bool
 	look := func() {
 		m.advance()
@@ -159,7 +160,7 @@ func (m *Mirror[V]) checkLimit(ctx context.Context) error {
 }
 
 // drain reads the keys that are queued now. Those that the copy holds come first, so that deleted keys make room.
-func (m *Mirror[V]) drain(ctx context.Context) error {
+func (m *mirror) drain(ctx context.Context) error {
 	var held, added []string
 	m.mu.Lock()
 	for _, key := range m.queue {
@@ -175,7 +176,7 @@ func (m *Mirror[V]) drain(ctx context.Context) error {
 }
 
 // read reads keys and applies the replies, in batches whose size follows that of the values. It returns the first failure.
-func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
+func (m *mirror) read(ctx context.Context, keys []string) (failure error) {
 	var silent send.Timeouts
 	for len(keys) > 0 {
 		batch := keys[:min(len(keys), m.node.Remote.BatchKeys("", keys[0], &m.weight))]
@@ -212,12 +213,12 @@ func (m *Mirror[V]) read(ctx context.Context, keys []string) (failure error) {
 }
 
 // decodeAll turns replies into entries. A codec that panics or exits its goroutine fails one key.
-func (m *Mirror[V]) decodeAll(ctx context.Context, keys []string, replies []l2.Reply) []*entry[V] {
-	arrived, entries := localcache.Now(), make([]*entry[V], len(keys))
+func (m *mirror) decodeAll(ctx context.Context, keys []string, replies []l2.Reply) []*entry {
+	arrived, entries := localcache.Now(), make([]*entry, len(keys))
 	for i := 0; i < len(keys); i++ {
 		if ending := usercode.Run(func() {
 			for ; i < len(keys); i++ {
-				e, reply := &entry[V]{key: keys[i][len(m.keys.Prefix):], due: localcache.Never}, &replies[i]
+				e, reply := m.newEntry(keys[i][len(m.keys.Prefix):]), &replies[i]
 				if entries[i] = e; reply.TTL != l2.NoExpiry && (reply.State == l2.Held || reply.State == l2.Refused) {
 					e.volatile, e.due, e.expired = true, reply.Fetched.Add(reply.TTL), arrived.Add(reply.TTL)
 				}
@@ -230,23 +231,33 @@ func (m *Mirror[V]) decodeAll(ctx context.Context, keys []string, replies []l2.R
 	return entries
 }
 
-func (m *Mirror[V]) decode(ctx context.Context, e *entry[V], reply *l2.Reply) {
+func (m *mirror) decode(ctx context.Context, e *entry, reply *l2.Reply) {
 	e.present, e.err = reply.State == l2.Held || reply.State == l2.Refused, reply.Err
 	if reply.State != l2.Held {
 		return
 	}
 	e.sum = maphash.Bytes(m.table.seed, reply.Data)
-	var err error
-	if old := m.table.find(e.key); old != nil && old.present && old.err == nil && old.sum == e.sum {
-		e.value = old.value
-	} else if e.value, err = m.codec.Decode(reply.Data); err == errNoItem { //nolint:errorlint // see Config.decoder
+	value, err := m.decodeUnlessSame(e, reply.Data)
+	switch {
+	case err == nil:
+		m.values.valueOf(e).Set(value)
+	case err == errNoItem: //nolint:errorlint // see erasedConfig.decoder
 		e.present = false
-	} else if err != nil {
+	default:
 		if errors.Is(err, errs.ErrNotFound) {
 			err = errOtherVersion
 		}
-		e.value, e.err = *new(V), m.codec.Report(ctx, e.key, reply.Data, err)
+		e.err = m.codec.Report(ctx, e.key, reply.Data, err)
 		e.bytes = int64(len(e.err.Error()) + len(reply.Data)) // the error may retain the data
 	}
-	e.bytes += m.sizer.Of(&e.value)
+	e.bytes += m.sizer.Of(m.values.valueOf(e))
+}
+
+// decodeUnlessSame returns the key's current value if a write has changed nothing.
+func (m *mirror) decodeUnlessSame(e *entry, data []byte) (erased.Value, error) {
+	old := m.table.find(e.key)
+	if old != nil && old.present && old.err == nil && old.sum == e.sum {
+		return m.values.valueOf(old), nil
+	}
+	return m.codec.Decode(data)
 }

@@ -7,17 +7,17 @@ import (
 )
 
 // A table is a hash table with lock-free lookups and one writer at a time. A sync.Map takes too long for a hit.
-type table[V any] struct {
+type table struct {
 	seed       maphash.Seed
-	slots      atomic.Pointer[[]atomic.Pointer[entry[V]]] // open addressing; at most a quarter are used, so that most probes end at once
+	slots      atomic.Pointer[[]atomic.Pointer[entry]] // open addressing; at most a quarter are used, so that most probes end at once
 	live, used int
-	tombstone  entry[V]
-	listed     []*entry[V] // the result of all until the next change
+	tombstone  entry
+	listed     []*entry // the result of all until the next change
 }
 
 // rebuild moves the entries to new slots. A reader of the old slots began before any later change.
-func (t *table[V]) rebuild(entries []*entry[V]) {
-	slots := make([]atomic.Pointer[entry[V]], 1<<bits.Len(uint(5*len(entries)+8)))
+func (t *table) rebuild(entries []*entry) {
+	slots := make([]atomic.Pointer[entry], 1<<bits.Len(uint(5*len(entries)+8)))
 	for _, e := range entries {
 		slot, _ := probe(slots, e.hash, e.key)
 		slot.Store(e)
@@ -26,7 +26,7 @@ func (t *table[V]) rebuild(entries []*entry[V]) {
 	t.slots.Store(&slots)
 }
 
-func probe[V any](slots []atomic.Pointer[entry[V]], hash uint64, key string) (*atomic.Pointer[entry[V]], *entry[V]) {
+func probe(slots []atomic.Pointer[entry], hash uint64, key string) (*atomic.Pointer[entry], *entry) {
 	for i := hash; ; i++ {
 		slot := &slots[i&uint64(len(slots)-1)]
 		if e := slot.Load(); e == nil || e.hash == hash && e.key == key {
@@ -36,13 +36,13 @@ func probe[V any](slots []atomic.Pointer[entry[V]], hash uint64, key string) (*a
 }
 
 // find returns the entry of a key, or nil.
-func (t *table[V]) find(key string) *entry[V] {
+func (t *table) find(key string) *entry {
 	_, e := probe(*t.slots.Load(), maphash.String(t.seed, key), key)
 	return e
 }
 
 // put adds an entry, or replaces that of its key.
-func (t *table[V]) put(e *entry[V]) {
+func (t *table) put(e *entry) {
 	e.hash, t.listed = maphash.String(t.seed, e.key), nil
 	slots := *t.slots.Load()
 	slot, old := probe(slots, e.hash, e.key)
@@ -54,7 +54,7 @@ func (t *table[V]) put(e *entry[V]) {
 	}
 }
 
-func (t *table[V]) remove(e *entry[V]) {
+func (t *table) remove(e *entry) {
 	slots := *t.slots.Load()
 	slot, _ := probe(slots, e.hash, e.key)
 	slot.Store(&t.tombstone)
@@ -65,9 +65,9 @@ func (t *table[V]) remove(e *entry[V]) {
 }
 
 // all returns the entries. Do not modify the slice.
-func (t *table[V]) all() []*entry[V] {
+func (t *table) all() []*entry {
 	if slots := *t.slots.Load(); t.listed == nil {
-		t.listed = make([]*entry[V], 0, t.live)
+		t.listed = make([]*entry, 0, t.live)
 		for i := range slots {
 			if e := slots[i].Load(); e != nil && e != &t.tombstone {
 				t.listed = append(t.listed, e)
@@ -78,22 +78,22 @@ func (t *table[V]) all() []*entry[V] {
 }
 
 // A schedule is a heap of the entries that have a due time.
-type schedule[V any] []*entry[V]
+type schedule []*entry
 
-func (s schedule[V]) Len() int           { return len(s) }
-func (s schedule[V]) Less(i, j int) bool { return s[i].due < s[j].due }
+func (s schedule) Len() int           { return len(s) }
+func (s schedule) Less(i, j int) bool { return s[i].due < s[j].due }
 
-func (s schedule[V]) Swap(i, j int) {
+func (s schedule) Swap(i, j int) {
 	s[i], s[j] = s[j], s[i]
 	s[i].place, s[j].place = i+1, j+1
 }
 
-func (s *schedule[V]) Push(x any) {
-	*s = append(*s, x.(*entry[V]))
+func (s *schedule) Push(x any) {
+	*s = append(*s, x.(*entry))
 	(*s)[len(*s)-1].place = len(*s)
 }
 
-func (s *schedule[V]) Pop() any {
+func (s *schedule) Pop() any {
 	last := len(*s) - 1
 	e := (*s)[last]
 	(*s)[last], *s, e.place = nil, (*s)[:last], 0

@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A watcher has the keys that changed since it last got them, in the order of their first change. Mirror.mu guards it.
+// A watcher has the keys that changed since it last got them, in the order of their first change. mirror.mu guards it.
 type watcher struct {
 	initial []string  // the keys that existed at the start
 	order   list.List // of change
@@ -65,33 +65,35 @@ func (w *watcher) remove(key string) {
 //
 // The last result has an empty Key, and the error of ctx, ErrClosed or ErrTooLarge. A new Watch yields all keys again.
 func (m *Mirror[V]) Watch(ctx context.Context) iter.Seq2[Item[V], error] {
-	return func(yield func(Item[V], error) bool) {
-		w := &watcher{keys: make(map[string]*list.Element), wake: background.NewSignal()}
-		var entries []*entry[V]
-		m.locked(func() {
-			if w.err = m.broken; w.err == nil {
-				m.watchers[w], entries = struct{}{}, m.table.all()
-			}
-		})
-		defer m.locked(func() { delete(m.watchers, w) })
-		for _, e := range entries {
-			if e.present {
-				w.initial = append(w.initial, e.key)
-			}
+	return func(yield func(Item[V], error) bool) { m.core.watch(ctx, typedYield(yield)) }
+}
+
+func (m *mirror) watch(ctx context.Context, yield func(entryItem, error) bool) {
+	w := &watcher{keys: make(map[string]*list.Element), wake: background.NewSignal()}
+	var entries []*entry
+	m.locked(func() {
+		if w.err = m.broken; w.err == nil {
+			m.watchers[w], entries = struct{}{}, m.table.all()
 		}
-		for {
-			item, err := m.next(ctx, w)
-			if item.Key == "" && err == nil {
-				_ = background.Wait(ctx, w.wake) // next reports the end of ctx
-			} else if !yield(item, err) || item.Key == "" {
-				return
-			}
+	})
+	defer m.locked(func() { delete(m.watchers, w) })
+	for _, e := range entries {
+		if e.present {
+			w.initial = append(w.initial, e.key)
+		}
+	}
+	for {
+		item, err := m.next(ctx, w)
+		if item.Key == "" && err == nil {
+			_ = background.Wait(ctx, w.wake) // next reports the end of ctx
+		} else if !yield(item, err) || item.Key == "" {
+			return
 		}
 	}
 }
 
 // next returns the current state of the watcher's first key. Without a key, the error says why the watch has ended, if it has.
-func (m *Mirror[V]) next(ctx context.Context, w *watcher) (item Item[V], err error) {
+func (m *mirror) next(ctx context.Context, w *watcher) (item entryItem, err error) {
 	if err := background.Cause(ctx); err != nil {
 		return item, err
 	}
@@ -101,7 +103,7 @@ func (m *Mirror[V]) next(ctx context.Context, w *watcher) (item Item[V], err err
 		return item, w.err
 	}
 	if e := m.table.find(item.Key); e != nil && e.present {
-		item.Value, err = e.value, e.err
+		item.Value, err = e, e.err
 	} else {
 		item.Deleted = true
 	}

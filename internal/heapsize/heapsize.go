@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 // Sized is a value that knows what it keeps on the heap. At any depth, its method replaces the measurement.
@@ -15,16 +17,17 @@ type Sized interface {
 }
 
 // A Sizer measures values of one type.
-type Sizer[V any] struct{ plan *plan }
+type Sizer struct{ plan *plan }
 
-// New returns the Sizer of V.
-func New[V any]() Sizer[V] { return Sizer[V]{planOf(reflect.TypeFor[V]())} }
+// New returns the Sizer of a type.
+func New(t reflect.Type) Sizer { return Sizer{planOf(t)} }
 
-// Of returns how many bytes *value references, without *value itself. Shared parts count once. Nobody may change the value meanwhile.
+// Of returns how many bytes a value references, without its own variable. Shared parts count once. Nobody may change the
+// value meanwhile.
 //
 // Memory behind a struct with a lock does not count, because others may change it. Nor does memory behind functions and channels, which is not visible.
-func (s Sizer[V]) Of(value *V) int64 {
-	switch v := any(value).(type) { // no reflection for the most common
+func (s Sizer) Of(value erased.Value) int64 {
+	switch v := value.Pointer().(type) { // no reflection for the most common
 	case *string:
 		return allocated(len(*v), false)
 	case *[]byte:
@@ -33,15 +36,13 @@ func (s Sizer[V]) Of(value *V) int64 {
 	if s.plan.leaf {
 		return 0
 	}
-	return s.walk(*value)
-}
-
-// walk has a copy of the value, so that a value which needs no walk can stay on the stack.
-func (s Sizer[V]) walk(value V) int64 {
 	w := walks.Get().(*walk)
 	defer w.done()
-	return w.measure(s.plan, reflect.ValueOf(&value).Elem())
+	return w.measure(s.plan, value.Reflect())
 }
+
+// Variable returns the bytes of a variable that is allocated on its own.
+func (s Sizer) Variable() int64 { return allocated(s.plan.size, s.plan.pointers) }
 
 // A plan says which parts of a type's values to visit.
 type plan struct {

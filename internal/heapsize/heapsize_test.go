@@ -4,11 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"reflect"
 	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 type address struct {
@@ -78,7 +81,7 @@ func TestLargeMaps(t *testing.T) {
 	for _, n := range []int{900, 3000, 20_000} {
 		before := heap()
 		m := filled[int](n)
-		compare(t, fmt.Sprint(n, " entries"), heap()-before, New[map[int]int]().Of(&m), 1.35)
+		compare(t, fmt.Sprint(n, " entries"), heap()-before, sizeOf(&m), 1.35)
 		runtime.KeepAlive(m)
 	}
 }
@@ -109,7 +112,7 @@ func measure[V any](t *testing.T, what string, of func(int) V) {
 func measureWithin[V any](t *testing.T, within float64, what string, of func(int) V) {
 	t.Helper()
 	const n = 5000
-	sizer := New[V]()
+	sizer := New(reflect.TypeFor[V]())
 	values := make([]V, n)
 	before := heap()
 	for i := range values {
@@ -118,7 +121,7 @@ func measureWithin[V any](t *testing.T, within float64, what string, of func(int
 	grown := heap() - before
 	var said int64
 	for i := range values {
-		said += sizer.Of(&values[i])
+		said += sizer.Of(erased.Of(&values[i]))
 	}
 	compare(t, what, grown, said, within)
 	runtime.KeepAlive(values)
@@ -154,23 +157,23 @@ func TestWhatIsNotLookedInto(t *testing.T) {
 		any  any
 	}
 	v := value{Log: &logger{buffer: make([]byte, 1<<20)}, Time: time.Now(), Do: func() {}, any: known{1}}
-	if size := New[value]().Of(&v); size > 200 {
+	if size := sizeOf(&v); size > 200 {
 		t.Errorf("%d bytes", size)
 	}
 	k := []known{{1}, {2}}
-	if size := New[[]known]().Of(&k); size != 2*12345+16 {
+	if size := sizeOf(&k); size != 2*12345+16 {
 		t.Errorf("%d bytes", size)
 	}
 	self := []any{nil}
 	self[0] = self
-	if size := New[[]any]().Of(&self); size > 100 {
+	if size := sizeOf(&self); size > 100 {
 		t.Errorf("a slice that holds itself: %d bytes", size)
 	}
-	if size := New[page]().Of(&page{}); size != 0 {
+	if size := sizeOf(&page{}); size != 0 {
 		t.Errorf("a part that is nil: %d bytes", size)
 	}
 	n := 1
-	if size := New[int]().Of(&n); size != 0 {
+	if size := sizeOf(&n); size != 0 {
 		t.Errorf("a number: %d", size)
 	}
 }
@@ -178,7 +181,7 @@ func TestWhatIsNotLookedInto(t *testing.T) {
 // The plan of child is built while that of parent is incomplete, before parent turns out to have a lock.
 func TestRecursiveTypeWithALock(t *testing.T) {
 	v := family{Child: &child{Parent: parent{Child: new(child)}}}
-	if size, want := New[family]().Of(&v), int64(16); size != want {
+	if size, want := sizeOf(&v), int64(16); size != want {
 		t.Errorf("%d bytes, want %d", size, want)
 	}
 }
@@ -197,10 +200,10 @@ type (
 
 func BenchmarkStruct(b *testing.B) {
 	p := fromJSON[person](`{"ID":7,"Name":"Ada %d","Emails":["a@example.org","b@example.org"],"Home":{"Street":"A long one","City":"B"},"Extra":{"x":"y"}}`)(1)
-	sizer := New[person]()
+	sizer := New(reflect.TypeFor[person]())
 	b.ReportAllocs()
 	for b.Loop() {
-		sizer.Of(&p)
+		sizer.Of(erased.Of(&p))
 	}
 }
 
@@ -209,9 +212,11 @@ func BenchmarkAny(b *testing.B) {
 	for i := range 50 {
 		m[fmt.Sprint("f", i)] = map[string]any{"n": float64(i)}
 	}
-	sizer := New[map[string]any]()
+	sizer := New(reflect.TypeFor[map[string]any]())
 	b.ReportAllocs()
 	for b.Loop() {
-		sizer.Of(&m)
+		sizer.Of(erased.Of(&m))
 	}
 }
+
+func sizeOf[V any](value *V) int64 { return New(reflect.TypeFor[V]()).Of(erased.Of(value)) }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"unsafe"
 	"weak"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 // A Ledger charges a large part that several values point to only once.
@@ -54,11 +56,11 @@ type account struct {
 }
 
 // OfShared is Sizer.Of without the parts that the ledger lends. The value counts as alive for as long as owner is.
-func OfShared[V, O any](s Sizer[V], value V, l *Ledger, owner *O) int64 {
+func OfShared[O any](s Sizer, value erased.Value, l *Ledger, owner *O) int64 {
 	w := walks.Get().(*walk)
 	defer w.done()
 	w.ledger = l
-	size := w.measure(s.plan, reflect.ValueOf(&value).Elem())
+	size := w.measure(s.plan, value.Reflect())
 	a := w.account
 	if len(a.paid)+len(a.borrowed) > 0 {
 		a.ledger, a.paid = weak.Make(l), l.offer(a.paid)

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -23,7 +24,9 @@ func TestLedgerChargesASharedPartOnceWhileItIsUsed(t *testing.T) {
 	}
 	menu, other := make([]byte, size), make([]byte, size)
 	first, second := new(*int), new(*int)
-	pays := func(value []byte, owner **int) bool { return OfShared(New[[]byte](), value, ledger, owner) >= size }
+	pays := func(value []byte, owner **int) bool {
+		return OfShared(New(reflect.TypeOf(value)), erased.Of(&value), ledger, owner) >= size
+	}
 	if !pays(menu, first) || pays(menu, second) {
 		t.Error("want only the first value to pay")
 	}

@@ -59,7 +59,7 @@ type beside[F any] struct {
 func wantWalked[V any](t *testing.T, want bool) {
 	t.Helper()
 	var value V
-	if walked := New[V]().Of(&value) > 0; walked != want {
+	if walked := sizeOf(&value) > 0; walked != want {
 		t.Errorf("the data of %T is walked: %v, want %v", value, walked, want)
 	}
 }

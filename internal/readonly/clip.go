@@ -4,21 +4,22 @@ package readonly
 import (
 	"reflect"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // Decoder makes a codec's values safe for append: their slices have no spare capacity, which readers would share.
 // It changes a decoded value in place, because nobody else has it yet.
-func Decoder[V any](decode func([]byte) (V, error)) func([]byte) (V, error) {
-	p := planOf(reflect.TypeFor[V]())
+func Decoder(t reflect.Type, decode func([]byte) (erased.Value, error)) func([]byte) (erased.Value, error) {
+	p := planOf(t)
 	if !p.hasSlices {
 		return decode
 	}
-	return func(data []byte) (V, error) {
+	return func(data []byte) (erased.Value, error) {
 		value, err := decode(data)
 		if err == nil {
 			c := clipper{owned: true}
-			c.inPlace(p, reflect.ValueOf(&value).Elem())
+			c.inPlace(p, value.Reflect())
 		}
 		return value, err
 	}
@@ -27,16 +28,16 @@ func Decoder[V any](decode func([]byte) (V, error)) func([]byte) (V, error) {
 // Clip returns a value of the program without spare capacity in its slices. It writes nothing that the value points
 // to, and copies the parts that change. It leaves the parts alone whose address may matter: a pointer to a struct with
 // unexported fields, and all pointers of a value with a cycle or with pointers as map keys.
-func Clip[V any](value V) V {
-	p := planOf(reflect.TypeFor[V]())
+func Clip(value erased.Value) erased.Value {
+	p := planOf(value.Reflect().Type())
 	if !p.hasSlices {
 		return value
 	}
-	clipped, c := value, clipper{}
-	c.inPlace(p, reflect.ValueOf(&clipped).Elem())
+	clipped, c := value.Copy(), clipper{}
+	c.inPlace(p, clipped.Reflect())
 	if c.addressesMatter {
-		clipped, c = value, clipper{addressesMatter: true}
-		c.inPlace(p, reflect.ValueOf(&clipped).Elem())
+		clipped, c = value.Copy(), clipper{addressesMatter: true}
+		c.inPlace(p, clipped.Reflect())
 	}
 	return clipped
 }

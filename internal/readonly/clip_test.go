@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"sync"
 	"testing"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 func roomy() []int { return append(make([]int, 0, 4), 1, 2, 3) }
@@ -35,17 +37,25 @@ func (v *tree) wantCapacity(t *testing.T, want int) {
 	}
 }
 
+func clipOf[V any](value V) V { return erased.As[V](Clip(erased.Of(&value))) }
+
+// decodedAs passes a value through a Decoder.
+func decodedAs[V any](value V) V {
+	decode := func([]byte) (erased.Value, error) { return erased.Of(&value), nil }
+	decoded, _ := Decoder(reflect.TypeFor[V](), decode)(nil)
+	return erased.As[V](decoded)
+}
+
 func TestDecoderClipsEverySlice(t *testing.T) {
-	decoded, _ := Decoder(func([]byte) (*tree, error) { return newTree(), nil })(nil)
-	decoded.wantCapacity(t, 3)
+	decodedAs(newTree()).wantCapacity(t, 3)
 }
 
 func TestClipLeavesTheOriginalAlone(t *testing.T) {
 	original := newTree()
-	clipped := Clip(*original)
+	clipped := clipOf(*original)
 	clipped.wantCapacity(t, 3)
 	original.wantCapacity(t, 4)
-	if Clip(clipped).Pointer != clipped.Pointer {
+	if clipOf(clipped).Pointer != clipped.Pointer {
 		t.Error("a part without spare capacity was copied")
 	}
 }
@@ -67,10 +77,10 @@ func TestClipKeepsAddressesThatMatter(t *testing.T) {
 		List []int
 	}{List: roomy()}
 	private := newTree()
-	if Clip(cycle) != cycle || Clip(indexed{first, map[*leaf]int{first: 1}}).First != first || Clip(locked) != locked || Clip(private) != private {
+	if clipOf(cycle) != cycle || clipOf(indexed{first, map[*leaf]int{first: 1}}).First != first || clipOf(locked) != locked || clipOf(private) != private {
 		t.Error("a pointer has changed")
 	}
-	if decoded, _ := Decoder(func([]byte) (*ring, error) { return cycle, nil })(nil); cap(decoded.List) != 3 {
+	if cap(decodedAs(cycle).List) != 3 {
 		t.Error("a decoded cycle was not clipped")
 	}
 }

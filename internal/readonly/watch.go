@@ -7,12 +7,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 )
 
 // A Watch finds out whether readers modify the values of one cache. It is for tests, because it hashes a value on each
 // read and forgets none. K identifies an item. All methods may be called on nil.
-type Watch[K comparable, V any] struct {
+type Watch[K comparable] struct {
 	report func()
 	shared sync.Map // of version[K]
 }
@@ -23,26 +24,26 @@ type version[K comparable] struct {
 }
 
 // NewWatch returns a Watch that reports its cache at most once, or nil if report is nil.
-func NewWatch[K comparable, V any](cache string, report func(cache string)) *Watch[K, V] {
+func NewWatch[K comparable](cache string, report func(cache string)) *Watch[K] {
 	if report == nil {
 		return nil
 	}
-	return &Watch[K, V]{report: sync.OnceFunc(func() { report(cache) })}
+	return &Watch[K]{report: sync.OnceFunc(func() { report(cache) })}
 }
 
 // Share records a value before any reader has it.
-func (w *Watch[K, V]) Share(key K, value V) {
+func (w *Watch[K]) Share(key K, value erased.Value) {
 	if w != nil {
-		w.shared.Store(version[K]{key, make(hasher).of(reflect.ValueOf(value))}, true)
+		w.shared.Store(version[K]{key, make(hasher).of(value.Reflect())}, true)
 	}
 }
 
 // Check reports a value that the item never had.
-func (w *Watch[K, V]) Check(key K, value V) {
+func (w *Watch[K]) Check(key K, value erased.Value) {
 	if w == nil {
 		return
 	}
-	if _, known := w.shared.Load(version[K]{key, make(hasher).of(reflect.ValueOf(value))}); !known {
+	if _, known := w.shared.Load(version[K]{key, make(hasher).of(value.Reflect())}); !known {
 		w.report()
 	}
 }

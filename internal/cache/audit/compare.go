@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
@@ -23,8 +24,8 @@ const (
 const announcementTime = time.Second
 
 // Compare compares one entry with Redis for an operator. Unlike Verify, it counts and evicts nothing.
-func Compare[V any](ctx context.Context, p *readthrough.Pipeline[V], key string) Verdict {
-	var hit readthrough.Hit[V]
+func Compare(ctx context.Context, p *readthrough.Pipeline, key string) Verdict {
+	var hit readthrough.Hit
 	hit.Key, hit.Hash = key, p.View.Key(key)
 	hit.Found, _, _ = p.View.PeekValue(hit.Hash)
 	if _, serves := p.Serves(hit); !serves || hit.Found.Unstored || p.Node.NoRedis {
@@ -48,9 +49,9 @@ func Compare[V any](ctx context.Context, p *readthrough.Pipeline[V], key string)
 }
 
 // agrees reports whether a record matches the results of FromRedis.
-func agrees[V any](p *readthrough.Pipeline[V], held *readthrough.Record[V], value V, state l2.State, err error) bool {
+func agrees(p *readthrough.Pipeline, held *readthrough.Record, value erased.Value, state l2.State, err error) bool {
 	if held.Absent {
 		return state == absentState(held)
 	}
-	return err == nil && p.Codec.Equal(held.Value, value)
+	return err == nil && p.Codec.Equal(p.Values.Of(held), value)
 }

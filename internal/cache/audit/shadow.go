@@ -13,28 +13,28 @@ import (
 )
 
 // Shadow is the readthrough.Sampler that compares the hits of one cache with its loader, one at a time.
-type Shadow[V any] struct {
+type Shadow struct {
 	budget
-	reads  *readthrough.Pipeline[V]
+	reads  *readthrough.Pipeline
 	counts *Counts
 	busy   atomic.Bool
 }
 
 // NewShadow returns a Shadow that adds its results to counts.
-func NewShadow[V any](o Options, reads *readthrough.Pipeline[V], counts *Counts) *Shadow[V] {
-	s := &Shadow[V]{reads: reads, counts: counts}
+func NewShadow(o Options, reads *readthrough.Pipeline, counts *Counts) *Shadow {
+	s := &Shadow{reads: reads, counts: counts}
 	s.init(o)
 	return s
 }
 
 // Sample starts a comparison for some hits.
-func (s *Shadow[V]) Sample(ctx context.Context, hit readthrough.Hit[V]) {
+func (s *Shadow) Sample(ctx context.Context, hit readthrough.Hit) {
 	if hit.Stores() && s.sampler.Picks(hit.Hash, hit.Began) {
 		s.start(ctx, hit)
 	}
 }
 
-func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
+func (s *Shadow) start(ctx context.Context, hit readthrough.Hit) {
 	if !s.allow() || !s.busy.CompareAndSwap(false, true) {
 		s.counts.Skipped.Add(1)
 		return
@@ -54,10 +54,10 @@ func (s *Shadow[V]) start(ctx context.Context, hit readthrough.Hit[V]) {
 	})
 }
 
-func (s *Shadow[V]) compare(ctx context.Context, request *reqctx.Request, hit readthrough.Hit[V]) {
+func (s *Shadow) compare(ctx context.Context, request *reqctx.Request, hit readthrough.Hit) {
 	p := s.reads
 	value, err := p.FromSource(ctx, request, hit.Key, hit.Caller)
-	if hit.Found.Absent && errors.Is(err, errs.ErrNotFound) || !hit.Found.Absent && err == nil && p.Codec.Equal(hit.Found.Value, value) {
+	if hit.Found.Absent && errors.Is(err, errs.ErrNotFound) || !hit.Found.Absent && err == nil && p.Codec.Equal(p.Values.Of(hit.Found), value) {
 		s.counts.Same.Add(1)
 		return
 	}

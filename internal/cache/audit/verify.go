@@ -38,20 +38,20 @@ func (v *Verifier) Run(ctx context.Context) {
 }
 
 // Verify is the readthrough.Sampler that feeds a Verifier with the hits of one cache.
-type Verify[V any] struct {
+type Verify struct {
 	Verifier *Verifier
-	Reads    *readthrough.Pipeline[V]
+	Reads    *readthrough.Pipeline
 	Counts   *Counts
 }
 
 // Sample queues some hits for comparison.
-func (v *Verify[V]) Sample(_ context.Context, hit readthrough.Hit[V]) {
+func (v *Verify) Sample(_ context.Context, hit readthrough.Hit) {
 	if v.Verifier.sampler.Picks(hit.Hash, hit.Began) && (!v.Verifier.allow() || !v.enqueue(hit)) {
 		v.Counts.Skipped.Add(1)
 	}
 }
 
-func (v *Verify[V]) enqueue(hit readthrough.Hit[V]) bool {
+func (v *Verify) enqueue(hit readthrough.Hit) bool {
 	hit.Key = strings.Clone(hit.Key)
 	select {
 	case v.Verifier.queue <- func(ctx context.Context) {
@@ -67,7 +67,7 @@ func (v *Verify[V]) enqueue(hit readthrough.Hit[V]) bool {
 
 // compare reads Redis first and fences afterwards. Whoever wrote the value in Redis did so before the fence, so L1 has been
 // told by then. If L1 still serves something else, an invalidation was lost.
-func (v *Verify[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
+func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 	p := v.Reads
 	if _, serves := p.Serves(hit); !serves { // round trips for it would let the next samples go stale too
 		v.Counts.Unresolved.Add(1)
@@ -95,7 +95,7 @@ func (v *Verify[V]) compare(ctx context.Context, hit readthrough.Hit[V]) {
 }
 
 // absentState is what Redis holds for an absent record.
-func absentState[V any](record *readthrough.Record[V]) l2.State {
+func absentState(record *readthrough.Record) l2.State {
 	if record.Missing {
 		return l2.Missing
 	}

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 // MinTTL and MaxTTL bound every TTL. Redis counts in milliseconds.
@@ -14,12 +16,12 @@ const (
 )
 
 // A Policy holds the fields of the same names from the cache's Config.
-type Policy[V any] struct {
+type Policy struct {
 	TTL, LocalTTL, NegativeTTL, StaleWhileRevalidate time.Duration
 	Jitter, RefreshAhead                             float64
 
 	// Entry overrides the policy for one item. It may be nil.
-	Entry func(key string, value V) (Entry, error)
+	Entry func(key string, value erased.Value) (Entry, error)
 }
 
 // An Entry is the expiry of one item. A zero TTL means that of the Policy.
@@ -29,7 +31,7 @@ type Entry struct {
 }
 
 // Of returns the expiry of an item. If Policy.Entry fails, the item is not stored.
-func (p *Policy[V]) Of(key string, value V) (Entry, error) {
+func (p *Policy) Of(key string, value erased.Value) (Entry, error) {
 	if p.Entry == nil {
 		return Entry{}, nil
 	}
@@ -42,7 +44,7 @@ func (p *Policy[V]) Of(key string, value V) (Entry, error) {
 }
 
 // Remote returns the item's TTL in Redis, or 0 if it is not stored. A nonzero override replaces the TTL and the jitter.
-func (p *Policy[V]) Remote(e Entry, override time.Duration) time.Duration {
+func (p *Policy) Remote(e Entry, override time.Duration) time.Duration {
 	if e.NoStore {
 		return 0
 	}
@@ -50,15 +52,15 @@ func (p *Policy[V]) Remote(e Entry, override time.Duration) time.Duration {
 }
 
 // MaxRemote returns an upper bound of Remote.
-func (p *Policy[V]) MaxRemote(e Entry, override time.Duration) time.Duration {
+func (p *Policy) MaxRemote(e Entry, override time.Duration) time.Duration {
 	return cmp.Or(override, e.TTL, p.TTL) + p.StaleWhileRevalidate
 }
 
 // RemoteAbsent returns the TTL of an absence marker in Redis, or 0 if absence is not cached.
-func (p *Policy[V]) RemoteAbsent() time.Duration { return p.jittered(p.NegativeTTL) }
+func (p *Policy) RemoteAbsent() time.Duration { return p.jittered(p.NegativeTTL) }
 
 // Local returns how long L1 may keep the item. L1 does not keep it unless the result is positive.
-func (p *Policy[V]) Local(e Entry) time.Duration {
+func (p *Policy) Local(e Entry) time.Duration {
 	ttl := cmp.Or(e.LocalTTL, p.LocalTTL)
 	if e.TTL > 0 {
 		ttl = min(ttl, e.TTL+p.StaleWhileRevalidate)
@@ -67,14 +69,14 @@ func (p *Policy[V]) Local(e Entry) time.Duration {
 }
 
 // LocalAbsent is Local for an item that does not exist.
-func (p *Policy[V]) LocalAbsent() time.Duration { return min(p.LocalTTL, p.NegativeTTL) }
+func (p *Policy) LocalAbsent() time.Duration { return min(p.LocalTTL, p.NegativeTTL) }
 
 // RefreshWindow returns the last part of a value's original TTL in Redis, in which a read starts a refresh. It is 0 without refreshes.
-func (p *Policy[V]) RefreshWindow(original time.Duration) time.Duration {
+func (p *Policy) RefreshWindow(original time.Duration) time.Duration {
 	return cmp.Or(p.StaleWhileRevalidate, time.Duration(p.RefreshAhead*float64(original)))
 }
 
-func (p *Policy[V]) jittered(ttl time.Duration) time.Duration {
+func (p *Policy) jittered(ttl time.Duration) time.Duration {
 	if p.Jitter == 0 || ttl == 0 {
 		return ttl
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 func TestOfBoundsTheEntry(t *testing.T) {
@@ -19,8 +21,8 @@ func TestOfBoundsTheEntry(t *testing.T) {
 		"too long":     {given: Entry{TTL: MaxTTL + 1, LocalTTL: MaxTTL + 1}, want: Entry{TTL: MaxTTL, LocalTTL: MaxTTL}},
 		"error":        {given: Entry{TTL: time.Hour}, want: Entry{NoStore: true}, err: failed},
 	} {
-		p := Policy[int]{Entry: func(string, int) (Entry, error) { return c.given, c.err }}
-		if got, err := p.Of("k", 0); got != c.want || !errors.Is(err, c.err) {
+		p := Policy{Entry: func(string, erased.Value) (Entry, error) { return c.given, c.err }}
+		if got, err := p.Of("k", erased.Of(new(0))); got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", name, got, err, c.want, c.err)
 		}
 	}
@@ -28,9 +30,9 @@ func TestOfBoundsTheEntry(t *testing.T) {
 
 func TestTTLs(t *testing.T) {
 	const s = time.Second
-	plain := Policy[int]{TTL: 100 * s, LocalTTL: 50 * s, RefreshAhead: 0.25}
-	stale := Policy[int]{TTL: 100 * s, LocalTTL: 50 * s, NegativeTTL: 3 * s, StaleWhileRevalidate: 7 * s}
-	jittered := Policy[int]{TTL: 100 * s, Jitter: 0.5}
+	plain := Policy{TTL: 100 * s, LocalTTL: 50 * s, RefreshAhead: 0.25}
+	stale := Policy{TTL: 100 * s, LocalTTL: 50 * s, NegativeTTL: 3 * s, StaleWhileRevalidate: 7 * s}
+	jittered := Policy{TTL: 100 * s, Jitter: 0.5}
 	for name, c := range map[string]struct{ got, want time.Duration }{
 		"Redis: the policy's TTL":               {plain.Remote(Entry{}, 0), 100 * s},
 		"Redis: the entry's TTL":                {plain.Remote(Entry{TTL: s}, 0), s},
@@ -57,7 +59,7 @@ func TestTTLs(t *testing.T) {
 }
 
 func TestJitterOnlyShortens(t *testing.T) {
-	p := Policy[int]{TTL: time.Hour, Jitter: 0.25}
+	p := Policy{TTL: time.Hour, Jitter: 0.25}
 	seen := make(map[time.Duration]bool)
 	for range 1000 {
 		ttl := p.Remote(Entry{}, 0)

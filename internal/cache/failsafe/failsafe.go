@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -17,6 +18,7 @@ import (
 type Config struct {
 	Cache                         string
 	MaxAge, RetryAfter, SourceLag time.Duration
+	VariableBytes                 int64 // see heapsize.Sizer.Variable
 
 	// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
 	DeletedSince func(ctx context.Context, keys []string, since []localcache.Instant) []bool
@@ -25,9 +27,9 @@ type Config struct {
 }
 
 // A Store implements readthrough.FailSafe. Forget, Flush and Close may be called on nil.
-type Store[V any] struct {
+type Store struct {
 	config  Config
-	view    *localcache.View[entry[V]] // keyed by the twins of the cache's hashes
+	view    *localcache.View[entry] // keyed by the twins of the cache's hashes
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
 
@@ -37,9 +39,9 @@ type Store[V any] struct {
 	checking  bool                        // checkScheduled runs
 }
 
-type entry[V any] struct {
+type entry struct {
 	key     string
-	value   V
+	value   erased.Value // a copy, because the original may be part of a larger allocation
 	fetched localcache.Instant
 	proof   *proof                   // nil without Config.KeyTracking
 	failure *atomic.Pointer[failure] // of the last load
@@ -54,9 +56,9 @@ type failure struct {
 const failureBytes = 16
 
 // New returns an empty store in local.
-func New[V any](local *localcache.Cache, config Config) *Store[V] {
-	s := &Store[V]{
-		config: config, view: localcache.NewTwinView[entry[V]](local, config.Cache+" last good"), shard: local.NewShard(),
+func New(local *localcache.Cache, config Config) *Store {
+	s := &Store{
+		config: config, view: localcache.NewTwinView[entry](local, config.Cache+" last good"), shard: local.NewShard(),
 		deleted: readthrough.NewLagMarks(local, config.SourceLag),
 	}
 	s.shard.Renew(localcache.Now())
@@ -64,21 +66,21 @@ func New[V any](local *localcache.Cache, config Config) *Store[V] {
 }
 
 // Token implements readthrough.FailSafe.
-func (s *Store[V]) Token(hash localcache.Key) uint64 {
+func (s *Store) Token(hash localcache.Key) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.drops.begin(hash)
 }
 
 // Release implements readthrough.FailSafe.
-func (s *Store[V]) Release(hash localcache.Key, token uint64) {
+func (s *Store) Release(hash localcache.Key, token uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drops.end(hash, token)
 }
 
 // Observe implements readthrough.FailSafe.
-func (s *Store[V]) Observe(o readthrough.Observation[V]) {
+func (s *Store) Observe(o readthrough.Observation) {
 	switch {
 	case o.Absent:
 		s.drop(o.Hash)
@@ -92,12 +94,12 @@ func (s *Store[V]) Observe(o readthrough.Observation[V]) {
 	}
 }
 
-func (s *Store[V]) remember(o readthrough.Observation[V]) {
-	e := entry[V]{
-		key: strings.Clone(o.Key), value: o.Value, fetched: o.Fetched,
+func (s *Store) remember(o readthrough.Observation) {
+	e := entry{
+		key: strings.Clone(o.Key), value: o.Value.Copy(), fetched: o.Fetched,
 		failure: new(atomic.Pointer[failure]),
 	}
-	twin, cost := o.Hash.Twin(), o.Bytes+int64(len(o.Key))+failureBytes
+	twin, cost := o.Hash.Twin(), o.Bytes+s.config.VariableBytes+int64(len(o.Key))+failureBytes
 	known := s.config.KeyTracking.knownLosses(o.Key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,10 +114,10 @@ func (s *Store[V]) remember(o readthrough.Observation[V]) {
 }
 
 // Peek implements readthrough.FailSafe.
-func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
+func (s *Store) Peek(hash localcache.Key) (last readthrough.LastGood) {
 	if e := s.get(hash); e != nil {
 		now := localcache.Now()
-		last.Value, last.Age = &e.value, now.Sub(e.fetched)
+		last.Value, last.Age = e.value, now.Sub(e.fetched)
 		if failed := e.failure.Load(); failed != nil && now < failed.until {
 			last.Backoff = failed.err
 		}
@@ -129,13 +131,13 @@ func (s *Store[V]) Peek(hash localcache.Key) (last readthrough.LastGood[V]) {
 }
 
 // DropDeleted implements readthrough.FailSafe.
-func (s *Store[V]) DropDeleted(ctx context.Context, hashes []localcache.Key) {
+func (s *Store) DropDeleted(ctx context.Context, hashes []localcache.Key) {
 	items := s.held(hashes)
 	if s.config.KeyTracking != nil {
 		s.checkTombstones(ctx, lists.Filter(items, s.needsTombstone))
 		return
 	}
-	since := lists.Map(items, func(item item[V]) localcache.Instant { return item.fetched })
+	since := lists.Map(items, func(item item) localcache.Instant { return item.fetched })
 	for i, deleted := range s.config.DeletedSince(ctx, keysOf(items), since) {
 		if deleted {
 			s.drop(items[i].hash)
@@ -144,26 +146,26 @@ func (s *Store[V]) DropDeleted(ctx context.Context, hashes []localcache.Key) {
 }
 
 // An item is an entry with its hash.
-type item[V any] struct {
-	*entry[V]
+type item struct {
+	*entry
 	hash localcache.Key
 }
 
-func (s *Store[V]) held(hashes []localcache.Key) (items []item[V]) {
+func (s *Store) held(hashes []localcache.Key) (items []item) {
 	for _, hash := range hashes {
 		if e := s.get(hash); e != nil {
-			items = append(items, item[V]{e, hash})
+			items = append(items, item{e, hash})
 		}
 	}
 	return items
 }
 
-func keysOf[V any](items []item[V]) []string {
-	return lists.Map(items, func(item item[V]) string { return item.key })
+func keysOf(items []item) []string {
+	return lists.Map(items, func(item item) string { return item.key })
 }
 
 // Forget drops an item that was written or deleted.
-func (s *Store[V]) Forget(hash localcache.Key) {
+func (s *Store) Forget(hash localcache.Key) {
 	if s != nil {
 		s.deleted.Mark(hash)
 		s.drop(hash)
@@ -171,7 +173,7 @@ func (s *Store[V]) Forget(hash localcache.Key) {
 }
 
 // Flush is Forget for all items.
-func (s *Store[V]) Flush() {
+func (s *Store) Flush() {
 	if s != nil {
 		s.deleted.MarkAll()
 		s.mu.Lock()
@@ -182,7 +184,7 @@ func (s *Store[V]) Flush() {
 }
 
 // Close releases the store's part of L1.
-func (s *Store[V]) Close() {
+func (s *Store) Close() {
 	if s != nil {
 		s.deleted.Close()
 		s.view.Close()
@@ -190,14 +192,14 @@ func (s *Store[V]) Close() {
 	}
 }
 
-func (s *Store[V]) get(hash localcache.Key) *entry[V] {
+func (s *Store) get(hash localcache.Key) *entry {
 	if e, result := s.view.Get(hash.Twin(), localcache.Now(), 0); result == localcache.Hit {
 		return e
 	}
 	return nil
 }
 
-func (s *Store[V]) drop(hash localcache.Key) {
+func (s *Store) drop(hash localcache.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drops.add(hash)

@@ -8,16 +8,17 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-type observation = readthrough.Observation[string]
+type observation = readthrough.Observation
 
 // A fixture is a store in virtual time.
 type fixture struct {
-	*Store[string]
+	*Store
 	t    *testing.T
 	hash func(key string) localcache.Key
 }
@@ -31,7 +32,7 @@ func run(t *testing.T, config Config, test func(*testing.T, fixture)) {
 		}
 		defer local.Close()
 		config.MaxAge = time.Hour
-		s := New[string](local, config)
+		s := New(local, config)
 		defer s.Close()
 		test(t, fixture{s, t, localcache.NewView[string](local, "test").Key})
 	})
@@ -40,16 +41,13 @@ func run(t *testing.T, config Config, test func(*testing.T, fixture)) {
 // fetch begins a fetch that finds a value with a TTL of one minute.
 func (f fixture) fetch(key, value string) observation {
 	now := localcache.Now()
-	return observation{Key: key, Hash: f.hash(key), Token: f.Token(f.hash(key)), Value: value, Fetched: now, Expires: now.Add(time.Minute)}
+	return observation{Key: key, Hash: f.hash(key), Token: f.Token(f.hash(key)), Value: erased.Of(&value), Fetched: now, Expires: now.Add(time.Minute)}
 }
 
 // expect checks the last good value of a key. The empty string means none.
 func (f fixture) expect(when, key, want string) {
 	f.t.Helper()
-	got := ""
-	if value := f.Peek(f.hash(key)).Value; value != nil {
-		got = *value
-	}
+	got := erased.As[string](f.Peek(f.hash(key)).Value)
 	if got != want {
 		f.t.Errorf("%s: the last good value of %q is %q, want %q", when, key, got, want)
 	}
@@ -110,7 +108,7 @@ func TestAFailedLoadBacksOffForRetryAfter(t *testing.T) {
 	run(t, Config{RetryAfter: time.Second}, func(t *testing.T, f fixture) {
 		failed := observation{Hash: f.hash("k"), Err: errors.New("the source is down")}
 		expect := func(when string, want error) {
-			if last := f.Peek(failed.Hash); last.Value == nil || !errors.Is(last.Backoff, want) {
+			if last := f.Peek(failed.Hash); last.Value.Empty() || !errors.Is(last.Backoff, want) {
 				t.Errorf("%s: got %+v; want the value and %v", when, last, want)
 			}
 		}
@@ -140,7 +138,7 @@ func TestDropDeletedKeepsOnlyTheOthers(t *testing.T) {
 		for _, key := range keys[:3] {
 			f.expect("after DropDeleted", key, "")
 		}
-		if last := f.Peek(f.hash("kept")); last.Value == nil || last.Age != time.Second {
+		if last := f.Peek(f.hash("kept")); last.Value.Empty() || last.Age != time.Second {
 			t.Errorf("the kept value: %+v", last)
 		}
 	})
@@ -170,6 +168,17 @@ func TestTheDropLogIsBoundedAndMissesNoDrop(t *testing.T) {
 		}
 		if log.end(untouched, second); len(log.valid) > 0 || log.isValid(untouched, second) || log.isValid(untouched, 0) {
 			t.Errorf("without a running fetch, the log holds %d keys or accepts a token", len(log.valid))
+		}
+	})
+}
+
+func TestTheCopyOfAValueIsCharged(t *testing.T) {
+	const variableBytes = 4096
+	run(t, Config{VariableBytes: variableBytes}, func(t *testing.T, f fixture) {
+		f.Observe(f.fetch("k", "v"))
+		info, held := f.view.Peek(f.hash("k").Twin())
+		if !held || info.Cost < variableBytes {
+			t.Errorf("held: %v; charged %d bytes for a variable of %d", held, info.Cost, variableBytes)
 		}
 	})
 }

@@ -42,7 +42,7 @@ func (k *KeyTracking) knownLosses(key string) (known losses) {
 }
 
 // newProof also schedules a check unless the value's fetch has registered its key. The caller holds mu.
-func (s *Store[V]) newProof(o *readthrough.Observation[V], known losses) *proof {
+func (s *Store) newProof(o *readthrough.Observation, known losses) *proof {
 	k := s.config.KeyTracking
 	owner := k.owner(o.Key)
 	dated := o.Fetched.Add(k.Node.RemoteTimeout) // the date of a tombstone that was written at the fetch
@@ -67,7 +67,7 @@ func (s *Store[V]) newProof(o *readthrough.Observation[V], known losses) *proof 
 }
 
 // Pushed takes the push of an item's key, after L1 has applied it. It does not block, and may be called on nil.
-func (s *Store[V]) Pushed(hash localcache.Key) {
+func (s *Store) Pushed(hash localcache.Key) {
 	if s == nil || s.config.KeyTracking == nil {
 		return
 	}
@@ -85,7 +85,7 @@ func (s *Store[V]) Pushed(hash localcache.Key) {
 }
 
 // currentProof returns a copy of an entry's proof, and the result of its extension.
-func (s *Store[V]) currentProof(e *entry[V]) (p proof, lapsed bool) {
+func (s *Store) currentProof(e *entry) (p proof, lapsed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lapsed = e.proof.extend(s.config.KeyTracking.owner(e.key))
@@ -93,14 +93,14 @@ func (s *Store[V]) currentProof(e *entry[V]) (p proof, lapsed bool) {
 }
 
 // schedule checks an item in the background, before Redis can fail or lose the tombstone. The caller holds mu.
-func (s *Store[V]) schedule(hash localcache.Key) {
+func (s *Store) schedule(hash localcache.Key) {
 	lists.Put(&s.scheduled, hash, struct{}{})
 	if !s.checking {
 		s.checking = s.config.KeyTracking.Spawn(context.Background(), s.checkScheduled)
 	}
 }
 
-func (s *Store[V]) checkScheduled(ctx context.Context) {
+func (s *Store) checkScheduled(ctx context.Context) {
 	for hashes := s.takeScheduled(); len(hashes) > 0; hashes = s.takeScheduled() {
 		items := s.held(hashes)
 		epochs := s.register(ctx, items) // first, so that a deletion is either pushed or found
@@ -110,7 +110,7 @@ func (s *Store[V]) checkScheduled(ctx context.Context) {
 	}
 }
 
-func (s *Store[V]) takeScheduled() []localcache.Key {
+func (s *Store) takeScheduled() []localcache.Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	hashes := slices.Collect(maps.Keys(s.scheduled))
@@ -119,19 +119,19 @@ func (s *Store[V]) takeScheduled() []localcache.Key {
 }
 
 // register registers the items that have an attempt left. It returns the epoch of each success.
-func (s *Store[V]) register(ctx context.Context, items []item[V]) (epochs map[localcache.Key]uint64) {
+func (s *Store) register(ctx context.Context, items []item) (epochs map[localcache.Key]uint64) {
 	k := s.config.KeyTracking
 	s.mu.Lock()
-	items = lists.Filter(items, func(item item[V]) bool { return item.proof.takeAttempt() })
+	items = lists.Filter(items, func(item item) bool { return item.proof.takeAttempt() })
 	s.mu.Unlock()
-	keys := lists.Map(items, func(item item[V]) string { return k.Prefix + item.key })
+	keys := lists.Map(items, func(item item) string { return k.Prefix + item.key })
 	for i, epoch := range k.Node.Remote.Register(ctx, keys) {
 		lists.Put(&epochs, items[i].hash, epoch)
 	}
 	return epochs
 }
 
-func (s *Store[V]) markRegistered(item item[V], epoch uint64) {
+func (s *Store) markRegistered(item item, epoch uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, pushedMeanwhile := s.scheduled[item.hash]; epoch != 0 && !pushedMeanwhile {
@@ -140,7 +140,7 @@ func (s *Store[V]) markRegistered(item item[V], epoch uint64) {
 }
 
 // needsTombstone reports whether an item's deletion from before the bound may not have been pushed.
-func (s *Store[V]) needsTombstone(item item[V]) bool {
+func (s *Store) needsTombstone(item item) bool {
 	k := s.config.KeyTracking
 	p, lapsed := s.currentProof(item.entry)
 	late := p.until < localcache.Now().Add(-k.Node.MaxStaleness)
@@ -149,7 +149,7 @@ func (s *Store[V]) needsTombstone(item item[V]) bool {
 
 // checkTombstones drops the items that may be deleted, and returns those that Redis has shown not to be deleted.
 // A drop spares a newer value and the running fetches, which have their own proofs.
-func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleared []item[V]) {
+func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []item) {
 	if len(items) == 0 {
 		return nil
 	}
@@ -179,12 +179,12 @@ func (s *Store[V]) checkTombstones(ctx context.Context, items []item[V]) (cleare
 
 // countLosses follows the read of the tombstones, and skips the items whose tombstones are unknown.
 // Prompt checks are frequent, so they share a recent count.
-func (s *Store[V]) countLosses(
-	ctx context.Context, items []item[V], deletions []l2.Deletion, began localcache.Instant,
+func (s *Store) countLosses(
+	ctx context.Context, items []item, deletions []l2.Deletion, began localcache.Instant,
 ) []losses {
 	k, after := s.config.KeyTracking, localcache.Now()
 	s.mu.Lock()
-	if !slices.ContainsFunc(items, func(item item[V]) bool { return began > item.proof.promptUntil }) {
+	if !slices.ContainsFunc(items, func(item item) bool { return began > item.proof.promptUntil }) {
 		after = after.Add(-k.Node.MaxStaleness)
 	}
 	s.mu.Unlock()

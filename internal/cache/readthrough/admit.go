@@ -17,11 +17,11 @@ import (
 var errDeclined = fmt.Errorf("nearcache: the load was dropped, because its caller has left: %w", context.DeadlineExceeded)
 
 // admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
-func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V], *inflight.Ticket) {
+func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflight.Ticket) {
 	if r.Limiter.Max == 0 {
 		return flights, nil
 	}
-	flights = lists.Filter(flights, func(f *flight[V]) bool { // waiting for a running load needs no slot
+	flights = lists.Filter(flights, func(f *flight) bool { // waiting for a running load needs no slot
 		running := r.loads.Running(f.Key)
 		if running == nil || r.plan.lease == noLease {
 			return !r.skipLoad(ctx, f)
@@ -33,7 +33,7 @@ func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V]
 		return nil, nil
 	}
 	// Another flight of the same key may get its slot first. Its load then answers this one too: see takeShared.
-	watches := lists.Map(flights, func(f *flight[V]) func() *claim[V] { return r.loads.Watch(f.Key) })
+	watches := lists.Map(flights, func(f *flight) func() *claim { return r.loads.Watch(f.Key) })
 	ticket, began := r.Limiter.Request(r.plan.priority), time.Now()
 	err := r.awaitSlot(ctx, ticket, flights)
 	for i, stop := range watches {
@@ -49,7 +49,7 @@ func (r *read[V]) admit(ctx context.Context, flights []*flight[V]) ([]*flight[V]
 }
 
 // awaitSlot gives up if nobody wants the flights any more. It checks that when the caller leaves, and when the slot is granted.
-func (r *read[V]) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights []*flight[V]) error {
+func (r *read) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights []*flight) error {
 	select {
 	case <-ticket.Granted:
 		return nil

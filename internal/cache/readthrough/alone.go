@@ -13,7 +13,7 @@ import (
 const connectionPatience = 250 * time.Millisecond
 
 // connectionTimer fires when the reader should call goAlone. It is nil for most reads.
-func (r *read[V]) connectionTimer() <-chan time.Time {
+func (r *read) connectionTimer() <-chan time.Time {
 	if r.plan.lease != toFill || r.plan.origin != nil || !r.plan.loads() || !r.Contexts.Any() {
 		return nil
 	}
@@ -21,7 +21,7 @@ func (r *read[V]) connectionTimer() <-chan time.Time {
 }
 
 // goAlone stops waiting for others if the reader's own connection is idle.
-func (r *read[V]) goAlone() {
+func (r *read) goAlone() {
 	if request := r.borrow(); request.HoldsConnection() && request.Reclaim() {
 		r.loadAlone(r.waiting.batch)
 	}
@@ -29,7 +29,7 @@ func (r *read[V]) goAlone() {
 
 // failedForAnother reports whether the ended flight of an open slot has failed in another request's transaction.
 // Its other readers then load alone, because in an outage they would fail one after another.
-func (r *read[V]) failedForAnother(s *slot[V]) bool {
+func (r *read) failedForAnother(s *slot) bool {
 	if s.answered || !r.plan.loads() || r.plan.origin != nil {
 		return false
 	}
@@ -38,7 +38,7 @@ func (r *read[V]) failedForAnother(s *slot[V]) bool {
 }
 
 // loadAlone answers the open slots as a read with NoStore does.
-func (r *read[V]) loadAlone(batch []slot[V]) {
+func (r *read) loadAlone(batch []slot) {
 	pl := r.plan
 	pl.shared, pl.lease, pl.fillsL1, pl.remembers = false, noLease, false, false
 	if pl.fallsBack {

@@ -17,9 +17,9 @@ import (
 )
 
 // answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
-func (r *read[V]) answer(batch []slot[V]) (again bool) {
-	r.waiting = waiting[V]{batch: batch}
-	var joined []*flight[V]
+func (r *read) answer(batch []slot) (again bool) {
+	r.waiting = waiting{batch: batch}
+	var joined []*flight
 	for i := range batch {
 		if s := &batch[i]; !s.answered && !s.leads {
 			s.flight.Data.readers.followers.Add(1)
@@ -33,7 +33,7 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 		for _, f := range r.waiting.impatientFor {
 			f.Data.readers.impatient.Add(-1)
 		}
-		r.waiting = waiting[V]{}
+		r.waiting = waiting{}
 	}()
 	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
 		r.push(queued)
@@ -54,7 +54,7 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 			}
 		}
 	}
-	if again && slices.ContainsFunc(batch, func(s slot[V]) bool { return r.failedForAnother(&s) }) {
+	if again && slices.ContainsFunc(batch, func(s slot) bool { return r.failedForAnother(&s) }) {
 		r.loadAlone(batch)
 		return false
 	}
@@ -62,31 +62,31 @@ func (r *read[V]) answer(batch []slot[V]) (again bool) {
 }
 
 // resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
-func (r *read[V]) resultOf(o *outcome[V]) Result[V] {
+func (r *read) resultOf(o *outcome) Result {
 	switch {
 	case o.err == errDeclined && send.Expired(r.ctx): //nolint:errorlint // a loader may wrap it
-		return Result[V]{Err: expired(r.ctx)}
+		return Result{Err: expired(r.ctx)}
 	case o.stale == nil:
-		return Result[V]{Value: o.value, Err: o.err}
+		return Result{Value: o.value, Err: o.err}
 	case r.plan.Bounded:
-		return Result[V]{Err: r.staleInput(o.stale)}
+		return Result{Err: r.staleInput(o.stale)}
 	}
 	r.plan.call.Taint(*o.stale)
-	return Result[V]{Value: o.value, Err: o.err, Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason}
+	return Result{Value: o.value, Err: o.err, Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason}
 }
 
 // maySteal reports whether this read may load a flight that waits in another read's queue. Both need a loader.
-func (r *read[V]) maySteal(f *flight[V]) bool {
+func (r *read) maySteal(f *flight) bool {
 	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless
 }
 
 // retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
 // or loaded in its own transaction.
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
-func (r *read[V]) retries(s *slot[V]) bool {
+func (r *read) retries(s *slot) bool {
 	j := &s.flight.Data
 	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
-		return r.FailSafe.Peek(s.Hash).Value == nil
+		return r.FailSafe.Peek(s.Hash).Value.Empty()
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
@@ -104,7 +104,7 @@ func (r *read[V]) retries(s *slot[V]) bool {
 const maxLinks = 128
 
 // leaders returns the distinct spans of the reads that lead the flights.
-func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
+func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 	for _, f := range flights {
 		if span := f.Data.span; span.IsSampled() && len(spans) < maxLinks && !slices.ContainsFunc(spans, span.Equal) {
 			spans = append(spans, span)
@@ -114,16 +114,16 @@ func (r *read[V]) leaders(flights []*flight[V]) (spans []trace.SpanContext) {
 }
 
 // waiting is the state of the answer stage. Only the caller's goroutine uses it.
-type waiting[V any] struct {
-	batch        []slot[V]
+type waiting struct {
+	batch        []slot
 	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
 	proven       chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
-	impatientFor []*flight[V]  // nil until half of the caller's time has passed
+	impatientFor []*flight     // nil until half of the caller's time has passed
 	overdue      bool          // the soft deadline has passed
 }
 
 // waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.
-func (r *read[V]) waitAll(ctx context.Context, led bool) {
+func (r *read) waitAll(ctx context.Context, led bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if s.answered || s.leads != led {
@@ -135,7 +135,7 @@ func (r *read[V]) waitAll(ctx context.Context, led bool) {
 	}
 }
 
-func (r *read[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
+func (r *read) wait(ctx context.Context, s *slot, done <-chan struct{}) {
 	r.demandAll()
 	r.probeIfOverdue(s)
 	f := s.flight
@@ -177,9 +177,9 @@ func (r *read[V]) wait(ctx context.Context, s *slot[V], done <-chan struct{}) {
 				r.fallBackOverdue() // this goroutine was held up past both deadlines
 			}
 			if !r.plan.shared {
-				r.end(f, outcome[V]{err: background.Cause(ctx)}) // nobody else wants the result
+				r.end(f, outcome{err: background.Cause(ctx)}) // nobody else wants the result
 			} else if !s.answered {
-				s.setAnswer(Result[V]{Err: background.Cause(ctx)})
+				s.setAnswer(Result{Err: background.Cause(ctx)})
 			}
 			return
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -23,8 +24,8 @@ import (
 // The reads in this file have no user waiting for an answer. Each is the same pipeline with its own plan.
 
 // runOne reads one key without a look at L1, and returns how its flight ended.
-func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcome[V] {
-	s := slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}}
+func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
+	s := slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}}
 	p.runSlot(ctx, &pl, trace.SpanContextFromContext(ctx), &s)
 	return s.flight.Data.outcome
 }
@@ -32,19 +33,19 @@ func (p *Pipeline[V]) runOne(ctx context.Context, pl plan[V], key string) outcom
 // Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long
 // another attempt is useless: another node is at work, or the push of its result is on its way.
 // origin is nil if ctx belongs to a reader that waits.
-func (p *Pipeline[V]) Refresh(ctx context.Context, origin reqctx.Origin, keys []string, caller LoadFunc[V]) (pauses []time.Duration) {
+func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []string, caller Loader) (pauses []time.Duration) {
 	if p.Scope.Err() != nil || ctx.Err() != nil { // Close does not work through the queue of refreshes
 		return make([]time.Duration, len(keys))
 	}
-	pl := plan[V]{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
+	pl := plan{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
-	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: Lookup[V]{Key: key, Hash: p.View.Key(key)}} })
+	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	if origin != nil {
 		pl.origin = origin
 		ctx = inflight.Outside(ctx)
 	}
 	p.run(ctx, pl, trace.SpanContextFromContext(ctx), batch)
-	return lists.Map(batch, func(s slot[V]) time.Duration {
+	return lists.Map(batch, func(s slot) time.Duration {
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0
 		}
@@ -54,12 +55,12 @@ func (p *Pipeline[V]) Refresh(ctx context.Context, origin reqctx.Origin, keys []
 }
 
 // Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
-func (p *Pipeline[V]) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ LoadFunc[V]) (pauses []time.Duration) {
+func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ Loader) (pauses []time.Duration) {
 	return lists.Map(keys, func(key string) time.Duration {
 		if p.Scope.Err() != nil {
 			return 0
 		}
-		o := p.runOne(inflight.Outside(ctx), plan[V]{asksRedis: true}, key)
+		o := p.runOne(inflight.Outside(ctx), plan{asksRedis: true}, key)
 		if o.err == nil && p.due(key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, key) == nil {
 			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {
 				_ = p.Node.Remote.Announce(ctx, []string{p.Keys.Full(key)}) // it is queued after a failure
@@ -72,14 +73,14 @@ func (p *Pipeline[V]) Extend(ctx context.Context, _ reqctx.Origin, keys []string
 }
 
 // Reread reads items into L1 for no reader. It only asks Redis if the loader needs a reader's context.
-func (p *Pipeline[V]) Reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
+func (p *Pipeline) Reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
 	q := p.Query(ctx, Options{Flags: Optional})
 	pl := p.planRead(ctx, q, nil, len(keys) > 1)
 	pl.origin = p.Contexts.NoReader(observed)
 	if p.Contexts.NeedReader(observed) {
 		pl.load, pl.loadMany, pl.fallsBack, pl.softDeadline = nil, nil, false, 0
 	}
-	batch := lists.Map(keys, func(key string) slot[V] { return slot[V]{Lookup: p.Look(key, q)} })
+	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: p.Look(key, q)} })
 	missing := p.local(ctx, &pl, q, batch)
 	if missing > 0 {
 		p.run(ctx, pl, trace.SpanContext{}, batch)
@@ -88,15 +89,15 @@ func (p *Pipeline[V]) Reread(ctx context.Context, keys []string, observed reqctx
 
 // warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.
 // The fence lets those pushes arrive first.
-func (p *Pipeline[V]) warm(ctx context.Context, pl plan[V], span trace.SpanContext, batch []slot[V]) {
-	batch = lists.Filter(batch, func(s slot[V]) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
-	owners := lists.Set(lists.Map(batch, func(s slot[V]) *servers.Server { return p.owner(s.Key) }))
+func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, batch []slot) {
+	batch = lists.Filter(batch, func(s slot) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
+	owners := lists.Set(lists.Map(batch, func(s slot) *servers.Server { return p.owner(s.Key) }))
 	live := lists.Filter(slices.Collect(maps.Keys(owners)), func(s *servers.Server) bool { return s.Shard.Live() && !s.Degraded() })
 	_ = servers.InParallel(live, func(s *servers.Server) error { return s.FenceForRead(ctx) }) // a failure costs only fills
-	var lacking []slot[V]
+	var lacking []slot
 	for _, s := range batch {
 		if _, held := p.View.FilledAt(s.Hash); !held && ctx.Err() == nil {
-			lacking = append(lacking, slot[V]{Lookup: Lookup[V]{Key: s.Key, Hash: s.Hash}})
+			lacking = append(lacking, slot{Lookup: Lookup{Key: s.Key, Hash: s.Hash}})
 		}
 	}
 	pl.load, pl.loadMany, pl.foreground, pl.fallsBack, pl.softDeadline = nil, nil, false, false, 0
@@ -104,8 +105,8 @@ func (p *Pipeline[V]) warm(ctx context.Context, pl plan[V], span trace.SpanConte
 }
 
 // FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does not decode.
-func (p *Pipeline[V]) FromRedis(ctx context.Context, key string) (V, l2.State, error) {
-	o := p.runOne(ctx, plan[V]{asksRedis: true}, key)
+func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.State, error) {
+	o := p.runOne(ctx, plan{asksRedis: true}, key)
 	if o.reply == nil {
 		return o.value, l2.Unavailable, o.err
 	}
@@ -113,8 +114,8 @@ func (p *Pipeline[V]) FromRedis(ctx context.Context, key string) (V, l2.State, e
 }
 
 // FromSource returns what the loader says, and stores nothing.
-func (p *Pipeline[V]) FromSource(ctx context.Context, origin reqctx.Origin, key string, caller LoadFunc[V]) (V, error) {
-	pl := plan[V]{priority: inflight.Background, origin: origin}
+func (p *Pipeline) FromSource(ctx context.Context, origin reqctx.Origin, key string, caller Loader) (erased.Value, error) {
+	pl := plan{priority: inflight.Background, origin: origin}
 	pl.load, pl.loadMany = p.loaders(caller, false)
 	o := p.runOne(inflight.Outside(ctx), pl, key)
 	if o.stale != nil {
@@ -124,7 +125,7 @@ func (p *Pipeline[V]) FromSource(ctx context.Context, origin reqctx.Origin, key 
 }
 
 // Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
-func (p *Pipeline[V]) Items() iter.Seq[refill.Item] {
+func (p *Pipeline) Items() iter.Seq[refill.Item] {
 	return func(yield func(refill.Item) bool) {
 		if p.Flags()&Untracked != 0 {
 			return
@@ -138,20 +139,20 @@ func (p *Pipeline[V]) Items() iter.Seq[refill.Item] {
 }
 
 // needsName reports whether L1 holds an entry that was stored no later than this copy of its name.
-func (p *Pipeline[V]) needsName(key string, added names.Time) bool {
+func (p *Pipeline) needsName(key string, added names.Time) bool {
 	filled, ok := p.View.FilledAt(p.View.Key(key))
 	return ok && !names.At(int64(filled)).After(added)
 }
 
 // Refill rereads entries that L1 held before the server's tracking connection was lost. It implements refill.Cache.
-func (p *Pipeline[V]) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
-	batch := make([]slot[V], 0, len(items))
+func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
+	batch := make([]slot, 0, len(items))
 	for _, item := range items {
 		if p.needsName(item.Name, item.Added) {
-			batch = append(batch, slot[V]{Lookup: Lookup[V]{Key: item.Name, Hash: item.Key}})
+			batch = append(batch, slot{Lookup: Lookup{Key: item.Name, Hash: item.Key}})
 		}
 	}
-	pl := plan[V]{asksRedis: true, fillsL1: true, batch: true, refill: from}
+	pl := plan{asksRedis: true, fillsL1: true, batch: true, refill: from}
 	pl.remembers = p.FailSafe != nil && from.TracksKeys() // the last good values have lost their registrations too
 	p.run(ctx, pl, trace.SpanContext{}, batch)
 	for _, s := range batch {

@@ -13,9 +13,9 @@ import (
 
 // A caller is what the goroutines of a read know of the call that started it. They must not use its context, because
 // a framework may reuse that for another request.
-type caller[V any] struct {
+type caller struct {
 	// Only the caller's goroutine writes these: see demand.go.
-	batch         []slot[V] // nil once its keys are demanded
+	batch         []slot // nil once its keys are demanded
 	demanded      []localcache.Key
 	answeredEarly bool // by fail-safe, while a flight still runs
 
@@ -28,7 +28,7 @@ type caller[V any] struct {
 }
 
 // borrow returns the values of the caller's context. A read that stays on the caller's goroutine never needs them.
-func (r *read[V]) borrow() *reqctx.Request {
+func (r *read) borrow() *reqctx.Request {
 	if r.caller.request == nil {
 		r.caller.request = r.Contexts.Borrow(r.ctx)
 	}
@@ -36,10 +36,10 @@ func (r *read[V]) borrow() *reqctx.Request {
 }
 
 // stayedAlone reports whether no other goroutine can refer to the read.
-func (c *caller[V]) stayedAlone() bool { return c.request == nil }
+func (c *caller) stayedAlone() bool { return c.request == nil }
 
 // origin returns where the read's loaders get their context values.
-func (r *read[V]) origin() reqctx.Origin {
+func (r *read) origin() reqctx.Origin {
 	if r.plan.origin != nil {
 		return r.plan.origin
 	}
@@ -47,7 +47,7 @@ func (r *read[V]) origin() reqctx.Origin {
 }
 
 // leave is the last step on the caller's goroutine.
-func (r *read[V]) leave() {
+func (r *read) leave() {
 	c := &r.caller
 	r.endDemand()
 	if c.stayedAlone() {
@@ -63,7 +63,7 @@ func (r *read[V]) leave() {
 }
 
 // untilLeft returns a context that also ends when the caller leaves.
-func (c *caller[V]) untilLeft(ctx context.Context) context.Context {
+func (c *caller) untilLeft(ctx context.Context) context.Context {
 	ctx, cancel := background.WithCancelCause(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +76,7 @@ func (c *caller[V]) untilLeft(ctx context.Context) context.Context {
 
 // spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on
 // one. A load that stores nothing ends with its caller.
-func (r *read[V]) spawn(do func(context.Context)) (started bool) {
+func (r *read) spawn(do func(context.Context)) (started bool) {
 	c, request := &r.caller, r.borrow()
 	run := func(ctx context.Context) {
 		defer func() {
@@ -101,7 +101,7 @@ func (r *read[V]) spawn(do func(context.Context)) (started bool) {
 }
 
 // detach hands flights to a stage on a new goroutine.
-func (r *read[V]) detach(flights []*flight[V], stage func(context.Context)) {
+func (r *read) detach(flights []*flight, stage func(context.Context)) {
 	if !r.spawn(func(ctx context.Context) { r.guarded(flights, func() { stage(ctx) }) }) {
 		r.fail(flights, errs.ErrClosed)
 	}

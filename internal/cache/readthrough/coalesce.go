@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -21,10 +22,10 @@ import (
 )
 
 // A flight is the fetch and, if needed, the load of one key.
-type flight[V any] = inflight.Flight[job[V]]
+type flight = inflight.Flight[job]
 
 // A job is the pipeline's state of a flight.
-type job[V any] struct {
+type job struct {
 	// These never change.
 	key        string            // a copy, because the caller may reuse its memory before the flight ends
 	span       trace.SpanContext // of the leader
@@ -40,12 +41,12 @@ type job[V any] struct {
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	entry    expiry.Entry  // of the fetched value: see examineFetched
 	bytes    int64         // that the value references: see examine
-	previous *V            // the value that a refresh replaces
+	previous erased.Value  // the value that a refresh replaces
 
-	waited  bool      // it has waited aside: see await
-	awaited *claim[V] // the last load of this process that it waited for
+	waited  bool   // it has waited aside: see await
+	awaited *claim // the last load of this process that it waited for
 	leases  leaseWait
-	hedge   hedging[V]
+	hedge   hedging
 
 	// Any goroutine may use these.
 	readers readers
@@ -54,7 +55,7 @@ type job[V any] struct {
 	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
 	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
 
-	outcome outcome[V] // valid once the flight has ended
+	outcome outcome // valid once the flight has ended
 }
 
 // The readers of a flight tell its driver how much it is wanted.
@@ -65,8 +66,8 @@ type readers struct {
 }
 
 // An outcome is how a flight ended.
-type outcome[V any] struct {
-	value  V
+type outcome struct {
+	value  erased.Value
 	absent bool // the source has no such item; err is an ErrNotFound
 	err    error
 	reply  *l2.Reply           // what the key holds, if that is what ended the flight
@@ -81,8 +82,8 @@ type outcome[V any] struct {
 
 // start gives each open slot a flight, and fetches those that this read leads.
 // The flights of one round trip begin just before it is sent, so no other reader waits for a key that has not been requested.
-func (r *read[V]) start(batch []slot[V]) {
-	var led []*flight[V]
+func (r *read) start(batch []slot) {
+	var led []*flight
 	limit, sent := 0, false
 	for i := range batch {
 		s := &batch[i]
@@ -90,7 +91,7 @@ func (r *read[V]) start(batch []slot[V]) {
 		case s.answered:
 			continue
 		case sent && len(led) == 0 && send.Expired(r.ctx):
-			s.setAnswer(Result[V]{Err: expired(r.ctx)})
+			s.setAnswer(Result{Err: expired(r.ctx)})
 			continue
 		}
 		if r.coalesce(s); !s.leads {
@@ -100,7 +101,7 @@ func (r *read[V]) start(batch []slot[V]) {
 			if limit = len(batch) - i; r.plan.shared && limit > 1 {
 				limit = min(limit, r.Node.Remote.BatchKeys(r.Keys.Prefix, s.Key, &r.itemSize))
 			}
-			led = make([]*flight[V], 0, limit)
+			led = make([]*flight, 0, limit)
 		}
 		if led = append(led, s.flight); len(led) == limit {
 			r.send(led, i < len(batch)-1)
@@ -113,7 +114,7 @@ func (r *read[V]) start(batch []slot[V]) {
 }
 
 // send fetches flights. If fail-safe may have to answer first, it does so on another goroutine, and waits only to pace further round trips.
-func (r *read[V]) send(flights []*flight[V], more bool) {
+func (r *read) send(flights []*flight, more bool) {
 	if r.plan.softDeadline == 0 {
 		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
 		return
@@ -138,14 +139,14 @@ func at(instant localcache.Instant) <-chan time.Time {
 }
 
 // coalesce joins the running flight of a key if the plan allows it, and otherwise begins one.
-func (r *read[V]) coalesce(s *slot[V]) {
+func (r *read) coalesce(s *slot) {
 	// A nested load must keep its priority, or it could wait for the slot of the loader that waits for it. So with a limit, a nested
 	// read joins no flight, and no other read takes over its flights. It still shares loads.
 	apart, joinBound := r.plan.Nested && r.Limiter.Max > 0, r.plan.NotBefore
 	if apart {
 		joinBound = localcache.Never
 	}
-	prepare := func(j *job[V]) {
+	prepare := func(j *job) {
 		j.key, j.span, j.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
 		j.loaderless, j.stealable = !r.plan.loads(), r.queue.long && !apart
 	}
@@ -161,7 +162,7 @@ func (r *read[V]) coalesce(s *slot[V]) {
 		s.flight.Data.replaces = held && (s.Result == localcache.Stale || filled >= r.plan.Began)
 	} else {
 		from = cmp.Or(r.plan.refill, r.owner(s.Key))
-		f := &flight[V]{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}
+		f := &flight{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}
 		if r.plan.refill != nil {
 			// This token loses against a push, and against any reader that asks for the key meanwhile.
 			var kept bool
@@ -181,36 +182,36 @@ func (r *read[V]) coalesce(s *slot[V]) {
 }
 
 // publish gives the outcome to the flight's readers. It reports false if the flight had already ended.
-func (p *Pipeline[V]) publish(f *flight[V], o outcome[V]) bool {
+func (p *Pipeline) publish(f *flight, o outcome) bool {
 	var content string
 	if o.reply != nil && (o.err == nil || o.absent) {
 		content = o.reply.Content()
 	}
-	return p.flights.Publish(f, content, func(j *job[V]) { j.outcome = o })
+	return p.flights.Publish(f, content, func(j *job) { j.outcome = o })
 }
 
 // end publishes the outcome and removes the flight.
-func (p *Pipeline[V]) end(f *flight[V], o outcome[V]) bool {
+func (p *Pipeline) end(f *flight, o outcome) bool {
 	defer p.remove(f)
 	return p.publish(f, o)
 }
 
 // remove releases what a published flight holds. It may be called more than once.
-func (p *Pipeline[V]) remove(f *flight[V]) {
+func (p *Pipeline) remove(f *flight) {
 	p.flights.Remove(f)
 	if p.FailSafe != nil {
 		p.FailSafe.Release(f.Key, f.Data.lastGood.Swap(0))
 	}
 }
 
-func (p *Pipeline[V]) fail(flights []*flight[V], err error) {
+func (p *Pipeline) fail(flights []*flight, err error) {
 	for _, f := range flights {
-		p.end(f, outcome[V]{err: err})
+		p.end(f, outcome{err: err})
 	}
 }
 
 // guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a PanicError.
-func (p *Pipeline[V]) guarded(flights []*flight[V], stage func()) {
+func (p *Pipeline) guarded(flights []*flight, stage func()) {
 	usercode.Catch(stage, func(ending *usercode.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
 }
 

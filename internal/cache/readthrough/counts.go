@@ -27,7 +27,7 @@ type Counts struct {
 
 // Lookups returns how many reads L1 answered with a value within their bound, how many it did not answer, and how many bypassed it.
 // The view counts lookups, and one read can make several, so the repeated ones are subtracted.
-func (p *Pipeline[V]) Lookups() (hits, misses, bypasses uint64) {
+func (p *Pipeline) Lookups() (hits, misses, bypasses uint64) {
 	less := func(a, b uint64) uint64 { return max(a, b) - b } // the counters are not read at one instant
 	n := &p.Counts
 	unstored, lookups := n.LocalUnstored.Load(), p.View.Lookups() // first, so that a pause here cannot inflate the results

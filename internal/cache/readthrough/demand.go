@@ -10,7 +10,7 @@ import (
 
 // demandAll makes the caller a reader of the keys that it is about to wait for, or whose load it is about to start.
 // The first call is on the caller's goroutine, and later ones do nothing.
-func (r *read[V]) demandAll() {
+func (r *read) demandAll() {
 	c := &r.caller
 	if c.batch == nil || !r.plan.waits() {
 		return
@@ -26,7 +26,7 @@ func (r *read[V]) demandAll() {
 
 // endDemand follows the caller's answers. A caller that fail-safe has answered counts as a reader until its deadline,
 // because its loads are meant to go on.
-func (r *read[V]) endDemand() {
+func (r *read) endDemand() {
 	keys, demand := r.caller.demanded, &r.demand
 	if len(keys) == 0 {
 		return
@@ -43,7 +43,7 @@ func (r *read[V]) endDemand() {
 }
 
 // cancelIfUnwanted lets a loader call be cancelled once it has no reader, until end is called.
-func (r *read[V]) cancelIfUnwanted(attempts []*attempt[V], cancel func()) (end func()) {
+func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func()) {
 	if r.plan.lease != toFill && r.plan.lease != toUpdate { // the others end with their caller, or are limited in number
 		return func() {}
 	}
@@ -51,11 +51,11 @@ func (r *read[V]) cancelIfUnwanted(attempts []*attempt[V], cancel func()) (end f
 	for _, a := range attempts {
 		keptUntil = max(keptUntil, r.keptUntil(a))
 	}
-	return r.demand.Begin(lists.Map(attempts, func(a *attempt[V]) localcache.Key { return a.Key }), keptUntil, cancel)
+	return r.demand.Begin(lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key }), keptUntil, cancel)
 }
 
 // keptUntil returns until when the result of a load that begins now would serve later readers, or 0.
-func (r *read[V]) keptUntil(a *attempt[V]) localcache.Instant {
+func (r *read) keptUntil(a *attempt) localcache.Instant {
 	switch {
 	case r.plan.lease == toUpdate:
 		return 0

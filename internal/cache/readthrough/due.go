@@ -16,25 +16,25 @@ type DueItem struct {
 }
 
 // A Refresher schedules refreshes. load is the reader's own loader, or nil.
-type Refresher[V any] interface {
+type Refresher interface {
 	// Claim reports whether the item needs a refresh. If so, the caller must pass it to Schedule or Run.
 	Claim(DueItem) bool
 
 	// Schedule refreshes items in the background. It only gives up their claims if the loader would need more of the
 	// request than its copies.
-	Schedule(request *reqctx.Request, items []DueItem, load LoadFunc[V])
+	Schedule(request *reqctx.Request, items []DueItem, load Loader)
 
 	// Run refreshes items inside the reader's call.
-	Run(ctx context.Context, items []DueItem, load LoadFunc[V])
+	Run(ctx context.Context, items []DueItem, load Loader)
 }
 
 // refreshes reports whether a reader can start a refresh. A cache that only GetFunc loads needs the reader's loader.
-func (p *Pipeline[V]) refreshes(caller LoadFunc[V]) bool {
+func (p *Pipeline) refreshes(caller Loader) bool {
 	return caller != nil || p.Loads() || p.Extends
 }
 
 // appendDue adds a hit to a list if it should start a refresh.
-func appendDue[V any](due []DueItem, l Lookup[V], q Query) []DueItem {
+func appendDue(due []DueItem, l Lookup, q Query) []DueItem {
 	if l.Found.due(q.Began) && !l.Found.Unstored && q.flags&(storeless|Optional) == 0 {
 		return append(due, DueItem{l.Key, l.Hash, l.Found.at})
 	}
@@ -42,14 +42,14 @@ func appendDue[V any](due []DueItem, l Lookup[V], q Query) []DueItem {
 }
 
 // refreshHit starts the refresh of a hit if it is due.
-func (p *Pipeline[V]) refreshHit(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) {
+func (p *Pipeline) refreshHit(ctx context.Context, l Lookup, q Query, caller Loader) {
 	due := appendDue(make([]DueItem, 0, 1), l, q)
 	p.refreshInCall(ctx, p.refreshHits(ctx, due, caller), caller)
 }
 
 // refreshHits starts the background refresh of a reader's hits. It returns them instead if their load must end with
 // the reader's call.
-func (p *Pipeline[V]) refreshHits(ctx context.Context, due []DueItem, caller LoadFunc[V]) (inCall []DueItem) {
+func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader) (inCall []DueItem) {
 	if len(due) == 0 || !p.refreshes(caller) {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (p *Pipeline[V]) refreshHits(ctx context.Context, due []DueItem, caller Loa
 }
 
 // refreshInCall makes a reader that has all its answers wait for one loader call. Later readers refresh the rest.
-func (p *Pipeline[V]) refreshInCall(ctx context.Context, due []DueItem, caller LoadFunc[V]) {
+func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Loader) {
 	limit := 1
 	if p.LoadMany != nil {
 		limit = MaxBatch
@@ -84,7 +84,7 @@ func (p *Pipeline[V]) refreshInCall(ctx context.Context, due []DueItem, caller L
 }
 
 // refreshFetched starts a background refresh if a fetched value is already due.
-func (r *read[V]) refreshFetched(f *flight[V]) {
+func (r *read) refreshFetched(f *flight) {
 	j := &f.Data
 	hasReader := r.plan.foreground && r.plan.origin == nil
 	if !hasReader || !r.due(j.key, &j.reply) || !r.refreshes(r.plan.caller) {

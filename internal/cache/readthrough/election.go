@@ -36,7 +36,7 @@ type election struct {
 
 // confirmDue fetches the elected keys again, because another node may have finished a refresh since the first fetch.
 // It returns the attempts whose value is still due, and was not written within Config.SourceLag.
-func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []*attempt[V]) {
+func (r *read) confirmDue(ctx context.Context, elected []*attempt) (due []*attempt) {
 	if len(elected) == 0 {
 		return nil
 	}
@@ -51,8 +51,8 @@ func (r *read[V]) confirmDue(ctx context.Context, elected []*attempt[V]) (due []
 		// and the TTL is rounded to a millisecond.
 		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)+time.Millisecond
 		if _, final := r.interpret(ctx, &a.Data); final || late || lagging[i] || a.refusal != nil {
-			r.release(ctx, []*attempt[V]{a})
-			r.end(a.flight, outcome[V]{})
+			r.release(ctx, []*attempt{a})
+			r.end(a.flight, outcome{})
 			continue
 		}
 		r.Counts.Refreshes.Add(1)

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // FailSafe keeps the last good value of each item.
-type FailSafe[V any] interface {
+type FailSafe interface {
 	// Token is taken before a fetch, and is never 0. A later local write or deletion of the key voids it.
 	Token(hash localcache.Key) uint64
 
@@ -21,18 +22,18 @@ type FailSafe[V any] interface {
 	Release(hash localcache.Key, token uint64)
 
 	// Observe records how a fetch or a load ended.
-	Observe(Observation[V])
+	Observe(Observation)
 
 	// Peek returns what is remembered of a key.
-	Peek(hash localcache.Key) LastGood[V]
+	Peek(hash localcache.Key) LastGood
 
 	// DropDeleted drops the values whose deletion this node has missed. It may ask Redis, and comes before they are served.
 	DropDeleted(ctx context.Context, hashes []localcache.Key)
 }
 
 // LastGood is a result of FailSafe.Peek.
-type LastGood[V any] struct {
-	Value   *V // nil if there is none
+type LastGood struct {
+	Value   erased.Value // empty if there is none
 	Age     time.Duration
 	Backoff error // the last failure, while the loader is to be spared
 
@@ -42,11 +43,11 @@ type LastGood[V any] struct {
 }
 
 // An Observation is a value, an absence or a failed load.
-type Observation[V any] struct {
+type Observation struct {
 	Key              string
 	Hash             localcache.Key
 	Token            uint64
-	Value            V
+	Value            erased.Value
 	Bytes            int64 // that Value references
 	Absent           bool
 	Err              error
@@ -62,7 +63,7 @@ var errSlowLoad = errors.New("nearcache: Redis or the load took longer than Fail
 
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
 // early, a slow item would never be loaded.
-func (r *read[V]) staysForLoad() bool {
+func (r *read) staysForLoad() bool {
 	last := lastMoment(r.ctx, r.plan.Began)
 	if last == r.plan.softDeadline || !r.borrow().Scoped() {
 		return false
@@ -72,7 +73,7 @@ func (r *read[V]) staysForLoad() bool {
 }
 
 // fallbackReason returns why a last good value is the better answer for a slot, or nil.
-func (r *read[V]) fallbackReason(s *slot[V]) error {
+func (r *read) fallbackReason(s *slot) error {
 	if s.answered {
 		return nil
 	}
@@ -87,7 +88,7 @@ func (r *read[V]) fallbackReason(s *slot[V]) error {
 }
 
 // checkDeletions starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
-func (r *read[V]) checkDeletions() {
+func (r *read) checkDeletions() {
 	if r.waiting.checked != nil {
 		return
 	}
@@ -97,7 +98,7 @@ func (r *read[V]) checkDeletions() {
 		if !r.plan.asksRedis || r.fallbackReason(s) == nil {
 			continue
 		}
-		if r.FailSafe.Peek(s.Hash).Value != nil {
+		if !r.FailSafe.Peek(s.Hash).Value.Empty() {
 			hashes = append(hashes, s.Hash)
 		}
 	}
@@ -113,8 +114,8 @@ func (r *read[V]) checkDeletions() {
 
 // fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows,
 // and longer for a value that needs a proof.
-func (r *read[V]) fallBackFailed() {
-	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot[V]) bool { return r.fallbackReason(&s) != nil }) {
+func (r *read) fallBackFailed() {
+	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot) bool { return r.fallbackReason(&s) != nil }) {
 		return
 	}
 	var timer <-chan time.Time
@@ -141,7 +142,7 @@ func (r *read[V]) fallBackFailed() {
 
 // fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
 // A value that needs a proof is served when the check ends.
-func (r *read[V]) fallBackOverdue() {
+func (r *read) fallBackOverdue() {
 	r.waiting.overdue = true
 	r.checkDeletions()
 	if withheld := r.fallBack(); withheld {
@@ -151,7 +152,7 @@ func (r *read[V]) fallBackOverdue() {
 
 // fallBack answers the slots whose flights have failed or still run with their last good values.
 // It reports whether it has withheld a value that the check may still prove.
-func (r *read[V]) fallBack() (withheld bool) {
+func (r *read) fallBack() (withheld bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		reason := r.fallbackReason(s)
@@ -164,18 +165,18 @@ func (r *read[V]) fallBack() (withheld bool) {
 			continue
 		}
 		r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
-		r.watch.Check(s.Hash, *last.Value)
+		r.watch.Check(s.Hash, last.Value)
 		r.Counts.FailSafe.Add(1)
 		r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
-		s.setAnswer(Result[V]{Value: *last.Value, Stale: true, Age: last.Age, Reason: reason})
+		s.setAnswer(Result{Value: last.Value, Stale: true, Age: last.Age, Reason: reason})
 	}
 	return withheld
 }
 
 // mayServe reports whether there is a last good value, and the node knows enough about its deletions.
-func (r *read[V]) mayServe(key string, last LastGood[V], asked localcache.Instant) bool {
+func (r *read) mayServe(key string, last LastGood, asked localcache.Instant) bool {
 	switch {
-	case last.Value == nil:
+	case last.Value.Empty():
 		return false
 	case last.ProvenUntil >= asked.Add(-r.Node.MaxStaleness):
 		return true
@@ -187,8 +188,8 @@ func (r *read[V]) mayServe(key string, last LastGood[V], asked localcache.Instan
 }
 
 // expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
-func (r *read[V]) expectsFallback(f *flight[V]) bool {
+func (r *read) expectsFallback(f *flight) bool {
 	last := r.FailSafe.Peek(f.Key)
 	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
-	return last.Value != nil && (!last.NeedsProof || redisAnswers)
+	return !last.Value.Empty() && (!last.NeedsProof || redisAnswers)
 }

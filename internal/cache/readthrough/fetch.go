@@ -17,7 +17,7 @@ import (
 )
 
 // fetch asks Redis and settles the flights. Almost every miss ends here, on the caller's goroutine.
-func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
+func (r *read) fetch(ctx context.Context, flights []*flight) {
 	if !r.plan.batch && r.mayPresume(flights[0]) && r.Node.MissPredictor.Take(flights[0].Key) {
 		r.leaseWithoutFetch(flights[0])
 		return
@@ -27,7 +27,7 @@ func (r *read[V]) fetch(ctx context.Context, flights []*flight[V]) {
 
 // limitFetch shortens the timeout of a read's fetch. A wait for a fence counts towards that timeout. A reader with a
 // deadline also keeps half its time for the loader, unless a healthy Redis might need that half.
-func (r *read[V]) limitFetch(ctx context.Context) context.Context {
+func (r *read) limitFetch(ctx context.Context) context.Context {
 	timeout := r.Node.RemoteTimeout
 	limit := timeout
 	mayLoad := r.plan.foreground && r.plan.loads() && r.plan.lease != toUpdate
@@ -42,14 +42,14 @@ func (r *read[V]) limitFetch(ctx context.Context) context.Context {
 }
 
 // leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
-func (r *read[V]) leaseWithoutFetch(f *flight[V]) {
+func (r *read) leaseWithoutFetch(f *flight) {
 	f.Data.reply, f.Data.presumed = l2.Reply{State: l2.Missing}, true
-	r.enqueue([]*flight[V]{f})
+	r.enqueue([]*flight{f})
 }
 
 // mayPresume reports whether a wrong guess would do no harm. Nothing known must delay or refuse the lease, because a value in Redis would answer
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
-func (r *read[V]) mayPresume(f *flight[V]) bool {
+func (r *read) mayPresume(f *flight) bool {
 	j := &f.Data
 	if j.from.TracksKeys() { // the lease's connection registers no key, and the guess needs all pushes
 		return false
@@ -59,15 +59,15 @@ func (r *read[V]) mayPresume(f *flight[V]) bool {
 }
 
 // refetch asks the key's primary again, after a wait.
-func (r *read[V]) refetch(ctx context.Context, f *flight[V]) {
+func (r *read) refetch(ctx context.Context, f *flight) {
 	f.Data.from, f.Data.presumed = r.owner(f.Data.key), false
 	r.renew(f)
-	r.ask(ctx, []*flight[V]{f}, true)
+	r.ask(ctx, []*flight{f}, true)
 }
 
 // renew replaces a token that ended while the flight waited. The flight then counts as begun now, so it keeps its old token while a
 // load of this process, or its result in L1, may still answer it.
-func (r *read[V]) renew(f *flight[V]) {
+func (r *read) renew(f *flight) {
 	j := &f.Data
 	if !r.plan.shared || r.Node.NoRedis || f.Token.Current() || !f.Token.Of(j.from.Shard) || r.loads.Running(f.Key) != nil {
 		return
@@ -79,14 +79,14 @@ func (r *read[V]) renew(f *flight[V]) {
 
 // ask sets the reply of each flight, and reports whether the replies include TTLs. A single key comes with its TTL.
 // For several keys the TTLs cost more than the values, so a user's read waits for them only if it must replace entries of L1.
-func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (withTTLs bool) {
+func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTLs bool) {
 	if slices.ContainsFunc(flights, r.withoutRedis) {
 		if flights = slices.DeleteFunc(slices.Clone(flights), r.withoutRedis); len(flights) == 0 {
 			return true
 		}
 	}
 	remote, asking := r.Node.Remote, ctx
-	if slices.ContainsFunc(flights, func(f *flight[V]) bool { return !f.Confirmed }) {
+	if slices.ContainsFunc(flights, func(f *flight) bool { return !f.Confirmed }) {
 		asking = conn.FromPrimary(ctx)
 	}
 	if single {
@@ -110,7 +110,7 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 	for i, f := range flights {
 		f.Data.reply = replies[i]
 	}
-	if withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight[V]) bool { return f.Data.replaces }); withTTLs {
+	if withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight) bool { return f.Data.replaces }); withTTLs {
 		r.askTTLs(ctx, lists.Filter(flights, holdsResult))
 	}
 	return withTTLs
@@ -119,7 +119,7 @@ func (r *read[V]) ask(ctx context.Context, flights []*flight[V], single bool) (w
 var errUnfindable = errors.New("the generations of the item's tags are unknown")
 
 // withoutRedis sets the reply of a flight for which Redis is not asked, and reports whether it did.
-func (r *read[V]) withoutRedis(f *flight[V]) bool {
+func (r *read) withoutRedis(f *flight) bool {
 	switch {
 	case !r.plan.asksRedis:
 		f.Data.reply = l2.Reply{State: l2.NoRedis}
@@ -131,24 +131,24 @@ func (r *read[V]) withoutRedis(f *flight[V]) bool {
 	return true
 }
 
-func holdsResult[V any](f *flight[V]) bool {
+func holdsResult(f *flight) bool {
 	return f.Data.reply.State == l2.Held || f.Data.reply.State == l2.Negative
 }
 
 // askTTLs adds the TTLs to the replies. A write in between does no harm, because its push ends the token.
-func (r *read[V]) askTTLs(ctx context.Context, flights []*flight[V]) {
+func (r *read) askTTLs(ctx context.Context, flights []*flight) {
 	if len(flights) == 0 {
 		return
 	}
 	keys, from := r.addresses(flights)
-	replies := lists.Map(flights, func(f *flight[V]) l2.Reply { return f.Data.reply })
+	replies := lists.Map(flights, func(f *flight) l2.Reply { return f.Data.reply })
 	r.Node.Remote.FetchTTLs(ctx, keys, from, replies)
 	for i, f := range flights {
 		f.Data.reply = replies[i]
 	}
 }
 
-func (r *read[V]) addresses(flights []*flight[V]) (keys []string, from []*servers.Server) {
+func (r *read) addresses(flights []*flight) (keys []string, from []*servers.Server) {
 	keys, from = make([]string, len(flights)), make([]*servers.Server, len(flights))
 	for i, f := range flights {
 		keys[i], from[i] = r.Keys.Full(f.Data.key), f.Data.from
@@ -157,8 +157,8 @@ func (r *read[V]) addresses(flights []*flight[V]) (keys []string, from []*server
 }
 
 // resolve ends the flights whose reply is an answer, and queues the others.
-func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bool) {
-	var published, cutOff, open []*flight[V]
+func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
+	var published, cutOff, open []*flight
 	for _, f := range flights {
 		switch o, final := r.interpret(ctx, &f.Data); {
 		case final && (withTTLs || !r.plan.fillsL1 || !holdsResult(f)):
@@ -189,15 +189,15 @@ func (r *read[V]) resolve(ctx context.Context, flights []*flight[V], withTTLs bo
 }
 
 // fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
-func (r *read[V]) fetchLater(flights []*flight[V]) {
+func (r *read) fetchLater(flights []*flight) {
 	r.demandAll()
 	r.detach(flights, func(ctx context.Context) { r.resolve(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
 }
 
 // keepLater reads the TTLs of published flights and stores their values, while the reader goes on.
-func (r *read[V]) keepLater(flights []*flight[V]) {
+func (r *read) keepLater(flights []*flight) {
 	r.detach(flights, func(ctx context.Context) {
-		wanted := lists.Filter(flights, func(f *flight[V]) bool { return f.Token.Live() || r.plan.remembers })
+		wanted := lists.Filter(flights, func(f *flight) bool { return f.Token.Live() || r.plan.remembers })
 		r.askTTLs(ctx, wanted)
 		for _, f := range wanted {
 			r.keepFetched(f, f.Data.outcome)
@@ -210,7 +210,7 @@ func (r *read[V]) keepLater(flights []*flight[V]) {
 
 // interpret turns a reply into an outcome. The outcome is not final if the plan goes on to a wait or a load.
 // A value that does not decode counts as missing, so that a load replaces it.
-func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final bool) {
+func (r *read) interpret(ctx context.Context, j *job) (o outcome, final bool) {
 	loads := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
 	o.reply = &j.reply
 	switch j.reply.State {
@@ -224,7 +224,7 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 			return o, !loads
 		}
 		if r.plan.lease == toRefresh && r.due(j.key, &j.reply) {
-			j.previous = new(value)
+			j.previous = value
 			return o, false
 		}
 		o.value = value
@@ -259,14 +259,14 @@ func (r *read[V]) interpret(ctx context.Context, j *job[V]) (o outcome[V], final
 }
 
 // count counts an event of a user's read.
-func (r *read[V]) count(counter *atomic.Uint64) {
+func (r *read) count(counter *atomic.Uint64) {
 	if r.plan.foreground {
 		counter.Add(1)
 	}
 }
 
 // countUndecoded counts a fetch whose value did not decode. A value of another version is a miss.
-func (r *read[V]) countUndecoded(err error) {
+func (r *read) countUndecoded(err error) {
 	if errs.Failure(err) == nil {
 		r.count(&r.Counts.RemoteMisses)
 	} else {
@@ -275,13 +275,13 @@ func (r *read[V]) countUndecoded(err error) {
 }
 
 // due reports whether the value in a reply is in its refresh window.
-func (p *Pipeline[V]) due(key string, reply *l2.Reply) bool {
+func (p *Pipeline) due(key string, reply *l2.Reply) bool {
 	at := p.refreshAt(key, reply)
 	return at != 0 && at <= reply.Fetched
 }
 
 // refreshAt returns when the refresh window of the value in a reply opens, or 0 for never.
-func (p *Pipeline[V]) refreshAt(key string, reply *l2.Reply) localcache.Instant {
+func (p *Pipeline) refreshAt(key string, reply *l2.Reply) localcache.Instant {
 	if p.Refresher == nil || reply.State != l2.Held || reply.TTL <= 0 { // it does not expire, or its TTL is unknown
 		return 0
 	}

@@ -24,15 +24,15 @@ const (
 )
 
 // hedging links a flight and its hedge.
-type hedging[V any] struct {
+type hedging struct {
 	state  hedgeState
-	job    *job[V]         // of the hedge, while hedgeStarted
+	job    *job            // of the hedge, while hedgeStarted
 	done   <-chan struct{} // closed when the hedge has ended; nil unless hedgeStarted
 	needed func() bool     // for isHedge: whether an impatient reader still waits
 }
 
 // hedgeTimer fires when the reader has used half its time. It is nil for a reader that waits as long as it takes.
-func (r *read[V]) hedgeTimer() <-chan time.Time {
+func (r *read) hedgeTimer() <-chan time.Time {
 	deadline, limited := r.ctx.Deadline()
 	if !limited || r.waiting.impatientFor != nil || r.plan.lease != toFill || !r.plan.loads() {
 		return nil
@@ -41,7 +41,7 @@ func (r *read[V]) hedgeTimer() <-chan time.Time {
 }
 
 // losePatience asks the flights of all open slots for a hedge.
-func (r *read[V]) losePatience() {
+func (r *read) losePatience() {
 	for i := range r.waiting.batch {
 		if s := &r.waiting.batch[i]; !s.answered {
 			r.waiting.impatientFor = append(r.waiting.impatientFor, s.flight)
@@ -52,23 +52,23 @@ func (r *read[V]) losePatience() {
 	}
 }
 
-func (j *job[V]) isHedge() bool { return j.hedge.state == isHedge }
+func (j *job) isHedge() bool { return j.hedge.state == isHedge }
 
 // hedge starts the hedge of a flight that waits for another node's lease, if one is due. It returns a channel that is
 // closed when the hedge has ended, or nil if there is none to wait for.
-func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
+func (r *read) hedge(f *flight) <-chan struct{} {
 	j := &f.Data
 	due := j.hedge.state == notHedged && j.readers.impatient.Load() > 0 && !l2.IsWriteMarker(j.reply.Data)
 	if !due {
 		return j.hedge.done
 	}
 	needed := func() bool { return j.readers.impatient.Load() > 0 && r.flights.Done(f) != nil }
-	hedge := &flight[V]{Name: f.Name, Token: f.Token, Data: job[V]{key: j.key, span: j.span, from: j.from, reply: j.reply}}
+	hedge := &flight{Name: f.Name, Token: f.Token, Data: job{key: j.key, span: j.span, from: j.from, reply: j.reply}}
 	hedge.Data.beganAt = j.beganAt
-	hedge.Data.hedge = hedging[V]{state: isHedge, needed: needed}
-	j.hedge = hedging[V]{state: hedgeStarted, job: &hedge.Data, done: r.flights.Done(hedge)}
+	hedge.Data.hedge = hedging{state: isHedge, needed: needed}
+	j.hedge = hedging{state: hedgeStarted, job: &hedge.Data, done: r.flights.Done(hedge)}
 	if !r.plan.loads() { // the impatient reader has a loader, and starts over
-		r.end(hedge, outcome[V]{err: errDeclined})
+		r.end(hedge, outcome{err: errDeclined})
 		return j.hedge.done
 	}
 	if r.plan.remembers {
@@ -77,13 +77,13 @@ func (r *read[V]) hedge(f *flight[V]) <-chan struct{} {
 	hedge.Data.readers.followers.Store(1)
 	hedge.Data.queued.Store(true)
 	r.queue.aside.hedges.Store(true)
-	r.push([]*flight[V]{hedge})
+	r.push([]*flight{hedge})
 	return j.hedge.done
 }
 
 // takeHedge makes the load of an ended hedge the one that a flight has waited for. If the hedge was dropped, it ends
 // the flight and reports true.
-func (r *read[V]) takeHedge(f *flight[V]) (ended bool) {
+func (r *read) takeHedge(f *flight) (ended bool) {
 	j := &f.Data
 	select {
 	case <-j.hedge.done:
@@ -91,7 +91,7 @@ func (r *read[V]) takeHedge(f *flight[V]) (ended bool) {
 		return false
 	}
 	hedge := j.hedge.job
-	j.hedge = hedging[V]{state: hedgeTaken}
+	j.hedge = hedging{state: hedgeTaken}
 	j.awaited = cmp.Or(hedge.awaited, j.awaited)
 	if hedge.outcome.err != errDeclined { //nolint:errorlint // a loader may wrap it
 		return false

@@ -12,7 +12,7 @@ import (
 
 // logIfHidden logs the failure of a load unless its readers get it. They do not if the load ran in the background, if
 // they have left, or if fail-safe answers them.
-func (r *read[V]) logIfHidden(ctx context.Context, attempts []*attempt[V]) {
+func (r *read) logIfHidden(ctx context.Context, attempts []*attempt) {
 	if ctx.Err() != nil || r.Scope.Err() != nil { // the library has cancelled the load
 		return
 	}

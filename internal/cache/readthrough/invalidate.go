@@ -4,11 +4,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // Invalidate evicts a key, voids its running fetches and wakes the loads that wait for it. It does not block.
-func (p *Pipeline[V]) Invalidate(k localcache.Key, cause localcache.Cause) (evicted bool) {
+func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted bool) {
 	p.lag.Mark(k)
 	p.Counts.Changes.Add(1)
 	isEcho := p.Node.MissPredictor.TakeEcho(k, cause)
@@ -29,35 +30,35 @@ func (p *Pipeline[V]) Invalidate(k localcache.Key, cause localcache.Cause) (evic
 }
 
 // Emptied records that all items may have been deleted.
-func (p *Pipeline[V]) Emptied() { p.lag.MarkAll() }
+func (p *Pipeline) Emptied() { p.lag.MarkAll() }
 
 // WakeAll makes every waiting load look at Redis again.
-func (p *Pipeline[V]) WakeAll() { p.waiters.WakeAll() }
+func (p *Pipeline) WakeAll() { p.waiters.WakeAll() }
 
 // Watch returns a channel that the next invalidation of a key closes, as does WakeAll. The caller must call release.
-func (p *Pipeline[V]) Watch(key string) (invalidated <-chan struct{}, release func()) {
+func (p *Pipeline) Watch(key string) (invalidated <-chan struct{}, release func()) {
 	return p.waiters.Add(p.View.Key(key))
 }
 
 // Changes grows with every invalidation.
-func (p *Pipeline[V]) Changes() uint64 { return p.Counts.Changes.Load() }
+func (p *Pipeline) Changes() uint64 { return p.Counts.Changes.Load() }
 
 // EvictIf evicts a key if L1 holds a value that matches.
-func (p *Pipeline[V]) EvictIf(key string, matches func(V) bool) {
+func (p *Pipeline) EvictIf(key string, matches func(erased.Value) bool) {
 	k := p.View.Key(key)
-	if held, _, ok := p.View.PeekValue(k); ok && matches(held.Value) {
+	if held, _, ok := p.View.PeekValue(k); ok && matches(p.Values.Of(held)) {
 		p.View.Invalidate(k, localcache.Local)
 	}
 }
 
 // Serves reports whether L1 would still serve the very record of a hit.
-func (p *Pipeline[V]) Serves(hit Hit[V]) (age time.Duration, serves bool) {
+func (p *Pipeline) Serves(hit Hit) (age time.Duration, serves bool) {
 	held, info, ok := p.View.PeekValue(hit.Hash)
 	return info.Age, ok && held == hit.Found && info.State == localcache.Servable
 }
 
 // ServesAfterFence is Serves after a fence of the key's server, if there is one.
-func (p *Pipeline[V]) ServesAfterFence(ctx context.Context, hit Hit[V]) (age time.Duration, serves bool) {
+func (p *Pipeline) ServesAfterFence(ctx context.Context, hit Hit) (age time.Duration, serves bool) {
 	if !p.Node.Unbounded && p.owner(hit.Key).FenceForRead(ctx) != nil {
 		return 0, false
 	}

@@ -31,11 +31,11 @@ const (
 var errLeased = errors.New("another node holds the lease")
 
 // An attempt is one flight's pass through the stages lease, load and store.
-type attempt[V any] struct {
-	*flight[V]
-	outcome[V]
+type attempt struct {
+	*flight
+	outcome
 
-	claim    *claim[V] // the right to load in this process
+	claim    *claim    // the right to load in this process
 	marker   string    // the lease in the key, until it is replaced or handed over
 	election *election // for a refresh
 
@@ -46,10 +46,10 @@ type attempt[V any] struct {
 }
 
 // leased reports whether the attempt holds the right to load in the fleet.
-func (a *attempt[V]) leased() bool { return a.marker != "" || a.election != nil }
+func (a *attempt) leased() bool { return a.marker != "" || a.election != nil }
 
 // attempt leases, loads and stores flights together. Flights that another load got first go back to waiting.
-func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
+func (r *read) attempt(ctx context.Context, flights []*flight) {
 	flights, slot := r.admit(ctx, flights)
 	defer slot.Release()
 	attempts := r.claim(ctx, flights)
@@ -70,12 +70,12 @@ func (r *read[V]) attempt(ctx context.Context, flights []*flight[V]) {
 }
 
 // claim takes the right to load in this process.
-func (r *read[V]) claim(ctx context.Context, flights []*flight[V]) (attempts []*attempt[V]) {
+func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attempt) {
 	for _, f := range flights {
 		if r.skipLoad(ctx, f) {
 			continue
 		}
-		a := &attempt[V]{flight: f}
+		a := &attempt{flight: f}
 		if r.plan.lease != noLease {
 			load, claimed := r.loads.Claim(f.Key, f.Data.span)
 			if !claimed {
@@ -95,12 +95,12 @@ func (r *read[V]) claim(ctx context.Context, flights []*flight[V]) (attempts []*
 
 // skipLoad ends a flight that needs no load or may not have one: its last load failed a moment ago, its context has ended,
 // or another load has just produced a result that satisfies all its readers.
-func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
+func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
 	if f.Data.isHedge() && !f.Data.hedge.needed() {
-		r.end(f, outcome[V]{err: errDeclined})
+		r.end(f, outcome{err: errDeclined})
 		return true
 	}
 	var backoff error
@@ -108,7 +108,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 		backoff = r.FailSafe.Peek(f.Key).Backoff
 	}
 	if err := cmp.Or(backoff, background.Cause(ctx)); err != nil {
-		r.end(f, outcome[V]{err: err, backedOff: backoff != nil})
+		r.end(f, outcome{err: err, backedOff: backoff != nil})
 		return true
 	}
 	if f.Data.isHedge() {
@@ -118,7 +118,7 @@ func (r *read[V]) skipLoad(ctx context.Context, f *flight[V]) bool {
 }
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
-func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*attempt[V]) {
+func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attempt) {
 	if r.Node.NoRedis {
 		r.refuseWhileSuspended(attempts)
 		return attempts
@@ -127,8 +127,8 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		return attempts
 	}
 	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
-	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight[V]) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }))
-	var wanted []*attempt[V]
+	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }))
+	var wanted []*attempt
 	for _, a := range attempts {
 		switch state := a.Data.reply.State; {
 		case state == l2.Unavailable:
@@ -145,7 +145,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		}
 	}
 	r.takeLeases(ctx, wanted)
-	callsLoader := slices.ContainsFunc(attempts, func(a *attempt[V]) bool { return a.leased() || a.refusal != nil })
+	callsLoader := slices.ContainsFunc(attempts, func(a *attempt) bool { return a.leased() || a.refusal != nil })
 	for _, a := range attempts {
 		switch {
 		case a.leased():
@@ -153,7 +153,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 		case a.Data.presumed: // the guess was wrong, and the reply is what the key holds
 			a.Data.presumed = false
 			r.loads.Release(a.claim)
-			r.resolve(ctx, []*flight[V]{a.flight}, true)
+			r.resolve(ctx, []*flight{a.flight}, true)
 		case callsLoader && r.ridesAlong(a):
 			a.refusal = errLeased
 			leased = append(leased, a)
@@ -164,7 +164,7 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 			leased = append(leased, a)
 		default:
 			r.loads.Release(a.claim)
-			r.end(a.flight, outcome[V]{err: fmt.Errorf("nearcache: cache %q: update: %w", r.Keys.Cache, a.refusal)})
+			r.end(a.flight, outcome{err: fmt.Errorf("nearcache: cache %q: update: %w", r.Keys.Cache, a.refusal)})
 		}
 	}
 	if r.plan.lease == toRefresh {
@@ -174,12 +174,12 @@ func (r *read[V]) lease(ctx context.Context, attempts []*attempt[V]) (leased []*
 }
 
 // takeLeases sets the markers in one round trip, and registers the keys meanwhile.
-func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
+func (r *read) takeLeases(ctx context.Context, attempts []*attempt) {
 	if len(attempts) == 0 {
 		return
 	}
 	traceParent := r.Node.Telemetry.TraceParent(ctx)
-	leases := lists.Map(attempts, func(a *attempt[V]) l2.Lease {
+	leases := lists.Map(attempts, func(a *attempt) l2.Lease {
 		l := l2.Lease{Key: r.Keys.Full(a.Data.key), Marker: l2.NewLease(traceParent)}
 		switch r.plan.lease {
 		case toFill:
@@ -198,7 +198,7 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 		}
 		return l
 	})
-	registered := r.register(ctx, attempts, func(*attempt[V]) time.Duration { return r.registeredTTL() })
+	registered := r.register(ctx, attempts, func(*attempt) time.Duration { return r.registeredTTL() })
 	r.Node.Remote.Leases.TakeLeases(ctx, leases, r.LeaseTTL())
 	unregistered := registered()
 	for i, a := range attempts {
@@ -221,16 +221,16 @@ func (r *read[V]) takeLeases(ctx context.Context, attempts []*attempt[V]) {
 }
 
 // registeredTTL is the TTL that is registered before a load, when the item's own TTL is still unknown.
-func (r *read[V]) registeredTTL() time.Duration {
+func (r *read) registeredTTL() time.Duration {
 	return max(r.Expiry.MaxRemote(expiry.Entry{}, 0), r.Expiry.NegativeTTL)
 }
 
 // register starts to tell the Registry about keys. The returned function waits for the result. A writer registers its own key.
-func (r *read[V]) register(ctx context.Context, attempts []*attempt[V], ttl func(*attempt[V]) time.Duration) (wait func() error) {
+func (r *read) register(ctx context.Context, attempts []*attempt, ttl func(*attempt) time.Duration) (wait func() error) {
 	if r.Registry == nil || r.plan.lease == toUpdate || len(attempts) == 0 {
 		return func() error { return nil }
 	}
-	keys, ttls := lists.Map(attempts, func(a *attempt[V]) string { return a.Data.key }), lists.Map(attempts, ttl)
+	keys, ttls := lists.Map(attempts, func(a *attempt) string { return a.Data.key }), lists.Map(attempts, ttl)
 	result := usercode.Go(
 		func() error { return r.Registry.Register(ctx, keys, ttls) },
 		func(ending *usercode.Ending) error { return r.Node.Panicked("the tags function", ending) })
@@ -239,15 +239,15 @@ func (r *read[V]) register(ctx context.Context, attempts []*attempt[V], ttl func
 
 // release gives up whatever the attempts still hold. A lease that stayed would make the fleet wait for its TTL, so the end
 // of the context does not stop this.
-func (r *read[V]) release(ctx context.Context, attempts []*attempt[V]) {
+func (r *read) release(ctx context.Context, attempts []*attempt) {
 	r.releaseLeases(ctx, attempts)
 	for _, a := range attempts {
 		r.loads.Release(a.claim)
 	}
 }
 
-func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
-	held := lists.Filter(attempts, (*attempt[V]).leased)
+func (r *read) releaseLeases(ctx context.Context, attempts []*attempt) {
+	held := lists.Filter(attempts, (*attempt).leased)
 	if len(held) == 0 {
 		return
 	}
@@ -262,6 +262,6 @@ func (r *read[V]) releaseLeases(ctx context.Context, attempts []*attempt[V]) {
 	})
 }
 
-func flightsOf[V any](attempts []*attempt[V]) []*flight[V] {
-	return lists.Map(attempts, func(a *attempt[V]) *flight[V] { return a.flight })
+func flightsOf(attempts []*attempt) []*flight {
+	return lists.Map(attempts, func(a *attempt) *flight { return a.flight })
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -21,9 +21,9 @@ import (
 
 // load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
 // It reports false if the result must be discarded, because the load was cancelled or missed a value of its request.
-func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool) {
+func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	keys, claims := make([]string, 0, len(attempts)), make([]*inflight.Claim, 0, len(attempts))
-	first := make(map[string]*attempt[V], len(attempts)) // a tagged key can be in a batch under two generations
+	first := make(map[string]*attempt, len(attempts)) // a tagged key can be in a batch under two generations
 	for _, a := range attempts {
 		if key := r.Keys.User(a.Data.key); first[key] == nil {
 			keys, first[key] = append(keys, key), a
@@ -45,7 +45,7 @@ func (r *read[V]) load(ctx context.Context, attempts []*attempt[V]) (usable bool
 	ctx, cancel := load.WithTimeout(r.withPrevious(ctx, attempts[0]), r.LoadTimeout)
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
-	var outcomes []outcome[V]
+	var outcomes []outcome
 	defer r.cancelIfUnwanted(attempts, load.Cancel)()
 	if load.Start() {
 		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys)
@@ -82,17 +82,17 @@ const (
 
 // callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
 // ended is the context's Done channel, which only the loader may ask ctx for: see reqctx.Load.Watch.
-func (r *read[V]) callWithin(
+func (r *read) callWithin(
 	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string,
-) []outcome[V] {
-	failAll := func(err error) []outcome[V] { return slices.Repeat([]outcome[V]{{err: err}}, len(keys)) }
+) []outcome {
+	failAll := func(err error) []outcome { return slices.Repeat([]outcome{{err: err}}, len(keys)) }
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
 		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
 	}
 	began := localcache.Now()
 	done := usercode.Go(
-		func() []outcome[V] { return r.callLoader(ctx, call, keys) },
-		func(ending *usercode.Ending) []outcome[V] { return failAll(r.Node.Panicked("the loader", ending)) })
+		func() []outcome { return r.callLoader(ctx, call, keys) },
+		func(ending *usercode.Ending) []outcome { return failAll(r.Node.Panicked("the loader", ending)) })
 	select {
 	case outcomes := <-done:
 		return outcomes
@@ -117,10 +117,10 @@ func (r *read[V]) callWithin(
 }
 
 // callLoader returns the loader's result for each key.
-func (r *read[V]) callLoader(ctx context.Context, call *inflight.Call, keys []string) []outcome[V] {
+func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []string) []outcome {
 	if r.plan.load != nil {
-		value, err := r.plan.load(ctx, keys[0])
-		return []outcome[V]{{value: value, err: err}}
+		value, err := r.plan.load.Load(ctx, keys[0])
+		return []outcome{{value: value, err: err}}
 	}
 	absences := call.Absences()
 	values, failures, rest := r.plan.loadMany(ctx, keys)
@@ -129,7 +129,7 @@ func (r *read[V]) callLoader(ctx context.Context, call *inflight.Call, keys []st
 	}
 	respelled := keycodec.OtherSpellings(keys, values)
 	unasked := len(values)
-	outcomes := lists.Map(keys, func(key string) outcome[V] {
+	outcomes := lists.Map(keys, func(key string) outcome {
 		value, found := values[key]
 		err, failed := failures[key]
 		switch {
@@ -138,7 +138,7 @@ func (r *read[V]) callLoader(ctx context.Context, call *inflight.Call, keys []st
 		case !failed:
 			err = cmp.Or(rest, respelled[key], errs.ErrNotFound)
 		}
-		return outcome[V]{value: value, err: err}
+		return outcome{value: value, err: err}
 	})
 	r.Counts.LoadsUnasked.Add(uint64(unasked))
 	return outcomes
@@ -146,10 +146,10 @@ func (r *read[V]) callLoader(ctx context.Context, call *inflight.Call, keys []st
 
 // loadHalves follows a LoadMany that may have passed on the ErrNotFound of an item that it has read. That error says
 // nothing about the other keys of the batch, so the batch is split until the error belongs to one key.
-func (r *read[V]) loadHalves(ctx context.Context, call *inflight.Call, keys []string) (outcomes []outcome[V]) {
+func (r *read) loadHalves(ctx context.Context, call *inflight.Call, keys []string) (outcomes []outcome) {
 	for half := range slices.Chunk(keys, (len(keys)+1)/2) {
 		if err := background.Cause(ctx); err != nil {
-			outcomes = append(outcomes, slices.Repeat([]outcome[V]{{err: err}}, len(half))...)
+			outcomes = append(outcomes, slices.Repeat([]outcome{{err: err}}, len(half))...)
 		} else {
 			outcomes = append(outcomes, r.callLoader(ctx, call, half)...)
 		}
@@ -158,20 +158,20 @@ func (r *read[V]) loadHalves(ctx context.Context, call *inflight.Call, keys []st
 }
 
 // judge turns what the loader returned for a key into what its readers get, and counts it.
-func (p *Pipeline[V]) judge(key string, o outcome[V]) outcome[V] {
+func (p *Pipeline) judge(key string, o outcome) outcome {
 	p.Counts.Loads.Add(1)
-	if o.err == nil && valuecodec.IsNil(o.value) {
+	if o.err == nil && o.value.IsNil() {
 		o.err = fmt.Errorf("%w: the loader of the cache %q returned a nil %T and no error for %q: return ErrNotFound if there is none",
-			errs.ErrInvalidValue, p.Keys.Cache, o.value, p.Keys.User(key))
+			errs.ErrInvalidValue, p.Keys.Cache, o.value.Reflect().Interface(), p.Keys.User(key))
 	}
 	switch {
 	case o.err == nil:
 	case !errors.Is(o.err, errs.ErrNotFound):
 		p.Counts.LoadErrors.Add(1)
-		o = outcome[V]{err: o.err}
+		o = outcome{err: o.err}
 	default:
 		p.Counts.LoadNegatives.Add(1)
-		o = outcome[V]{err: o.err, absent: !errors.Is(o.err, keycodec.ErrSpelling)}
+		o = outcome{err: o.err, absent: !errors.Is(o.err, keycodec.ErrSpelling)}
 		if !o.absent && p.spellingLog.Allow(time.Second) {
 			p.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 				"nearcache: LoadMany returns items under another spelling of their keys, so they are not found: return each under the key that was asked for",
@@ -184,30 +184,38 @@ func (p *Pipeline[V]) judge(key string, o outcome[V]) outcome[V] {
 
 type previousKey struct{}
 
+// previous is what a loader's context holds under previousKey.
+type previous struct {
+	shared erased.Value
+	get    func() (own erased.Value, ok bool)
+}
+
 // Previous returns the item's previous value from the context of a loader.
-func Previous[V any](ctx context.Context) (previous V, ok bool) {
-	if get, ok := ctx.Value(previousKey{}).(func() (V, bool)); ok {
-		return get()
+func Previous[V any](ctx context.Context) (value V, ok bool) {
+	p, _ := ctx.Value(previousKey{}).(previous)
+	if !erased.Is[V](p.shared) {
+		return value, false
 	}
-	return previous, false
+	own, ok := p.get()
+	return erased.As[V](own), ok
 }
 
 // withPrevious gives a single-key loader the value that a refresh replaces, or the one that fail-safe remembers.
 // It hides the value of an outer loader.
-func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Context {
-	previous := a.Data.previous
-	unchecked := previous == nil && a.Data.from.TracksKeys() // no note has told fail-safe of a deletion
-	if previous == nil && r.FailSafe != nil {
-		previous = r.FailSafe.Peek(a.Key).Value
+func (r *read) withPrevious(ctx context.Context, a *attempt) context.Context {
+	value := a.Data.previous
+	unchecked := value.Empty() && a.Data.from.TracksKeys() // no note has told fail-safe of a deletion
+	if value.Empty() && r.FailSafe != nil {
+		value = r.FailSafe.Peek(a.Key).Value
 	}
 	switch {
-	case previous != nil && r.plan.seesPrevious && r.plan.load != nil:
-		return context.WithValue(ctx, previousKey{}, func() (none V, ok bool) {
+	case !value.Empty() && r.plan.seesPrevious && r.plan.load != nil:
+		return context.WithValue(ctx, previousKey{}, previous{shared: value, get: func() (erased.Value, bool) {
 			if unchecked && !r.survivesCheck(ctx, a.flight) {
-				return none, false
+				return erased.Value{}, false
 			}
-			return r.CopyForReader(*previous), true
-		})
+			return r.Values.copyForReader(value), true
+		}})
 	case ctx.Value(previousKey{}) != nil:
 		return context.WithValue(ctx, previousKey{}, nil)
 	}
@@ -215,7 +223,7 @@ func (r *read[V]) withPrevious(ctx context.Context, a *attempt[V]) context.Conte
 }
 
 // survivesCheck reports whether fail-safe may serve a last good value after it has looked for a missed deletion.
-func (r *read[V]) survivesCheck(ctx context.Context, f *flight[V]) bool {
+func (r *read) survivesCheck(ctx context.Context, f *flight) bool {
 	asked := localcache.Now()
 	if r.plan.asksRedis {
 		r.FailSafe.DropDeleted(ctx, []localcache.Key{f.Key})

@@ -19,9 +19,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Record is what L1 holds for a key: a value, or the fact that there is none.
-type Record[V any] struct {
-	Value  V
+// A Record is what L1 holds for a key, besides the value: see stored.
+type Record struct {
 	Absent bool
 
 	// Missing marks an absence that only means that Redis holds nothing. It does not answer a reader with a loader.
@@ -35,22 +34,22 @@ type Record[V any] struct {
 }
 
 // due is one comparison, in which 0 wraps around to never.
-func (r *Record[V]) due(now localcache.Instant) bool { return uint64(r.at)-1 < uint64(now) }
+func (r *Record) due(now localcache.Instant) bool { return uint64(r.at)-1 < uint64(now) }
 
 // A Hit is a read that L1 answered.
-type Hit[V any] struct {
-	Lookup[V]
+type Hit struct {
+	Lookup
 	Query
-	Caller LoadFunc[V] // the reader's own loader, or nil
+	Caller Loader // the reader's own loader, or nil
 }
 
 // NeedsHooks reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
-func (p *Pipeline[V]) NeedsHooks(q Query, found *Record[V]) bool {
+func (p *Pipeline) NeedsHooks(q Query, found *Record) bool {
 	return found.due(q.Began) || q.flags&observed != 0 || p.touch.Wants(&found.lastTouch)
 }
 
 // Served tells the hooks and Redis about a hit.
-func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller LoadFunc[V]) {
+func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader) {
 	if q.flags&(Subscribed|Watched) != 0 {
 		p.Events.Hit(l.Key, l.Found.Absent)
 	}
@@ -58,14 +57,14 @@ func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller L
 		p.recordHit(ctx, l, q)
 	}
 	if p.watch != nil && !l.Found.Absent {
-		p.watch.Check(l.Hash, l.Found.Value)
+		p.watch.Check(l.Hash, p.Values.Of(l.Found))
 	}
 	if l.Found.Unstored {
 		return
 	}
 	if q.flags&Optional == 0 {
 		for _, sampler := range p.Samplers {
-			sampler.Sample(ctx, Hit[V]{l, q, caller})
+			sampler.Sample(ctx, Hit{l, q, caller})
 		}
 	}
 	if p.touch.Wants(&l.Found.lastTouch) {
@@ -74,32 +73,32 @@ func (p *Pipeline[V]) Served(ctx context.Context, l Lookup[V], q Query, caller L
 }
 
 // serve answers a slot with its record.
-func (p *Pipeline[V]) serve(ctx context.Context, s *slot[V], q Query, caller LoadFunc[V]) {
+func (p *Pipeline) serve(ctx context.Context, s *slot, q Query, caller Loader) {
 	p.Served(ctx, s.Lookup, q, caller)
 	if s.Found.Absent {
 		p.Counts.LocalNegatives.Add(1)
 		s.answered, s.answer.Err = true, errs.ErrNotFound
 		return
 	}
-	s.answered, s.answer.Value = true, s.Found.Value
+	s.answered, s.answer.Value = true, p.Values.Of(s.Found)
 	s.answer.Revalidating = p.Expiry.StaleWhileRevalidate > 0 && !s.Found.Unstored && s.Found.due(q.Began)
 }
 
 // local answers what L1 can answer after all: cached absence, entries that a fence confirms, and whatever the mode of the
 // key's server allows. It returns how many slots are left for Redis.
-func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []slot[V]) (missing int) {
+func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []slot) (missing int) {
 	fences := p.fenceAll(ctx, pl, batch)
 	var due []DueItem
 	for i := range batch {
 		s := &batch[i]
 		switch err := p.lookAgain(ctx, pl, s, fences); {
 		case err != nil:
-			s.setAnswer(Result[V]{Err: err})
+			s.setAnswer(Result{Err: err})
 		case s.Result == localcache.Hit:
 			p.serve(ctx, s, q, pl.caller)
 			due = appendDue(due, s.Lookup, q)
 		case ctx.Err() != nil:
-			s.setAnswer(Result[V]{Err: background.Cause(ctx)})
+			s.setAnswer(Result{Err: background.Cause(ctx)})
 		default:
 			p.Events.Miss(s.Key)
 			missing++
@@ -116,7 +115,7 @@ func (p *Pipeline[V]) local(ctx context.Context, pl *plan[V], q Query, batch []s
 }
 
 // serveStale answers failed slots from L1 if the tracking connection was lost during their fetch.
-func (p *Pipeline[V]) serveStale(ctx context.Context, pl *plan[V], q Query, batch []slot[V]) {
+func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []slot) {
 	if p.Node.Rules.OnDisconnect != readpolicy.ServeStale {
 		return
 	}
@@ -125,7 +124,7 @@ func (p *Pipeline[V]) serveStale(ctx context.Context, pl *plan[V], q Query, batc
 		if s.Result != localcache.Stale || errs.Failure(s.answer.Err) == nil || p.owner(s.Key).Shard.Live() {
 			continue
 		}
-		again := slot[V]{Lookup: s.Lookup}
+		again := slot{Lookup: s.Lookup}
 		if p.lookAgain(ctx, pl, &again, nil) == nil && again.Result == localcache.Hit {
 			p.serve(ctx, &again, q, pl.caller)
 			s.answer = again.answer
@@ -134,7 +133,7 @@ func (p *Pipeline[V]) serveStale(ctx context.Context, pl *plan[V], q Query, batc
 }
 
 // fenceAll fences the servers of a batch in parallel and once each, so late pushes cost the read one wait.
-func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]) (fences map[*servers.Server]error) {
+func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []slot) (fences map[*servers.Server]error) {
 	if len(batch) == 1 {
 		return nil // lookAgain fences without the allocations
 	}
@@ -165,7 +164,7 @@ func (p *Pipeline[V]) fenceAll(ctx context.Context, pl *plan[V], batch []slot[V]
 }
 
 // fence leaves half of the time until the soft deadline to Redis and fail-safe.
-func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
+func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
 	if pl.softDeadline != 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = background.WithDeadline(ctx, pl.halfway().Time())
@@ -180,7 +179,7 @@ func (pl *plan[V]) fence(ctx context.Context, s *servers.Server) error {
 }
 
 // lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.
-func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fences map[*servers.Server]error) (err error) {
+func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *slot, fences map[*servers.Server]error) (err error) {
 	if err := p.Check(s.Key); err != nil {
 		return err
 	}
@@ -213,7 +212,7 @@ func (p *Pipeline[V]) lookAgain(ctx context.Context, pl *plan[V], s *slot[V], fe
 }
 
 // ignoreMissing makes a Missing record a miss for a read with a loader. It follows every look at L1, because each may find another record.
-func (pl *plan[V]) ignoreMissing(s *slot[V]) {
+func (pl *plan) ignoreMissing(s *slot) {
 	if s.Found != nil && s.Found.Missing && pl.loads() {
 		s.Found, s.Result = nil, localcache.Miss
 	}
@@ -221,7 +220,7 @@ func (pl *plan[V]) ignoreMissing(s *slot[V]) {
 
 // lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
 // A Compute asks Redis instead, for as long as it can.
-func (p *Pipeline[V]) lookDegraded(pl *plan[V], s *slot[V], owner *servers.Server) {
+func (p *Pipeline) lookDegraded(pl *plan, s *slot, owner *servers.Server) {
 	switch mode := owner.Mode(); {
 	case mode == servers.ByNothing:
 		p.reader.Bypassed.Add(1)
@@ -243,7 +242,7 @@ func (e degradedError) Error() string {
 
 func (degradedError) Unwrap() error { return tracking.ErrNoTracking }
 
-func (p *Pipeline[V]) markStale(pl *plan[V], s *slot[V], age time.Duration, reason error) {
+func (p *Pipeline) markStale(pl *plan, s *slot, age time.Duration, reason error) {
 	pl.call.Taint(inflight.Staleness{Age: age, Reason: reason})
 	s.answer.Stale, s.answer.Age, s.answer.Reason = true, age, reason
 	if !s.Found.Absent {

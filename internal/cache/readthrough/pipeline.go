@@ -30,6 +30,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/readonly"
@@ -40,19 +41,24 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A LoadFunc loads one item. It gets the user's key.
-type LoadFunc[V any] = func(ctx context.Context, key string) (V, error)
+// A Loader loads one item. It gets the user's key.
+//
+// It is an interface, because wrapping a typed function in a closure would cost each hit of GetFunc an allocation.
+type Loader interface {
+	Load(ctx context.Context, key string) (erased.Value, error)
+}
 
 // A LoadManyFunc loads several items. failures holds the errors of single keys, and err applies to all other keys without a value.
-type LoadManyFunc[V any] = func(ctx context.Context, keys []string) (values map[string]V, failures map[string]error, err error)
+type LoadManyFunc = func(ctx context.Context, keys []string) (values map[string]erased.Value, failures map[string]error, err error)
 
 // A Config describes one cache. The fields from Load on mean what they mean in the root package.
-type Config[V any] struct {
+type Config struct {
 	Node   *node.Node
 	Scope  *node.Scope
 	Keys   keycodec.Space
-	Codec  *valuecodec.Codec[V]
-	Expiry *expiry.Policy[V]
+	Values ValueType
+	Codec  *valuecodec.Codec
+	Expiry *expiry.Policy
 
 	// Origins has the original TTLs, which place the refresh point. If it is nil, every value is taken to have had Expiry.TTL.
 	Origins *expiry.Origins
@@ -63,21 +69,20 @@ type Config[V any] struct {
 	// Extends means that a refresh restarts the TTL instead of loading.
 	Extends bool
 
-	Load                                LoadFunc[V]
-	LoadMany                            LoadManyFunc[V]
-	Clone                               func(V) V
+	Load                                Loader
+	LoadMany                            LoadManyFunc
 	LoadTimeout, SoftTimeout, SourceLag time.Duration
 	MaxConcurrentLoads                  int
 	TraceKeys                           bool
 }
 
 // Hooks connect the features that build on the pipeline. Set them before the first read. Only Events is required.
-type Hooks[V any] struct {
+type Hooks struct {
 	Events    Events
-	FailSafe  FailSafe[V]
-	Refresher Refresher[V]
+	FailSafe  FailSafe
+	Refresher Refresher
 	Registry  Registry
-	Samplers  []Sampler[V] // called while the flag Sampled is on
+	Samplers  []Sampler // called while the flag Sampled is on
 }
 
 // Events receives what users can subscribe to. No method may block.
@@ -96,50 +101,50 @@ type Registry interface {
 }
 
 // A Sampler sees every hit, and must return quickly.
-type Sampler[V any] interface {
-	Sample(ctx context.Context, hit Hit[V])
+type Sampler interface {
+	Sample(ctx context.Context, hit Hit)
 }
 
 // A Pipeline reads the items of one cache. All methods may be called from any goroutine.
-type Pipeline[V any] struct {
+type Pipeline struct {
 	// The hit path reads these.
-	View *localcache.View[Record[V]]
+	View *localcache.View[Record] // only Values may fill it
 	Switches
 	touch *touch.Reporter
 
-	Config[V]
-	Hooks[V]
+	Config
+	Hooks
 	Counts       Counts
 	Rejections   Rejections
 	StaleAnswers StaleAnswers
 	Limiter      inflight.Limiter
 	Contexts     reqctx.Keys
 
-	reader   readpolicy.Reader[Record[V]]
-	flights  inflight.Table[job[V]]
-	loads    inflight.Loads[sharedResult[V]]
+	reader   readpolicy.Reader[Record]
+	flights  inflight.Table[job]
+	loads    inflight.Loads[sharedResult]
 	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
 	demand   inflight.Demand[localcache.Key]
 	waiters  inflight.Waiters
 	itemSize send.ItemSize // of the values in Redis
-	sizes    heapsize.Sizer[V]
-	watch    *readonly.Watch[localcache.Key, V] // nil outside nearcachetest
-	names    *names.List                        // of the keys in L1, for refills; may be nil
-	lag      *LagMarks                          // may be nil
+	sizes    heapsize.Sizer
+	watch    *readonly.Watch[localcache.Key] // nil outside nearcachetest
+	names    *names.List                     // of the keys in L1, for refills; may be nil
+	lag      *LagMarks                       // may be nil
 
-	spareReads *sync.Pool // of *read[V]; a pointer, because the runtime's list of pools must not keep the pipeline alive
+	spareReads *sync.Pool // of *read; a pointer, because the runtime's list of pools must not keep the pipeline alive
 
 	spellingLog, stuckLog, failureLog ratelimit.Limit
 }
 
 // New returns an empty pipeline. The caller must Close it or the node.
-func New[V any](config Config[V]) *Pipeline[V] {
+func New(config Config) *Pipeline {
 	n := config.Node
-	view := localcache.NewView[Record[V]](n.Local, config.Keys.Cache)
-	p := &Pipeline[V]{View: view, touch: n.Touch, Config: config, sizes: heapsize.New[V](), lag: NewLagMarks(n.Local, config.SourceLag)}
+	view := config.Values.newView(n.Local, config.Keys.Cache)
+	p := &Pipeline{View: view, touch: n.Touch, Config: config, sizes: heapsize.New(config.Codec.Type), lag: NewLagMarks(n.Local, config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.NoRedis
-	p.watch = readonly.NewWatch[localcache.Key, V](config.Keys.Cache, n.OnModified)
+	p.watch = readonly.NewWatch[localcache.Key](config.Keys.Cache, n.OnModified)
 	p.spareReads = new(sync.Pool)
 	p.Init(n)
 	if n.Names != nil {
@@ -149,7 +154,7 @@ func New[V any](config Config[V]) *Pipeline[V] {
 }
 
 // Close drops the cache's entries from L1. Close the Scope first.
-func (p *Pipeline[V]) Close() {
+func (p *Pipeline) Close() {
 	p.WakeAll()
 	p.names.Close()
 	p.lag.Close()
@@ -157,13 +162,13 @@ func (p *Pipeline[V]) Close() {
 }
 
 // Loads reports whether the cache has a loader of its own.
-func (p *Pipeline[V]) Loads() bool { return p.Load != nil || p.LoadMany != nil }
+func (p *Pipeline) Loads() bool { return p.Load != nil || p.LoadMany != nil }
 
 // LeaseTTL covers a load and the storing of its result.
-func (p *Pipeline[V]) LeaseTTL() time.Duration { return p.LoadTimeout + p.Node.RemoteTimeout }
+func (p *Pipeline) LeaseTTL() time.Duration { return p.LoadTimeout + p.Node.RemoteTimeout }
 
 // Check returns an error if the cache is closed or cannot hold the key.
-func (p *Pipeline[V]) Check(key string) error {
+func (p *Pipeline) Check(key string) error {
 	if err := p.Scope.Err(); err != nil {
 		return err
 	}
@@ -171,7 +176,7 @@ func (p *Pipeline[V]) Check(key string) error {
 }
 
 // Storing records that this node is about to store a value with a TTL.
-func (p *Pipeline[V]) Storing(key string, ttl time.Duration) {
+func (p *Pipeline) Storing(key string, ttl time.Duration) {
 	if ttl <= 0 {
 		return
 	}
@@ -182,12 +187,4 @@ func (p *Pipeline[V]) Storing(key string, ttl time.Duration) {
 	}
 }
 
-// CopyForReader returns the reader's copy of a shared value.
-func (p *Pipeline[V]) CopyForReader(value V) V {
-	if p.Clone == nil {
-		return value
-	}
-	return p.Clone(value)
-}
-
-func (p *Pipeline[V]) owner(key string) *servers.Server { return p.Node.Servers.Of(p.Keys.Prefix, key) }
+func (p *Pipeline) owner(key string) *servers.Server { return p.Node.Servers.Of(p.Keys.Prefix, key) }

@@ -131,13 +131,13 @@ func (q Query) Stores() bool { return q.flags&storeless == 0 }
 
 // A plan says what one read may use and store. It is computed once, and the stages look at nothing else.
 // The zero plan uses nothing and stores nothing.
-type plan[V any] struct {
+type plan struct {
 	readpolicy.Query
 
 	// What the read may use.
 	asksRedis    bool
-	load         LoadFunc[V] // at most one of the two loaders is set
-	loadMany     LoadManyFunc[V]
+	load         Loader // at most one of the two loaders is set
+	loadMany     LoadManyFunc
 	seesPrevious bool // the loader gets the item's previous value
 	fallsBack    bool // fail-safe may answer
 	raw          bool // a loaded value does not pass through the codec
@@ -166,14 +166,14 @@ type plan[V any] struct {
 
 	batch  bool            // the keys are fetched with MGET, and their TTLs afterwards
 	warms  bool            // the read waits for those TTLs, and fetches what it has loaded: see warm
-	caller LoadFunc[V]     // the loader of GetFunc, which a refresh uses too
+	caller Loader          // the loader of GetFunc, which a refresh uses too
 	refill *servers.Server // whose entries from before a reconnect the read replaces
 }
 
 // planRead plans a user's read. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
-func (p *Pipeline[V]) planRead(ctx context.Context, q Query, caller LoadFunc[V], batch bool) plan[V] {
+func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, batch bool) plan {
 	bounded := q.flags&(Bounded|BypassL1) != 0
-	pl := plan[V]{
+	pl := plan{
 		Query: readpolicy.Query{
 			Began: q.Began, NotBefore: q.NotBefore, Bounded: bounded, Nested: q.flags&nested != 0, Offline: !q.AsksRedis(), ForWrite: q.flags&ForWrite != 0,
 		},
@@ -212,7 +212,7 @@ func callerOf(ctx context.Context) (*inflight.Call, inflight.Priority) {
 // deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
 const deadlineMargin = 20 * time.Millisecond
 
-func (p *Pipeline[V]) softDeadline(ctx context.Context, pl *plan[V]) localcache.Instant {
+func (p *Pipeline) softDeadline(ctx context.Context, pl *plan) localcache.Instant {
 	last := lastMoment(ctx, pl.Began)
 	if !pl.shared || p.SoftTimeout == 0 {
 		return last
@@ -231,17 +231,17 @@ func lastMoment(ctx context.Context, began localcache.Instant) localcache.Instan
 }
 
 // timeUntil returns the whole time of a read with the given deadline.
-func (pl *plan[V]) timeUntil(deadline time.Time) time.Duration {
+func (pl *plan) timeUntil(deadline time.Time) time.Duration {
 	return localcache.At(deadline).Sub(pl.Began)
 }
 
 // halfway is when a read with a soft deadline stops waiting for a fence, and starts to prepare fail-safe's answer.
-func (pl *plan[V]) halfway() localcache.Instant {
+func (pl *plan) halfway() localcache.Instant {
 	return pl.Began.Add(pl.softDeadline.Sub(pl.Began) / 2)
 }
 
 // loaders picks the loader of a read.
-func (p *Pipeline[V]) loaders(caller LoadFunc[V], batch bool) (LoadFunc[V], LoadManyFunc[V]) {
+func (p *Pipeline) loaders(caller Loader, batch bool) (Loader, LoadManyFunc) {
 	switch {
 	case caller != nil:
 		return caller, nil
@@ -251,12 +251,12 @@ func (p *Pipeline[V]) loaders(caller LoadFunc[V], batch bool) (LoadFunc[V], Load
 	return p.Load, nil
 }
 
-func (pl *plan[V]) loads() bool { return pl.load != nil || pl.loadMany != nil }
+func (pl *plan) loads() bool { return pl.load != nil || pl.loadMany != nil }
 
-func (pl *plan[V]) loadsBatches() bool { return pl.batch && pl.loadMany != nil }
+func (pl *plan) loadsBatches() bool { return pl.batch && pl.loadMany != nil }
 
 // waits reports whether the read waits for another load or write of its key. A user's read without a loader has no other way.
-func (pl *plan[V]) waits() bool {
+func (pl *plan) waits() bool {
 	return pl.lease == toFill || pl.lease == toUpdate || pl.foreground && !pl.loads()
 }
 
@@ -264,7 +264,7 @@ func (pl *plan[V]) waits() bool {
 //
 // Call it after the flight's token was taken. A mode gets worse, and a prefix becomes untracked, before the next epoch begins.
 // So a token that is still valid later was taken under the mode seen here or a better one.
-func (p *Pipeline[V]) maxLocalTTL(from *servers.Server) time.Duration {
+func (p *Pipeline) maxLocalTTL(from *servers.Server) time.Duration {
 	switch {
 	case p.Flags()&Untracked != 0:
 		return 0

@@ -21,11 +21,11 @@ const MaxBatch = 500
 
 // A queue holds the flights of one read that wait for a loader call. Only running loaders count as workers: waits for other
 // loads happen aside. Another reader that wants a queued key takes it over, so that it does not wait for the whole batch.
-type queue[V any] struct {
+type queue struct {
 	long bool // the read has more keys than one loader call takes; it never changes
 
 	mu      sync.Mutex
-	ready   []*flight[V]
+	ready   []*flight
 	workers int
 	started bool // a worker has taken flights
 
@@ -34,8 +34,8 @@ type queue[V any] struct {
 }
 
 // enqueue takes over flights that Redis did not resolve.
-func (r *read[V]) enqueue(flights []*flight[V]) {
-	var ready []*flight[V]
+func (r *read) enqueue(flights []*flight) {
+	var ready []*flight
 	for _, f := range flights {
 		r.demandAll()
 		if r.waitsFor(&f.Data) {
@@ -59,15 +59,15 @@ func (r *read[V]) enqueue(flights []*flight[V]) {
 }
 
 // hurry starts the load of a queued flight at once, beyond the limit of workers.
-func (r *read[V]) hurry(f *flight[V]) {
+func (r *read) hurry(f *flight) {
 	if f.Data.queued.CompareAndSwap(true, false) {
-		one := []*flight[V]{f}
+		one := []*flight{f}
 		r.detach(one, func(ctx context.Context) { r.attempt(ctx, one) })
 	}
 }
 
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
-func (r *read[V]) push(flights []*flight[V]) {
+func (r *read) push(flights []*flight) {
 	r.demandAll()
 	q := &r.queue
 	q.mu.Lock()
@@ -89,25 +89,25 @@ func (r *read[V]) push(flights []*flight[V]) {
 
 // deserted reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
 // serve later readers until the context ends or the cache closes.
-func (r *read[V]) deserted() bool {
+func (r *read) deserted() bool {
 	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
 	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
 
-func followed[V any](f *flight[V]) bool { return f.Data.readers.followers.Load() > 0 }
+func followed(f *flight) bool { return f.Data.readers.followers.Load() > 0 }
 
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
 // Loads that share the caller's transaction also run one at a time.
-func (r *read[V]) maxWorkers() int {
+func (r *read) maxWorkers() int {
 	if r.deserted() || r.serial() {
 		return 1
 	}
 	return background.MaxParallel
 }
 
-func (r *read[V]) serial() bool { return r.plan.batch && r.borrow().Serial() }
+func (r *read) serial() bool { return r.plan.batch && r.borrow().Serial() }
 
-func (r *read[V]) batchSize() int {
+func (r *read) batchSize() int {
 	if r.plan.loadMany != nil {
 		return MaxBatch
 	}
@@ -117,7 +117,7 @@ func (r *read[V]) batchSize() int {
 // next takes the flights for one loader call. If it reports false, the worker has been retired.
 //
 // It drops the flights of a batch that nobody waits for. The first call is spared, so that even callers with a very short deadline fill the cache.
-func (r *read[V]) next() (flights []*flight[V], ok bool) {
+func (r *read) next() (flights []*flight, ok bool) {
 	q := &r.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -127,7 +127,7 @@ func (r *read[V]) next() (flights []*flight[V], ok bool) {
 		switch f := q.ready[0]; {
 		case !f.Data.queued.CompareAndSwap(true, false):
 		case drops && !followed(f):
-			r.end(f, outcome[V]{err: errDeclined})
+			r.end(f, outcome{err: errDeclined})
 		default:
 			flights, q.started = append(flights, f), true
 		}
@@ -138,7 +138,7 @@ func (r *read[V]) next() (flights []*flight[V], ok bool) {
 	return flights, len(flights) > 0
 }
 
-func (r *read[V]) work(ctx context.Context) {
+func (r *read) work(ctx context.Context) {
 	retired := false
 	defer func() {
 		if !retired { // the user's code has ended this goroutine, so another one takes its place
@@ -166,11 +166,11 @@ func (r *read[V]) work(ctx context.Context) {
 
 // await waits aside for a running load of this process or, if that is nil, for the end of the lease in Redis. Then it ends
 // the flight with that load's result, or settles it with what Redis holds.
-func (r *read[V]) await(f *flight[V], running *claim[V]) {
-	one := []*flight[V]{f}
+func (r *read) await(f *flight, running *claim) {
+	one := []*flight{f}
 	if !r.plan.waits() || f.Data.isHedge() {
 		f.Data.awaited = running
-		r.end(f, outcome[V]{}) // the other load does the work of this refresh or hedge
+		r.end(f, outcome{}) // the other load does the work of this refresh or hedge
 		return
 	}
 	f.Data.waited = true
@@ -195,7 +195,7 @@ func (r *read[V]) await(f *flight[V], running *claim[V]) {
 }
 
 // dependOn records that a flight waits for a load of this process, and returns that load's span.
-func (r *read[V]) dependOn(f *flight[V], running *claim[V]) trace.SpanContext {
+func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
 	if f.Data.awaited == nil {
 		r.count(&r.Counts.Coalesced)
 	}
@@ -207,7 +207,7 @@ func (r *read[V]) dependOn(f *flight[V], running *claim[V]) trace.SpanContext {
 // awaitLease waits until the key's lease may have ended: by a push, by its TTL, or by the end of the load in this process.
 // It first subscribes, and then makes sure that it has missed no push: by the flight's token, or else by another fetch.
 // It reports false if that fetch found no lease to wait for.
-func (r *read[V]) awaitLease(ctx context.Context, f *flight[V]) (waited bool) {
+func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	pushed, release := r.waiters.Add(f.Key)
 	defer release()
 	running := r.loads.Running(f.Key)

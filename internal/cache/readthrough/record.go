@@ -14,7 +14,7 @@ import (
 // The functions in this file record the reads of a Compute. A derived value may be kept for as long as L1 may keep its inputs.
 
 // addInput makes a key an input.
-func (p *Pipeline[V]) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
+func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
 	full = p.Keys.Full(key)
 	set.Add(p.Node.Servers, full)
 	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 { // after Add: whoever sets such a flag then ends the sets
@@ -24,7 +24,7 @@ func (p *Pipeline[V]) addInput(set *deps.Set, key string, notBefore localcache.I
 }
 
 // recordHit adds the key after the lookup. That is as good as before it if L1 still holds the same record afterwards.
-func (p *Pipeline[V]) recordHit(ctx context.Context, l Lookup[V], q Query) {
+func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	set := inflight.InputsOf(ctx)
 	full := p.addInput(set, l.Key, q.NotBefore)
 	switch held, info, _ := p.View.PeekValue(l.Hash); {
@@ -39,7 +39,7 @@ func (p *Pipeline[V]) recordHit(ctx context.Context, l Lookup[V], q Query) {
 
 // inputDeadline ends a derived value when the refresh of an input is due, because only a read of the input starts it.
 // While the refresh is overdue, the input is read once per MaxStaleness.
-func (p *Pipeline[V]) inputDeadline(record *Record[V], deadline localcache.Instant) localcache.Instant {
+func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
 	if record.at == 0 {
 		return deadline
 	}
@@ -49,7 +49,7 @@ func (p *Pipeline[V]) inputDeadline(record *Record[V], deadline localcache.Insta
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
 
 // recordMisses adds the keys of the open slots before they are fetched. Call done once they are answered.
-func (p *Pipeline[V]) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []slot[V]) (done func()) {
+func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []slot) (done func()) {
 	open := make([]string, len(batch)) // the Redis keys
 	for i := range batch {
 		if s := &batch[i]; !s.answered {
@@ -65,7 +65,7 @@ func (p *Pipeline[V]) recordMisses(set *deps.Set, notBefore localcache.Instant, 
 	}
 }
 
-func (p *Pipeline[V]) recordMiss(set *deps.Set, full string, s *slot[V]) {
+func (p *Pipeline) recordMiss(set *deps.Set, full string, s *slot) {
 	if !s.answered || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
 		set.Refuse(full, deps.Failed)
 		return

@@ -55,7 +55,7 @@ func (a *aside) emptied() <-chan struct{} {
 
 // regroup delays a call of LoadMany that has room for the keys that still wait. It adds at most half to the read's time
 // so far, because one of those keys may wait for a loader that needs a queued key.
-func (r *read[V]) regroup(ctx context.Context) {
+func (r *read) regroup(ctx context.Context) {
 	q := &r.queue
 	if q.aside.hedges.Load() && r.plan.loadsBatches() {
 		_ = background.Pause(ctx, hedgeRegroup) // attempt reports the end of ctx
@@ -79,6 +79,6 @@ func (r *read[V]) regroup(ctx context.Context) {
 
 // ridesAlong reports whether a key that has lost the race for its lease joins the loader call all the same.
 // It has waited before, and another wait could cost another call.
-func (r *read[V]) ridesAlong(a *attempt[V]) bool {
+func (r *read) ridesAlong(a *attempt) bool {
 	return r.plan.loadsBatches() && a.Data.waited && a.refusal == nil
 }

@@ -14,8 +14,8 @@ import (
 //     An update needs the lease, so it takes that one over, as any write would end it.
 
 // A sharedResult is what a load leaves for the flights that waited for it.
-type sharedResult[V any] struct {
-	outcome outcome[V]
+type sharedResult struct {
+	outcome outcome
 
 	// validAt orders the result among the flights: see Pipeline.clock. A result is valid when the loader is called. If its lease
 	// still stands at the end, the key was not written meanwhile, so the result is also valid then. 0 answers no flight.
@@ -28,10 +28,10 @@ type sharedResult[V any] struct {
 	leaseless bool
 }
 
-type claim[V any] = inflight.Load[sharedResult[V]]
+type claim = inflight.Load[sharedResult]
 
 // takeShared ends a flight with the result of the load that it waited for, if that load has ended and answers it.
-func (r *read[V]) takeShared(f *flight[V]) bool {
+func (r *read) takeShared(f *flight) bool {
 	j := &f.Data
 	if j.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {
 		return false
@@ -53,7 +53,7 @@ func (r *read[V]) takeShared(f *flight[V]) bool {
 }
 
 // waitsFor reports whether a flight waits for the lease in its reply. It always waits for a write to the source.
-func (r *read[V]) waitsFor(j *job[V]) bool {
+func (r *read) waitsFor(j *job) bool {
 	if j.reply.State != l2.Leased || !r.plan.waits() {
 		return false
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -25,17 +26,17 @@ type storable struct {
 }
 
 // store writes the results of a load that began at the given instant, gives up the leases, and ends the flights.
-func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began localcache.Instant, validAt uint64) {
+func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.Instant, validAt uint64) {
 	for _, a := range attempts {
 		a.result = r.encode(a)
 		mayKeep := r.plan.remembers || r.plan.fillsL1 && !a.leased()
 		if mayKeep && a.err == nil {
-			r.examine(a.flight, &a.value)
+			r.examine(a.flight, a.value)
 		}
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
-	var leased []*attempt[V]
+	var leased []*attempt
 	var replacements []l2.Replacement
 	for _, a := range attempts {
 		if a.claim != nil {
@@ -73,7 +74,7 @@ func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began local
 			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 		}
 		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
-			a.claim.Result = sharedResult[V]{outcome: a.outcome, validAt: validAt, leaseless: a.refusal != nil}
+			a.claim.Result = sharedResult{outcome: a.outcome, validAt: validAt, leaseless: a.refusal != nil}
 			if a.stored {
 				a.claim.Result.validAt = stillValidAt
 			} else if r.Node.NoRedis && a.err == nil {
@@ -86,11 +87,11 @@ func (r *read[V]) store(ctx context.Context, attempts []*attempt[V], began local
 }
 
 // encode replaces a loaded value with its round trip through the codec. A value that cannot be stored still goes to its readers.
-func (r *read[V]) encode(a *attempt[V]) (result storable) {
+func (r *read) encode(a *attempt) (result storable) {
 	if a.stale != nil {
 		r.Rejections.note(a.Key, "its loader read a stale value: "+a.stale.Reason.Error())
 		if r.plan.lease == toRefresh || r.plan.lease == toUpdate || r.plan.raw {
-			a.outcome = outcome[V]{err: r.staleInput(a.stale), stale: a.stale} // the loader has not failed, so RetryAfter does not apply
+			a.outcome = outcome{err: r.staleInput(a.stale), stale: a.stale} // the loader has not failed, so RetryAfter does not apply
 		}
 	}
 	if a.err != nil {
@@ -102,7 +103,7 @@ func (r *read[V]) encode(a *attempt[V]) (result storable) {
 	var err error
 	if r.plan.lease == toFill || r.plan.lease == toRefresh {
 		if result.entry, err = r.Expiry.Of(a.Data.key, a.value); err != nil && a.leased() {
-			a.outcome = outcome[V]{err: err}
+			a.outcome = outcome{err: err}
 			return result
 		}
 	}
@@ -119,17 +120,17 @@ func (r *read[V]) encode(a *attempt[V]) (result storable) {
 }
 
 // staleInput is the error of a read that must not get a result which was built on a stale value.
-func (p *Pipeline[V]) staleInput(stale *inflight.Staleness) error {
+func (p *Pipeline) staleInput(stale *inflight.Staleness) error {
 	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w", p.Keys.Cache, stale.Reason)
 }
 
 // registerLonger registers leased keys again if their own TTL exceeds the one that was registered before the load.
-func (r *read[V]) registerLonger(ctx context.Context, attempts []*attempt[V]) {
+func (r *read) registerLonger(ctx context.Context, attempts []*attempt) {
 	if r.Registry == nil {
 		return
 	}
-	ttl := func(a *attempt[V]) time.Duration { return r.Expiry.MaxRemote(a.result.entry, 0) }
-	longer := lists.Filter(attempts, func(a *attempt[V]) bool { return a.leased() && ttl(a) > r.registeredTTL() })
+	ttl := func(a *attempt) time.Duration { return r.Expiry.MaxRemote(a.result.entry, 0) }
+	longer := lists.Filter(attempts, func(a *attempt) bool { return a.leased() && ttl(a) > r.registeredTTL() })
 	if r.register(ctx, longer, ttl)() != nil {
 		for _, a := range longer {
 			r.Node.Remote.QueueDelete(r.Keys.Full(a.Data.key))
@@ -139,7 +140,7 @@ func (r *read[V]) registerLonger(ctx context.Context, attempts []*attempt[V]) {
 
 // remoteForm returns what replaces a lease, or a TTL of 0 if the key is deleted instead. Other versions in old are kept, even if
 // the load has nothing to store. They are still valid, because any write ends the lease.
-func (r *read[V]) remoteForm(a *attempt[V], old *l2.Reply) (data []byte, ttl time.Duration) {
+func (r *read) remoteForm(a *attempt, old *l2.Reply) (data []byte, ttl time.Duration) {
 	switch {
 	case !a.result.ok, a.result.entry.NoStore, a.absent && old.State == l2.Held && r.Codec.OnlyOtherVersions(old.Data):
 		return old.Remaining()
@@ -160,7 +161,7 @@ func (r *read[V]) remoteForm(a *attempt[V], old *l2.Reply) (data []byte, ttl tim
 }
 
 // replaceLeases stores results in place of the leases that still stand.
-func (r *read[V]) replaceLeases(ctx context.Context, attempts []*attempt[V], replacements []l2.Replacement) {
+func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replacements []l2.Replacement) {
 	if len(replacements) == 1 { // a single script is sent by its hash
 		p := &replacements[0]
 		pushed, release := r.waiters.Add(attempts[0].Key)
@@ -187,7 +188,7 @@ const maxPushDelay = time.Millisecond
 
 // awaitOwnPush lets the push of a stored value arrive before its readers go on. Redis sends it together with the reply. If it came a moment
 // later, it would end the token of the next read, and the key would have to be fetched once more.
-func (r *read[V]) awaitOwnPush(full string, pushed <-chan struct{}) {
+func (r *read) awaitOwnPush(full string, pushed <-chan struct{}) {
 	select {
 	case <-pushed:
 		return
@@ -201,7 +202,7 @@ func (r *read[V]) awaitOwnPush(full string, pushed <-chan struct{}) {
 	}
 }
 
-func (p *Pipeline[V]) noteUnstored(k localcache.Key, refusal error) {
+func (p *Pipeline) noteUnstored(k localcache.Key, refusal error) {
 	p.Counts.Unstored.Add(1)
 	switch {
 	case errors.Is(refusal, errBusDown):
@@ -214,7 +215,7 @@ func (p *Pipeline[V]) noteUnstored(k localcache.Key, refusal error) {
 }
 
 // storeRefreshed replaces the due value. Its other versions are just as due, so they go. A failed load leaves the value alone.
-func (r *read[V]) storeRefreshed(ctx context.Context, a *attempt[V]) {
+func (r *read) storeRefreshed(ctx context.Context, a *attempt) {
 	if a.err != nil && !a.absent {
 		a.election.keep = errs.Failure(a.err) != nil
 		return
@@ -232,7 +233,7 @@ func (r *read[V]) storeRefreshed(ctx context.Context, a *attempt[V]) {
 }
 
 // handOver gives the lease to the writer together with the result, unless the load failed or the writer has left.
-func (r *read[V]) handOver(a *attempt[V]) {
+func (r *read) handOver(a *attempt) {
 	if a.err != nil && !a.absent {
 		return
 	}
@@ -246,26 +247,26 @@ func (r *read[V]) handOver(a *attempt[V]) {
 
 // examine reads all of a value that L1 and fail-safe need. It comes before any reader has the value, because a reader's
 // write to a map during a later walk would end the process.
-func (r *read[V]) examine(f *flight[V], value *V) {
+func (r *read) examine(f *flight, value erased.Value) {
 	f.Data.bytes = r.sizes.Of(value)
-	r.watch.Share(f.Key, *value)
+	r.watch.Share(f.Key, value)
 }
 
-func (r *read[V]) examineFetched(f *flight[V], o *outcome[V]) {
+func (r *read) examineFetched(f *flight, o *outcome) {
 	if o.err == nil && r.plan.fillsL1 {
 		f.Data.entry, _ = r.Expiry.Of(f.Data.key, o.value) // a failure means NoStore
-		r.examine(f, &o.value)
+		r.examine(f, o.value)
 	}
 }
 
 // keepFetched stores what Redis returned in L1 and fail-safe, and starts a refresh if the value is already due.
-func (r *read[V]) keepFetched(f *flight[V], o outcome[V]) {
+func (r *read) keepFetched(f *flight, o outcome) {
 	if r.plan.refill != nil && f.Data.reply.State != l2.Unavailable {
 		defer r.dropUnreplaced(f)
 	}
 	if f.Data.reply.State == l2.Missing && r.plan.shared && r.Expiry.NegativeTTL > 0 {
 		// There is no loader, so Redis is the source. Any write of the key invalidates this entry.
-		r.fill(f, outcome[V]{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, TTL: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
+		r.fill(f, outcome{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, TTL: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
 	}
 	if o.err != nil && !o.absent || !r.plan.fillsL1 {
 		return
@@ -277,7 +278,7 @@ func (r *read[V]) keepFetched(f *flight[V], o outcome[V]) {
 }
 
 // dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.
-func (r *read[V]) dropReplaced(f *flight[V]) {
+func (r *read) dropReplaced(f *flight) {
 	if j := &f.Data; j.replaces && j.reply.State != l2.Unavailable && j.reply.State != l2.NoRedis {
 		j.replaces = false
 		r.View.Invalidate(f.Key, localcache.Local)
@@ -285,7 +286,7 @@ func (r *read[V]) dropReplaced(f *flight[V]) {
 }
 
 // dropOutdated is dropReplaced for a client without Redis, where the loader gives the newer answer. L1 may not have stored it: an absence, for example.
-func (r *read[V]) dropOutdated(a *attempt[V]) {
+func (r *read) dropOutdated(a *attempt) {
 	if j := &a.Data; j.replaces && j.reply.State == l2.NoRedis && a.stale == nil && errs.Failure(a.err) == nil {
 		if _, held := r.View.FilledAt(a.Key); held { // an invalidation would also void the fill of a later flight
 			r.View.Invalidate(a.Key, localcache.Local)
@@ -294,15 +295,15 @@ func (r *read[V]) dropOutdated(a *attempt[V]) {
 }
 
 // dropUnreplaced evicts an entry from before the reconnect that its refill did not replace. ServeStale would go on serving it.
-func (r *read[V]) dropUnreplaced(f *flight[V]) {
+func (r *read) dropUnreplaced(f *flight) {
 	if _, old := r.View.Reread(f.Key, f.Data.from.Shard); old && f.Token.Current() {
 		r.View.Invalidate(f.Key, localcache.Local)
 	}
 }
 
 // fill stores a result in L1, unless the key has changed since the flight's token was taken.
-func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2.Reply) {
-	record := Record[V]{Value: o.value, Absent: o.absent, Missing: reply.State == l2.Missing, lastTouch: r.touch.Round()}
+func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
+	record := Record{Absent: o.absent, Missing: reply.State == l2.Missing, lastTouch: r.touch.Round()}
 	ttl := r.Expiry.LocalAbsent()
 	if !o.absent {
 		ttl, record.at = r.Expiry.Local(entry), r.refreshAt(f.Data.key, reply)
@@ -330,7 +331,7 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 			reason = "it is longer than Config.MaxValueBytes"
 			break
 		}
-		switch result := r.View.Fill(f.Key, f.Token, record, deadline, f.Data.bytes); result {
+		switch result := r.Values.fill(r.View, f.Key, f.Token, record, o.value, deadline, f.Data.bytes); result {
 		case localcache.Filled:
 			f.Data.replaces = false
 			r.Node.MissPredictor.Expect(f.Key, inflight.NoEchoes)
@@ -351,7 +352,7 @@ func (r *read[V]) fill(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2
 }
 
 // remember tells fail-safe about a result before its readers get it.
-func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply *l2.Reply, loaded bool) {
+func (r *read) remember(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply, loaded bool) {
 	if !r.plan.remembers || o.err == nil && entry.NoStore {
 		return
 	}
@@ -363,7 +364,7 @@ func (r *read[V]) remember(f *flight[V], o outcome[V], entry expiry.Entry, reply
 	if !loaded && f.Data.from.Primary != nil {
 		asOf = min(asOf, r.plan.NotBefore) // a replica may lack the deletions since then
 	}
-	r.FailSafe.Observe(Observation[V]{
+	r.FailSafe.Observe(Observation{
 		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,
 		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
 		Stored: o.stored, Fill: f.Token, Shard: reply.Shard,

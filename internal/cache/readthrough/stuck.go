@@ -12,7 +12,7 @@ import (
 // returns first, the load is cancelled and its readers start over. A load that is merely slow goes on.
 
 // probeIfOverdue starts the probe of the load that a slot is about to wait for, if one is due.
-func (r *read[V]) probeIfOverdue(s *slot[V]) {
+func (r *read) probeIfOverdue(s *slot) {
 	deadline, limited := r.ctx.Deadline()
 	if !limited || r.plan.lease != toFill || !r.plan.loads() || r.plan.Nested {
 		return

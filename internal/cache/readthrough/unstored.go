@@ -21,7 +21,7 @@ import (
 var errBusDown = errors.New("the bus is down")
 
 // refuseWhileSuspended treats a broker's outage as one of Redis, for a client that has only a bus with a bound.
-func (r *read[V]) refuseWhileSuspended(attempts []*attempt[V]) {
+func (r *read) refuseWhileSuspended(attempts []*attempt) {
 	if r.plan.lease != toFill || r.Node.Unbounded {
 		return
 	}
@@ -35,7 +35,7 @@ func (r *read[V]) refuseWhileSuspended(attempts []*attempt[V]) {
 
 // beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
 // So the tokens of all flights that may share the result end here. A hedge is the exception while its key holds the lease.
-func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant) {
+func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	for _, a := range attempts {
 		if a.refusal == nil {
 			continue
@@ -52,7 +52,7 @@ func (r *read[V]) beginUnstored(attempts []*attempt[V], began localcache.Instant
 }
 
 // keepUnstored keeps the result for as long as it satisfies a read without options.
-func (r *read[V]) keepUnstored(a *attempt[V], entry expiry.Entry, began localcache.Instant) {
+func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) {
 	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
 	if a.absent {
 		ttl = r.Expiry.NegativeTTL
@@ -63,21 +63,22 @@ func (r *read[V]) keepUnstored(a *attempt[V], entry expiry.Entry, began localcac
 	r.noteUnstored(a.Key, a.refusal)
 	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
 	if ttl > 0 && !r.lag.Within(a.Key, began) {
-		r.View.Fill(a.Key, a.unstored, Record[V]{Value: a.value, Absent: a.absent, Unstored: true, at: began}, began.Add(ttl), a.Data.bytes)
+		record := Record{Absent: a.absent, Unstored: true, at: began}
+		r.Values.fill(r.View, a.Key, a.unstored, record, a.value, began.Add(ttl), a.Data.bytes)
 	}
 }
 
 // endWithUnstored ends a flight with the result of another load, if that is recent enough for all its readers.
-func (p *Pipeline[V]) endWithUnstored(f *flight[V]) bool {
+func (p *Pipeline) endWithUnstored(f *flight) bool {
 	found, info, ok := p.View.PeekValue(f.Key)
 	if !ok || !found.Unstored || info.State != localcache.Servable {
 		return false
 	}
-	o := outcome[V]{value: found.Value, absent: found.Absent}
+	o := outcome{value: p.Values.Of(found), absent: found.Absent}
 	if o.absent {
 		o.err = errs.ErrNotFound
 	}
-	if !p.flights.PublishAsOf(f, found.at, func(j *job[V]) { j.outcome = o }) {
+	if !p.flights.PublishAsOf(f, found.at, func(j *job) { j.outcome = o }) {
 		return false
 	}
 	p.remove(f)

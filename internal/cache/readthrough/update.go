@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
@@ -20,19 +21,19 @@ import (
 // ForUpdate returns an item's current value and what its key holds, once no load or write of the key is running.
 // If the value had to be loaded, the key holds a lease from before that load. The caller must replace it or give it back.
 // A value that this cache cannot read is an error, unless the loader supplies the current one.
-func (p *Pipeline[V]) ForUpdate(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
-	return p.current(ctx, plan[V]{asksRedis: true, lease: toUpdate, seesPrevious: true}, key)
+func (p *Pipeline) ForUpdate(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
+	return p.current(ctx, plan{asksRedis: true, lease: toUpdate, seesPrevious: true}, key)
 }
 
 // runForWriter is runOne with the cache's loader, on behalf of the caller.
-func (p *Pipeline[V]) runForWriter(ctx context.Context, pl plan[V], key string) outcome[V] {
+func (p *Pipeline) runForWriter(ctx context.Context, pl plan, key string) outcome {
 	pl.load, pl.loadMany = p.loaders(nil, false)
 	pl.call, pl.priority = callerOf(ctx)
 	inflight.InputsOf(ctx).Refuse("", "Compute has called Update")
 	return p.runOne(ctx, pl, key)
 }
 
-func (p *Pipeline[V]) current(ctx context.Context, pl plan[V], key string) (value V, exists bool, held l2.Reply, err error) {
+func (p *Pipeline) current(ctx context.Context, pl plan, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
 	o := p.runForWriter(ctx, pl, key)
 	switch {
 	case o.reply == nil || o.reply.State == l2.Unavailable || errs.Failure(o.err) != nil:
@@ -50,14 +51,14 @@ const maxLagWaits = 16
 // ForStore is ForUpdate for a value that goes to the source, and so must be neither damaged by the codec nor outdated.
 // It returns the loader's own value. While the source lags, it returns a complete value from Redis, or else waits.
 // stores has the context keys that Config.Store reads.
-func (p *Pipeline[V]) ForStore(ctx context.Context, key string, stores *reqctx.Keys) (value V, exists bool, held l2.Reply, err error) {
+func (p *Pipeline) ForStore(ctx context.Context, key string, stores *reqctx.Keys) (value erased.Value, exists bool, held l2.Reply, err error) {
 	if !p.Loads() {
 		return p.undamaged(ctx, key)
 	}
 	commits := background.Backoff{Min: 5 * time.Millisecond, Max: p.LeaseTTL() / 4}
 	for range maxLagWaits {
 		began := localcache.Now()
-		value, exists, held, err = p.current(ctx, plan[V]{asksRedis: true, lease: toUpdate, raw: true}, key)
+		value, exists, held, err = p.current(ctx, plan{asksRedis: true, lease: toUpdate, raw: true}, key)
 		if err != nil {
 			return value, false, held, err
 		}
@@ -68,7 +69,7 @@ func (p *Pipeline[V]) ForStore(ctx context.Context, key string, stores *reqctx.K
 		case loaded:
 			p.Node.Remote.Leases.Release(ctx, p.Keys.Full(key), string(held.Data), held.Over)
 		case !lags:
-			o := p.runForWriter(ctx, plan[V]{raw: true}, key) // readers keep the old value meanwhile
+			o := p.runForWriter(ctx, plan{raw: true}, key) // readers keep the old value meanwhile
 			awaitsCommit := errs.Failure(o.err) == nil && p.mayBeUncommitted(ctx, held, stores) &&
 				(o.absent || !p.Codec.Equal(value, o.value))
 			if !awaitsCommit {
@@ -89,13 +90,13 @@ func (p *Pipeline[V]) ForStore(ctx context.Context, key string, stores *reqctx.K
 
 // mayBeUncommitted reports whether Redis's value may come from a transaction that the loader cannot see yet.
 // Such a value has at most the TTL of a lease, and this caller shows that the program writes in transactions.
-func (p *Pipeline[V]) mayBeUncommitted(ctx context.Context, held l2.Reply, stores *reqctx.Keys) bool {
+func (p *Pipeline) mayBeUncommitted(ctx context.Context, held l2.Reply, stores *reqctx.Keys) bool {
 	brief := held.State == l2.Held && held.TTL > 0 && held.TTL <= p.LeaseTTL()
 	return brief && (stores.HoldsConnection(ctx) || p.Contexts.HoldsConnection(ctx))
 }
 
 // undamaged is ForStore without a loader. Only Redis has the value, so a known loss is an error.
-func (p *Pipeline[V]) undamaged(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) {
+func (p *Pipeline) undamaged(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
 	value, exists, held, err = p.ForUpdate(ctx, key)
 	if !exists {
 		return value, false, held, err
@@ -108,7 +109,7 @@ func (p *Pipeline[V]) undamaged(ctx context.Context, key string) (value V, exist
 }
 
 // caughtUpAt returns from when on a load sees the item's last write.
-func (p *Pipeline[V]) caughtUpAt(ctx context.Context, key string) localcache.Instant {
+func (p *Pipeline) caughtUpAt(ctx context.Context, key string) localcache.Instant {
 	if p.SourceLag == 0 {
 		return math.MinInt64
 	}
@@ -120,7 +121,7 @@ func (p *Pipeline[V]) caughtUpAt(ctx context.Context, key string) localcache.Ins
 }
 
 // awaitSource waits until the source has caught up. It fails at once if the caller's deadline comes first.
-func (p *Pipeline[V]) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
+func (p *Pipeline) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
 	caughtUp = caughtUp.Add(2 * time.Millisecond) // Redis rounds the TTL of the next check
 	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
 		return fmt.Errorf("nearcache: cache %q: update: the last write is uncommitted or within Config.SourceLag, so try again in %v: %w",

@@ -26,13 +26,13 @@ const (
 
 // Ahead refreshes items that are read shortly before they expire. It starts one refresh per key at a time, however many
 // readers find the key due. It implements readthrough.Refresher. Set the exported fields before use.
-type Ahead[V any] struct {
+type Ahead struct {
 	Spawn   Spawn
 	Batches bool           // the cache has LoadMany
 	Refused *atomic.Uint64 // counts the refreshes that maxPending prevents
 
 	// Refresh is readthrough.Pipeline.Refresh.
-	Refresh func(context.Context, reqctx.Origin, []string, readthrough.LoadFunc[V]) (pauses []time.Duration)
+	Refresh func(context.Context, reqctx.Origin, []string, readthrough.Loader) (pauses []time.Duration)
 
 	batcher batcher[scheduled]
 	mu      sync.Mutex
@@ -52,7 +52,7 @@ type scheduled struct {
 }
 
 // Schedule implements readthrough.Refresher. A batch holds only items whose readers agree on what the loader reads.
-func (a *Ahead[V]) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.LoadFunc[V]) {
+func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader) {
 	learned := request.Learned()
 	group, complete := request.Group()
 	if !complete {
@@ -71,7 +71,7 @@ func (a *Ahead[V]) Schedule(request *reqctx.Request, items []readthrough.DueItem
 }
 
 // runBatch refreshes items that were grouped when so many context keys were known.
-func (a *Ahead[V]) runBatch(ctx context.Context, batch []scheduled, learned int, load readthrough.LoadFunc[V]) {
+func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, learned int, load readthrough.Loader) {
 	items := lists.Map(batch, func(s scheduled) readthrough.DueItem { return s.item })
 	readers := reqctx.Batch(lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request }))
 	pauses := make([]time.Duration, len(batch))
@@ -89,7 +89,7 @@ func (a *Ahead[V]) runBatch(ctx context.Context, batch []scheduled, learned int,
 }
 
 // Run implements readthrough.Refresher.
-func (a *Ahead[V]) Run(ctx context.Context, items []readthrough.DueItem, load readthrough.LoadFunc[V]) {
+func (a *Ahead) Run(ctx context.Context, items []readthrough.DueItem, load readthrough.Loader) {
 	pauses := make([]time.Duration, len(items))
 	defer func() { a.end(items, pauses) }()
 	pauses = a.Refresh(ctx, nil, keysOf(items), load)
@@ -100,7 +100,7 @@ func keysOf(items []readthrough.DueItem) []string {
 }
 
 // Claim reports false if a refresh of the item is pending, or ran a moment ago for the same value.
-func (a *Ahead[V]) Claim(item readthrough.DueItem) bool {
+func (a *Ahead) Claim(item readthrough.DueItem) bool {
 	now := localcache.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -118,7 +118,7 @@ func (a *Ahead[V]) Claim(item readthrough.DueItem) bool {
 	return true
 }
 
-func (a *Ahead[V]) end(items []readthrough.DueItem, pauses []time.Duration) {
+func (a *Ahead) end(items []readthrough.DueItem, pauses []time.Duration) {
 	now := localcache.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 
 // recordedAhead is an Ahead whose refreshes take a second and then ask for a pause of a minute.
 type recordedAhead struct {
-	Ahead[string]
+	Ahead
 	since localcache.Instant // when the keys became due
 	mu    sync.Mutex
 	sizes []int // of the batches that have started
@@ -28,7 +28,7 @@ func newRecordedAhead(batches bool) *recordedAhead {
 	r := &recordedAhead{since: localcache.Now()}
 	r.Batches, r.Refused = batches, new(atomic.Uint64)
 	r.Spawn = func(ctx context.Context, do func(context.Context)) bool { go do(ctx); return true }
-	r.Refresh = func(_ context.Context, _ reqctx.Origin, keys []string, _ readthrough.LoadFunc[string]) []time.Duration {
+	r.Refresh = func(_ context.Context, _ reqctx.Origin, keys []string, _ readthrough.Loader) []time.Duration {
 		r.mu.Lock()
 		r.sizes = append(r.sizes, len(keys))
 		r.mu.Unlock()

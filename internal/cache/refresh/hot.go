@@ -23,7 +23,7 @@ var hotSampler = ratelimit.NewSampler(1.0 / 64)
 
 // Hot rereads frequently read items after an invalidation: see Config.RefreshInvalidated. It implements readthrough.Sampler.
 // Set the exported fields before use.
-type Hot[V any] struct {
+type Hot struct {
 	Spawn     Spawn
 	Read      func(ctx context.Context, keys []string, observed reqctx.Coverage)
 	Observe   func(context.Context) reqctx.Coverage // see reqctx.Keys
@@ -37,14 +37,14 @@ type Hot[V any] struct {
 }
 
 // Sample marks the keys of some hits as hot.
-func (h *Hot[V]) Sample(ctx context.Context, hit readthrough.Hit[V]) {
+func (h *Hot) Sample(ctx context.Context, hit readthrough.Hit) {
 	if !hit.Found.Absent && hotSampler.Picks(hit.Hash, hit.Began) {
 		h.Keys.mark(hit.Hash, hit.Key, h.Observe(ctx))
 	}
 }
 
 // Invalidated schedules a read if the key is hot. It does not block.
-func (h *Hot[V]) Invalidated(hash localcache.Key) {
+func (h *Hot) Invalidated(hash localcache.Key) {
 	h.schedule(hash, func(k *hotKey, now localcache.Instant) bool {
 		allowed := h.breaker.allow(now, h.PerSecond)
 		k.repeatable = allowed
@@ -57,7 +57,7 @@ func (h *Hot[V]) Invalidated(hash localcache.Key) {
 
 // Undone repeats a read whose result a local invalidation has evicted or voided. A write of this node invalidates its key when
 // the reply arrives, which may be long after the push has started the read. The push has already counted towards the rate.
-func (h *Hot[V]) Undone(hash localcache.Key, evicted bool) {
+func (h *Hot) Undone(hash localcache.Key, evicted bool) {
 	h.schedule(hash, func(k *hotKey, _ localcache.Instant) bool {
 		repeat := k.repeatable && (evicted || k.reading > 0)
 		k.repeatable = k.repeatable && !repeat
@@ -66,7 +66,7 @@ func (h *Hot[V]) Undone(hash localcache.Key, evicted bool) {
 }
 
 // schedule starts a read of a hot key if admit agrees and none is pending. It calls admit under the lock.
-func (h *Hot[V]) schedule(hash localcache.Key, admit func(*hotKey, localcache.Instant) bool) {
+func (h *Hot) schedule(hash localcache.Key, admit func(*hotKey, localcache.Instant) bool) {
 	now := localcache.Now()
 	h.Keys.mu.Lock()
 	defer h.Keys.mu.Unlock()
@@ -75,7 +75,7 @@ func (h *Hot[V]) schedule(hash localcache.Key, admit func(*hotKey, localcache.In
 	}
 }
 
-func (h *Hot[V]) read(ctx context.Context, batch []*hotKey) {
+func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	h.Keys.mu.Lock()
 	observed := batch[0].observed
 	for _, k := range batch {

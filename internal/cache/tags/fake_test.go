@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -75,15 +74,15 @@ func (f *fake) Cached(_ context.Context, name string, _ readthrough.Options) (Ge
 
 func (f *fake) GetMany(
 	ctx context.Context, names []string, o readthrough.Options,
-) (found map[string]Generation, failures []readthrough.Failure, _ inflight.Staleness) {
+) (found map[string]Generation, report readthrough.Report) {
 	for _, name := range names {
 		if g, ok := f.Cached(ctx, name, o); ok {
 			lists.Put(&found, name, g)
 		} else if f.down != nil {
-			failures = append(failures, readthrough.Failure{Key: name, Err: f.down})
+			report.Failures = append(report.Failures, readthrough.Failure{Key: name, Err: f.down})
 		}
 	}
-	return found, failures, inflight.Staleness{}
+	return found, report
 }
 
 func (f *fake) FetchMany(_ context.Context, keys []string) []l2.Reply { return lists.Map(keys, f.get) }

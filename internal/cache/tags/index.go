@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -25,12 +24,10 @@ const (
 	all     = "*" // the name of the tag that every item has
 )
 
-// Generations is the cache of generations, by tag name. A readthrough.Pipeline implements it.
+// Generations is the cache of generations, by tag name: see GenerationsIn.
 type Generations interface {
 	Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool)
-	GetMany(
-		ctx context.Context, names []string, o readthrough.Options,
-	) (map[string]Generation, []readthrough.Failure, inflight.Staleness)
+	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, readthrough.Report)
 	Query(context.Context, readthrough.Options) readthrough.Query
 	EvictIf(name string, matches func(Generation) bool)
 	Changes() uint64

@@ -147,12 +147,12 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 	var stale inflight.Staleness
 	found, failed := make(map[string]Generation, len(names)), make(map[string]error)
 	read := func(names []string) (missing []string) {
-		generations, failures, oldest := x.Generations.GetMany(ctx, names, o)
+		generations, report := x.Generations.GetMany(ctx, names, o)
 		if stale.Reason == nil {
-			stale = oldest
+			stale = report.Stale
 		}
 		maps.Copy(found, generations)
-		for _, failure := range failures {
+		for _, failure := range report.Failures {
 			failed[failure.Key] = failure.Err
 		}
 		return lists.Filter(names, func(name string) bool { _, ok := found[name]; return !ok && failed[name] == nil })

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/readonly"
@@ -23,10 +24,11 @@ import (
 var ErrOversized = fmt.Errorf("%w", errs.ErrInvalidValue)
 
 // A Codec applies the user's codec for one cache. It adds versions, size limits and logging. Set the exported fields before use.
-type Codec[V any] struct {
+type Codec struct {
 	Keys      keycodec.Space
-	Marshal   func(V) ([]byte, error) // neither function may panic
-	Unmarshal func([]byte) (V, error)
+	Type      reflect.Type                       // of the values
+	Marshal   func(erased.Value) ([]byte, error) // neither function may panic
+	Unmarshal func([]byte) (erased.Value, error)
 	Version   string
 	MaxBytes  int // 0 means the limit of Redis
 	Logger    *slog.Logger
@@ -43,7 +45,7 @@ type Codec[V any] struct {
 }
 
 // Decode returns the cache's own version of what Redis holds. A cache without a version prefers the version of its type: see besidePlain.
-func (c *Codec[V]) Decode(data []byte) (value V, err error) {
+func (c *Codec) Decode(data []byte) (value erased.Value, err error) {
 	if typed, ok := c.typed(data); ok {
 		if value, err := c.Unmarshal(detached(typed, data)); err == nil {
 			return value, nil
@@ -57,16 +59,16 @@ func (c *Codec[V]) Decode(data []byte) (value V, err error) {
 }
 
 // OnlyOtherVersions reports whether what Redis holds is of other versions than the cache's.
-func (c *Codec[V]) OnlyOtherVersions(data []byte) bool {
+func (c *Codec) OnlyOtherVersions(data []byte) bool {
 	_, err := ofVersion(data, c.Version)
 	return errors.Is(err, ErrOtherVersion)
 }
 
-func (c *Codec[V]) typed(data []byte) (part []byte, ok bool) {
+func (c *Codec) typed(data []byte) (part []byte, ok bool) {
 	if c.Version != "" || !isVersioned(data) {
 		return nil, false
 	}
-	part, err := ofVersion(data, besidePlain[V]())
+	part, err := ofVersion(data, besidePlain(c.Type))
 	return part, err == nil
 }
 
@@ -79,7 +81,7 @@ func detached(part, data []byte) []byte {
 }
 
 // Report counts and logs an error of Decode, and adds the key to it.
-func (c *Codec[V]) Report(ctx context.Context, key string, data []byte, err error) error {
+func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) error {
 	full := c.Keys.Full(c.Keys.User(key))
 	if errors.Is(err, errs.ErrNotFound) {
 		return fmt.Errorf("nearcache: cache %q: %q: %w", c.Keys.Cache, full, err)
@@ -93,7 +95,7 @@ func (c *Codec[V]) Report(ctx context.Context, key string, data []byte, err erro
 }
 
 // TooLarge reports whether the cache's own version of what Redis holds exceeds MaxBytes.
-func (c *Codec[V]) TooLarge(data []byte) bool {
+func (c *Codec) TooLarge(data []byte) bool {
 	if c.MaxBytes == 0 {
 		return false
 	}
@@ -105,7 +107,7 @@ func (c *Codec[V]) TooLarge(data []byte) bool {
 }
 
 // encode also returns the data if the error only says that they cannot be stored.
-func (c *Codec[V]) encode(key string, value V) ([]byte, error) {
+func (c *Codec) encode(key string, value erased.Value) ([]byte, error) {
 	key = c.Keys.User(key)
 	data, err := c.Marshal(value)
 	switch {
@@ -122,7 +124,7 @@ func (c *Codec[V]) encode(key string, value V) ([]byte, error) {
 	return data, nil
 }
 
-func (c *Codec[V]) checkSize(key string, value V) error {
+func (c *Codec) checkSize(key string, value erased.Value) error {
 	if c.MaxBytes > 0 {
 		if _, err := c.encode(key, value); errors.Is(err, ErrOversized) {
 			return err
@@ -132,7 +134,7 @@ func (c *Codec[V]) checkSize(key string, value V) error {
 }
 
 // EncodeWritten returns what Redis stores for a value that the user writes.
-func (c *Codec[V]) EncodeWritten(key string, value V) ([]byte, error) {
+func (c *Codec) EncodeWritten(key string, value erased.Value) ([]byte, error) {
 	if c.Unused {
 		return nil, c.checkSize(key, value)
 	}
@@ -143,7 +145,7 @@ func (c *Codec[V]) EncodeWritten(key string, value V) ([]byte, error) {
 	if c.CompareAll || c.fidelity.due() {
 		if returned, err := c.Unmarshal(data); err == nil {
 			c.compare(value, returned)
-		} else if !IsNil(value) {
+		} else if !value.IsNil() {
 			c.logFailure("nearcache: the codec cannot read what it wrote", err)
 		}
 	}
@@ -154,9 +156,9 @@ func (c *Codec[V]) EncodeWritten(key string, value V) ([]byte, error) {
 	return data, nil
 }
 
-// EncodeLoaded encodes a loaded value and replaces it with its round trip, so that the first reader gets what later readers get.
+// EncodeLoaded encodes a loaded value and replaces *value with its round trip, so that the first reader gets what later readers get.
 // The error says why the value cannot be stored. Pass the data to Merge before storing them.
-func (c *Codec[V]) EncodeLoaded(key string, value *V) ([]byte, error) {
+func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	if c.Unused {
 		*value = readonly.Clip(*value)
 		return nil, c.checkSize(key, *value)
@@ -184,7 +186,7 @@ func (c *Codec[V]) EncodeLoaded(key string, value *V) ([]byte, error) {
 
 // Merge returns what Redis stores for data in place of old, which may be nil. Other versions in old are kept.
 // The result reports whether it can hold other versions.
-func (c *Codec[V]) Merge(old, data []byte) (stored []byte, shared bool) {
+func (c *Codec) Merge(old, data []byte) (stored []byte, shared bool) {
 	if old == nil {
 		return withVersion(nil, data, c.Version), false
 	}
@@ -196,7 +198,7 @@ func (c *Codec[V]) Merge(old, data []byte) (stored []byte, shared bool) {
 //
 // Two releases may have different value types and no versions. Each would then replace the other's value on every read.
 // So plain JSON of another type stays, also behind a compressing codec, and ours is stored under the version of its type.
-func (c *Codec[V]) versionBeside(old []byte) string {
+func (c *Codec) versionBeside(old []byte) string {
 	if c.Version != "" {
 		return c.Version
 	}
@@ -210,26 +212,26 @@ func (c *Codec[V]) versionBeside(old []byte) string {
 	if _, mistyped := errors.AsType[*json.UnmarshalTypeError](err); !mistyped && !json.Valid(plain) {
 		return ""
 	}
-	return besidePlain[V]()
+	return besidePlain(c.Type)
 }
 
 // Equal compares two values by their encoding. If the encodings differ, as with an encrypting codec, it compares the round trips.
-func (c *Codec[V]) Equal(a, b V) bool {
+func (c *Codec) Equal(a, b erased.Value) bool {
 	first, errA := c.Marshal(a)
 	second, errB := c.Marshal(b)
 	if errA != nil || errB != nil {
-		return reflect.DeepEqual(a, b)
+		return reflect.DeepEqual(a.Pointer(), b.Pointer())
 	}
 	if bytes.Equal(first, second) {
 		return true
 	}
 	a, errA = c.Unmarshal(first)
 	b, errB = c.Unmarshal(second)
-	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
+	return errA == nil && errB == nil && reflect.DeepEqual(a.Pointer(), b.Pointer())
 }
 
 // LogTooLarge logs that a read has not stored its value because of the named limit. The reader gets no error.
-func (c *Codec[V]) LogTooLarge(limit string) {
+func (c *Codec) LogTooLarge(limit string) {
 	if c.sizeLog.Allow(time.Minute) {
 		c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: a value is too large to store, so every read of it misses: raise the limit, or shrink the value",
@@ -237,7 +239,7 @@ func (c *Codec[V]) LogTooLarge(limit string) {
 	}
 }
 
-func (c *Codec[V]) logFailure(message string, err error) {
+func (c *Codec) logFailure(message string, err error) {
 	if c.failureLog.Allow(time.Second) {
 		c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelError, message,
 			c.logAttributes(err, "set a Config.Codec that can carry the type")...)
@@ -245,7 +247,7 @@ func (c *Codec[V]) logFailure(message string, err error) {
 }
 
 // logAttributes returns only those parts of err that cannot contain a value.
-func (c *Codec[V]) logAttributes(err error, remedy string) []slog.Attr {
+func (c *Codec) logAttributes(err error, remedy string) []slog.Attr {
 	attributes := []slog.Attr{slog.String("cache", c.Keys.Cache)}
 	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
 		attributes = append(attributes, slog.String("type", unsupported.Type.String()))

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
@@ -194,8 +195,8 @@ func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
 
 // KeepsAll reports whether the codec is known to have carried all of a value. Another codec than JSON is trusted only with a
 // string, a number or bytes.
-func (c *Codec[V]) KeepsAll(data []byte) bool {
-	t := reflect.TypeFor[V]()
+func (c *Codec) KeepsAll(data []byte) bool {
+	t := c.Type
 	if c.fidelity.lost.Load() != nil {
 		return false
 	}
@@ -206,29 +207,29 @@ func (c *Codec[V]) KeepsAll(data []byte) bool {
 }
 
 // Damage names a part of a decoded value that the codec is known to have lost, or returns "".
-func (c *Codec[V]) Damage(decoded V) string {
+func (c *Codec) Damage(decoded erased.Value) string {
 	if lost := c.fidelity.lost.Load(); lost != nil {
 		return *lost
 	}
 	if !c.IsJSON {
 		return ""
 	}
-	gaps := coverageOf(reflect.TypeFor[V]())
+	gaps := coverageOf(c.Type)
 	rounded := func(v reflect.Value) bool {
 		return v.Kind() == reflect.Interface && v.Elem().CanFloat() && math.Abs(v.Elem().Float()) >= 1<<53
 	}
-	if gaps.dynamic != "" && gaps.ownMethods == "" && anyWritten(reflect.ValueOf(&decoded), rounded) {
+	if gaps.dynamic != "" && gaps.ownMethods == "" && anyWritten(decoded.Reflect(), rounded) {
 		return "a large number in " + gaps.dynamic
 	}
 	return gaps.omitted
 }
 
 // WarnOfType logs a field that JSON carries only while it is nil.
-func (c *Codec[V]) WarnOfType() {
+func (c *Codec) WarnOfType() {
 	if !c.IsJSON || c.Unused {
 		return
 	}
-	gaps := coverageOf(reflect.TypeFor[V]())
+	gaps := coverageOf(c.Type)
 	if field := cmp.Or(gaps.undecoded, gaps.opaque); field != "" {
 		c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: JSON cannot carry a field, such as a protobuf oneof, so a value that has it loads on every read: set Config.Codec",

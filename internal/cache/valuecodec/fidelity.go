@@ -3,11 +3,11 @@ package valuecodec
 import (
 	"context"
 	"log/slog"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -44,8 +44,8 @@ func (f *fidelity) isNew(field string) bool {
 }
 
 // compare logs the fields of a value that differ after a round trip through the codec.
-func (c *Codec[V]) compare(given, returned V) {
-	a, b := reflect.ValueOf(&given).Elem(), reflect.ValueOf(&returned).Elem()
+func (c *Codec) compare(given, returned erased.Value) {
+	a, b := given.Reflect(), returned.Reflect()
 	forms := comparison{left: maxCompared, report: func(kind difference, field, why string) {
 		ctx, remedy := context.Background(), "none is needed"
 		if kind != harmless {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
@@ -28,14 +29,15 @@ var errNull = errors.New("null is stored")
 
 // jsonDecoder returns json.Unmarshal for JSON that any language has written. It refuses a null that would become an empty value or
 // element. A null in a field of a struct stands for an absent field. Only after a failure does it look for numbers and times to convert.
-func jsonDecoder[V any]() func([]byte) (V, error) {
+func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 	all := make(shapes)
-	root, absentIfNull := all.of(reflect.TypeFor[V]()), nilable[V]()
+	root := all.of(t)
+	absentIfNull := t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface
 	checksElements := false
 	for _, s := range all {
 		checksElements = checksElements || s.element != nil && !hasNil(s.of.Elem())
 	}
-	return func(data []byte) (value V, err error) {
+	return func(data []byte) (value erased.Value, err error) {
 		data = bytes.TrimPrefix(data, []byte(byteOrderMark))
 		switch isNull := string(bytes.TrimSpace(data)) == null; {
 		case isNull && absentIfNull:
@@ -43,19 +45,19 @@ func jsonDecoder[V any]() func([]byte) (V, error) {
 		case isNull && !root.nullable():
 			return value, fmt.Errorf("%w, and a %v cannot be null: delete the key instead, or cache a pointer, for which null means no item", errNull, root.of)
 		}
-		err = json.Unmarshal(data, &value)
+		value = erased.New(t)
+		err = json.Unmarshal(data, value.Pointer())
 		mayHoldNull := checksElements && bytes.Contains(data, []byte(null))
 		if err == nil && !mayHoldNull || err != nil && !json.Valid(data) {
 			return value, err
 		}
-		var none V
 		r := jsonReader{data: data, converts: err != nil}
 		if err := r.value(root, r.token()); err != nil {
-			return none, err
+			return erased.Value{}, err
 		}
 		if r.converted != nil {
-			value = none
-			err = json.Unmarshal(append(r.converted, data[r.copied:]...), &value)
+			value = erased.New(t)
+			err = json.Unmarshal(append(r.converted, data[r.copied:]...), value.Pointer())
 		}
 		if _, mistyped := errors.AsType[*json.UnmarshalTypeError](err); mistyped {
 			err = fmt.Errorf("%w: change the writer or the Go type, or give the type an UnmarshalJSON method", err)

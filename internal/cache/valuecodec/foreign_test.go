@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/big"
 	"net/netip"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -48,7 +49,7 @@ func (r ratio) MarshalJSON() ([]byte, error) {
 
 // reread decodes text as a V, and returns the value's JSON or the error.
 func reread[V any](text string) string {
-	encode, decode := JSON[V]()
+	encode, decode := JSON(reflect.TypeFor[V]())
 	value, err := decode([]byte(text))
 	if errors.Is(err, errs.ErrNotFound) {
 		return "no item"
@@ -135,8 +136,8 @@ func TestForeignJSONIsNotMisread(t *testing.T) {
 
 func TestLoadedValueReplacesNull(t *testing.T) {
 	t.Parallel()
-	var c Codec[order]
-	c.Marshal, c.Unmarshal = JSON[order]()
+	c := Codec{Type: reflect.TypeFor[order]()}
+	c.Marshal, c.Unmarshal = JSON(reflect.TypeFor[order]())
 	if stored, shared := c.Merge([]byte(null), []byte("{}")); string(stored) != "{}" || shared {
 		t.Errorf("Redis would hold %q", stored)
 	}
@@ -159,7 +160,7 @@ func FuzzDecodeJSON(f *testing.F) {
 }
 
 func BenchmarkDecodeJSON(b *testing.B) {
-	_, decode := JSON[order]()
+	_, decode := JSON(reflect.TypeFor[order]())
 	for name, due := range map[string]string{"plain": `"2024-03-04T10:00:00Z"`, "with null": null} {
 		data := []byte(`{"at":"2024-03-04T10:00:00Z","count":3,"note":"leave it at the door","due":` + due + `,"stock":{"a":[1,2,3]},"parts":[{"count":1},{"count":2}]}`)
 		b.Run(name+"/codec", func(b *testing.B) {

@@ -10,18 +10,20 @@ import (
 	"reflect"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// JSON returns the functions of the default codec.
-func JSON[V any]() (encode func(V) ([]byte, error), decode func([]byte) (V, error)) {
-	form := sync.OnceValue(func() jsonForm { return jsonFormOf(reflect.TypeFor[V]()) })
-	gaps, empty := coverageOf(reflect.TypeFor[V]()), checkNotEmpty(reflect.TypeFor[V]())
-	decode = jsonDecoder[V]()
-	return func(value V) ([]byte, error) {
-		data, err := json.Marshal(form().addressed(&value))
+// JSON returns the functions of the default codec for a type.
+func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode func([]byte) (erased.Value, error)) {
+	form := sync.OnceValue(func() jsonForm { return jsonFormOf(t) })
+	gaps, empty := coverageOf(t), checkNotEmpty(t)
+	decode = jsonDecoder(t)
+	return func(shared erased.Value) ([]byte, error) {
+		value := shared.Copy() // a MarshalJSON may write to its receiver
+		data, err := json.Marshal(form().addressed(value.Pointer()))
 		if err == nil {
-			err = cmp.Or(empty, gaps.checkNoMessage(reflect.ValueOf(&value), data))
+			err = cmp.Or(empty, gaps.checkNoMessage(value.Reflect(), data))
 		}
 		if err != nil {
 			return nil, err
@@ -138,8 +140,8 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 }
 
 // CheckJSON reports a type of which JSON can read no value back, whatever it is.
-func CheckJSON[V any]() (err error) {
-	t := pointee(reflect.TypeFor[V]())
+func CheckJSON(t reflect.Type) (err error) {
+	t = pointee(t)
 	if t.Kind() == reflect.Interface && t.NumMethod() > 0 {
 		return fmt.Errorf("JSON cannot tell which type a %v was: use a concrete type, or a Codec that knows them", t)
 	}
@@ -152,19 +154,4 @@ func CheckJSON[V any]() (err error) {
 		return fmt.Errorf("JSON has no form for a %v: leave the field out (`json:\"-\"`), or use another Codec", unsupported.Type)
 	}
 	return nil
-}
-
-// nilable reports whether a V without a value can be told from one: pointers and interfaces.
-func nilable[V any]() bool {
-	kind := reflect.TypeFor[V]().Kind()
-	return kind == reflect.Pointer || kind == reflect.Interface
-}
-
-// IsNil reports whether V is a pointer or an interface, and the value is nil.
-func IsNil[V any](value V) bool {
-	if !nilable[V]() {
-		return false
-	}
-	v := reflect.ValueOf(value)
-	return !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil()
 }

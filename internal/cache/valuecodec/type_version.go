@@ -15,10 +15,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/readonly"
 )
 
-// VersionOf derives a version from the exported fields of V. It is the hash of a description of the type.
+// VersionOf derives a version from the exported fields of a type. It is the hash of a description of the type.
 // Redis holds such versions, so the description of a type must not change.
-func VersionOf[V any]() string {
-	t := reflect.TypeFor[V]()
+func VersionOf(t reflect.Type) string {
 	if known, ok := typeVersions.Load(t); ok {
 		return known.(string)
 	}

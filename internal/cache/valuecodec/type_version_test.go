@@ -5,6 +5,7 @@ import (
 	"math/big"
 	"net/netip"
 	"net/url"
+	"reflect"
 	"testing"
 	"time"
 )
@@ -57,23 +58,23 @@ type (
 func TestVersionsOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	for i, c := range [][2]string{
-		{VersionOf[int](), "baiMNLoSTEH5"},
-		{VersionOf[any](), "x5bTfG1JHo8M"},
-		{VersionOf[[]byte](), "mr_7fuS5kTlp"},
-		{VersionOf[tree](), "kb4NFtu8JPrM"},
-		{VersionOf[*tree](), "SXVemLCsLtl5"},
-		{VersionOf[owner](), "yvviPntTC-2d"},
-		{VersionOf[map[color][]*owner](), "SwYCS3atYs5I"},
-		{VersionOf[time.Time](), "FsJTc8DjCod3"},
-		{VersionOf[big.Int](), "LacfR41hW4ov"},
-		{VersionOf[netip.Addr](), "Hui9lD6DzyI0"},
-		{VersionOf[url.URL](), "A15jsu0bmV58"},
-		{VersionOf[json.RawMessage](), "mvyZtAe2dpyP"},
-		{VersionOf[ownJSON](), "B41zAATvmUi5"},
-		{VersionOf[hiddenKey](), "aDPfd3qFqM2A"},
-		{VersionOf[binaryID](), "IFfHheRkShIT"},
-		{VersionOf[color](), "j2akLH6Bef04"},
-		{VersionOf[fan3[fan3[int]]](), "6S86geqHtqLG"},
+		{versionOf[int](), "baiMNLoSTEH5"},
+		{versionOf[any](), "x5bTfG1JHo8M"},
+		{versionOf[[]byte](), "mr_7fuS5kTlp"},
+		{versionOf[tree](), "kb4NFtu8JPrM"},
+		{versionOf[*tree](), "SXVemLCsLtl5"},
+		{versionOf[owner](), "yvviPntTC-2d"},
+		{versionOf[map[color][]*owner](), "SwYCS3atYs5I"},
+		{versionOf[time.Time](), "FsJTc8DjCod3"},
+		{versionOf[big.Int](), "LacfR41hW4ov"},
+		{versionOf[netip.Addr](), "Hui9lD6DzyI0"},
+		{versionOf[url.URL](), "A15jsu0bmV58"},
+		{versionOf[json.RawMessage](), "mvyZtAe2dpyP"},
+		{versionOf[ownJSON](), "B41zAATvmUi5"},
+		{versionOf[hiddenKey](), "aDPfd3qFqM2A"},
+		{versionOf[binaryID](), "IFfHheRkShIT"},
+		{versionOf[color](), "j2akLH6Bef04"},
+		{versionOf[fan3[fan3[int]]](), "6S86geqHtqLG"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("type %d has the version %q, want %q", i, c[0], c[1])
@@ -85,10 +86,10 @@ func TestVersionOfSeesFieldsBehindMarshalMethods(t *testing.T) {
 	t.Parallel()
 	type user struct{ Name string }
 	for i, c := range [][2]string{
-		{VersionOf[binaryRow[user]](), VersionOf[struct{ Field user }]()},
-		{VersionOf[jsonOutput[user]](), VersionOf[struct{ Field user }]()},
-		{VersionOf[binaryList[user]](), VersionOf[[]user]()},
-		{VersionOf[[]binaryMap[user]](), VersionOf[[]map[string]user]()},
+		{versionOf[binaryRow[user]](), versionOf[struct{ Field user }]()},
+		{versionOf[jsonOutput[user]](), versionOf[struct{ Field user }]()},
+		{versionOf[binaryList[user]](), versionOf[[]user]()},
+		{versionOf[[]binaryMap[user]](), versionOf[[]map[string]user]()},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("type %d has the version %q, and %q without its method", i, c[0], c[1])
@@ -99,7 +100,9 @@ func TestVersionOfSeesFieldsBehindMarshalMethods(t *testing.T) {
 // These types have 8^12 paths, so the test ends only if the cost does not follow them.
 func TestVersionOfATypeWithManyPaths(t *testing.T) {
 	t.Parallel()
-	if version := VersionOf[paths[tree]](); version != "0tm91o9bfIDY" || version == VersionOf[paths[owner]]() {
-		t.Errorf("the versions are %q and %q", version, VersionOf[paths[owner]]())
+	if version := versionOf[paths[tree]](); version != "0tm91o9bfIDY" || version == versionOf[paths[owner]]() {
+		t.Errorf("the versions are %q and %q", version, versionOf[paths[owner]]())
 	}
 }
+
+func versionOf[V any]() string { return VersionOf(reflect.TypeFor[V]()) }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -71,7 +72,7 @@ func ofVersion(data []byte, version string) ([]byte, error) {
 }
 
 // besidePlain is the version under which a cache without one keeps its values while Redis holds the plain values of another type.
-func besidePlain[V any]() string { return "\x00" + VersionOf[V]() }
+func besidePlain(t reflect.Type) string { return "\x00" + VersionOf(t) }
 
 func isVersioned(data []byte) bool { return bytes.HasPrefix(data, []byte(versionsMark)) }
 

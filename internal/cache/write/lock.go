@@ -18,7 +18,7 @@ import (
 //
 // The last holder may have changed the source without deleting an older value that a reader had loaded meanwhile. If the lock is
 // dirty, lockFleet deletes the key in its place.
-func (w *Writer[V]) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
+func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
 	for acquired, since := false, localcache.Now(); !acquired; {
 		var err error
 		if acquired, err = w.awaitLock(ctx, key, lock, since); err != nil {
@@ -43,7 +43,7 @@ func (w *Writer[V]) lockFleet(ctx context.Context, key string, lock *l2.Lock) (F
 const crowdedPause = 10 * time.Millisecond
 
 // awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
-func (w *Writer[V]) awaitLock(ctx context.Context, key string, lock *l2.Lock, since localcache.Instant) (acquired bool, err error) {
+func (w *Writer) awaitLock(ctx context.Context, key string, lock *l2.Lock, since localcache.Instant) (acquired bool, err error) {
 	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
 	defer release()
 	if err := cmp.Or(w.Check(key), background.Cause(ctx)); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -12,7 +13,7 @@ import (
 )
 
 // setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
-func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s Encoded) error {
+func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	w.Storing(key, s.TTL) // the marker causes a push of its own
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
@@ -28,7 +29,7 @@ func (w *Writer[V]) setThrough(ctx context.Context, key string, value V, s Encod
 //
 // Otherwise it deletes the key. Two writers may have reached the source in one order and Redis in the other, and only the
 // source knows which was last.
-func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V, s *Encoded) error {
+func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erased.Value, s *Encoded) error {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
@@ -55,7 +56,7 @@ func (w *Writer[V]) storeUnder(ctx context.Context, marker, key string, value V,
 }
 
 // callSource calls Store or Remove, and reports whether that wrote in the caller's transaction.
-func (w *Writer[V]) callSource(ctx context.Context, do func(context.Context) error) (uncommitted bool, err error) {
+func (w *Writer) callSource(ctx context.Context, do func(context.Context) error) (uncommitted bool, err error) {
 	write := w.Contexts.NewWrite(ctx)
 	err = do(write)
 	if !write.End() {
@@ -71,7 +72,7 @@ func (w *Writer[V]) callSource(ctx context.Context, do func(context.Context) err
 }
 
 // encodeSaved encodes a value again after Store, because an ORM writes generated columns into the model that it saves.
-func (w *Writer[V]) encodeSaved(key string, value V, s *Encoded) error {
+func (w *Writer) encodeSaved(key string, value erased.Value, s *Encoded) error {
 	entry, err := w.Expiry.Of(key, value)
 	if err == nil {
 		s.Data, err = w.Codec.EncodeWritten(key, value)

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -22,9 +23,12 @@ import (
 // maxTries is how often Update starts over because another writer was faster.
 const maxTries = 64
 
+// A Change computes an item's next value. current is empty if the item does not exist.
+type Change = func(current erased.Value, exists bool) (erased.Value, error)
+
 // Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers get it.
 // The source has no compare-and-set, so with Store each try also holds the item's l2.Lock.
-func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (none V, _ Failures, err error) {
+func (w *Writer) Update(ctx context.Context, key string, change Change, override time.Duration) (none erased.Value, _ Failures, err error) {
 	if err := w.Check(key); err != nil {
 		return none, nil, err
 	}
@@ -51,7 +55,7 @@ func (w *Writer[V]) Update(ctx context.Context, key string, change func(V, bool)
 	return none, nil, fmt.Errorf("cache %q: update: %w", w.Keys.Cache, errs.ErrConflict)
 }
 
-func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bool) (V, error), override time.Duration) (value V, swapped bool, failures Failures, err error) {
+func (w *Writer) tryUpdate(ctx context.Context, key string, change Change, override time.Duration) (value erased.Value, swapped bool, failures Failures, err error) {
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
 	var lock *l2.Lock
@@ -108,7 +112,7 @@ func (w *Writer[V]) tryUpdate(ctx context.Context, key string, change func(V, bo
 }
 
 // swap replaces old with the value, if the key still holds old. lock is nil without Store.
-func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value V, s *Encoded) (bool, error) {
+func (w *Writer) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded) (bool, error) {
 	if w.Store == nil {
 		w.Supply.NoteSetAlone()
 		return w.replace(ctx, key, old, s.Setting)
@@ -125,7 +129,7 @@ func (w *Writer[V]) swap(ctx context.Context, key string, lock *l2.Lock, old l2.
 	return true, err
 }
 
-func (w *Writer[V]) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
+func (w *Writer) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
 	switch {
 	case w.Store != nil && old.State == l2.Held && old.TTL > 0:
 		// A write of a field that the codec leaves out keeps the bytes, but restarts the TTL.

@@ -19,6 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -68,10 +69,10 @@ type Node interface {
 //
 // Its methods return two kinds of errors. err means that the write was rejected before it changed anything. A Failures value
 // holds the result of each key for a write that was attempted.
-type Writer[V any] struct {
+type Writer struct {
 	Keys       keycodec.Space
-	Codec      *valuecodec.Codec[V]
-	Expiry     *expiry.Policy[V]
+	Codec      *valuecodec.Codec
+	Expiry     *expiry.Policy
 	Redis      Redis
 	Leases     Leases
 	Tombstones Tombstones
@@ -79,14 +80,14 @@ type Writer[V any] struct {
 	Pushes     *node.Pushes
 	Supply     *node.Supply
 
-	Check       func(key string) error                                                                 // whether the cache is open and can hold the key
-	Read        func(ctx context.Context, key string) (value V, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
+	Check       func(key string) error                                                                            // whether the cache is open and can hold the key
+	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
 	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
 	Storing     func(key string, ttl time.Duration) // is told the value's TTL before each command that writes the key
 
 	// Store and Remove change the source. They may be nil and must not panic.
-	Store  func(ctx context.Context, key string, value V) error
+	Store  func(ctx context.Context, key string, value erased.Value) error
 	Remove func(ctx context.Context, key string) error
 
 	Contexts reqctx.Keys // of Store and Remove
@@ -111,12 +112,12 @@ func one(err error) Failures {
 }
 
 // withLocalEviction makes this node read its own write. It evicts the keys before do and again afterwards, because the reply can overtake the push.
-func (w *Writer[V]) withLocalEviction(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
+func (w *Writer) withLocalEviction(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
 	return w.change(ctx, keys, do, w.Node.Announce)
 }
 
 // change is withLocalEviction with its own way to announce the keys.
-func (w *Writer[V]) change(ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error) (Failures, error) {
+func (w *Writer) change(ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error) (Failures, error) {
 	if !w.Node.Begin() {
 		return nil, errs.ErrClosed
 	}
@@ -136,7 +137,7 @@ type Encoded struct {
 }
 
 // Encode returns what Redis is to hold for a value. A TTL of 0 deletes the key. A nonzero override replaces the item's TTL.
-func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting Encoded, err error) {
+func (w *Writer) Encode(key string, value erased.Value, override time.Duration) (setting Encoded, err error) {
 	if err := w.Check(key); err != nil {
 		return setting, err
 	}
@@ -150,14 +151,14 @@ func (w *Writer[V]) Encode(key string, value V, override time.Duration) (setting
 	return setting, err
 }
 
-func (w *Writer[V]) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
+func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
 	ttl := w.Expiry.Remote(entry, override)
 	w.Storing(key, ttl)
 	return ttl
 }
 
 // Set writes one item, with Store to the source first.
-func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.Duration) (Failures, error) {
+func (w *Writer) Set(ctx context.Context, key string, value erased.Value, override time.Duration) (Failures, error) {
 	s, err := w.Encode(key, value, override)
 	if err != nil {
 		return nil, err
@@ -177,7 +178,7 @@ func (w *Writer[V]) Set(ctx context.Context, key string, value V, override time.
 }
 
 // SetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
-func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, override time.Duration) (Failures, error) {
+func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Value, override time.Duration) (Failures, error) {
 	settings := make([]l2.Setting, len(keys))
 	for i, key := range keys {
 		s, err := w.Encode(key, values[i], override)
@@ -194,7 +195,7 @@ func (w *Writer[V]) SetMany(ctx context.Context, keys []string, values []V, over
 	})
 }
 
-func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
+func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	w.Supply.NoteSetAlone()
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
@@ -214,7 +215,7 @@ func (w *Writer[V]) put(ctx context.Context, full string, s l2.Setting) error {
 	return err
 }
 
-func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
+func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	w.Supply.NoteSetAlone()
 	var failures Failures
 	left := ctx.Done()
@@ -238,7 +239,7 @@ func (w *Writer[V]) putMany(ctx context.Context, full []string, settings []l2.Se
 }
 
 // dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. It returns the write's error.
-func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error) error {
+func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
 	switch {
 	case cause == nil || !w.Supply.HasLoader():
 		return cause
@@ -253,18 +254,18 @@ func (w *Writer[V]) dropUnwritten(ctx context.Context, full string, cause error)
 
 // deleteAfterBreak delivers the pending deletions of writes that have only met a broken connection. Redis is probably
 // healthy, and a platform may freeze the process as soon as the call returns.
-func (w *Writer[V]) deleteAfterBreak(ctx context.Context, full []string, failures Failures) {
+func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures Failures) {
 	if slices.ContainsFunc(failures, send.ConnectionBroke) {
 		w.Redis.TryPending(ctx, full)
 	}
 }
 
-func (w *Writer[V]) delete(ctx context.Context, full string) error {
+func (w *Writer) delete(ctx context.Context, full string) error {
 	return cmp.Or(w.Redis.DeleteWithTombstones(ctx, []string{full}, 0)...)
 }
 
 // Delete deletes items, with fromSource in the source first. It deletes them in Redis even if that fails.
-func (w *Writer[V]) Delete(ctx context.Context, keys []string, fromSource bool) (Failures, error) {
+func (w *Writer) Delete(ctx context.Context, keys []string, fromSource bool) (Failures, error) {
 	for _, key := range keys {
 		if err := w.Check(key); err != nil {
 			return nil, err
@@ -289,7 +290,7 @@ func (w *Writer[V]) Delete(ctx context.Context, keys []string, fromSource bool) 
 }
 
 // Touch restarts the TTL of an item.
-func (w *Writer[V]) Touch(ctx context.Context, key string, override time.Duration) (Failures, error) {
+func (w *Writer) Touch(ctx context.Context, key string, override time.Duration) (Failures, error) {
 	if err := w.Check(key); err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -90,47 +91,49 @@ func (f *fake) Replace(context.Context, string, string, []byte, time.Duration) (
 	return f.swap("replace")
 }
 
-func (f *fake) writer() *Writer[string] {
-	return &Writer[string]{
-		Keys: keycodec.Space{Cache: "test", Prefix: "test:"}, Expiry: &expiry.Policy[string]{TTL: time.Hour},
-		Codec: &valuecodec.Codec[string]{
-			Marshal:   func(value string) ([]byte, error) { return []byte(value), nil },
-			Unmarshal: func(data []byte) (string, error) { return string(data), nil },
+func text(s string) erased.Value { return erased.Of(&s) }
+
+func (f *fake) writer() *Writer {
+	return &Writer{
+		Keys: keycodec.Space{Cache: "test", Prefix: "test:"}, Expiry: &expiry.Policy{TTL: time.Hour},
+		Codec: &valuecodec.Codec{
+			Marshal:   func(value erased.Value) ([]byte, error) { return []byte(erased.As[string](value)), nil },
+			Unmarshal: func(data []byte) (erased.Value, error) { return text(string(data)), nil },
 		},
 		Redis: f, Leases: f, Tombstones: f, Node: f, Supply: &node.Supply{Configured: true}, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
 		Check: keycodec.Space{}.Check, TraceParent: func(context.Context) string { return "" }, Storing: func(string, time.Duration) {},
-		Read: func(context.Context, string) (string, bool, l2.Reply, error) {
-			return "old", true, l2.Reply{State: f.held}, f.step("read")
+		Read: func(context.Context, string) (erased.Value, bool, l2.Reply, error) {
+			return text("old"), true, l2.Reply{State: f.held}, f.step("read")
 		},
 	}
 }
 
 func TestTheStepsOfAWrite(t *testing.T) {
-	type operation func(context.Context, *Writer[string], *fake) (Failures, error)
-	set := func(ctx context.Context, w *Writer[string], _ *fake) (Failures, error) {
-		return w.Set(ctx, "k", "v", 0)
+	type operation func(context.Context, *Writer, *fake) (Failures, error)
+	set := func(ctx context.Context, w *Writer, _ *fake) (Failures, error) {
+		return w.Set(ctx, "k", text("v"), 0)
 	}
-	setOnlyCopy := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+	setOnlyCopy := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
 		w.Supply.Configured = false
 		return set(ctx, w, f)
 	}
-	setNoStore := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
-		w.Expiry.Entry = func(string, string) (expiry.Entry, error) { return expiry.Entry{NoStore: true}, nil }
+	setNoStore := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
+		w.Expiry.Entry = func(string, erased.Value) (expiry.Entry, error) { return expiry.Entry{NoStore: true}, nil }
 		return set(ctx, w, f)
 	}
-	setInvalid := func(ctx context.Context, w *Writer[string], _ *fake) (Failures, error) {
-		return w.SetMany(ctx, []string{"k", ""}, []string{"v", "v"}, 0)
+	setInvalid := func(ctx context.Context, w *Writer, _ *fake) (Failures, error) {
+		return w.SetMany(ctx, []string{"k", ""}, []erased.Value{text("v"), text("v")}, 0)
 	}
-	through := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
-		w.Store = func(context.Context, string, string) error { return f.step("source") }
+	through := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
+		w.Store = func(context.Context, string, erased.Value) error { return f.step("source") }
 		return set(ctx, w, f)
 	}
-	remove := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
+	remove := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
 		w.Remove = func(context.Context, string) error { return f.step("source") }
 		return w.Delete(ctx, []string{"k"}, true)
 	}
-	update := func(ctx context.Context, w *Writer[string], f *fake) (Failures, error) {
-		_, failures, err := w.Update(ctx, "k", func(string, bool) (string, error) { return "v", f.step("change") }, 0)
+	update := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
+		_, failures, err := w.Update(ctx, "k", func(erased.Value, bool) (erased.Value, error) { return text("v"), f.step("change") }, 0)
 		return failures, err
 	}
 	fails := func(step string, err error) fake { return fake{fails: map[string]error{step: err}} }
@@ -189,7 +192,7 @@ func TestAWriteGoesOnWithoutItsCaller(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			f := fake{fails: map[string]error{"put": context.Canceled}}
-			if failures, _ := f.writer().Set(ctx, "k", "v", 0); !errors.Is(errors.Join(failures...), context.Canceled) {
+			if failures, _ := f.writer().Set(ctx, "k", text("v"), 0); !errors.Is(errors.Join(failures...), context.Canceled) {
 				t.Fatalf("%s: got %v, want context.Canceled", name, failures)
 			}
 			time.Sleep(c.after)

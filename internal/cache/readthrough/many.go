@@ -1,0 +1,130 @@
+package readthrough
+
+import (
+	"context"
+	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A Report has what a batch returns besides its items.
+type Report struct {
+	Failures []Failure
+	Stale    inflight.Staleness // of the oldest stale answer; its Reason is nil if there is none
+}
+
+// GetMany reads several items of a cache of V. A key without an item is neither in the map nor a failure.
+// clone makes the reader's own values, and may be nil.
+func GetMany[V any](
+	ctx context.Context, p *Pipeline, keys []string, o Options, clone *func(V) V,
+) (map[string]V, Report) {
+	items := make(map[string]V, len(keys))
+	m := many{Pipeline: p, query: p.Query(ctx, o), unseen: len(keys)}
+	for _, key := range keys {
+		if hit := m.look(ctx, key); hit != nil {
+			items[key] = CopyForReader(*erased.After[V](hit), clone)
+		} else if _, duplicate := items[key]; !duplicate {
+			items[key] = *new(V) // a placeholder, to find duplicates
+			m.addMiss()
+		}
+	}
+	report := m.finish(ctx)
+	for i := range m.batch {
+		if s := &m.batch[i]; s.answer.Err == nil {
+			items[s.Key] = CopyForReader(erased.As[V](s.answer.Value), clone)
+		} else {
+			delete(items, s.Key)
+		}
+	}
+	return items, report
+}
+
+// Warm reads several items, and returns once L1 holds them.
+func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
+	seen := make(map[string]bool, len(keys))
+	m := many{Pipeline: p, query: p.Query(ctx, Options{Flags: Warming}), unseen: len(keys)}
+	for _, key := range keys {
+		if m.look(ctx, key) == nil && !seen[key] {
+			m.addMiss()
+		}
+		seen[key] = true
+	}
+	return m.finish(ctx).Failures
+}
+
+// many is the part of a batch that needs no value type.
+type many struct {
+	*Pipeline
+	query  Query
+	unseen int    // keys that look has not got yet
+	miss   Lookup // the last one
+	batch  []slot // the distinct misses
+	due    []DueItem
+}
+
+// look is the first look at L1. It returns the record of a hit with a value, or nil.
+func (m *many) look(ctx context.Context, key string) *Record {
+	m.unseen--
+	hash := m.View.Key(key)
+	found, result := m.View.Get(hash, m.query.Began, m.query.NotBefore)
+	if result != localcache.Hit || found.Absent {
+		m.miss = Lookup{key, hash, found, result}
+		return nil
+	}
+	if m.NeedsHooks(m.query, found) {
+		l := Lookup{key, hash, found, result}
+		m.Served(ctx, l, m.query, nil)
+		m.due = appendDue(m.due, l, m.query)
+	}
+	return found
+}
+
+// addMiss adds the last miss to the batch.
+func (m *many) addMiss() {
+	if len(m.batch) == cap(m.batch) { // append's small steps would allocate five times the final size
+		m.batch = slices.Grow(m.batch, min(m.unseen+1, max(3*len(m.batch), 16)))
+	}
+	m.batch = append(m.batch, slot{Lookup: m.miss})
+}
+
+// finish answers the misses, and refreshes the hits that are due.
+func (m *many) finish(ctx context.Context) (report Report) {
+	due := m.refreshHits(ctx, m.due, nil)
+	if len(m.batch) > 0 {
+		m.readMany(ctx, m.planRead(ctx, m.query, nil, true), m.query, m.batch)
+	}
+	m.refreshInCall(ctx, due, nil)
+	for i := range m.batch {
+		s := &m.batch[i]
+		if s.answer.Stale && s.answer.Age >= report.Stale.Age {
+			report.Stale = inflight.Staleness{Age: s.answer.Age, Reason: s.answer.Reason}
+		}
+		if errs.Failure(s.answer.Err) != nil {
+			report.Failures = append(report.Failures, Failure{s.Key, s.answer.Err})
+		} else if s.answer.Err != nil && m.query.flags&nested != 0 {
+			inflight.NoteAbsence(ctx)
+		}
+	}
+	return report
+}
+
+// readMany answers a batch after the first look at L1.
+func (p *Pipeline) readMany(ctx context.Context, pl plan, q Query, batch []slot) {
+	missing := p.local(ctx, &pl, q, batch)
+	if missing == 0 {
+		p.reportStaleHits(ctx, batch)
+		return
+	}
+	ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+	span.SetKeyCount(missing)
+	p.run(ctx, pl, span.SpanContext(), batch)
+	p.serveStale(ctx, &pl, q, batch)
+	if pl.warms {
+		p.warm(ctx, pl, span.SpanContext(), batch)
+	}
+	p.reportStale(span, batch)
+	span.End(firstFailure(batch))
+}

@@ -1,0 +1,31 @@
+package tags
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
+)
+
+// GenerationsIn returns the Generations in a cache whose value type is Generation.
+func GenerationsIn(cache *readthrough.Pipeline) Generations { return cachedGenerations{cache} }
+
+type cachedGenerations struct{ *readthrough.Pipeline }
+
+func (c cachedGenerations) Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool) {
+	hit := c.Pipeline.Cached(ctx, name, o)
+	if hit == nil {
+		return Generation{}, false
+	}
+	return *erased.After[Generation](hit), true
+}
+
+func (c cachedGenerations) GetMany(
+	ctx context.Context, names []string, o readthrough.Options,
+) (map[string]Generation, readthrough.Report) {
+	return readthrough.GetMany[Generation](ctx, c.Pipeline, names, o, nil)
+}
+
+func (c cachedGenerations) EvictIf(name string, matches func(Generation) bool) {
+	c.Pipeline.EvictIf(name, func(held erased.Value) bool { return matches(erased.As[Generation](held)) })
+}

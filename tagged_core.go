@@ -1,0 +1,376 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+)
+
+// tagged is a Tagged without its value type.
+type tagged struct {
+	items       cache // by location
+	generations cache
+	index       *tags.Index
+}
+
+// A tagRole is the part that a cache plays in a Tagged. Other caches have the zero value.
+type tagRole struct {
+	generations bool
+	items       *tagged
+	registry    readthrough.Registry
+}
+
+const itemsPrefix = "item:"
+
+func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []string) (*tagged, error) {
+	switch {
+	case client == nil:
+		return nil, errs.NilClient(config.Name)
+	case tagsOf == nil:
+		return nil, fmt.Errorf("nearcache: cache %q: the tags function is nil: it must return the tags of a key; use New for a cache without tags", config.Name)
+	case config.Prefix == "":
+		return nil, config.validate(client.options)
+	case config.FailSafe.MaxAge != 0:
+		return nil, errs.Config(config.Name, "FailSafe", config.FailSafe, "is not supported with tags: their invalidations are unknown while Redis is unavailable")
+	case config.SourceLag != 0:
+		return nil, errs.Config(config.Name, "SourceLag", config.SourceLag, "is not supported with tags: the loader must see every change that was committed before a tag is invalidated")
+	case config.Store != nil || config.Remove != nil:
+		return nil, errs.Config(config.Name, "Store or Remove", "set", "is not supported with tags: change the source, and then call Delete")
+	}
+	n := client.node
+	index := &tags.Index{
+		Tags: tagsOf, Node: n,
+		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
+		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + "tag:"},
+		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
+	}
+	t := &tagged{index: index}
+	index.HasLoader = func() bool { return t.items.member.entry.Supply.HasLoader() }
+	role := tagRole{items: t}
+	if !n.NoRedis {
+		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Capabilities().SeesOtherWriters, index
+	} else if !n.Unbounded {
+		index.Watermark = n.Servers.All()[0].Shard.AsOf
+	}
+	if err := t.openGenerations(client); err != nil {
+		return nil, err
+	}
+	config.Prefix = index.Items.Prefix
+	if err := t.items.open(client, config, role); err != nil {
+		return nil, errors.Join(err, t.generations.close(context.Background(), index.TagKeys.Prefix)) // frees the name for a corrected call
+	}
+	return t, nil
+}
+
+// openGenerations makes the cache of generations, and connects the index to it.
+func (t *tagged) openGenerations(client *Client) error {
+	c, index := &t.generations, t.index
+	config := Config[tags.Generation]{
+		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
+		Codec: Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
+	}
+	index.Renew = func(ctx context.Context, tagNames []string) error {
+		generations := make(map[string]erased.Value, len(tagNames))
+		for _, name := range tagNames {
+			generations[name] = erased.Of(new(tags.NewGeneration()))
+		}
+		err := c.setMany(ctx, generations, nil)
+		if err == nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
+			return err // after ctx has ended, ErrPending may cover only the announcement on a bus
+		}
+		return c.deleteMany(ctx, tagNames) // a deletion also works in a full Redis, and is pending after ctx has ended
+	}
+	if client.node.NoRedis {
+		index.Renew, config.Load = c.deleteMany, index.LoadLocal
+	}
+	err := c.open(client, erase(config), tagRole{generations: true})
+	index.Generations = tags.GenerationsIn(c.reads)
+	return err
+}
+
+func (t *tagged) close(ctx context.Context) error {
+	return errors.Join(t.items.close(ctx, t.prefix()), t.generations.close(ctx)) // one attempt covers items and tags
+}
+
+func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	if err := t.index.InvalidateAll(ctx); err != nil || t.index.Redis == nil {
+		return 0, err
+	}
+	return t.items.clear(ctx, options)
+}
+
+// pinBypass makes the cache's BypassRedis last for a whole read. A read that has not delivered its item's pending deletion must not
+// go to Redis when the bypass ends.
+func (t *tagged) pinBypass(options []ReadOption) []ReadOption {
+	if t.items.reads.Flags()&readthrough.BypassRedis != 0 {
+		return append(slices.Clip(options), BypassRedis)
+	}
+	return options
+}
+
+func (t *tagged) reader(options []ReadOption, hasLoader bool) tags.Reader {
+	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.items.reads.Loads()}
+}
+
+func (t *tagged) get(ctx context.Context, key string, options []ReadOption) (erased.Value, error) {
+	options = t.pinBypass(options)
+	location, err := t.index.Locate(ctx, key, t.reader(options, false))
+	if err != nil {
+		return erased.Value{}, err
+	}
+	hit, value, err := t.items.get(ctx, location, options)
+	if hit != nil {
+		return t.items.reads.Values.Of(hit), nil
+	}
+	return value, err
+}
+
+func (t *tagged) getFunc(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
+	if load != nil { // also if the tags cannot be read
+		t.items.member.entry.Supply.NoteGetFunc()
+	}
+	options = t.pinBypass(options)
+	location, err := t.index.Locate(ctx, key, t.reader(options, load != nil))
+	if err != nil {
+		return readthrough.Result{Err: err}
+	}
+	return t.items.getItem(ctx, location, load, options)
+}
+
+func (t *tagged) getItem(ctx context.Context, key string, options []ReadOption) readthrough.Result {
+	options = t.pinBypass(options)
+	location, tag, err := t.index.LocateItem(ctx, key, t.reader(options, false))
+	if err != nil {
+		return readthrough.Result{Err: err}
+	}
+	item := t.items.getItem(ctx, location, nil, options)
+	tagIsStaler := tag.Reason != nil && tag.Age >= item.Age
+	if tagIsStaler && errs.Failure(item.Err) == nil {
+		item.Stale, item.Age, item.Reason = true, tag.Age, tag.Reason
+	}
+	return item
+}
+
+// locateMany returns the locations of a batch, the options with which to read them, and the keys without a location.
+func (t *tagged) locateMany(
+	ctx context.Context, keys []string, options []ReadOption,
+) (located []string, _ readthrough.Options, unlocated keyErrors) {
+	reader := t.reader(t.pinBypass(options), false)
+	locations, failures := t.index.LocateMany(ctx, keys, reader)
+	located = locations[:0]
+	for i, err := range failures {
+		unlocated.add(keys[i], err)
+		if err == nil {
+			located = append(located, locations[i])
+		}
+	}
+	return located, reader.Options, unlocated
+}
+
+func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+	var failed error
+	err := t.items.warm(ctx, func(yield func(string) bool) {
+		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
+			locations, failures := t.index.LocateMany(ctx, batch, tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}})
+			for i, location := range locations {
+				if failed = failures[i]; failed != nil || !yield(location) {
+					return
+				}
+			}
+		}
+	}, options)
+	return errs.Join(err, failed)
+}
+
+func (t *tagged) explain(ctx context.Context, key string) Explanation {
+	location, err := t.index.Locate(ctx, key, tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}})
+	if err != nil {
+		return Explanation{Key: key, Remote: RemoteExplanation{Err: err}}
+	}
+	e := t.items.member.explain(ctx, location)
+	e.Tags = t.index.Tags(key)
+	return e
+}
+
+func (t *tagged) set(ctx context.Context, key string, value erased.Value, options []WriteOption) error {
+	failures, err := t.put(ctx, []string{key}, []erased.Value{value}, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
+		return t.items.writes.Set(ctx, locations[0], values[0], ttl)
+	})
+	return writeFailure(t.items.name(), "set", err, failureOfOne(failures))
+}
+
+func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error {
+	if len(items) == 0 {
+		return nil
+	}
+	keys, values := split(items)
+	failures, err := t.put(ctx, keys, values, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
+		return t.items.writes.SetMany(ctx, locations, values, ttl)
+	})
+	return writeFailure(t.items.name(), "set", err, eachKeyError(keys, failures))
+}
+
+func (t *tagged) put(ctx context.Context, keys []string, values []erased.Value, options []WriteOption, do func([]string, []erased.Value, time.Duration) ([]error, error)) ([]error, error) {
+	ttl, err := t.beforeWrite(options)
+	if err != nil {
+		return nil, err
+	}
+	if t.index.Redis == nil {
+		for i, key := range keys {
+			if _, err := t.items.writes.Encode(tags.Generation{}.Locate(key), values[i], ttl); err != nil {
+				return nil, err
+			}
+		}
+		return nil, t.index.InvalidateItems(ctx, keys)
+	}
+	ttls := make([]time.Duration, len(keys))
+	for i, key := range keys {
+		ttls[i] = t.maxTTL(tags.Generation{}.Locate(key), values[i], ttl)
+	}
+	return t.index.Write(ctx, tags.Set, keys, ttls, func(locations []string, indexes []int) ([]error, error) {
+		return do(locations, lists.Pick(values, indexes), ttl)
+	})
+}
+
+// beforeWrite returns the TTL override of the options, or why nothing can be written.
+func (t *tagged) beforeWrite(options []WriteOption) (time.Duration, error) {
+	ttl, err := ttlOverride(t.items.name(), options)
+	return ttl, cmp.Or(err, t.items.reads.Scope.Err())
+}
+
+func (t *tagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
+	entry, _ := t.items.reads.Expiry.Of(location, value) // the write reports the error
+	return t.items.reads.Expiry.MaxRemote(entry, override)
+}
+
+func (t *tagged) update(ctx context.Context, key string, change write.Change, options []WriteOption) (value erased.Value, err error) {
+	ttl, err := t.beforeWrite(options)
+	if err != nil {
+		return value, err
+	}
+	if t.index.Redis == nil {
+		return t.items.update(ctx, key, change, nil) // for its error
+	}
+	registered := t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
+	failures, err := t.index.Write(ctx, tags.Update, []string{key}, []time.Duration{registered}, func(locations []string, _ []int) (failures []error, err error) {
+		value, failures, err = t.items.writes.Update(ctx, locations[0], func(current erased.Value, exists bool) (erased.Value, error) {
+			next, err := change(current, exists)
+			if err != nil {
+				return next, err
+			}
+			if longer := t.maxTTL(locations[0], next, ttl); longer > registered {
+				err = t.index.Register(ctx, locations, []time.Duration{longer})
+			}
+			return next, err
+		}, ttl)
+		return failures, err
+	})
+	return value, writeFailure(t.items.name(), "update", err, failureOfOne(failures))
+}
+
+func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) error {
+	ttl, err := t.beforeWrite(options)
+	if err != nil {
+		return err
+	}
+	if t.index.Redis == nil {
+		return t.items.touch(ctx, key, nil) // for its error
+	}
+	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
+	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, func(locations []string, _ []int) ([]error, error) {
+		return t.items.writes.Touch(ctx, locations[0], ttl)
+	})
+	return writeFailure(t.items.name(), "touch", err, failureOfOne(failures))
+}
+
+// deleteAs names the operation in its error.
+func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
+	failures, err := t.delete(ctx, keys)
+	return writeFailure(t.items.name(), operation, err, failureOfKeys(keys, failures))
+}
+
+func (t *tagged) delete(ctx context.Context, keys []string) ([]error, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+	if err := t.items.reads.Scope.Err(); err != nil {
+		return nil, err
+	}
+	if t.index.Redis == nil {
+		return nil, t.index.InvalidateItems(ctx, keys)
+	}
+	return t.index.Write(ctx, tags.Delete, keys, nil, func(locations []string, _ []int) ([]error, error) {
+		return t.items.writes.Delete(ctx, locations, false)
+	})
+}
+
+// deleteEach returns one result per key. An invalid key does not hold up the others.
+func (t *tagged) deleteEach(ctx context.Context, keys []string) []error {
+	failures := t.index.DeleteInvalid(ctx, keys)
+	var valid []int
+	for i, err := range failures {
+		if err == nil {
+			valid = append(valid, i)
+		}
+	}
+	results, err := t.delete(ctx, lists.Pick(keys, valid))
+	for n, i := range valid {
+		if failures[i] = err; err == nil && results != nil {
+			failures[i] = results[n]
+		}
+	}
+	return failures
+}
+
+// erase deletes items under every generation of their tags.
+func (t *tagged) erase(ctx context.Context, keys []string) error {
+	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
+	err := t.items.reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
+		location := strings.TrimPrefix(full, prefix)
+		return len(location) > tags.LocationBytes && erased[tags.KeyOf(location)]
+	})
+	if err != nil {
+		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w", t.items.name(), err)
+	}
+	return nil
+}
+
+// prefix returns Config.Prefix.
+func (t *tagged) prefix() string { return strings.TrimSuffix(t.index.Items.Prefix, itemsPrefix) }
+
+func (t *tagged) itemOf(full string) (key string, ok bool) {
+	return strings.CutPrefix(full, t.prefix())
+}
+
+// taggedCaches returns the client's open Tagged caches.
+func (c *Client) taggedCaches() (all []*tagged) {
+	for _, entry := range c.node.Caches.All() {
+		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
+			all = append(all, typed.asTagged())
+		}
+	}
+	return all
+}
+
+// asTagged returns the open Tagged whose items these are, or nil.
+func (m *member) asTagged() *tagged {
+	if m.Flags()&readthrough.Closed != 0 {
+		return nil
+	}
+	return m.tagged
+}
