@@ -4,6 +4,7 @@
 //
 //	go run . [-only hit,miss] [-rounds 21] [-write]
 //	go run . -only scale -cells B,100,keys,aside
+//	go run . -only build -cells cache,sturdyc
 package main
 
 import (
@@ -68,10 +69,14 @@ var suites = []suite{
 	{"trackers", figures(trackers)},
 	{"fleet", figures(fleets)},
 	{"loss", figures(losses)},
+	{buildSuite, builds},
 }
 
+// onRequest reports whether the suite runs only if -only names it.
+func (s suite) onRequest() bool { return s.name == buildSuite }
+
 func main() {
-	only := flag.String("only", "", "the suites to run, separated by commas; all by default")
+	only := flag.String("only", "", "the suites to run, separated by commas; by default all but "+buildSuite)
 	rounds := flag.Int("rounds", 21, "rounds of each contender")
 	write := flag.Bool("write", false, "replace the sections of these suites in "+resultsFile+", and their charts and tables in the manual")
 	flag.Parse()
@@ -137,7 +142,7 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 // choose returns the suites that -only names.
 func choose(only string) (chosen []suite, err error) {
 	if only == "" {
-		return suites, nil
+		return slices.DeleteFunc(slices.Clone(suites), suite.onRequest), nil
 	}
 	var names []string
 	for _, s := range suites {

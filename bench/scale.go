@@ -16,7 +16,8 @@ import (
 
 var (
 	cellsFlag = flag.String("cells", "",
-		"scale: the workloads, fleet sizes and strategies to run, such as B,100,keys,aside; also prints Redis's commandstats")
+		"scale: the workloads, fleet sizes and strategies to run, such as B,100,keys,aside; also prints Redis's commandstats\n"+
+			"build: the contenders and numbers of types, such as cache,sturdyc,1,5")
 	baselineFlag = flag.String("baseline", "",
 		"scale, writes: other builds of this program, separated by commas, to compare nearcache with")
 )
