@@ -1,0 +1,94 @@
+package service
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// String describes the service in four lines.
+func (s Service) String() string {
+	return fmt.Sprintf("source:  %v\ntraffic: %v\ncache:   %s\nevent:   %v", s.Source, s.Traffic, s.cache(), s.Event)
+}
+
+type phrases []string
+
+func (p *phrases) add(format string, args ...any) { *p = append(*p, fmt.Sprintf(format, args...)) }
+
+func (p *phrases) join() string { return strings.Join(*p, "; ") }
+
+func (s Service) cache() string {
+	var p phrases
+	p.add("%d node(s)", s.Nodes)
+	p.add("%d keys, %d %% in Redis at the start", s.Keys, s.StoredPercent)
+	p.add("TTL %v", s.TTL)
+	p.add("LoadTimeout %v", s.LoadTimeout)
+	p.add("round trip %v", s.RoundTrip)
+	if s.Transactions {
+		p.add("loads use the reader's transaction")
+	}
+	return p.join()
+}
+
+func (s Source) String() string {
+	var p phrases
+	p.add("a load takes %v ± %.0f %%", s.Load, 100*s.Spread)
+	if s.FastPercent > 0 {
+		p.add("%d %% of the keys take %v", s.FastPercent, s.FastLoad)
+	}
+	if s.PerRow > 0 {
+		p.add("each further row adds %v", s.PerRow)
+	}
+	switch s.Limit {
+	case Pool:
+		p.add("pool of %d", s.Capacity)
+	case RateWaits:
+		p.add("delays queries above %d in %v", s.Capacity, s.Window)
+	case RateRefuses:
+		p.add("refuses queries above %d in %v", s.Capacity, s.Window)
+	case OncePerKey:
+		p.add("refuses a second query for a key")
+	}
+	return p.join()
+}
+
+func (t Traffic) String() string {
+	var p phrases
+	p.add("%d reads in %v with %s", t.Reads, t.Length, describeDeadline(t.Deadline))
+	if t.Bursts > 0 {
+		p.add("%d bursts", t.Bursts)
+	}
+	if t.Skewed {
+		p.add("hot keys")
+	}
+	if t.PagePercent > 0 {
+		p.add("%d %% are batches of %d", t.PagePercent, t.PageSize)
+	}
+	if t.Jobs > 0 {
+		p.add("%d job(s) of %d keys with %s", t.Jobs, t.JobSize, describeDeadline(t.JobDeadline))
+	}
+	if t.Writes > 0 {
+		p.add("%d × %s", t.Writes, t.WriteKind)
+	}
+	return p.join()
+}
+
+func describeDeadline(deadline time.Duration) string {
+	if deadline == 0 {
+		return "no deadline"
+	}
+	return fmt.Sprintf("deadline %v", deadline)
+}
+
+func (e Event) String() string {
+	switch e.Kind {
+	case SlowSource:
+		return fmt.Sprintf("at %v the source is %d times slower, for %v", e.At, e.Factor, e.Lasts)
+	case RedisPause:
+		return fmt.Sprintf("at %v Redis pauses for %v", e.At, e.Lasts)
+	case KilledNode:
+		return fmt.Sprintf("at %v node 0 is killed", e.At)
+	default:
+		return "none"
+	}
+}

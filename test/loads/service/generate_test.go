@@ -1,0 +1,93 @@
+package service
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+)
+
+const testedSeeds = 500
+
+func TestSeedDecidesTheService(t *testing.T) {
+	for seed := range uint64(20) {
+		if !reflect.DeepEqual(Generate(seed), Generate(seed)) {
+			t.Errorf("seed %d gives two different services", seed)
+		}
+		if reflect.DeepEqual(Generate(seed).Requests, Generate(seed+1).Requests) {
+			t.Errorf("seeds %d and %d give the same requests", seed, seed+1)
+		}
+	}
+}
+
+func TestServicesAreValid(t *testing.T) {
+	for seed := range uint64(testedSeeds) {
+		s := Generate(seed)
+		if !slices.IsSortedFunc(s.Requests, func(a, b Request) int { return cmp.Compare(a.At, b.At) }) {
+			t.Errorf("seed %d: the requests are out of order", seed)
+		}
+		for _, r := range s.Requests {
+			if s.Event.Kind == KilledNode && r.Node == 0 && r.At >= s.Event.At {
+				t.Fatalf("seed %d: %+v goes to the killed node", seed, r)
+			}
+			if takes := s.Source.Duration(r.Keys); takes >= min(s.LoadTimeout, s.TTL) {
+				t.Fatalf("seed %d: a healthy load of %v outlasts LoadTimeout or the TTL:\n%v", seed, takes, s)
+			}
+			if distinct := slices.Compact(slices.Sorted(slices.Values(r.Keys))); len(distinct) != len(r.Keys) {
+				t.Fatalf("seed %d: %+v repeats a key", seed, r)
+			}
+		}
+	}
+}
+
+// Each situation has been harmed by a rule that helped another one.
+func TestSeedsCoverKnownSituations(t *testing.T) {
+	outlastsHalf := func(d time.Duration, s Service) bool { return s.Traffic.Deadline/2 < d && d < s.Traffic.Deadline }
+	situations := map[string]func(Service) bool{
+		"a long batch beside fast single reads": func(s Service) bool {
+			deadline := s.Traffic.Deadline
+			return s.Traffic.JobSize == 500 && s.Source.Load < deadline && deadline < s.longestLoad()
+		},
+		"a load that must not run twice": func(s Service) bool {
+			return s.Source.Limit == OncePerKey && s.Nodes > 1 && outlastsHalf(s.Source.Load, s)
+		},
+		"a few reports that outlast every deadline": func(s Service) bool {
+			return s.missesFail() && s.Source.Load > 5*time.Second && s.Keys <= 50
+		},
+		"a short pause during a burst for stored items": func(s Service) bool {
+			shortPause := s.Event.Kind == RedisPause && s.Event.Lasts < time.Second && outlastsHalf(s.Event.Lasts, s)
+			return shortPause && s.StoredPercent == 90 && s.Traffic.Bursts > 0 && s.Source.Load > s.Traffic.Deadline/2
+		},
+		"a transaction while another node loads": func(s Service) bool {
+			return s.Transactions && s.Nodes > 1 && outlastsHalf(s.Source.Load, s)
+		},
+		"a slow source with a pool": func(s Service) bool {
+			return s.Event.Kind == SlowSource && s.Source.Limit == Pool
+		},
+		"a killed node with slow loads": func(s Service) bool {
+			return s.Event.Kind == KilledNode && s.Source.Load > time.Second
+		},
+	}
+	seen := make(map[string]int)
+	for seed := range uint64(testedSeeds) {
+		s := Generate(seed + 1)
+		for name, matches := range situations {
+			if matches(s) {
+				seen[name]++
+			}
+		}
+	}
+	for name := range situations {
+		if seen[name] < 3 {
+			t.Errorf("only %d of %d seeds have %s", seen[name], testedSeeds, name)
+		}
+	}
+}
+
+func TestDurationOfABatch(t *testing.T) {
+	source := Source{Load: time.Second, PerRow: 10 * ms}
+	if got, want := source.Duration([]int{1, 2, 3}), 1020*ms; got != want {
+		t.Errorf("three rows take %v, want %v", got, want)
+	}
+}

@@ -1,0 +1,63 @@
+package service
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	burstLength   = 100 * ms
+	writeDeadline = 5 * time.Second
+)
+
+// requests draws the schedule from the service's traffic.
+func (d dice) requests(s Service) []Request {
+	t := s.Traffic
+	var all []Request
+	add := func(at time.Duration, kind Kind, keys []int, deadline time.Duration) {
+		all = append(all, Request{At: at, Node: d.IntN(s.Nodes), Kind: kind, Keys: keys, Deadline: deadline})
+	}
+	for range t.Reads {
+		if d.chance(t.PagePercent) {
+			add(d.arrival(t), GetMany, d.neighbours(s, t.PageSize), t.Deadline)
+		} else {
+			add(d.arrival(t), Get, d.neighbours(s, 1), t.Deadline)
+		}
+	}
+	for job := range t.Jobs {
+		period := t.Length / time.Duration(t.Jobs)
+		add(time.Duration(job)*period+d.instant(period/4), GetMany, d.neighbours(s, t.JobSize), t.JobDeadline)
+	}
+	for range t.Writes {
+		add(d.instant(t.Length), t.WriteKind, []int{d.IntN(s.Keys)}, writeDeadline)
+	}
+	slices.SortStableFunc(all, func(a, b Request) int { return cmp.Compare(a.At, b.At) })
+	return all
+}
+
+func (d dice) arrival(t Traffic) time.Duration {
+	if t.Bursts == 0 {
+		return d.instant(t.Length)
+	}
+	return time.Duration(d.IntN(t.Bursts))*t.burstPeriod() + d.instant(burstLength)
+}
+
+func (t Traffic) burstPeriod() time.Duration {
+	return (t.Length / time.Duration(t.Bursts)).Truncate(ms)
+}
+
+// neighbours draws a key by popularity, and returns n consecutive keys from there on.
+func (d dice) neighbours(s Service, n int) []int {
+	position := d.Float64()
+	if s.Traffic.Skewed {
+		position = math.Pow(position, 3)
+	}
+	first := int(position * float64(s.Keys))
+	keys := make([]int, n)
+	for i := range keys {
+		keys[i] = (first + i) % s.Keys
+	}
+	return keys
+}

@@ -1,0 +1,25 @@
+package service
+
+import "time"
+
+// A Result is what one side made of one seed. The sides are separate programs, and exchange results as JSON.
+type Result struct {
+	Seed uint64
+	Tally
+	Timeline []Tally        // by the start of each read and query, in equal parts of Traffic.Length
+	Failures map[string]int // failed reads by cause
+	Leaks    []string       // the stack of each goroutine of the library that outlived Close
+}
+
+// A Tally sums up reads and queries. A batch is one read, and fails if one of its keys fails.
+type Tally struct {
+	Reads, Failed int
+	P99           time.Duration // of all reads, including the failed ones
+
+	Rows               int // the keys of all queries that reached the source, whatever became of them
+	Queries            int
+	Cancelled, Refused int // queries
+}
+
+// FailedPercent returns the share of the reads that failed.
+func (t Tally) FailedPercent() float64 { return 100 * float64(t.Failed) / float64(max(1, t.Reads)) }

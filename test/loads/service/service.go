@@ -1,0 +1,134 @@
+// Package service describes a service that reads through a cache, and generates such services from seeds.
+//
+// The package does not import the library, so a seed means the same service in every release.
+package service
+
+import "time"
+
+// A Service is a fleet of nodes with one cache, one source and at most one event.
+type Service struct {
+	Nodes     int
+	RoundTrip time.Duration // to Redis
+
+	Keys          int
+	StoredPercent int // of the keys are in Redis at the start
+	TTL           time.Duration
+	LoadTimeout   time.Duration
+
+	// Transactions puts each read into a transaction, which the loader uses.
+	Transactions bool
+
+	Source   Source
+	Traffic  Traffic
+	Event    Event
+	Requests []Request // in order of time
+}
+
+// A Source is the database or the API behind the cache.
+type Source struct {
+	Load        time.Duration // of one slow key
+	FastLoad    time.Duration // of one fast key
+	FastPercent int           // of the keys are fast
+	Spread      float64       // the share by which a key's duration may differ from the above
+	PerRow      time.Duration // is added for each further key of a batch
+
+	Limit    Limit
+	Capacity int           // connections of a Pool, or queries in a Window
+	Window   time.Duration // of a rate limit
+}
+
+// A Limit says what a source does under pressure. All nodes share the limit.
+type Limit int
+
+// These are the limits.
+const (
+	Unlimited   Limit = iota
+	Pool              // a query waits for a connection
+	RateWaits         // a query above the rate waits
+	RateRefuses       // a query above the rate fails
+	OncePerKey        // a query fails while another one has one of its keys, as a token refresh does
+)
+
+// Traffic holds the parameters from which the requests were drawn.
+type Traffic struct {
+	Length   time.Duration
+	Reads    int
+	Deadline time.Duration // 0 is none
+	Skewed   bool          // a few keys get most requests
+	Bursts   int           // the reads arrive in this many bursts; 0 is a steady stream
+
+	PagePercent int // of the reads are batches of PageSize, with the usual deadline
+	PageSize    int
+
+	Jobs        int // further reads, each a batch of JobSize
+	JobSize     int
+	JobDeadline time.Duration // 0 is none
+
+	Writes    int
+	WriteKind Kind // Set or Delete
+}
+
+// A Request is one call of a node's cache. It starts on time, whether or not earlier requests have returned.
+type Request struct {
+	At       time.Duration
+	Node     int
+	Kind     Kind
+	Keys     []int
+	Deadline time.Duration // 0 is none
+}
+
+// A Kind names a method of the cache.
+type Kind string
+
+// These are the kinds of requests.
+const (
+	Get     Kind = "Get"
+	GetMany Kind = "GetMany"
+	Set     Kind = "Set"
+	Delete  Kind = "Delete"
+)
+
+// IsRead reports whether the request may load.
+func (r Request) IsRead() bool { return r.Kind == Get || r.Kind == GetMany }
+
+// An Event disturbs the service once.
+type Event struct {
+	Kind      EventKind
+	At, Lasts time.Duration
+	Factor    int // of SlowSource
+}
+
+// An EventKind says what an event does.
+type EventKind int
+
+// These are the kinds of events.
+const (
+	NoEvent    EventKind = iota
+	SlowSource           // queries that begin during the event take Factor times as long
+	RedisPause           // Redis executes no command, and catches up afterwards
+	KilledNode           // node 0 dies for good, and later requests go to the other nodes
+)
+
+// Covers reports whether the event is of this kind and in force at that time.
+func (e Event) Covers(kind EventKind, at time.Duration) bool {
+	return e.Kind == kind && e.At <= at && at < e.At+e.Lasts
+}
+
+// IsStored reports whether Redis has the key at the start.
+func (s Service) IsStored(key int) bool {
+	return 100*trait(key, storedTrait) < float64(s.StoredPercent)
+}
+
+// Duration returns how long a query for the keys takes on the healthy source.
+func (s Source) Duration(keys []int) time.Duration {
+	var slowest time.Duration
+	for _, key := range keys {
+		usual := s.Load
+		if 100*trait(key, speedTrait) < float64(s.FastPercent) {
+			usual = s.FastLoad
+		}
+		deviation := s.Spread * (2*trait(key, spreadTrait) - 1)
+		slowest = max(slowest, scale(usual, 1+deviation))
+	}
+	return slowest + time.Duration(len(keys)-1)*s.PerRow
+}
