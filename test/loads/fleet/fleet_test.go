@@ -1,0 +1,95 @@
+package fleet_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/test/loads/fleet"
+	"github.com/go-nearcache/nearcache/test/loads/service"
+)
+
+const ms = time.Millisecond
+
+// threeReads reads three keys, 10 ms apart. A load takes 100 ms, and the deadline is 250 ms.
+func threeReads() service.Service {
+	s := service.Service{
+		Nodes: 1, RoundTrip: ms, Keys: 3, TTL: time.Minute, LoadTimeout: 5 * time.Second,
+		Source: service.Source{Load: 100 * ms},
+	}
+	for key := range s.Keys {
+		at := time.Duration(key+1) * 10 * ms
+		read := service.Request{At: at, Kind: service.Get, Keys: []int{key}, Deadline: 250 * ms}
+		s.Requests = append(s.Requests, read)
+	}
+	return s
+}
+
+// Cache-aside is simple enough to predict, so it shows that the source and the events do what they say.
+func TestSourceAndEvents(t *testing.T) {
+	limited := func(limit service.Limit) func(*service.Service) {
+		return func(s *service.Service) { s.Source.Limit, s.Source.Capacity, s.Source.Window = limit, 1, 120*ms }
+	}
+	event := func(e service.Event) func(*service.Service) { return func(s *service.Service) { s.Event = e } }
+	for _, test := range []struct {
+		name         string
+		change       func(*service.Service)
+		failed, rows int
+		p99          time.Duration
+	}{
+		{"healthy", func(*service.Service) {}, 0, 3, 100 * ms},
+		{"stored", func(s *service.Service) { s.StoredPercent = 100 }, 0, 0, 0},
+		{"pool", limited(service.Pool), 1, 3, 250 * ms},
+		{"rate that waits", limited(service.RateWaits), 1, 3, 250 * ms},
+		{"rate that refuses", limited(service.RateRefuses), 2, 3, 100 * ms},
+		{"once per key", func(s *service.Service) {
+			s.Nodes, s.Source.Limit = 2, service.OncePerKey
+			s.Requests[1].Node, s.Requests[1].Keys = 1, []int{0}
+		}, 1, 3, 100 * ms},
+		{"slow source", event(service.Event{Kind: service.SlowSource, Lasts: 15 * ms, Factor: 2}), 0, 3, 200 * ms},
+		{"pause", event(service.Event{Kind: service.RedisPause, Lasts: 50 * ms}), 0, 3, 140 * ms},
+		{"killed node", event(service.Event{Kind: service.KilledNode, At: 115 * ms}), 2, 3, 100 * ms},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			s := threeReads()
+			test.change(&s)
+			log := run(t, s, fleet.CacheAside)
+			got := log.Tally(0, fleet.Forever)
+			got.P99 = got.P99.Truncate(10 * ms) // the number of round trips varies
+			if got.Failed != test.failed || got.Rows != test.rows || got.P99 != test.p99 {
+				t.Errorf("got %+v, want %d failed, %d rows and a p99 of %v:\n%s",
+					got, test.failed, test.rows, test.p99, log.Trace())
+			}
+		})
+	}
+}
+
+type leftOpen struct{ fleet.Cache }
+
+func (leftOpen) Close() {}
+
+func TestGoroutinesAfterCloseAreReported(t *testing.T) {
+	library := fleet.Library(nearcache.Options{})
+	if leaks := run(t, threeReads(), library).Leaks; len(leaks) > 0 {
+		t.Errorf("a closed client leaks %q", leaks)
+	}
+	virtualtime.Test(t, func(t *testing.T) {
+		leaking := func(s service.Service, redis rueidis.ClientOption, load fleet.Loader) (fleet.Cache, error) {
+			cache, err := library(s, redis, load)
+			if err != nil {
+				return nil, err
+			}
+			t.Cleanup(func() {
+				cache.Close()
+				time.Sleep(time.Second) // the network delivers its last packets
+			})
+			return leftOpen{cache}, nil
+		}
+		if len(fleet.Run(t, threeReads(), leaking).Leaks) == 0 {
+			t.Error("an open client has no goroutine")
+		}
+	})
+}

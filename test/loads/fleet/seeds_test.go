@@ -1,0 +1,66 @@
+package fleet_test
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/test/loads/fleet"
+	"github.com/go-nearcache/nearcache/test/loads/service"
+)
+
+var (
+	seeds   = flag.String("seeds", "1,2,3", "the seeds to run, with commas")
+	aside   = flag.Bool("aside", false, "run cache-aside in place of the library")
+	results = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
+	trace   = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
+)
+
+// TestSeeds is the program of one side: testing/synctest needs a test. The command test/loads sets its flags, and
+// copies no other test into a release. Without flags, the test shows that a few services run and get the right values.
+func TestSeeds(t *testing.T) {
+	side := fleet.Library(nearcache.Options{})
+	if *aside {
+		side = fleet.CacheAside
+	}
+	for name := range strings.SplitSeq(*seeds, ",") {
+		seed, err := strconv.ParseUint(name, 10, 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(name, func(t *testing.T) {
+			s := service.Generate(seed)
+			log := run(t, s, side)
+			if *trace != "" {
+				write(t, *trace, []byte(log.Trace()))
+			}
+			if *results == "" {
+				return
+			}
+			encoded, err := json.Marshal(log.Result(seed, s.Traffic.Length))
+			if err != nil {
+				t.Fatal(err)
+			}
+			write(t, filepath.Join(*results, name+".json"), encoded)
+		})
+	}
+}
+
+func run(t *testing.T, s service.Service, side fleet.Side) (log *fleet.Log) {
+	t.Helper()
+	virtualtime.Test(t, func(t *testing.T) { log = fleet.Run(t, s, side) })
+	return log
+}
+
+func write(t *testing.T, path string, data []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, data, 0o644); err != nil {
+		t.Fatal(err)
+	}
+}

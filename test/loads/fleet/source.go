@@ -1,0 +1,72 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/go-nearcache/nearcache/test/loads/service"
+)
+
+// A source answers the queries of all nodes. A query obeys its context, and then frees its capacity at once.
+type source struct {
+	service service.Service
+	limit   limit
+	log     *Log
+}
+
+func newSource(s service.Service, log *Log) *source {
+	return &source{service: s, limit: newLimit(s.Source), log: log}
+}
+
+func (s *source) load(ctx context.Context, node int, names []string) (map[string]string, error) {
+	keys := make([]int, len(names))
+	for i, name := range names {
+		key, err := strconv.Atoi(name)
+		if err != nil {
+			return nil, err
+		}
+		keys[i] = key
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+
+	release, err := s.limit.admit(ctx, keys)
+	if err != nil && !errors.Is(err, errRefused) {
+		return nil, err // the query gave up before it reached the source
+	}
+	began := s.log.now()
+	if err == nil {
+		err = s.query(ctx, keys)
+		release()
+	}
+	s.log.addQuery(node, keys, began, err)
+	if err != nil {
+		return nil, err
+	}
+	return items(names), nil
+}
+
+func (s *source) query(ctx context.Context, keys []int) error {
+	takes := s.service.Source.Duration(keys)
+	if event := s.service.Event; event.Covers(service.SlowSource, s.log.now()) {
+		takes *= time.Duration(event.Factor)
+	}
+	if s.service.Transactions {
+		if tx, ok := ctx.Value(transactionKey{}).(*transaction); ok {
+			return tx.query(ctx, takes)
+		}
+	}
+	return sleep(ctx, takes)
+}
+
+func sleep(ctx context.Context, length time.Duration) error {
+	select {
+	case <-time.After(length):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
