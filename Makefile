@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis faults bench patterns incidents services simulate planted chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis faults bench patterns incidents services simulate planted loads chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,6 +62,11 @@ simulate: ## generated options, calls and faults in virtual time, every run judg
 
 planted: ## how soon the simulation finds each fault that is planted in the library: DURATION (for each, default 2m), RUN (selects faults), SEED, OPTION
 	@cd test/simulation && go run ./planted -duration $(or $(DURATION),2m) -seed $(or $(SEED),0) -run '$(RUN)' -option '$(OPTION)'
+
+loads: ## generated services with slow, limited and batched sources, compared with releases: SEEDS (default 500), SEED (the first seed; alone, the only one), AGAINST (commits and cache-aside, with commas), SUBJECT (a commit in place of the tree)
+	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
+		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
+		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside)"
 
 chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas, bus), OPTION (RequireKeyTracking)
 	@scripts/install redis-server postgres

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/go-nearcache/nearcache/test/loads/service"
+)
+
+// worstSeeds is how many lost seeds the summary describes for each release.
+const worstSeeds = 3
+
+// A page is text whose tabs form columns.
+type page struct{ text strings.Builder }
+
+func (p *page) line(format string, args ...any) { fmt.Fprintf(&p.text, format+"\n", args...) }
+
+func (p *page) String() string {
+	var aligned strings.Builder
+	table := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
+	fmt.Fprint(table, p.text.String())
+	_ = table.Flush() // a Builder never fails
+	return aligned.String()
+}
+
+// summary reports many seeds.
+func (c comparison) summary() string {
+	var p page
+	p.line("\nside\tmean failed\trows\tmedian p99\t%s loses\t%[1]s wins\tseeds that leak", c.subject.name)
+	for _, s := range c.sides() {
+		rows := 0
+		var p99s []time.Duration
+		for _, r := range s.results {
+			rows += r.Rows
+			p99s = append(p99s, r.P99)
+		}
+		slices.Sort(p99s)
+		p.line("%s\t%.2f %%\t%d\t%v\t%d\t%d\t%d", s.name, s.meanFailedPercent(), rows, short(p99s[len(p99s)/2]),
+			len(lostSeeds(c.subject, s)), len(lostSeeds(s, c.subject)), len(s.leakingSeeds()))
+	}
+	for _, release := range c.releases() {
+		lost := lostSeeds(c.subject, release)
+		if len(lost) == 0 {
+			continue
+		}
+		var seeds []uint64
+		for _, i := range lost {
+			seeds = append(seeds, release.results[i].Seed)
+		}
+		p.line("\nLost against %s, the worst first: %v", release.name, seeds)
+		for _, i := range lost[:min(len(lost), worstSeeds)] {
+			c.describeSeed(&p, i)
+		}
+	}
+	if seeds := c.subject.leakingSeeds(); len(seeds) > 0 {
+		p.line("\nGoroutines outlive Close in these seeds: %v", seeds)
+	}
+	return p.String()
+}
+
+// details reports a single seed.
+func (c comparison) details() string {
+	var p page
+	c.describeSeed(&p, 0)
+	length := service.Generate(c.subject.results[0].Seed).Traffic.Length
+	for _, s := range c.sides() {
+		r := s.results[0]
+		p.line("\n%s, traced in %s", s.name, s.trace)
+		p.line("  from\t%s", tallyHeader)
+		for part, t := range r.Timeline {
+			p.line("  %v\t%s", length*time.Duration(part)/time.Duration(len(r.Timeline)), tallyRow(t))
+		}
+		for _, cause := range slices.Sorted(maps.Keys(r.Failures)) {
+			p.line("  %d reads: %s", r.Failures[cause], cause)
+		}
+		for _, stack := range r.Leaks {
+			p.line("  outlives Close: %s", stack)
+		}
+	}
+	return p.String()
+}
+
+func (c comparison) describeSeed(p *page, index int) {
+	seed := c.subject.results[index].Seed
+	p.line("\nmake loads SEED=%d", seed)
+	for line := range strings.SplitSeq(service.Generate(seed).String(), "\n") {
+		p.line("  %s", line)
+	}
+	p.line("    side\t%s", tallyHeader)
+	for _, s := range c.sides() {
+		p.line("    %s\t%s", s.name, tallyRow(s.results[index].Tally))
+	}
+}
+
+const tallyHeader = "reads\tfailed\trows\tqueries\tcancelled\trefused\tp99"
+
+func tallyRow(t service.Tally) string {
+	return fmt.Sprintf("%d\t%d (%.1f %%)\t%d\t%d\t%d\t%d\t%v",
+		t.Reads, t.Failed, t.FailedPercent(), t.Rows, t.Queries, t.Cancelled, t.Refused, short(t.P99))
+}
+
+func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
+
+func describeFigures(figures []figure) string {
+	var p page
+	p.line("\nfigure\tvalue\trequired\tverdict")
+	for _, f := range figures {
+		verdict := "ok"
+		if f.missed() {
+			verdict = "MISSED"
+		}
+		p.line("%s\t%.2f %s\tat most %v\t%s", f.name, f.value, f.unit, f.limit, verdict)
+	}
+	return p.String()
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/go-nearcache/nearcache/test/loads/service"
+)
+
+func tally(failed, rows int) service.Tally {
+	return service.Tally{Reads: 1000, Failed: failed, Rows: rows}
+}
+
+func TestLoses(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		subject, other service.Tally
+		want           bool
+	}{
+		{"equal", tally(50, 100), tally(50, 100), false},
+		{"just under 3 points", tally(79, 100), tally(50, 100), false},
+		{"3 points", tally(80, 100), tally(50, 100), true},
+		{"fewer rows excuse no failures", tally(80, 10), tally(50, 100), true},
+		{"just under half as many rows again", tally(50, 149), tally(50, 100), false},
+		{"half as many rows again", tally(50, 150), tally(50, 100), true},
+		{"more rows, but fewer failures", tally(49, 900), tally(50, 100), false},
+		{"no rows on either side", tally(0, 0), tally(0, 0), false},
+		{"rows against none", tally(0, 5), tally(0, 0), true},
+	} {
+		if got := loses(test.subject, test.other); got != test.want {
+			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// sideWith returns a side of 100 seeds. The first seeds fail these many of 1,000 reads, and the others none.
+func sideWith(name string, failed ...int) side {
+	s := side{name: name}
+	for i, n := range slices.Concat(failed, make([]int, 100-len(failed))) {
+		s.results = append(s.results, service.Result{Seed: uint64(i + 1), Tally: tally(n, 100)})
+	}
+	return s
+}
+
+func TestFigures(t *testing.T) {
+	leaking := sideWith("leaking")
+	leaking.results[7].Leaks = []string{"probe"}
+	good, bad := sideWith("good"), sideWith("bad", 900, 900, 900, 900)
+	for _, test := range []struct {
+		name   string
+		sides  []side // the subject first
+		missed string // the beginning of the figure's name
+	}{
+		{"3 % lost", []side{sideWith("tree", 30, 30, 30), good}, ""},
+		{"4 % lost", []side{sideWith("tree", 30, 30, 30, 30), bad, good}, "seeds lost against good"},
+		{"mean at its limit", []side{sideWith("tree", 500), good}, ""},
+		{"the best release", []side{sideWith("tree", 501), bad, good}, "mean share of failed reads above good"},
+		{"cache-aside is only reported", []side{bad, bad, sideWith(cacheAside)}, ""},
+		{"the subject leaks", []side{leaking, good}, "goroutines after Close"},
+		{"a release leaks", []side{good, leaking}, ""},
+	} {
+		var missed []string
+		for _, f := range (comparison{test.sides[0], test.sides[1:]}).figures() {
+			if f.missed() {
+				missed = append(missed, f.name)
+			}
+		}
+		asWanted := len(missed) == 0
+		if test.missed != "" {
+			asWanted = len(missed) == 1 && strings.HasPrefix(missed[0], test.missed)
+		}
+		if !asWanted {
+			t.Errorf("%s: the missed figures are %q, want %q", test.name, missed, test.missed)
+		}
+	}
+}
+
+func TestWorstSeedComesFirst(t *testing.T) {
+	got := lostSeeds(sideWith("tree", 40, 10, 300, 90), sideWith("release"))
+	if want := []int{2, 3, 0}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
