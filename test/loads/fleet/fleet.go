@@ -132,12 +132,24 @@ func (f *fleet) disturb() {
 	time.Sleep(e.At)
 	switch e.Kind {
 	case service.RedisPause:
-		for _, n := range f.nodes {
-			n.network.pause(e.Lasts)
-		}
+		f.onNetworks(func(n *network) { n.pause(e.Lasts) })
+	case service.RedisOutage:
+		f.onNetworks((*network).disconnect)
+		time.Sleep(e.Lasts)
+		f.onNetworks((*network).reconnect)
+	case service.LateTracking:
+		f.onNetworks(func(n *network) { n.delayTracking(e.Delay) })
+		time.Sleep(e.Lasts)
+		f.onNetworks(func(n *network) { n.delayTracking(0) })
 	case service.KilledNode:
 		f.nodes[0].network.disconnect() // first, so that the node releases no lease
 		f.nodes[0].die()
+	}
+}
+
+func (f *fleet) onNetworks(do func(*network)) {
+	for _, n := range f.nodes {
+		do(n.network)
 	}
 }
 

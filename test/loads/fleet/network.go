@@ -20,10 +20,11 @@ type network struct {
 	dialRedis dialFunc
 	roundTrip time.Duration
 
-	mu           sync.Mutex
-	connections  []*connection
-	pausedUntil  time.Time
-	disconnected bool
+	mu            sync.Mutex
+	connections   []*connection
+	pausedUntil   time.Time
+	trackingDelay time.Duration
+	disconnected  bool
 }
 
 func newNetwork(dialRedis dialFunc, roundTrip time.Duration) *network {
@@ -63,12 +64,28 @@ func (n *network) disconnect() {
 	n.connections = nil
 }
 
+func (n *network) reconnect() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.disconnected = false
+}
+
+// delayTracking makes the heartbeats late, by which a node knows that it has had all pushes.
+func (n *network) delayTracking(delay time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.trackingDelay = delay
+}
+
 // A connection queues what the client sends. Redis also gets the commands of a client that has hung up, as over TCP.
 type connection struct {
 	net.Conn
 	network *network
 	closed  atomic.Bool
-	queue   []packet // guarded by network.mu; deliver runs while the queue is not empty
+
+	// network.mu guards these.
+	tracks bool
+	queue  []packet // deliver runs while the queue is not empty
 }
 
 type packet struct {
@@ -110,6 +127,10 @@ func (c *connection) send(data []byte) {
 	due := time.Now()
 	if n.pausedUntil.After(due) {
 		due = n.pausedUntil
+	}
+	c.tracks = c.tracks || bytes.Contains(data, []byte("TRACKING"))
+	if c.tracks {
+		due = due.Add(n.trackingDelay)
 	}
 	c.queue = append(c.queue, packet{due.Add(n.roundTrip), data})
 	if len(c.queue) == 1 {

@@ -88,6 +88,10 @@ func (e Event) String() string {
 		return fmt.Sprintf("at %v Redis pauses for %v", e.At, e.Lasts)
 	case KilledNode:
 		return fmt.Sprintf("at %v node 0 is killed", e.At)
+	case RedisOutage:
+		return fmt.Sprintf("at %v Redis is down for %v", e.At, e.Lasts)
+	case LateTracking:
+		return fmt.Sprintf("at %v the tracking connections are %v behind, for %v", e.At, e.Delay, e.Lasts)
 	default:
 		return "none"
 	}

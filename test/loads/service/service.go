@@ -95,18 +95,21 @@ func (r Request) IsRead() bool { return r.Kind == Get || r.Kind == GetMany }
 type Event struct {
 	Kind      EventKind
 	At, Lasts time.Duration
-	Factor    int // of SlowSource
+	Factor    int           // of SlowSource
+	Delay     time.Duration // of LateTracking
 }
 
 // An EventKind says what an event does.
 type EventKind int
 
-// These are the kinds of events.
+// These are the kinds of events. Only fixed scenarios use the last two.
 const (
-	NoEvent    EventKind = iota
-	SlowSource           // queries that begin during the event take Factor times as long
-	RedisPause           // Redis executes no command, and catches up afterwards
-	KilledNode           // node 0 dies for good, and later requests go to the other nodes
+	NoEvent      EventKind = iota
+	SlowSource             // queries that begin during the event take Factor times as long
+	RedisPause             // Redis executes no command, and catches up afterwards
+	KilledNode             // node 0 dies for good, and later requests go to the other nodes
+	RedisOutage            // Redis resets and refuses connections, and keeps its data
+	LateTracking           // each round trip on a tracking connection takes Delay longer
 )
 
 // Covers reports whether the event is of this kind and in force at that time.
