@@ -43,6 +43,11 @@
 // The order of goroutines and the library's own random choices vary, so two runs of a seed differ a little.
 // A release loses at most about one of 500 seeds against itself.
 //
+// # Fixed scenarios
+//
+// TestOverload in package fleet takes one small service through five overloads, with default settings and with
+// RequireKeyTracking. Each overload has a fixed limit of failed reads. make test runs it, and -v shows cache-aside too.
+//
 // # Cost
 //
 // One side takes about 30 s of CPU for 500 seeds, and about as long to compile.
