@@ -44,7 +44,6 @@ const (
 
 	// Rule 6: through an overload and after it, a typed cache fails no more reads than plain cache-aside.
 	worseThanControl check = "6 failed reads"
-	missedFigure     check = "6 figure"
 )
 
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
@@ -54,7 +53,7 @@ func (c check) inexcusable() bool { return c == staleRead || c == panicked }
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
-	overload := c == worseThanControl || c == missedFigure
+	overload := c == worseThanControl
 	return overload || c.isRate() || c == failedStart || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
 }
 

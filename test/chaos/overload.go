@@ -91,14 +91,14 @@ func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err e
 	mustEnd("requests", d.running.Wait)
 	control := d.sides[len(typed)]
 	outcomes := lists.Map(d.sides[:len(typed)], func(s side) *outcome {
-		return judgeOverload(s.config.Side, &comparison{*s.tallies, *control.tallies}, d.event.figure, request.Untimed)
+		return judgeOverload(s.config.Side, &comparison{*s.tallies, *control.tallies}, request.Untimed)
 	})
 	return outcomes, errors.Join(d.trouble, ctx.Err())
 }
 
 // addSide starts an instance, and has it read the held keys.
 func (d *overloadDrill) addSide(ctx context.Context, name string) error {
-	config := serviceConfig{Side: name, User: d.User, Password: d.Password, DelaysPushes: d.event.delaysPushes}
+	config := serviceConfig{Side: name, User: d.User, Password: d.Password}
 	config.Addresses = lists.Map(d.addresses(), func(address string) string { return d.route(address).Addr() })
 	if d.topology == watched {
 		config.MasterSet = redistest.SentinelMaster

@@ -73,10 +73,6 @@ func (i *instance) setQueryTime(length time.Duration) error {
 	return i.service.Call("service.SetQueryTime", length, nil)
 }
 
-func (i *instance) setPushDelay(delay time.Duration) error {
-	return i.service.Call("service.SetPushDelay", delay, nil)
-}
-
 func (i *instance) kill() {
 	_ = i.command.Process.Kill() // it may have ended
 	_ = i.command.Wait()

@@ -2,10 +2,7 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
-	"net"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -23,9 +20,8 @@ const (
 
 // A service is the program that an instance runs. The drill calls its exported methods through net/rpc.
 type service struct {
-	source    *pooledSource
-	get       func(ctx context.Context, key string) (string, error)
-	pushDelay atomic.Int64
+	source *pooledSource
+	get    func(ctx context.Context, key string) (string, error)
 }
 
 // The arguments are aliases, because net/rpc refuses unexported types.
@@ -33,7 +29,6 @@ type (
 	serviceConfig = struct {
 		Side, User, Password, MasterSet string
 		Addresses                       []string
-		DelaysPushes                    bool
 	}
 	serviceRead = struct {
 		Key      string
@@ -45,9 +40,6 @@ type (
 func (s *service) Open(c serviceConfig, _ *bool) error {
 	option := rueidis.ClientOption{InitAddress: c.Addresses, Username: c.User, Password: c.Password}
 	option.Sentinel.MasterSet = c.MasterSet
-	if c.DelaysPushes {
-		option.DialCtxFn = s.dial
-	}
 	if c.Side == controlSide {
 		option.DisableCache = true
 		option.DisableRetry = true
@@ -70,14 +62,6 @@ func (s *service) Open(c serviceConfig, _ *bool) error {
 	return err
 }
 
-func (s *service) dial(ctx context.Context, address string, dialer *net.Dialer, _ *tls.Config) (net.Conn, error) {
-	conn, err := dialer.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
-	}
-	return delayPushes(conn, &s.pushDelay), nil
-}
-
 // Get serves one request. A failed read sets failure, whereas an error ends the drill.
 func (s *service) Get(read serviceRead, failure *string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), read.Deadline)
@@ -93,11 +77,6 @@ func (s *service) Get(read serviceRead, failure *string) error {
 
 func (s *service) SetQueryTime(length time.Duration, _ *bool) error {
 	s.source.queryTime.Store(int64(length))
-	return nil
-}
-
-func (s *service) SetPushDelay(delay time.Duration, _ *bool) error {
-	s.pushDelay.Store(int64(delay))
 	return nil
 }
 
