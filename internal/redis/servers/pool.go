@@ -119,6 +119,9 @@ func (p *Pool) Close(ctx context.Context) (err error) {
 	if p.Client != nil {
 		p.Client.Close()
 	}
+	if p.unowned != nil {
+		p.unowned.Send.Close() // it may be probing its circuit
+	}
 	return err
 }
 
