@@ -3,6 +3,7 @@ package l2
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -20,6 +21,7 @@ type Store struct {
 	Config
 	Announcer
 	Leases      Leases
+	Holders     Holders
 	Tombstones  Tombstones
 	Scanner     Scanner
 	Undelivered Undelivered // deletions that wait for Redis
@@ -59,6 +61,7 @@ type Caches interface {
 func New(config Config) *Store {
 	r := &Store{Config: config, Announcer: pushed{}}
 	r.Leases.store, r.Tombstones.store, r.Scanner.store, r.Pending.store = r, r, r, r
+	r.Holders.store, r.Holders.id = r, rand.Text()[:holderIDLength]
 	for _, u := range []*Undelivered{&r.Undelivered, &r.Unannounced} {
 		u.store, u.keys, u.prefixes = r, make(map[string]*pendingKey), make(map[string]*pendingPrefix)
 		u.markers, u.inFlight = make(map[string]*pendingMarker), make(map[string]*inFlightKey)

@@ -30,14 +30,15 @@ const (
 	AbsentMarker   = ReservedPrefix + "absent"
 )
 
-// NewLease returns a unique marker. It ends with a zero byte and the load's traceparent, if any, so that waiting nodes can link to the load.
-func NewLease(traceParent string) string { return newMarker(leasePrefix, traceParent) }
+// NewLease returns a unique marker that names no holder: see Holders.NewLease. It ends with a zero byte and the load's
+// traceparent, if any, so that waiting nodes can link to the load.
+func NewLease(traceParent string) string { return newMarker(leasePrefix, "", traceParent) }
 
 // NewWriteMarker is NewLease for a write to the source. The value of such a write is new, even if the source that loaders read lags.
-func NewWriteMarker(traceParent string) string { return newMarker(leasePrefix+"w", traceParent) }
+func NewWriteMarker(traceParent string) string { return newMarker(leasePrefix+"w", "", traceParent) }
 
-func newMarker(prefix, traceParent string) string {
-	lease := prefix + rand.Text()
+func newMarker(prefix, holder, traceParent string) string {
+	lease := prefix + rand.Text() + holder
 	if traceParent != "" {
 		lease += "\x00" + traceParent
 	}
