@@ -238,6 +238,9 @@ func (m *member) Invalidate(full string, cause localcache.Cause) {
 		return
 	}
 	key := full[len(m.Keys.Prefix):]
+	if strings.HasPrefix(key, l2.AliveSuffix) {
+		return
+	}
 	hash := m.View.Key(key)
 	if activity := m.Node.Watcher.Activity(); activity != nil && cause != localcache.Local {
 		if info, held := m.View.Peek(hash); held && info.State != localcache.Expired {

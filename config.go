@@ -30,10 +30,10 @@ type Config[V any] struct {
 	// that wraps it. Default nil: Redis is the source, and a missing key is ErrNotFound.
 	//
 	// Load runs on its own goroutine. One load of a key runs at a time in a process and, while Redis is available, in the fleet.
-	// A node also loads for itself if another node's load has stored nothing, or outlasts half of a reader's deadline.
+	// A live node's load is not repeated for being slow: docs/loaders.md has the contract.
 	//
-	// Load must obey its context, which ends after LoadTimeout and with the client. It also ends when all readers
-	// have left, except for two loads of a cache, which go on for later readers. The context carries the values of the caller
+	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, it also ends
+	// if nothing would keep the result, or if the source has fallen behind. The context carries the values of the caller
 	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
 	// readers of the key get a PanicError.
 	//
@@ -61,7 +61,8 @@ type Config[V any] struct {
 	// may outlive its caller.
 	//
 	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the key
-	// then load for themselves. A reader that finds an item due waits for the refresh. RefreshInvalidated only rereads
+	// then load for themselves. A reader that finds an item due waits for the refresh, unless the loader takes its transaction
+	// from the context. RefreshInvalidated only rereads
 	// Redis, Shadow skips every sample, and FailSafe.SoftTimeout does not apply to the reader that loads.
 	// A batch calls Load, Store or Remove for one key at a time.
 	RequestScoped bool

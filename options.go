@@ -93,8 +93,8 @@ type Options struct {
 	// Each cache takes about 4 KB of it, and New does not refuse caches that exceed the budget by themselves.
 	MaxBytes int64
 
-	// RemoteTimeout bounds one round trip to Redis. After it, a read goes on to the loader. A read with a deadline does so
-	// after half its time, but not before a tenth of RemoteTimeout. Default 1 s.
+	// RemoteTimeout bounds one round trip to Redis. After it, a read goes on to the loader. A read with a deadline also
+	// calls the loader after half its time, but not before a tenth of RemoteTimeout. Default 1 s.
 	RemoteTimeout time.Duration
 
 	// Tracking says where invalidations come from. Default RequireTracking: Open fails if Redis sends none. With Degrade the client

@@ -119,8 +119,8 @@ func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], erro
 // and loads the rest, several keys at a time. A key without an item is not in the map.
 //
 // If some keys fail, the map holds the others. The error joins a KeyError for each failed key, and its text names ten.
-// Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, a few running loads
-// finish for later readers. Other loads that no reader waits for are cancelled or dropped.
+// Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, running loads
+// go on for later readers, and queued ones that no reader waits for are dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
 	items, report := readthrough.GetMany(ctx, c.core.reads, keys, readOptions(options), c.clone)
 	return items, c.core.joinFailures(keyErrors{}, report.Failures)

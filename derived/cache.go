@@ -103,7 +103,7 @@ type cache struct {
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
 	contexts   reqctx.Keys
-	demand     inflight.Demand[anyKey]
+	demand     inflight.Demand
 	keySizes   heapsize.Sizer
 	valueSizes heapsize.Sizer
 	watch      *readonly.Watch[localcache.Key] // nil outside nearcachetest

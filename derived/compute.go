@@ -148,6 +148,10 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	if run.answer.stale != nil {
 		r.inputs.Refuse("", "an input was stale")
 	}
+	run.answer.foreign = load.Foreign(r.err)
+	if run.answer.foreign.Is() {
+		r.inputs.Refuse("", "Compute has returned the error of another context")
+	}
 	if err := r.inputs.Seal(); err != nil {
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
@@ -209,7 +213,9 @@ func (c *cache) call(ctx context.Context, load *reqctx.Load, run *computation) (
 	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if run.own == 0 {
-		defer c.demand.Begin([]anyKey{run.key}, localcache.Never, load.Cancel)()
+		c.demand.MakeRoom()
+		end := c.demand.Begin([]localcache.Key{run.key.hash}, localcache.Never, load.Cancel)
+		defer func() { end(errs.Failure(err) == nil) }()
 	}
 	if !load.Start() {
 		return value, nil, errDiscarded
@@ -235,6 +241,7 @@ func (c *cache) call(ctx context.Context, load *reqctx.Load, run *computation) (
 			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, background.Cause(limit))
 		}
 	}
+	load.Returned(ctx)
 	if send.Expired(limit) || errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		call.Inputs.Refuse("", "Compute returned after its context had ended, so the value may be incomplete: see Config.Timeout")
 	}

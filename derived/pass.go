@@ -96,7 +96,7 @@ func (run *computation) serves(r reader) bool {
 	}
 	select {
 	case <-run.done:
-		return !run.answer.discarded() && !run.answer.failedForAnother(r)
+		return !run.answer.discarded() && !run.answer.failedForAnother(r) && !run.answer.foreign.Retries(0, r.enclosing != nil)
 	default:
 		return true
 	}

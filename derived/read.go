@@ -29,7 +29,7 @@ import (
 //
 // One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
 //
-// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and up to two computations of a cache go on without a reader.
+// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on as a load does: see docs/loaders.md.
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
@@ -93,6 +93,8 @@ type answer struct {
 	*result
 	stale *inflight.Staleness
 	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
+
+	foreign reqctx.Foreign // whether the failure is the end of somebody else's context
 }
 
 func (a answer) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
@@ -225,11 +227,12 @@ func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result)
 	}()
 	r.request = c.contexts.Borrow(ctx)
 	defer r.request.Leave()
-	c.demand.Join(key)
-	defer c.demand.Leave(key)
+	c.demand.Join(key.hash)
+	defer c.demand.Leave(key.hash)
 	for retries := 0; ; retries++ {
 		a, err = c.await(ctx, key, text, r, refused)
-		again := err == nil && (a.discarded() || a.failedForAnother(r) && retries == 0)
+		isNested := r.enclosing != nil
+		again := err == nil && (a.discarded() || a.failedForAnother(r) && retries == 0 || a.foreign.Retries(retries, isNested))
 		if !again || r.request.Spoiled() {
 			return a, err
 		}

@@ -17,6 +17,20 @@ type Keys struct {
 // ScopeToCalls makes every load end with the call that started it.
 func (k *Keys) ScopeToCalls() { k.scoped.Store(true) }
 
+// Learned returns a channel that is closed when a loader next looks up a new key.
+func (k *Keys) Learned() <-chan struct{} {
+	l := &k.read
+	l.adding.Lock()
+	defer l.adding.Unlock()
+	if l.grown == nil {
+		l.grown = make(chan struct{})
+	}
+	return l.grown
+}
+
+// Any reports whether a loader has looked up a key.
+func (k *Keys) Any() bool { return len(k.read.all()) > 0 }
+
 // maxKeys bounds a keyList, in case a program makes up keys. A key beyond it can only cause discarded loads.
 const maxKeys = 256
 
@@ -24,6 +38,7 @@ const maxKeys = 256
 type keyList struct {
 	adding sync.Mutex
 	keys   atomic.Pointer[[]any]
+	grown  chan struct{} // closed by the next addition; may be nil
 }
 
 func (l *keyList) all() []any {
@@ -45,6 +60,10 @@ func (l *keyList) add(key any) bool {
 	keys := l.all()
 	if len(keys) < maxKeys && isComparable(key) && !l.has(key) {
 		l.keys.Store(new(append(keys, copyOf(key).data)))
+		if l.grown != nil {
+			close(l.grown)
+			l.grown = nil
+		}
 	}
 	return l.has(key)
 }

@@ -31,6 +31,7 @@ type Load struct {
 
 	started   atomic.Bool
 	looked    atomic.Bool // the loader has asked for a value
+	outlasted atomic.Bool // the loader's own context had ended when it returned
 	spoiled   atomic.Bool
 	cancelled atomic.Bool
 	obeys     atomic.Bool // the loader has asked whether its context has ended
@@ -98,7 +99,7 @@ func (l *Load) Start() bool {
 	if l.keys.scoped.Load() {
 		return l.scopeToCall()
 	}
-	if request, ok := l.origin.(*Request); ok && request.hasLeft() && request.Scoped() {
+	if request, ok := l.origin.(*Request); ok && request.isLeaving() && request.Scoped() {
 		l.abort()
 		return false
 	}
@@ -202,6 +203,9 @@ func (l *Load) End() {
 	l.cancel(context.Canceled)
 	close(l.ended)
 }
+
+// mayQuery reports whether the loader may be running a query on the caller's transaction or connection.
+func (l *Load) mayQuery() bool { return l.exclusive.Load() && !l.hasEnded() }
 
 func (l *Load) hasEnded() bool {
 	select {

@@ -21,6 +21,7 @@ type Request struct {
 	copies  []entry
 	rest    context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
 	lost    bool            // the caller has taken rest away
+	leaving bool            // no further load may hold the caller
 	left    bool
 	holders []*Load // the loads that must end before the caller leaves
 }
@@ -49,11 +50,27 @@ func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
 func (r *Request) add(key, data any) { r.copies = append(r.copies, entry{key, copyOf(data)}) }
 
 // Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
+//
+// A cancelled query would break the caller's transaction. So such a load goes on for as long as the caller's context lives.
 func (r *Request) Leave() { stop(r.release()) }
 
 func (r *Request) release() (holders []*Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.leaving = true
+	for !r.GaveUp() {
+		i := slices.IndexFunc(r.holders, (*Load).mayQuery)
+		if i < 0 {
+			break
+		}
+		ended := r.holders[i].ended
+		r.mu.Unlock()
+		select {
+		case <-ended:
+		case <-r.done:
+		}
+		r.mu.Lock()
+	}
 	if _, ours := r.rest.(*Load); r.rest != nil && !ours {
 		for _, key := range r.keys.read.all() {
 			r.add(key, r.rest.Value(key))
@@ -110,10 +127,10 @@ func (r *Request) take(key any) value {
 func (r *Request) hold(l *Load) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.left {
+	if !r.leaving {
 		r.holders = append(slices.DeleteFunc(r.holders, (*Load).hasEnded), l)
 	}
-	return !r.left
+	return !r.leaving
 }
 
 // CallerDone returns the Done channel of the caller's context.
@@ -127,6 +144,12 @@ func (r *Request) GaveUp() bool {
 	default:
 		return false
 	}
+}
+
+func (r *Request) isLeaving() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.leaving
 }
 
 func (r *Request) hasLeft() bool {
@@ -144,13 +167,15 @@ func (r *Request) Scoped() bool {
 	return r.keys.scoped.Load() || slices.ContainsFunc(r.keys.read.all(), endsWithRequest)
 }
 
-// HoldsConnection reports whether the request's loads are expected to use its own transaction or connection.
+// UsesConnection reports whether the cache's loaders are known to look up the request's transaction or connection.
+func (r *Request) UsesConnection() bool {
+	return slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return r.peek(key).kind.isConnection() })
+}
+
+// HoldsConnection reports whether the request's loads may use its own transaction or connection.
 // Until the cache's first load has returned, any such value in the context counts.
 func (r *Request) HoldsConnection() bool {
-	if slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return r.peek(key).kind.isConnection() }) {
-		return true
-	}
-	return !r.keys.loaded.Load() && r.anyOutward(func(r *Request) bool {
+	return r.UsesConnection() || !r.keys.loaded.Load() && r.anyOutward(func(r *Request) bool {
 		return slices.ContainsFunc(r.copies, func(e entry) bool { return e.value.kind.isConnection() })
 	})
 }
@@ -172,13 +197,25 @@ func (r *Request) anyOutward(match func(*Request) bool) bool {
 	return ok && outer.anyOutward(match)
 }
 
-// Reclaim takes the request's connection back from its loads, unless one is using it. Later loads are discarded.
-func (r *Request) Reclaim() bool {
+// Busy reports whether a load that must end with the call is running.
+func (r *Request) Busy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.holders = slices.DeleteFunc(r.holders, (*Load).hasEnded)
-	r.left = r.left || len(r.holders) == 0
-	return r.left
+	return slices.ContainsFunc(r.holders, func(l *Load) bool { return !l.hasEnded() })
+}
+
+// Reclaim takes the request's connection back from its loads. It waits for a running one, and later ones are discarded.
+func (r *Request) Reclaim() {
+	r.mu.Lock()
+	r.leaving = true
+	holders := slices.Clone(r.holders)
+	r.mu.Unlock()
+	for _, l := range holders {
+		select {
+		case <-l.ended:
+		case <-r.done:
+		}
+	}
 }
 
 // Outermost returns the request of the user's own call, of which nested reads are a part.

@@ -53,6 +53,3 @@ func (k *Keys) HoldsConnection(ctx context.Context) bool {
 	defer request.Leave()
 	return request.HoldsConnection()
 }
-
-// Any reports whether a loader may read its context at all.
-func (k *Keys) Any() bool { return !k.loaded.Load() || len(k.read.all()) > 0 }

@@ -47,15 +47,15 @@ func isCycle(ctx context.Context) bool { return errors.Is(context.Cause(ctx), er
 func TestOneLoadPerKey(t *testing.T) {
 	a, b := twoKeys(t)
 	var loads Loads[int]
-	first, _ := loads.Claim(a, trace.SpanContext{})
-	if running, claimed := loads.Claim(a, trace.SpanContext{}); claimed || running != first {
+	first, _ := loads.Claim(a, trace.SpanContext{}, 0)
+	if running, claimed := loads.Claim(a, trace.SpanContext{}, 0); claimed || running != first {
 		t.Error("a key was claimed twice")
 	}
-	if _, claimed := loads.Claim(b, trace.SpanContext{}); !claimed {
+	if _, claimed := loads.Claim(b, trace.SpanContext{}, 0); !claimed {
 		t.Error("a claim blocks another key")
 	}
 	loads.Release(first)
-	second, claimed := loads.Claim(a, trace.SpanContext{})
+	second, claimed := loads.Claim(a, trace.SpanContext{}, 0)
 	loads.Release(first)
 	loads.Release(nil)
 	if !claimed || loads.Running(a) != second || !closed(first.Done) || closed(second.Done) {

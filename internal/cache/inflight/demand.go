@@ -1,6 +1,8 @@
 package inflight
 
 import (
+	"container/list"
+	"slices"
 	"sync"
 	"time"
 
@@ -8,127 +10,203 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// MaxOrphans is how many loader calls of a cache go on without a reader. They let a slow item reach the cache although
-// every caller gives up. More of them would take the source's connections from the calls that readers wait for.
-// The default pool of pgx has as few as four connections.
-const MaxOrphans = 2
-
-// Demand knows which loader calls of one cache still have readers, and cancels the others. The zero value is ready.
-type Demand[K comparable] struct {
-	mu      sync.Mutex
-	readers map[K]int
-	calls   map[K]*demanded // the latest call of each key
-	orphans int
-	usual   time.Duration // how long the last call took; 0 before the first
+// Demand is the account of a cache's readers. It cancels a loader call without a reader, an orphan, in two cases:
+//
+//   - Nothing would keep its result.
+//   - It is overdue, and a later call needs the source: see MakeRoom.
+//
+// The zero value is ready.
+type Demand struct {
+	mu       sync.Mutex
+	accounts map[localcache.Key]*account
+	backlog  *backlog // nil before the first call
 }
 
+// An account has the readers and the loader calls of one key.
+type account struct {
+	waiting   int  // readers inside their calls
+	lingering int  // readers that have a stale answer, and still want the load
+	blocked   bool // a reader has had nothing else to wait for
+	calls     []*demanded
+}
+
+func (a *account) wanted() bool { return a != nil && a.waiting+a.lingering > 0 }
+
 type demanded struct {
+	keys      []localcache.Key
 	cancel    func()
 	began     localcache.Instant
 	keptUntil localcache.Instant
-	overdue   bool        // TakeOverdue has returned it
-	wanted    int         // its keys that have readers
-	orphan    bool        // it counts towards MaxOrphans
-	expiry    *time.Timer // of an orphan; may be nil
+	wanted    int           // its keys that have readers
+	place     *list.Element // among the orphans, or nil
+	expiry    *time.Timer   // of an orphan; may be nil
+	cancelled bool
+	counted   bool // in backlog.late
 }
 
-// Join adds a reader of some keys, who must Leave.
-func (d *Demand[K]) Join(keys ...K) {
+// Join adds a waiting reader of some keys, who must Leave or Linger.
+func (d *Demand) Join(keys ...localcache.Key) {
+	d.change(keys, func(a *account) { a.waiting++ })
+}
+
+// Leave removes a waiting reader.
+func (d *Demand) Leave(keys ...localcache.Key) {
+	d.change(keys, func(a *account) { a.waiting-- })
+}
+
+// Linger is Leave for a reader whose loads stay wanted for a while.
+func (d *Demand) Linger(while time.Duration, keys ...localcache.Key) {
+	d.change(keys, func(a *account) {
+		a.waiting--
+		a.lingering++
+	})
+	time.AfterFunc(while, func() { d.change(keys, func(a *account) { a.lingering-- }) })
+}
+
+// Block records that a reader of a key has nothing else to wait for.
+func (d *Demand) Block(key localcache.Key) {
+	d.change([]localcache.Key{key}, func(a *account) { a.blocked = true })
+}
+
+// Readers describes the readers of a key.
+type Readers struct {
+	Waiting bool // one is inside its call
+	Wanted  bool // one is waiting or lingering
+	Blocked bool // see Block
+}
+
+// Of returns the readers of a key.
+func (d *Demand) Of(key localcache.Key) Readers {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	a := d.accounts[key]
+	if a == nil {
+		return Readers{}
+	}
+	return Readers{Waiting: a.waiting > 0, Wanted: a.wanted(), Blocked: a.blocked && a.waiting > 0}
+}
+
+// change applies a change to the account of each key, and tells the key's calls if it gains or loses its readers.
+func (d *Demand) change(keys []localcache.Key, apply func(*account)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, key := range keys {
-		lists.Put(&d.readers, key, d.readers[key]+1)
-		if c := d.calls[key]; c != nil && d.readers[key] == 1 {
-			c.wanted++
-			d.adopt(c)
-		}
-	}
-}
-
-// Leave removes a reader.
-func (d *Demand[K]) Leave(keys ...K) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, key := range keys {
-		d.readers[key]--
-		if d.readers[key] > 0 {
-			continue
-		}
-		delete(d.readers, key)
-		if c := d.calls[key]; c != nil {
-			c.wanted--
-			d.shed(c)
-		}
-	}
-	if len(d.readers) == 0 && len(keys) > keptFlights {
-		d.readers = nil // a map does not shrink
-	}
-}
-
-// Begin adds a call for some keys, until end is called. A result that comes after keptUntil serves no later reader.
-// cancel must not block, and may be called at once.
-func (d *Demand[K]) Begin(keys []K, keptUntil localcache.Instant, cancel func()) (end func()) {
-	c := &demanded{cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, key := range keys {
-		lists.Put(&d.calls, key, c)
-		c.wanted += min(d.readers[key], 1)
-	}
-	d.shed(c)
-	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		for _, key := range keys {
-			if d.calls[key] == c {
-				delete(d.calls, key)
+		a := d.open(key)
+		was := a.wanted()
+		apply(a)
+		for _, c := range a.calls {
+			switch is := a.wanted(); {
+			case is && !was:
+				c.wanted++
+				d.adopt(c)
+			case was && !is:
+				c.wanted--
+				d.orphanIfUnwanted(c)
 			}
 		}
-		d.adopt(c)
-		if !c.overdue {
-			d.usual = max(localcache.Now().Sub(c.began), time.Nanosecond)
-		}
+		d.closeIfIdle(key, a)
+	}
+	if len(d.accounts) == 0 && len(keys) > keptFlights {
+		d.accounts = nil // a map does not shrink
 	}
 }
 
-// TakeOverdue returns the function that cancels a key's call, if that call has outlasted a reader's whole timeout,
-// although two calls usually fit into it. Otherwise it returns nil. It returns each call only once.
-func (d *Demand[K]) TakeOverdue(key K, timeout time.Duration) (cancel func()) {
+func (d *Demand) open(key localcache.Key) *account {
+	a := d.accounts[key]
+	if a == nil {
+		a = new(account)
+		lists.Put(&d.accounts, key, a)
+	}
+	return a
+}
+
+func (d *Demand) closeIfIdle(key localcache.Key, a *account) {
+	if !a.wanted() && len(a.calls) == 0 {
+		delete(d.accounts, key)
+	}
+}
+
+// Begin adds a call for some distinct keys, until end is called. A result that comes after keptUntil serves no later reader.
+// cancel must not block, and may be called at once.
+func (d *Demand) Begin(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) (end func(succeeded bool)) {
+	c := &demanded{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.calls[key]
-	usuallyFast := d.usual > 0 && 2*d.usual < timeout
-	if c == nil || c.overdue || !usuallyFast || localcache.Now().Sub(c.began) < timeout {
-		return nil
+	if d.backlog == nil {
+		d.backlog = new(backlog)
 	}
-	c.overdue = true
-	return c.cancel
+	for _, key := range keys {
+		a := d.open(key)
+		a.calls = append(a.calls, c)
+		if a.wanted() {
+			c.wanted++
+		}
+	}
+	d.orphanIfUnwanted(c)
+	return func(succeeded bool) { d.end(c, succeeded) }
 }
 
-// shed makes a call without readers an orphan, or cancels it.
-func (d *Demand[K]) shed(c *demanded) {
-	if c.wanted > 0 {
+func (d *Demand) end(c *demanded, succeeded bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, key := range c.keys {
+		a := d.accounts[key]
+		a.calls = slices.DeleteFunc(a.calls, func(other *demanded) bool { return other == c })
+		d.closeIfIdle(key, a)
+	}
+	d.adopt(c)
+	if succeeded && !c.cancelled {
+		d.backlog.finished(c)
+	}
+}
+
+func (d *Demand) orphanIfUnwanted(c *demanded) {
+	if c.wanted > 0 || c.cancelled {
 		return
 	}
 	now := localcache.Now()
-	if d.orphans == MaxOrphans || now >= c.keptUntil {
+	if now >= c.keptUntil {
+		c.cancelled = true
 		c.cancel()
 		return
 	}
-	c.orphan = true
-	d.orphans++
 	if c.keptUntil != localcache.Never {
 		c.expiry = time.AfterFunc(c.keptUntil.Sub(now), c.cancel)
 	}
+	d.backlog.add(c)
 }
 
-// adopt frees the place of an orphan.
-func (d *Demand[K]) adopt(c *demanded) {
-	if c.orphan {
-		c.orphan = false
-		d.orphans--
+// adopt ends the time in which a call is an orphan.
+func (d *Demand) adopt(c *demanded) {
+	if c.place != nil {
+		d.backlog.orphans.Remove(c.place)
+		c.place = nil
 	}
 	if c.expiry != nil {
 		c.expiry.Stop()
 	}
+}
+
+// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see backlog.
+func (d *Demand) MakeRoom() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.backlog == nil {
+		return
+	}
+	if c := d.backlog.victim(); c != nil {
+		d.adopt(c)
+		c.cancelled = true
+		c.cancel()
+	}
+}
+
+// Fastest estimates the least time that a loader call takes. It is 0 until a call has succeeded.
+func (d *Demand) Fastest() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.backlog == nil {
+		return 0
+	}
+	return d.backlog.fastest
 }

@@ -2,7 +2,6 @@ package inflight
 
 import (
 	"sync"
-	"sync/atomic"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -48,21 +47,19 @@ type Load[R any] struct {
 	Claim
 	Span   trace.SpanContext // of the read that claimed it
 	Done   chan struct{}     // closed by Release
-	Result R                 // set before Release
-
-	Storing atomic.Bool // the loader has returned
+	Result R                 // complete before Release
 
 	key localcache.Key
 }
 
-// Claim returns a new claim, which the caller must Release, or the running load of the key.
-func (l *Loads[R]) Claim(k localcache.Key, span trace.SpanContext) (load *Load[R], claimed bool) {
+// Claim returns a new claim with an initial result, which the caller must Release, or the running load of the key.
+func (l *Loads[R]) Claim(k localcache.Key, span trace.SpanContext, result R) (load *Load[R], claimed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if load = l.byKey[k]; load != nil {
 		return load, false
 	}
-	load = &Load[R]{Span: span, Done: make(chan struct{}), key: k}
+	load = &Load[R]{Span: span, Done: make(chan struct{}), Result: result, key: k}
 	lists.Put(&l.byKey, k, load)
 	if w := l.watches[k]; w != nil {
 		w.last = load

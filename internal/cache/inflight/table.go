@@ -2,6 +2,7 @@ package inflight
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -56,7 +57,7 @@ type Table[T any] struct {
 	Ordered bool
 
 	stripes [stripes]stripe[T]
-	crowded [stripes]bool // the stripe has exceeded keptFlights; guarded by its lock, and kept outside it to avoid padding
+	crowded atomic.Uint64 // a bit for each stripe that has exceeded keptFlights; kept outside it to avoid padding
 }
 
 const stripes = 64
@@ -119,7 +120,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	prepare(&f.Data)
 	lists.Put(&s.flights, name, f)
 	if len(s.flights) > keptFlights {
-		t.crowded[name.Key.Part(stripes)] = true
+		t.crowded.Or(1 << name.Key.Part(stripes))
 	}
 	return f, true
 }
@@ -226,8 +227,9 @@ func (t *Table[T]) Remove(f *Flight[T]) {
 	if s.flights[f.Name] == f {
 		delete(s.flights, f.Name)
 	}
-	if crowded := &t.crowded[f.Key.Part(stripes)]; *crowded && len(s.flights) == 0 {
-		s.flights, *crowded = nil, false
+	if bit := uint64(1) << f.Key.Part(stripes); len(s.flights) == 0 && t.crowded.Load()&bit != 0 {
+		s.flights = nil
+		t.crowded.And(^bit)
 	}
 }
 

@@ -22,7 +22,7 @@ func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflig
 		return flights, nil
 	}
 	flights = lists.Filter(flights, func(f *flight) bool { // waiting for a running load needs no slot
-		running := r.loads.Running(f.Key)
+		running := r.loads.Running(r.claimKey(f))
 		if running == nil || r.plan.lease == noLease {
 			return !r.skipLoad(ctx, f)
 		}
@@ -33,7 +33,7 @@ func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflig
 		return nil, nil
 	}
 	// Another flight of the same key may get its slot first. Its load then answers this one too: see takeShared.
-	watches := lists.Map(flights, func(f *flight) func() *claim { return r.loads.Watch(f.Key) })
+	watches := lists.Map(flights, func(f *flight) func() *claim { return r.loads.Watch(r.claimKey(f)) })
 	ticket, began := r.Limiter.Request(r.plan.priority), time.Now()
 	err := r.awaitSlot(ctx, ticket, flights)
 	for i, stop := range watches {
@@ -70,7 +70,7 @@ func (r *read) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights [
 		case <-leader:
 			leader = nil
 		}
-		if r.deserted() && !slices.ContainsFunc(flights, followed) {
+		if r.deserted() && !slices.ContainsFunc(flights, r.awaited) {
 			return errDeclined
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -13,30 +12,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 // answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
-func (r *read) answer(batch []slot) (again bool) {
-	r.waiting = waiting{batch: batch}
+// restarts is how often the read has already started over.
+func (r *read) answer(batch []slot, restarts int) (again bool) {
+	r.waiting = waiting{batch: batch, restarts: restarts, budget: r.plan.budget}
+	defer func() { r.waiting = waiting{} }()
 	var joined []*flight
 	for i := range batch {
 		if s := &batch[i]; !s.answered && !s.leads {
-			s.flight.Data.readers.followers.Add(1)
 			joined = append(joined, s.flight)
 		}
 	}
-	defer func() {
-		for _, f := range joined {
-			f.Data.readers.followers.Add(-1)
-		}
-		for _, f := range r.waiting.impatientFor {
-			f.Data.readers.impatient.Add(-1)
-		}
-		r.waiting = waiting{}
-	}()
-	if queued := lists.Filter(joined, r.maySteal); len(queued) > 0 && r.plan.batch {
-		r.push(queued)
+	if stolen := lists.Filter(joined, r.maySteal); len(stolen) > 0 && r.plan.batch {
+		r.push(stolen)
 	}
 	r.waitAll(r.ctx, true)
 	if len(joined) > 0 {
@@ -44,9 +36,12 @@ func (r *read) answer(batch []slot) (again bool) {
 		r.waitAll(ctx, false)
 		defer func() { span.End(firstFailure(batch)) }()
 	}
+	if r.waiting.loadsRest {
+		r.loadRest()
+	}
 	r.fallBackFailed()
 	for i := range batch {
-		if s := &batch[i]; !s.answered {
+		if s := &batch[i]; !r.settle(s) {
 			if r.retries(s) {
 				again = true
 			} else {
@@ -54,11 +49,12 @@ func (r *read) answer(batch []slot) (again bool) {
 			}
 		}
 	}
-	if again && slices.ContainsFunc(batch, func(s slot) bool { return r.failedForAnother(&s) }) {
-		r.loadAlone(batch)
-		return false
+	failedForAnother := func(s slot) bool { return r.failedForAnother(&s) }
+	if !again || !r.caller.reclaimed && !slices.ContainsFunc(batch, failedForAnother) {
+		return again
 	}
-	return again
+	r.loadOpenAlone()
+	return false
 }
 
 // resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
@@ -81,7 +77,7 @@ func (r *read) maySteal(f *flight) bool {
 }
 
 // retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
-// or loaded in its own transaction.
+// loaded in its own transaction, or passed its cancellation to the loader.
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
 func (r *read) retries(s *slot) bool {
 	j := &s.flight.Data
@@ -95,6 +91,9 @@ func (r *read) retries(s *slot) bool {
 	}
 	if r.failedForAnother(s) {
 		return true
+	}
+	if j.outcome.foreign.Retries(r.waiting.restarts, r.plan.call != nil) {
+		return r.plan.priority != inflight.Background && !send.Expired(r.ctx)
 	}
 	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
 		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent
@@ -115,73 +114,114 @@ func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 
 // waiting is the state of the answer stage. Only the caller's goroutine uses it.
 type waiting struct {
-	batch        []slot
-	checked      chan struct{} // closed when DropDeleted has returned; nil until it is started
-	proven       chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
-	impatientFor []*flight     // nil until half of the caller's time has passed
-	overdue      bool          // the soft deadline has passed
+	batch     []slot
+	restarts  int
+	budget    budget        // the instants that are still to come
+	checked   chan struct{} // closed when DropDeleted has returned; nil until it is started
+	proven    chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
+	loadsRest bool          // the read has stopped waiting for a flight: see connection.go
 }
 
-// waitAll waits for the flights that the read leads, or for the others. Afterwards each such slot is answered or its flight has ended.
+// waitAll waits for the flights that the read leads, or for the others.
 func (r *read) waitAll(ctx context.Context, led bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
-		if s.answered || s.leads != led {
-			continue
-		}
-		if done := r.flights.Done(s.flight); done != nil {
-			r.wait(ctx, s, done)
+		if s.leads == led && r.isOpen(s) {
+			r.wait(ctx, s)
 		}
 	}
 }
 
-func (r *read) wait(ctx context.Context, s *slot, done <-chan struct{}) {
+// isOpen reports whether a slot has no answer, and its flight or its second load may still bring one.
+func (r *read) isOpen(s *slot) bool {
+	switch {
+	case r.settle(s):
+		return false
+	case r.flights.Done(s.flight) != nil:
+		return true
+	}
+	secondRuns := s.second != nil && r.flights.Done(s.second) != nil
+	return secondRuns && !r.succeeded(s.flight) && !r.retries(s)
+}
+
+// wait returns once the slot is no longer open, or is left to loadRest.
+func (r *read) wait(ctx context.Context, s *slot) {
 	r.demandAll()
-	r.probeIfOverdue(s)
 	f := s.flight
-	if !s.leads && ctx.Err() == nil {
-		f.Data.readers.blocked.Store(true)
-		if r.maySteal(f) && !r.serial() {
+	if !s.leads && ctx.Err() == nil && r.maySteal(f) {
+		r.demand.Block(f.Key)
+		if !r.serial() {
 			r.hurry(f)
 		}
 	}
 	ctx, release := f.Watch(ctx)
 	defer release()
-	for !s.answered {
-		var timer <-chan time.Time
-		switch {
-		case r.plan.softDeadline == 0 || r.waiting.overdue:
-		case r.waiting.checked == nil:
-			timer = at(r.plan.halfway())
-		default:
-			timer = at(r.plan.softDeadline)
+	for {
+		first, second, changed := r.flights.Done(f), r.secondDone(s), r.Contexts.Learned()
+		if !r.isOpen(s) {
+			return
+		}
+		if r.usesConnection() {
+			var others bool
+			others, changed = r.waitsForOthers(s)
+			if others {
+				r.waiting.loadsRest = true
+				return
+			}
 		}
 		select {
-		case <-done:
-			return
-		case <-r.connectionTimer():
-			r.goAlone()
+		case <-first:
+		case <-second:
+		case <-changed:
 		case <-r.waiting.proven:
 			r.waiting.proven = nil
 			r.fallBack()
-		case <-r.hedgeTimer():
-			r.losePatience()
-		case <-timer:
-			if r.waiting.checked == nil {
-				r.checkDeletions()
-			} else if !s.leads || !r.staysForLoad() {
-				r.fallBackOverdue()
-			}
+		case <-at(r.waiting.budget.next()):
+			r.spend(s)
 		case <-ctx.Done():
-			if r.plan.softDeadline != 0 && !r.waiting.overdue && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				r.fallBackOverdue() // this goroutine was held up past both deadlines
-			}
-			if !r.plan.shared {
-				r.end(f, outcome{err: background.Cause(ctx)}) // nobody else wants the result
-			} else if !s.answered {
-				s.setAnswer(Result{Err: background.Cause(ctx)})
-			}
+			r.giveUp(ctx, s)
 			return
 		}
+	}
+}
+
+// secondDone returns a channel that the end of a slot's second load closes, or nil if none runs.
+func (r *read) secondDone(s *slot) <-chan struct{} {
+	if s.second == nil {
+		return nil
+	}
+	return r.flights.Done(s.second)
+}
+
+// spend does what the budget has planned for now, while the read waits for a slot.
+func (r *read) spend(s *slot) {
+	b, now := &r.waiting.budget, localcache.Now()
+	switch b.next() {
+	case b.check:
+		b.check = 0
+		r.checkDeletions()
+	case b.fallBack:
+		if !s.leads || !r.staysForLoad() {
+			r.fallBackOverdue()
+		}
+	default:
+		b.second = now.Add(b.interval)
+		r.considerSecond(now)
+	}
+}
+
+// giveUp ends the wait for a slot when the reader's context has ended.
+func (r *read) giveUp(ctx context.Context, s *slot) {
+	if r.settle(s) || r.flights.Done(s.flight) == nil || r.takeUnstored(s, s.flight.Data.status.effective()) {
+		return
+	}
+	if r.waiting.budget.fallBack != 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		r.fallBackOverdue() // this goroutine was held up past both deadlines
+	}
+	ended := r.withSecondFailure(s, background.Cause(ctx))
+	if !r.plan.shared {
+		r.end(s.flight, outcome{err: ended}) // nobody else wants the result
+	} else if !s.answered {
+		s.setAnswer(Result{Err: ended})
 	}
 }

@@ -75,10 +75,10 @@ func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _
 // Reread reads items into L1 for no reader. It only asks Redis if the loader needs a reader's context.
 func (p *Pipeline) Reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
 	q := p.Query(ctx, Options{Flags: Optional})
-	pl := p.planRead(ctx, q, nil, len(keys) > 1)
+	pl := p.planRead(ctx, q, nil, len(keys), len(keys) > 1)
 	pl.origin = p.Contexts.NoReader(observed)
 	if p.Contexts.NeedReader(observed) {
-		pl.load, pl.loadMany, pl.fallsBack, pl.softDeadline = nil, nil, false, 0
+		pl.dropLoads()
 	}
 	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: p.Look(key, q)} })
 	missing := p.local(ctx, &pl, q, batch)
@@ -100,7 +100,8 @@ func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, ba
 			lacking = append(lacking, slot{Lookup: Lookup{Key: s.Key, Hash: s.Hash}})
 		}
 	}
-	pl.load, pl.loadMany, pl.foreground, pl.fallsBack, pl.softDeadline = nil, nil, false, false, 0
+	pl.dropLoads()
+	pl.foreground = false
 	p.run(ctx, pl, span, lacking)
 }
 

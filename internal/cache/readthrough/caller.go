@@ -18,6 +18,7 @@ type caller struct {
 	batch         []slot // nil once its keys are demanded
 	demanded      []localcache.Key
 	answeredEarly bool // by fail-safe, while a flight still runs
+	reclaimed     bool // the read's loads may no longer use the caller's connection: see connection.go
 
 	request *reqctx.Request // borrow sets it before the read's first goroutine starts
 	left    atomic.Bool     // the caller has its answers, which fail-safe may have given early
@@ -49,17 +50,25 @@ func (r *read) origin() reqctx.Origin {
 // leave is the last step on the caller's goroutine.
 func (r *read) leave() {
 	c := &r.caller
-	r.endDemand()
+	defer r.endDemand()
 	if c.stayedAlone() {
 		return
 	}
+	c.request.Leave() // first, because it may wait for a query that nothing must cancel
+	c.end(background.Cause(r.ctx))
+	if r.second != nil {
+		r.second.caller.end(background.Cause(r.ctx))
+	}
+}
+
+// end cancels the goroutines that end with the caller.
+func (c *caller) end(cause error) {
 	c.left.Store(true)
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, cancel := range c.cancels {
-		cancel(background.Cause(r.ctx))
+		cancel(cause)
 	}
-	c.mu.Unlock()
-	c.request.Leave()
 }
 
 // untilLeft returns a context that also ends when the caller leaves.

@@ -30,6 +30,7 @@ type job struct {
 	key        string            // a copy, because the caller may reuse its memory before the flight ends
 	span       trace.SpanContext // of the leader
 	loaderless bool              // the leader has no loader
+	first      *status           // of the flight beside which this is a second load, or nil
 	stealable  bool              // the load may wait in the leader's queue behind other loader calls
 
 	// These belong to the goroutine that currently drives the flight.
@@ -38,6 +39,7 @@ type job struct {
 	maxTTL   time.Duration // in L1
 	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
 	reply    l2.Reply      // what Redis held at the last fetch
+	step     step          // what follows from the reply
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	entry    expiry.Entry  // of the fetched value: see examineFetched
 	bytes    int64         // that the value references: see examine
@@ -46,11 +48,10 @@ type job struct {
 	waited  bool   // it has waited aside: see await
 	awaited *claim // the last load of this process that it waited for
 	leases  leaseWait
-	hedge   hedging
 
 	// Any goroutine may use these.
-	readers readers
-	queued  atomic.Bool // the flight waits in a queue; whoever clears this drives it
+	status status
+	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
 
 	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
 	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
@@ -58,22 +59,16 @@ type job struct {
 	outcome outcome // valid once the flight has ended
 }
 
-// The readers of a flight tell its driver how much it is wanted.
-type readers struct {
-	followers atomic.Int32 // readers other than the leader that still wait
-	impatient atomic.Int32 // readers that have used half their time, and still wait
-	blocked   atomic.Bool  // a follower has had nothing else to wait for
-}
-
 // An outcome is how a flight ended.
 type outcome struct {
-	value  erased.Value
-	absent bool // the source has no such item; err is an ErrNotFound
-	err    error
-	reply  *l2.Reply           // what the key holds, if that is what ended the flight
-	stale  *inflight.Staleness // the loader has read a stale value
-	owner  *reqctx.Request     // to which a failure may be limited: see reqctx.Load.Owner
-	stored bool                // Redis accepted the loaded value
+	value   erased.Value
+	absent  bool // the source has no such item; err is an ErrNotFound
+	err     error
+	reply   *l2.Reply           // what the key holds, if that is what ended the flight
+	stale   *inflight.Staleness // the loader has read a stale value
+	owner   *reqctx.Request     // to which a failure may be limited: see reqctx.Load.Owner
+	foreign reqctx.Foreign      // whether a failure is the end of somebody else's context
+	stored  bool                // Redis accepted the loaded value
 
 	withoutTTL bool // a batch reads the TTL after it has published the outcome
 	backedOff  bool // err is the failure that FailSafe.RetryAfter remembers
@@ -113,9 +108,11 @@ func (r *read) start(batch []slot) {
 	}
 }
 
-// send fetches flights. If fail-safe may have to answer first, it does so on another goroutine, and waits only to pace further round trips.
+// send fetches flights. If the reader may have to act before the fetch has timed out, it does so on another goroutine,
+// and waits only to pace further round trips.
 func (r *read) send(flights []*flight, more bool) {
-	if r.plan.softDeadline == 0 {
+	b, now := &r.plan.budget, localcache.Now()
+	if !b.interrupts(now, r.patience(), r.Node.RemoteTimeout) {
 		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
 		return
 	}
@@ -125,17 +122,18 @@ func (r *read) send(flights []*flight, more bool) {
 		defer close(done)
 		r.fetch(ctx, flights)
 	})
-	if more {
-		select {
-		case <-done:
-		case <-r.ctx.Done():
-		case <-at(r.plan.halfway()):
-		}
+	if !more {
+		return
 	}
-}
-
-func at(instant localcache.Instant) <-chan time.Time {
-	return time.After(instant.Sub(localcache.Now()))
+	acts := b.next()
+	if acts == b.second {
+		acts = max(acts, now.Add(r.patience()))
+	}
+	select {
+	case <-done:
+	case <-r.ctx.Done():
+	case <-at(acts):
+	}
 }
 
 // coalesce joins the running flight of a key if the plan allows it, and otherwise begins one.
@@ -148,6 +146,7 @@ func (r *read) coalesce(s *slot) {
 	}
 	prepare := func(j *job) {
 		j.key, j.span, j.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
+		j.status.current.since = localcache.Now()
 		j.loaderless, j.stealable = !r.plan.loads(), r.queue.long && !apart
 	}
 	name := inflight.Name{Key: s.Hash}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -12,7 +13,7 @@ import (
 // The first call is on the caller's goroutine, and later ones do nothing.
 func (r *read) demandAll() {
 	c := &r.caller
-	if c.batch == nil || !r.plan.waits() {
+	if c.batch == nil || !r.plan.waits() || r.plan.priority == inflight.Background {
 		return
 	}
 	for i := range c.batch {
@@ -39,13 +40,16 @@ func (r *read) endDemand() {
 	if deadline, ok := r.ctx.Deadline(); ok {
 		rest = min(rest, time.Until(deadline))
 	}
-	time.AfterFunc(rest, func() { demand.Leave(keys...) })
+	demand.Linger(rest, keys...)
 }
 
+// awaited reports whether a reader is waiting for a flight's key.
+func (p *Pipeline) awaited(f *flight) bool { return p.demand.Of(f.Key).Waiting }
+
 // cancelIfUnwanted lets a loader call be cancelled once it has no reader, until end is called.
-func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func()) {
+func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(succeeded bool)) {
 	if r.plan.lease != toFill && r.plan.lease != toUpdate { // the others end with their caller, or are limited in number
-		return func() {}
+		return func(bool) {}
 	}
 	var keptUntil localcache.Instant
 	for _, a := range attempts {
@@ -59,6 +63,10 @@ func (r *read) keptUntil(a *attempt) localcache.Instant {
 	switch {
 	case r.plan.lease == toUpdate:
 		return 0
+	case r.plan.second:
+		var until localcache.Instant
+		a.Data.first.whileAtLease(func() { until = localcache.Now().Add(r.staleness) })
+		return until
 	case a.refusal == nil, r.plan.remembers:
 		return localcache.Never
 	case errors.Is(a.refusal, errLeased):

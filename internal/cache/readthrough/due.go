@@ -48,7 +48,7 @@ func (p *Pipeline) refreshHit(ctx context.Context, l Lookup, q Query, caller Loa
 }
 
 // refreshHits starts the background refresh of a reader's hits. It returns them instead if their load must end with
-// the reader's call.
+// the reader's call. A hit makes no query on the reader's transaction or connection.
 func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader) (inCall []DueItem) {
 	if len(due) == 0 || !p.refreshes(caller) {
 		return nil
@@ -60,7 +60,7 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 	request := p.Contexts.Borrow(ctx)
 	request.Leave()
 	p.Refresher.Schedule(request, claimed, caller)
-	if request.Scoped() {
+	if request.Scoped() && !request.UsesConnection() {
 		return claimed
 	}
 	return nil

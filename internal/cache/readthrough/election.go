@@ -27,11 +27,12 @@ type election struct {
 	right l2.Lease
 	keep  bool // the load failed, so the right stays until its TTL ends and spares the source
 
-	key   string
-	old   l2.Reply
-	seen  localcache.Instant // when old had its TTL
-	stop  func()             // returns once the timer is idle; nil before hold
-	lease string             // empty unless the timer has replaced the value
+	key      string
+	old      l2.Reply
+	seen     localcache.Instant // when old had its TTL
+	leasesAt localcache.Instant // when the timer fires
+	stop     func()             // returns once the timer is idle; nil before hold
+	lease    string             // empty unless the timer has replaced the value
 }
 
 // confirmDue fetches the elected keys again, because another node may have finished a refresh since the first fetch.
@@ -50,24 +51,24 @@ func (r *read) confirmDue(ctx context.Context, elected []*attempt) (due []*attem
 		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips,
 		// and the TTL is rounded to a millisecond.
 		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)+time.Millisecond
-		if _, final := r.interpret(ctx, &a.Data); final || late || lagging[i] || a.refusal != nil {
+		r.interpret(ctx, &a.Data)
+		if a.Data.step == answer || late || lagging[i] || a.refusal != nil {
 			r.release(ctx, []*attempt{a})
 			r.end(a.flight, outcome{})
 			continue
 		}
 		r.Counts.Refreshes.Add(1)
-		a.election.hold(ctx, r.Node, r.Keys.Full(a.Data.key), a.Data.reply, r.LeaseTTL())
+		a.election.hold(ctx, r.Node, r.Keys.Full(a.Data.key), a.Data.reply, r.newLease(ctx, len(elected)), r.LeaseTTL())
 		due = append(due, a)
 	}
 	return due
 }
 
 // hold starts the timer that replaces the value with a lease.
-func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, leaseTTL time.Duration) {
+func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, lease string, leaseTTL time.Duration) {
 	e.key, e.old, e.seen = key, old, localcache.Now()
-	lease := l2.NewLease(n.Telemetry.TraceParent(ctx))
-	at := old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
-	e.stop = background.AfterFunc(at.Sub(e.seen), func() {
+	e.leasesAt = old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
+	e.stop = background.AfterFunc(e.leasesAt.Sub(e.seen), func() {
 		n.Survive(func() {
 			if e.replaceOld(context.WithoutCancel(ctx), n.Remote, []byte(lease), leaseTTL) {
 				e.lease = lease

@@ -64,17 +64,17 @@ var errSlowLoad = errors.New("nearcache: Redis or the load took longer than Fail
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
 // early, a slow item would never be loaded.
 func (r *read) staysForLoad() bool {
-	last := lastMoment(r.ctx, r.plan.Began)
-	if last == r.plan.softDeadline || !r.borrow().Scoped() {
+	b := &r.waiting.budget
+	if b.fallBack == b.lastMoment || !r.borrow().Scoped() {
 		return false
 	}
-	r.plan.softDeadline = last
+	b.fallBack, r.plan.budget.fallBack = b.lastMoment, b.lastMoment
 	return true
 }
 
 // fallbackReason returns why a last good value is the better answer for a slot, or nil.
 func (r *read) fallbackReason(s *slot) error {
-	if s.answered {
+	if r.settle(s) {
 		return nil
 	}
 	if r.flights.Done(s.flight) != nil {
@@ -118,14 +118,10 @@ func (r *read) fallBackFailed() {
 	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot) bool { return r.fallbackReason(&s) != nil }) {
 		return
 	}
-	var timer <-chan time.Time
-	if r.plan.softDeadline != 0 {
-		timer = at(r.plan.softDeadline)
-	}
 	r.checkDeletions()
 	select {
 	case <-r.waiting.checked:
-	case <-timer:
+	case <-at(r.plan.budget.fallBack):
 	case <-r.ctx.Done():
 		if !errors.Is(r.ctx.Err(), context.DeadlineExceeded) {
 			return
@@ -143,7 +139,7 @@ func (r *read) fallBackFailed() {
 // fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
 // A value that needs a proof is served when the check ends.
 func (r *read) fallBackOverdue() {
-	r.waiting.overdue = true
+	r.waiting.budget.dropFailSafe()
 	r.checkDeletions()
 	if withheld := r.fallBack(); withheld {
 		r.waiting.proven = r.waiting.checked

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -25,25 +26,18 @@ func (r *read) fetch(ctx context.Context, flights []*flight) {
 	r.resolve(ctx, flights, r.ask(r.limitFetch(ctx), flights, !r.plan.batch))
 }
 
-// limitFetch shortens the timeout of a read's fetch. A wait for a fence counts towards that timeout. A reader with a
-// deadline also keeps half its time for the loader, unless a healthy Redis might need that half.
+// limitFetch makes a wait for a fence count towards the timeout of the fetch.
 func (r *read) limitFetch(ctx context.Context) context.Context {
-	timeout := r.Node.RemoteTimeout
-	limit := timeout
-	mayLoad := r.plan.foreground && r.plan.loads() && r.plan.lease != toUpdate
-	if deadline, ok := ctx.Deadline(); ok && mayLoad {
-		limit = min(timeout, max(r.plan.timeUntil(deadline)/2, timeout/10))
-	}
-	limit -= min(r.plan.unfenced, limit/2)
-	if limit == timeout {
+	if r.plan.unfenced == 0 {
 		return ctx
 	}
-	return send.WithTimeLimit(ctx, limit)
+	timeout := r.Node.RemoteTimeout
+	return send.WithTimeLimit(ctx, timeout-min(r.plan.unfenced, timeout/2))
 }
 
 // leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
 func (r *read) leaseWithoutFetch(f *flight) {
-	f.Data.reply, f.Data.presumed = l2.Reply{State: l2.Missing}, true
+	f.Data.reply, f.Data.step, f.Data.presumed = l2.Reply{State: l2.Missing}, takeLease, true
 	r.enqueue([]*flight{f})
 }
 
@@ -60,6 +54,7 @@ func (r *read) mayPresume(f *flight) bool {
 
 // refetch asks the key's primary again, after a wait.
 func (r *read) refetch(ctx context.Context, f *flight) {
+	f.Data.status.set(progress{state: fetching})
 	f.Data.from, f.Data.presumed = r.owner(f.Data.key), false
 	r.renew(f)
 	r.ask(ctx, []*flight{f}, true)
@@ -121,7 +116,7 @@ var errUnfindable = errors.New("the generations of the item's tags are unknown")
 // withoutRedis sets the reply of a flight for which Redis is not asked, and reports whether it did.
 func (r *read) withoutRedis(f *flight) bool {
 	switch {
-	case !r.plan.asksRedis:
+	case !r.plan.asksRedis, r.plan.second:
 		f.Data.reply = l2.Reply{State: l2.NoRedis}
 	case r.Registry != nil && !r.Registry.Findable(f.Data.key):
 		f.Data.reply = l2.Reply{State: l2.Unavailable, Err: errUnfindable}
@@ -160,7 +155,8 @@ func (r *read) addresses(flights []*flight) (keys []string, from []*servers.Serv
 func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 	var published, cutOff, open []*flight
 	for _, f := range flights {
-		switch o, final := r.interpret(ctx, &f.Data); {
+		o := r.interpret(ctx, &f.Data)
+		switch final := f.Data.step == answer; {
 		case final && (withTTLs || !r.plan.fillsL1 || !holdsResult(f)):
 			r.examineFetched(f, &o)
 			r.keepFetched(f, o)
@@ -171,7 +167,7 @@ func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 			o.withoutTTL = true
 			r.publish(f, o)
 			published = append(slices.Grow(published, len(flights)-len(published)), f)
-		case f.Data.reply.State == l2.Unavailable && send.Expired(ctx):
+		case f.Data.step == fetchAgain:
 			f.Data.from = r.owner(f.Data.key)
 			cutOff = append(cutOff, f)
 		default:
@@ -208,54 +204,64 @@ func (r *read) keepLater(flights []*flight) {
 	})
 }
 
-// interpret turns a reply into an outcome. The outcome is not final if the plan goes on to a wait or a load.
+// interpret sets the flight's next step. It returns the outcome in case that step is the answer.
 // A value that does not decode counts as missing, so that a load replaces it.
-func (r *read) interpret(ctx context.Context, j *job) (o outcome, final bool) {
-	loads := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
+func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
+	known := r.factsOf(j)
 	o.reply = &j.reply
 	switch j.reply.State {
 	case l2.Held:
-		value, err := r.Codec.Decode(j.reply.Data)
-		if err != nil {
-			if o.err = err; r.plan.foreground || r.plan.lease == toUpdate {
-				o.err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
-			}
-			r.countUndecoded(err)
-			return o, !loads
+		o.value, o.err = r.decode(ctx, j)
+		isDue := o.err == nil && r.plan.lease == toRefresh && r.due(j.key, &j.reply)
+		if isDue {
+			j.previous = o.value
 		}
-		if r.plan.lease == toRefresh && r.due(j.key, &j.reply) {
-			j.previous = value
-			return o, false
-		}
-		o.value = value
-		r.count(&r.Counts.RemoteHits)
+		leftToReaders := o.err != nil && r.plan.lease == toRefresh
+		known.usable = o.err == nil && !isDue || leftToReaders
 	case l2.Negative:
 		o.absent, o.err = true, errs.ErrNotFound
 		r.count(&r.Counts.RemoteNegatives)
 	case l2.Missing:
 		o.err = errs.ErrNotFound
 		r.count(&r.Counts.RemoteMisses)
-		return o, !loads
 	case l2.Refused:
 		o.err, o.wrongType = j.reply.Err, true
 		r.count(&r.Counts.RemoteErrors)
 	case l2.Unavailable:
 		if send.Expired(ctx) {
 			o.err = expired(ctx)
-			return o, !r.plan.shared || errors.Is(o.err, errs.ErrClosed)
+			known.cutOff, known.closed = true, errors.Is(o.err, errs.ErrClosed)
+		} else {
+			r.count(&r.Counts.RemoteErrors)
 		}
-		r.count(&r.Counts.RemoteErrors)
-		if loads && r.plan.lease != toUpdate {
-			return o, false
-		}
-		o.err = r.Node.Unavailable(r.Keys.Cache, j.reply.Err)
-	case l2.Leased, l2.NoRedis:
-		if loads || j.reply.State == l2.Leased && r.plan.waits() {
-			return o, false
-		}
-		o.err = fmt.Errorf("%w: cache %q: Redis was not asked or did not know, nothing is in L1, and there is no loader", errs.ErrUnavailable, r.Keys.Cache)
 	}
-	return o, true
+	j.step = next(known)
+	if j.step == answer && o.err == nil && j.reply.State != l2.Held {
+		o.err = r.unanswered(&j.reply)
+	}
+	return o
+}
+
+func (r *read) decode(ctx context.Context, j *job) (erased.Value, error) {
+	value, err := r.Codec.Decode(j.reply.Data)
+	if err == nil {
+		r.count(&r.Counts.RemoteHits)
+		return value, nil
+	}
+	r.countUndecoded(err)
+	if r.plan.foreground || r.plan.lease == toUpdate {
+		err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
+	}
+	return erased.Value{}, err
+}
+
+// unanswered is the error of a read that does not load, if Redis has told it nothing about the item.
+func (r *read) unanswered(reply *l2.Reply) error {
+	if reply.State == l2.Unavailable {
+		return r.Node.Unavailable(r.Keys.Cache, reply.Err)
+	}
+	return fmt.Errorf("%w: cache %q: Redis was not asked or did not know, nothing is in L1, and there is no loader",
+		errs.ErrUnavailable, r.Keys.Cache)
 }
 
 // count counts an event of a user's read.

@@ -17,10 +17,10 @@ func (r *read) logIfHidden(ctx context.Context, attempts []*attempt) {
 		return
 	}
 	for _, a := range attempts {
-		if errs.Failure(a.err) == nil {
+		if errs.Failure(a.err) == nil || a.foreign.Is() {
 			continue
 		}
-		unawaited := (r.plan.priority == inflight.Background || r.caller.left.Load()) && !followed(a.flight)
+		unawaited := (r.plan.priority == inflight.Background || r.caller.left.Load()) && !r.awaited(a.flight)
 		covered := r.plan.fallsBack && r.expectsFallback(a.flight)
 		if (unawaited || covered) && r.failureLog.Allow(time.Second) {
 			r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError,

@@ -3,7 +3,6 @@ package readthrough
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -27,9 +26,6 @@ const (
 	toUpdate                   // a marker in the key, which is handed to the writer with the result
 )
 
-// errLeased is the refusal of an attempt that no longer waits for the leases of other nodes: see waitsFor.
-var errLeased = errors.New("another node holds the lease")
-
 // An attempt is one flight's pass through the stages lease, load and store.
 type attempt struct {
 	*flight
@@ -50,11 +46,15 @@ func (a *attempt) leased() bool { return a.marker != "" || a.election != nil }
 
 // attempt leases, loads and stores flights together. Flights that another load got first go back to waiting.
 func (r *read) attempt(ctx context.Context, flights []*flight) {
+	r.demand.MakeRoom()
 	flights, slot := r.admit(ctx, flights)
 	defer slot.Release()
 	attempts := r.claim(ctx, flights)
 	defer r.release(ctx, attempts) // in case the user's code ends this goroutine
 	if leased := r.lease(ctx, attempts); len(leased) > 0 {
+		for _, a := range leased {
+			a.Data.status.set(progress{state: loading, keys: len(leased), marker: a.marker, loader: r})
+		}
 		began, validAt := localcache.Now(), r.clock.Add(1)
 		r.beginUnstored(leased, began)
 		usable := r.load(ctx, leased)
@@ -77,14 +77,14 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 		}
 		a := &attempt{flight: f}
 		if r.plan.lease != noLease {
-			load, claimed := r.loads.Claim(f.Key, f.Data.span)
+			load, claimed := r.loads.Claim(r.claimKey(f), f.Data.span, sharedResult{status: &f.Data.status})
 			if !claimed {
 				r.await(f, load)
 				continue
 			}
 			a.claim = load
-			if f.Data.isHedge() {
-				f.Data.awaited = load
+			if f.Data.first != nil {
+				f.Data.first.noteSecond(load)
 			}
 			f.BlockOn(&load.Claim)
 		}
@@ -99,8 +99,8 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
-	if f.Data.isHedge() && !f.Data.hedge.needed() {
-		r.end(f, outcome{err: errDeclined})
+	if r.plan.shared && f.Data.reply.State == l2.Unavailable && !r.demand.Of(f.Key).Wanted {
+		r.end(f, outcome{err: errDeclined}) // Redis would not store the result
 		return true
 	}
 	var backoff error
@@ -111,32 +111,24 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 		r.end(f, outcome{err: err, backedOff: backoff != nil})
 		return true
 	}
-	if f.Data.isHedge() {
-		return r.takeShared(f) // only a load can be passed on to its flight, not an entry of L1: see takeHedge
-	}
 	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))
 }
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
 func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attempt) {
-	if r.Node.NoRedis {
+	if r.Node.NoRedis && !r.plan.second {
 		r.refuseWhileSuspended(attempts)
 		return attempts
 	}
 	if r.plan.lease == noLease {
 		return attempts
 	}
-	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
-	r.askTTLs(ctx, lists.Filter(flightsOf(attempts), func(f *flight) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }))
 	var wanted []*attempt
 	for _, a := range attempts {
-		switch state := a.Data.reply.State; {
-		case state == l2.Unavailable:
-			a.refusal = a.Data.reply.Err
-		case a.Data.isHedge():
-			a.refusal = errHedged
-		case state == l2.Leased && r.plan.lease != toUpdate:
-			a.refusal = errLeased
+		a.Data.status.set(progress{state: leasing})
+		switch {
+		case a.Data.step == loadWithoutLease:
+			a.refusal = cmp.Or(a.Data.reply.Err, errLeased)
 		case r.plan.lease != toUpdate && !a.Data.presumed:
 			a.refusal = r.Node.Remote.AllowWrites(r.Keys.Prefix, a.Data.key)
 		}
@@ -144,27 +136,14 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 			wanted = append(wanted, a)
 		}
 	}
-	r.takeLeases(ctx, wanted)
+	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
+	lacksTTL := func(f *flight) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }
+	r.askTTLs(ctx, lists.Filter(flightsOf(wanted), lacksTTL))
+	r.takeLeases(ctx, wanted, len(attempts))
 	callsLoader := slices.ContainsFunc(attempts, func(a *attempt) bool { return a.leased() || a.refusal != nil })
 	for _, a := range attempts {
-		switch {
-		case a.leased():
+		if r.afterRace(ctx, a, callsLoader) {
 			leased = append(leased, a)
-		case a.Data.presumed: // the guess was wrong, and the reply is what the key holds
-			a.Data.presumed = false
-			r.loads.Release(a.claim)
-			r.resolve(ctx, []*flight{a.flight}, true)
-		case callsLoader && r.ridesAlong(a):
-			a.refusal = errLeased
-			leased = append(leased, a)
-		case a.refusal == nil || ctx.Err() != nil: // the key holds something else by now
-			r.loads.Release(a.claim)
-			r.await(a.flight, nil)
-		case r.plan.lease == toFill:
-			leased = append(leased, a)
-		default:
-			r.loads.Release(a.claim)
-			r.end(a.flight, outcome{err: fmt.Errorf("nearcache: cache %q: update: %w", r.Keys.Cache, a.refusal)})
 		}
 	}
 	if r.plan.lease == toRefresh {
@@ -173,22 +152,63 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 	return leased
 }
 
-// takeLeases sets the markers in one round trip, and registers the keys meanwhile.
-func (r *read) takeLeases(ctx context.Context, attempts []*attempt) {
+// afterRace takes the step that follows the try to set a lease. It reports whether the attempt goes on to the loader.
+func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loads bool) {
+	if a.Data.presumed && !a.leased() { // the guess was wrong, and the reply is what the key holds
+		a.Data.presumed = false
+		r.loads.Release(a.claim)
+		r.resolve(ctx, []*flight{a.flight}, true)
+		return false
+	}
+	known := r.factsOf(&a.Data)
+	known.race, known.cutOff, known.ridesWith = a.race(), ctx.Err() != nil, callsLoader && r.ridesAlong(a)
+	switch next(known) {
+	case loadWithLease:
+		return true
+	case loadWithoutLease:
+		a.refusal = cmp.Or(a.refusal, errLeased)
+		return true
+	case waitForLease:
+		r.loads.Release(a.claim)
+		r.await(a.flight, nil)
+	default:
+		r.loads.Release(a.claim)
+		r.end(a.flight, outcome{err: fmt.Errorf("nearcache: cache %q: update: %w", r.Keys.Cache, a.refusal)})
+	}
+	return false
+}
+
+func (a *attempt) race() race {
+	switch {
+	case a.leased():
+		return won
+	case a.refusal == nil:
+		return lost
+	}
+	return refused
+}
+
+// newLease returns the marker for one of the keys that are loaded together.
+func (r *read) newLease(ctx context.Context, keys int) string {
+	return r.Node.Remote.Holders.NewLease(r.Keys.Prefix, keys, r.LeaseTTL(), r.Node.Telemetry.TraceParent(ctx))
+}
+
+// takeLeases sets the markers for a loader call of so many keys in one round trip, and registers the keys meanwhile.
+func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 	if len(attempts) == 0 {
 		return
 	}
-	traceParent := r.Node.Telemetry.TraceParent(ctx)
 	leases := lists.Map(attempts, func(a *attempt) l2.Lease {
-		l := l2.Lease{Key: r.Keys.Full(a.Data.key), Marker: l2.NewLease(traceParent)}
+		l := l2.Lease{Key: r.Keys.Full(a.Data.key)}
 		switch r.plan.lease {
 		case toFill:
+			l.Marker = r.newLease(ctx, keys)
 			r.Node.MissPredictor.Expect(a.Key, inflight.LoadEchoes)
 		case toRefresh:
 			r.Node.MissPredictor.Expect(r.View.Key(electionPrefix+a.Data.key), inflight.ElectionEchoes)
 			return l2.Lease{Key: r.Keys.Full(electionPrefix + a.Data.key), Marker: l2.NewLease("")}
 		case toUpdate:
-			l.Marker = l2.NewWriteMarker(traceParent)
+			l.Marker = l2.NewWriteMarker(r.Node.Telemetry.TraceParent(ctx))
 		}
 		r.Node.MissPredictor.Leasing(a.Key)
 		if state := a.Data.reply.State; state == l2.Held || state == l2.Leased {

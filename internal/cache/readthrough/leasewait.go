@@ -13,6 +13,7 @@ type leaseWait struct {
 	state  leaseWaitState
 	lease  []byte             // the last one that the flight has waited for
 	since  localcache.Instant // when it began to wait for the first one
+	silent bool               // the holder of this lease gave no sign of life at the last check
 	pushes int                // that have woken the flight during this lease
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -46,10 +47,12 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome
-	defer r.cancelIfUnwanted(attempts, load.Cancel)()
+	endDemand := r.cancelIfUnwanted(attempts, load.Cancel)
 	if load.Start() {
-		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys)
+		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys, leasedAt(attempts))
+		load.Returned(ctx)
 	}
+	endDemand(slices.ContainsFunc(outcomes, func(o outcome) bool { return errs.Failure(o.err) == nil }))
 	if !load.Usable() {
 		span.End(errDeclined)
 		return false
@@ -62,7 +65,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 		if errs.Failure(a.err) == nil {
 			a.stale = call.Tainted()
 		} else {
-			a.owner = load.Owner()
+			a.owner, a.foreign = load.Owner(), load.Foreign(a.err)
 		}
 	}
 	for _, a := range attempts {
@@ -82,8 +85,9 @@ const (
 
 // callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
 // ended is the context's Done channel, which only the loader may ask ctx for: see reqctx.Load.Watch.
+// leased is from when on other nodes may wait for the call, or 0.
 func (r *read) callWithin(
-	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string,
+	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string, leased localcache.Instant,
 ) []outcome {
 	failAll := func(err error) []outcome { return slices.Repeat([]outcome{{err: err}}, len(keys)) }
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
@@ -93,10 +97,19 @@ func (r *read) callWithin(
 	done := usercode.Go(
 		func() []outcome { return r.callLoader(ctx, call, keys) },
 		func(ending *usercode.Ending) []outcome { return failAll(r.Node.Panicked("the loader", ending)) })
-	select {
-	case outcomes := <-done:
-		return outcomes
-	case <-ended: // only such a call needs a second timer
+	var sign localcache.Instant
+	if leased != 0 {
+		sign = leased.Add(l2.AliveInterval)
+	}
+	for running := true; running; {
+		select {
+		case outcomes := <-done:
+			return outcomes
+		case <-at(sign):
+			sign = r.keepAlive()
+		case <-ended:
+			running = false
+		}
 	}
 	select {
 	case outcomes := <-done:
@@ -114,6 +127,28 @@ func (r *read) callWithin(
 			slog.String("cache", r.Keys.Cache), slog.Int64("stuck", stuck))
 	}
 	return failAll(fmt.Errorf("nearcache: cache %q: the loader did not return after Config.LoadTimeout (%v) and was abandoned: %w", r.Keys.Cache, r.LoadTimeout, context.DeadlineExceeded))
+}
+
+// leasedAt returns when the first of the attempts' keys holds a lease for which readers wait, or 0 for never.
+func leasedAt(attempts []*attempt) (first localcache.Instant) {
+	for _, a := range attempts {
+		if a.election != nil {
+			first = earlier(first, a.election.leasesAt)
+		} else if a.marker != "" {
+			return localcache.Now()
+		}
+	}
+	return first
+}
+
+// keepAlive tells other nodes that this node still loads, unless another load of the cache has just done so.
+// It returns when the next sign is due.
+func (r *read) keepAlive() localcache.Instant {
+	due, now := r.nextSign.Load(), localcache.Now()
+	if int64(now) >= due && r.nextSign.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
+		r.Scope.GoOn(context.Background(), func(ctx context.Context) { r.Node.Remote.Holders.KeepAlive(ctx, r.Keys.Prefix) })
+	}
+	return localcache.Instant(r.nextSign.Load())
 }
 
 // callLoader returns the loader's result for each key.

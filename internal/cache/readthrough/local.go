@@ -165,9 +165,9 @@ func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []slot) (fences
 
 // fence leaves half of the time until the soft deadline to Redis and fail-safe.
 func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
-	if pl.softDeadline != 0 {
+	if pl.budget.check != 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = background.WithDeadline(ctx, pl.halfway().Time())
+		ctx, cancel = background.WithDeadline(ctx, pl.budget.check.Time())
 		defer cancel()
 	}
 	began := localcache.Now()

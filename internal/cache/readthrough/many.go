@@ -22,7 +22,7 @@ func GetMany[V any](
 	ctx context.Context, p *Pipeline, keys []string, o Options, clone *func(V) V,
 ) (map[string]V, Report) {
 	items := make(map[string]V, len(keys))
-	m := many{Pipeline: p, query: p.Query(ctx, o), unseen: len(keys)}
+	m := many{Pipeline: p, query: p.Query(ctx, o), keys: len(keys)}
 	for _, key := range keys {
 		if hit := m.look(ctx, key); hit != nil {
 			items[key] = CopyForReader(*erased.After[V](hit), clone)
@@ -45,7 +45,7 @@ func GetMany[V any](
 // Warm reads several items, and returns once L1 holds them.
 func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
 	seen := make(map[string]bool, len(keys))
-	m := many{Pipeline: p, query: p.Query(ctx, Options{Flags: Warming}), unseen: len(keys)}
+	m := many{Pipeline: p, query: p.Query(ctx, Options{Flags: Warming}), keys: len(keys)}
 	for _, key := range keys {
 		if m.look(ctx, key) == nil && !seen[key] {
 			m.addMiss()
@@ -58,16 +58,17 @@ func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
 // many is the part of a batch that needs no value type.
 type many struct {
 	*Pipeline
-	query  Query
-	unseen int    // keys that look has not got yet
-	miss   Lookup // the last one
-	batch  []slot // the distinct misses
-	due    []DueItem
+	query Query
+	keys  int    // that the reader has asked for
+	seen  int    // by look
+	miss  Lookup // the last one
+	batch []slot // the distinct misses
+	due   []DueItem
 }
 
 // look is the first look at L1. It returns the record of a hit with a value, or nil.
 func (m *many) look(ctx context.Context, key string) *Record {
-	m.unseen--
+	m.seen++
 	hash := m.View.Key(key)
 	found, result := m.View.Get(hash, m.query.Began, m.query.NotBefore)
 	if result != localcache.Hit || found.Absent {
@@ -85,7 +86,7 @@ func (m *many) look(ctx context.Context, key string) *Record {
 // addMiss adds the last miss to the batch.
 func (m *many) addMiss() {
 	if len(m.batch) == cap(m.batch) { // append's small steps would allocate five times the final size
-		m.batch = slices.Grow(m.batch, min(m.unseen+1, max(3*len(m.batch), 16)))
+		m.batch = slices.Grow(m.batch, min(m.keys-m.seen+1, max(3*len(m.batch), 16)))
 	}
 	m.batch = append(m.batch, slot{Lookup: m.miss})
 }
@@ -94,7 +95,7 @@ func (m *many) addMiss() {
 func (m *many) finish(ctx context.Context) (report Report) {
 	due := m.refreshHits(ctx, m.due, nil)
 	if len(m.batch) > 0 {
-		m.readMany(ctx, m.planRead(ctx, m.query, nil, true), m.query, m.batch)
+		m.readMany(ctx, m.planRead(ctx, m.query, nil, m.keys, true), m.query, m.batch)
 	}
 	m.refreshInCall(ctx, due, nil)
 	for i := range m.batch {

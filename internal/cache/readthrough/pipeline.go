@@ -11,7 +11,10 @@
 //	lease     take the right to load, in this process and in the fleet
 //	load      call the loader
 //	store     write the result to Redis, L1 and fail-safe
-//	answer    wait for the flights, and fall back on fail-safe
+//	answer    wait for the flights, load a second time, and fall back on fail-safe
+//
+// Three pure functions hold the rules: budgetOf divides a read's time, next decides a flight's step, and progress.hinders
+// says when a reader loads a second time.
 //
 // Get is a batch of one. Refreshes, refills, audits and the read of Update are reads with other plans: see background.go.
 package readthrough
@@ -124,7 +127,8 @@ type Pipeline struct {
 	flights  inflight.Table[job]
 	loads    inflight.Loads[sharedResult]
 	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
-	demand   inflight.Demand[localcache.Key]
+	demand   inflight.Demand
+	nextSign atomic.Int64 // see keepAlive
 	waiters  inflight.Waiters
 	itemSize send.ItemSize // of the values in Redis
 	sizes    heapsize.Sizer

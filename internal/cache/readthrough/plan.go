@@ -147,8 +147,8 @@ type plan struct {
 	origin   reqctx.Origin     // of the context values for a background load; nil means the caller
 	inputs   *deps.Set         // of the Compute that makes this read, or nil
 
-	// softDeadline is when fail-safe answers although the flights still run, or 0. The hard deadline is that of the caller's context.
-	softDeadline localcache.Instant
+	budget budget
+	keys   int // that the reader has asked for
 
 	// unfenced is how long the read has waited for a fence in vain. That counts towards the timeout of its fetch.
 	unfenced time.Duration
@@ -161,6 +161,9 @@ type plan struct {
 	// shared means that the read joins other readers' flights and they join its own. Its loads then outlive its caller.
 	shared bool
 
+	// second means that the loads run beside the flights of another plan: see second.go.
+	second bool
+
 	// foreground means that a user asked for the value. The read is counted, and backs off after a failed load.
 	foreground bool
 
@@ -170,8 +173,8 @@ type plan struct {
 	refill *servers.Server // whose entries from before a reconnect the read replaces
 }
 
-// planRead plans a user's read. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
-func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, batch bool) plan {
+// planRead plans a user's read of so many keys. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
+func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys int, batch bool) plan {
 	bounded := q.flags&(Bounded|BypassL1) != 0
 	pl := plan{
 		Query: readpolicy.Query{
@@ -181,6 +184,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, batch b
 		seesPrevious: true,
 		fallsBack:    p.FailSafe != nil && !bounded,
 		foreground:   true,
+		keys:         keys,
 		batch:        batch,
 		caller:       caller,
 	}
@@ -195,9 +199,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, batch b
 	if q.flags&Optional != 0 {
 		pl.priority = inflight.Background
 	}
-	if pl.fallsBack {
-		pl.softDeadline = p.softDeadline(ctx, &pl)
-	}
+	pl.budget = p.budgetOf(ctx, &pl)
 	return pl
 }
 
@@ -209,36 +211,24 @@ func callerOf(ctx context.Context) (*inflight.Call, inflight.Priority) {
 	return nil, inflight.Foreground
 }
 
-// deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
-const deadlineMargin = 20 * time.Millisecond
-
-func (p *Pipeline) softDeadline(ctx context.Context, pl *plan) localcache.Instant {
-	last := lastMoment(ctx, pl.Began)
-	if !pl.shared || p.SoftTimeout == 0 {
-		return last
+func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
+	t := terms{began: pl.Began, fallsBack: pl.fallsBack, mayLoadAgain: pl.loads() && pl.asksRedis && !pl.second}
+	if deadline, ok := ctx.Deadline(); ok {
+		t.deadline = localcache.At(deadline)
 	}
-	return min(pl.Began.Add(p.SoftTimeout), cmp.Or(last, localcache.Never))
-}
-
-// lastMoment returns when fail-safe must answer to meet the caller's deadline, or 0 if there is none.
-func lastMoment(ctx context.Context, began localcache.Instant) localcache.Instant {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return 0
+	if pl.shared { // any other load ends with its reader
+		t.softTimeout = p.SoftTimeout
 	}
-	left := localcache.At(deadline).Sub(began)
-	return began.Add(left - min(left/10, deadlineMargin))
+	return budgetOf(t)
 }
 
-// timeUntil returns the whole time of a read with the given deadline.
-func (pl *plan) timeUntil(deadline time.Time) time.Duration {
-	return localcache.At(deadline).Sub(pl.Began)
+// dropLoads turns the plan into one that only asks Redis.
+func (pl *plan) dropLoads() {
+	pl.load, pl.loadMany, pl.fallsBack, pl.budget = nil, nil, false, budget{}
 }
 
-// halfway is when a read with a soft deadline stops waiting for a fence, and starts to prepare fail-safe's answer.
-func (pl *plan) halfway() localcache.Instant {
-	return pl.Began.Add(pl.softDeadline.Sub(pl.Began) / 2)
-}
+// mayLoadAlone reports whether a user waits for the read, which would share the loads of others.
+func (pl *plan) mayLoadAlone() bool { return pl.lease == toFill && pl.origin == nil && pl.loads() }
 
 // loaders picks the loader of a read.
 func (p *Pipeline) loaders(caller Loader, batch bool) (Loader, LoadManyFunc) {

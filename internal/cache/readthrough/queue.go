@@ -38,7 +38,7 @@ func (r *read) enqueue(flights []*flight) {
 	var ready []*flight
 	for _, f := range flights {
 		r.demandAll()
-		if r.waitsFor(&f.Data) {
+		if f.Data.step == waitForLease {
 			r.await(f, nil)
 			continue
 		}
@@ -46,8 +46,9 @@ func (r *read) enqueue(flights []*flight) {
 		if regroups {
 			r.queue.aside.returned.Store(true)
 		}
+		f.Data.status.set(progress{state: queued})
 		f.Data.queued.Store(true)
-		if f.Data.stealable && f.Data.readers.blocked.Load() && !regroups && !r.serial() {
+		if f.Data.stealable && r.demand.Of(f.Key).Blocked && !regroups && !r.serial() {
 			r.hurry(f)
 		} else {
 			ready = append(ready, f)
@@ -94,8 +95,6 @@ func (r *read) deserted() bool {
 	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
 
-func followed(f *flight) bool { return f.Data.readers.followers.Load() > 0 }
-
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
 // Loads that share the caller's transaction also run one at a time.
 func (r *read) maxWorkers() int {
@@ -126,7 +125,7 @@ func (r *read) next() (flights []*flight, ok bool) {
 	for ; !surplus && len(q.ready) > 0 && len(flights) < r.batchSize(); q.ready = q.ready[1:] {
 		switch f := q.ready[0]; {
 		case !f.Data.queued.CompareAndSwap(true, false):
-		case drops && !followed(f):
+		case drops && !r.awaited(f):
 			r.end(f, outcome{err: errDeclined})
 		default:
 			flights, q.started = append(flights, f), true
@@ -168,9 +167,8 @@ func (r *read) work(ctx context.Context) {
 // the flight with that load's result, or settles it with what Redis holds.
 func (r *read) await(f *flight, running *claim) {
 	one := []*flight{f}
-	if !r.plan.waits() || f.Data.isHedge() {
-		f.Data.awaited = running
-		r.end(f, outcome{}) // the other load does the work of this refresh or hedge
+	if !r.plan.waits() {
+		r.end(f, outcome{}) // the other load does the work of this refresh
 		return
 	}
 	f.Data.waited = true
@@ -187,7 +185,11 @@ func (r *read) await(f *flight, running *claim) {
 			r.resolve(ctx, one, true)
 			return
 		}
-		if !r.takeHedge(f) && !r.takeShared(f) {
+		switch {
+		case r.takeShared(f):
+		case r.plan.second:
+			r.enqueue(one)
+		default:
 			r.refetch(ctx, f)
 			r.resolve(ctx, one, true)
 		}
@@ -196,9 +198,14 @@ func (r *read) await(f *flight, running *claim) {
 
 // dependOn records that a flight waits for a load of this process, and returns that load's span.
 func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
-	if f.Data.awaited == nil {
+	if f.Data.awaited == nil && !r.plan.second {
 		r.count(&r.Counts.Coalesced)
 	}
+	owner := running.Result.status
+	load := owner.get()
+	beganBefore := load.state == leasing || load.state == queued
+	sawLease := f.Data.reply.State == l2.Leased && string(f.Data.reply.Data) == load.marker
+	f.Data.status.set(progress{state: awaitingLoad, owner: owner, entitled: beganBefore || sawLease})
 	f.Data.awaited = running
 	f.BlockOn(&running.Claim)
 	return running.Span
@@ -223,7 +230,6 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	scope, leader := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data))
 	if running == nil {
 		r.count(&r.Counts.LeaseWaits)
-		done = r.hedge(f)
 	} else {
 		scope, leader, done = telemetry.ScopeProcess, r.dependOn(f, running), running.Done
 	}
@@ -233,21 +239,52 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	if reply.TTL != l2.NoExpiry {
 		limit = min(limit, reply.TTL+time.Millisecond)
 	}
-	select {
-	case <-pushed:
-		tooMany := f.Data.leases.countPush()
-		if tooMany && f.Data.from.TracksKeys() {
-			_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
+	poll := time.After(r.Node.Pushes.PollInterval(full, r.plan.Began, limit))
+	for {
+		var recheck localcache.Instant
+		if running == nil {
+			recheck = r.watchHolder(ctx, f)
 		}
-		if running != nil && running.Storing.Load() { // the push is probably its own, and its result is about to be shared
-			_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
+		select {
+		case <-at(recheck):
+			continue
+		case <-pushed:
+			tooMany := f.Data.leases.countPush()
+			if tooMany && f.Data.from.TracksKeys() {
+				_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
+			}
+			// The push is probably the load's own, and its result is about to be shared.
+			if running != nil && running.Result.status.get().state == storing {
+				_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
+			}
+		case <-done:
+		case <-ctx.Done():
+		case <-poll:
+			if reply.TTL == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
+				_, _ = r.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
+			}
 		}
-	case <-done:
-	case <-ctx.Done():
-	case <-time.After(r.Node.Pushes.PollInterval(full, r.plan.Began, limit)):
-		if reply.TTL == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
-			_, _ = r.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
-		}
+		return true
 	}
-	return true
+}
+
+// watchHolder tells the readers of a flight about the node whose lease it waits for. It returns when to do so again, or 0.
+func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
+	j := &f.Data
+	p := progress{state: awaitingLease}
+	if l2.IsWriteMarker(j.reply.Data) { // no load could replace a write
+		j.status.set(p)
+		return 0
+	}
+	holder := l2.HolderOf(r.Keys.Full(j.key), j.reply.Data)
+	p.keys, p.silent = holder.Keys, j.leases.silent
+	j.status.set(p)
+	var until localcache.Instant
+	j.leases.silent, until = r.Node.Remote.Holders.Silent(ctx, holder, &j.reply)
+	p.silent = j.leases.silent
+	j.status.set(p)
+	if until == localcache.Never {
+		return 0
+	}
+	return until
 }

@@ -45,9 +45,16 @@ type slot struct {
 	answered bool
 	flight   *flight
 	leads    bool
+	second   *flight // of its second load, or nil
+	beside   bool    // the answer is not the outcome of the flight
 }
 
 func (s *slot) setAnswer(answer Result) { s.answer, s.answered = answer, true }
+
+func (s *slot) answerBeside(answer Result) {
+	s.setAnswer(answer)
+	s.beside = true
+}
 
 // A read is a batch on its way through the stages after local. Its flights may outlive its caller.
 type read struct {
@@ -55,10 +62,12 @@ type read struct {
 	plan     plan
 	ctx      context.Context   // the caller's, which only the caller's goroutine may use: see caller.go
 	span     trace.SpanContext // the caller's
+	beganAt  uint64            // see Pipeline.clock
 	timeouts send.Timeouts
 	queue    queue
 	caller   caller
 	waiting  waiting
+	second   *read   // that runs its second loads, or nil
 	single   [1]slot // the batch of runSlot
 }
 
@@ -77,7 +86,7 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 	if l.Result == localcache.Hit && !l.Found.Absent {
 		p.serve(ctx, s, q, caller)
 		p.refreshHit(ctx, l, q, caller)
-	} else if pl := p.planRead(ctx, q, caller, false); p.local(ctx, &pl, q, batch[:]) > 0 {
+	} else if pl := p.planRead(ctx, q, caller, 1, false); p.local(ctx, &pl, q, batch[:]) > 0 {
 		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
 		if p.TraceKeys {
 			span.SetKey(p.Keys.Full(l.Key))
@@ -134,20 +143,20 @@ func (p *Pipeline) runSlot(ctx context.Context, pl *plan, span trace.SpanContext
 }
 
 func (r *read) runStages(batch []slot) {
-	r.caller.batch = batch
+	r.caller.batch, r.beganAt = batch, r.clock.Load()
 	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()
 	hasLastGood := func(s slot) bool { return !r.FailSafe.Peek(s.Hash).Value.Empty() }
-	if r.plan.softDeadline != 0 && !slices.ContainsFunc(batch, hasLastGood) {
-		r.plan.softDeadline = 0
+	if r.plan.budget.fallBack != 0 && !slices.ContainsFunc(batch, hasLastGood) {
+		r.plan.budget.dropFailSafe()
 	}
 	if r.plan.inputs != nil {
 		defer r.recordMisses(r.plan.inputs, r.plan.NotBefore, batch)()
 	}
-	for again := true; again; {
+	for restarts, again := 0, true; again; restarts++ {
 		// The read starts all its own flights before it waits for another reader's, so two reads never wait for each other.
 		r.start(batch)
-		again = r.answer(batch)
+		again = r.answer(batch, restarts)
 	}
 }
 

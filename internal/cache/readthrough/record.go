@@ -66,7 +66,7 @@ func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, bat
 }
 
 func (p *Pipeline) recordMiss(set *deps.Set, full string, s *slot) {
-	if !s.answered || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
+	if !s.answered || s.beside || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
 		set.Refuse(full, deps.Failed)
 		return
 	}

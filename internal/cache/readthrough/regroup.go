@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -16,12 +15,8 @@ import (
 // minRegroup is the least time for which returned keys wait for the others.
 const minRegroup = 25 * time.Millisecond
 
-// hedgeRegroup is how long the first hedge of a batch waits for the others, which are due at the same moment.
-const hedgeRegroup = 5 * time.Millisecond
-
 // aside counts the flights of a read that wait for other loads.
 type aside struct {
-	hedges   atomic.Bool // they are adding hedges to the queue, and do not come back
 	returned atomic.Bool // one of them has come back to the queue
 
 	mu      sync.Mutex
@@ -57,10 +52,6 @@ func (a *aside) emptied() <-chan struct{} {
 // so far, because one of those keys may wait for a loader that needs a queued key.
 func (r *read) regroup(ctx context.Context) {
 	q := &r.queue
-	if q.aside.hedges.Load() && r.plan.loadsBatches() {
-		_ = background.Pause(ctx, hedgeRegroup) // attempt reports the end of ctx
-		return
-	}
 	if !q.aside.returned.Load() {
 		return
 	}
@@ -80,5 +71,5 @@ func (r *read) regroup(ctx context.Context) {
 // ridesAlong reports whether a key that has lost the race for its lease joins the loader call all the same.
 // It has waited before, and another wait could cost another call.
 func (r *read) ridesAlong(a *attempt) bool {
-	return r.plan.loadsBatches() && a.Data.waited && a.refusal == nil
+	return r.plan.loadsBatches() && a.Data.waited
 }

@@ -2,7 +2,6 @@ package readthrough
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -26,6 +25,8 @@ type sharedResult struct {
 	expires localcache.Instant
 
 	leaseless bool
+
+	status *status // of the flight that loads; set from the start
 }
 
 type claim = inflight.Load[sharedResult]
@@ -50,15 +51,4 @@ func (r *read) takeShared(f *flight) bool {
 	}
 	r.end(f, result.outcome)
 	return true
-}
-
-// waitsFor reports whether a flight waits for the lease in its reply. It always waits for a write to the source.
-func (r *read) waitsFor(j *job) bool {
-	if j.reply.State != l2.Leased || !r.plan.waits() {
-		return false
-	}
-	if !r.plan.loads() || l2.IsWriteMarker(j.reply.Data) || r.plan.lease == toUpdate && j.reply.TTL <= 0 { // a takeover needs the TTL
-		return true
-	}
-	return j.leases.allows(j.reply.Data, j.reply.Fetched, r.plan.loadsBatches())
 }

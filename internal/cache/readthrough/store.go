@@ -33,16 +33,16 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		if mayKeep && a.err == nil {
 			r.examine(a.flight, a.value)
 		}
+		a.Data.status.set(progress{state: storing, marker: a.marker, result: r.earlyResult(a)})
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
 	var leased []*attempt
 	var replacements []l2.Replacement
 	for _, a := range attempts {
-		if a.claim != nil {
-			a.claim.Storing.Store(true)
-		}
 		switch {
+		case r.plan.second:
+			r.keepSecond(a, began)
 		case r.plan.lease == noLease, r.plan.lease == toRefresh:
 		case r.plan.lease == toUpdate:
 			r.handOver(a)
@@ -70,20 +70,31 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		r.Node.Invalidate(replacement.Key, localcache.Local)
 	}
 	for _, a := range attempts {
-		if a.stale == nil && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
+		// RetryAfter must not fail other attempts for this one.
+		ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is())
+		if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
 			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 		}
 		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
-			a.claim.Result = sharedResult{outcome: a.outcome, validAt: validAt, leaseless: a.refusal != nil}
+			shared := &a.claim.Result
+			shared.outcome, shared.validAt, shared.leaseless = a.outcome, validAt, a.refusal != nil
 			if a.stored {
-				a.claim.Result.validAt = stillValidAt
+				shared.validAt = stillValidAt
 			} else if r.Node.NoRedis && a.err == nil {
-				a.claim.Result.expires = localcache.Now().Add(r.Expiry.MaxRemote(a.result.entry, 0))
+				shared.expires = localcache.Now().Add(r.Expiry.MaxRemote(a.result.entry, 0))
 			}
 		}
 		r.loads.Release(a.claim)
 		r.end(a.flight, a.outcome)
 	}
+}
+
+// earlyResult returns what readers may have while Redis stores it, or nil.
+func (r *read) earlyResult(a *attempt) *outcome {
+	if r.plan.lease != toFill || a.marker == "" || errs.Failure(a.err) != nil {
+		return nil
+	}
+	return new(a.outcome)
 }
 
 // encode replaces a loaded value with its round trip through the codec. A value that cannot be stored still goes to its readers.

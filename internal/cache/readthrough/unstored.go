@@ -34,13 +34,13 @@ func (r *read) refuseWhileSuspended(attempts []*attempt) {
 }
 
 // beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
-// So the tokens of all flights that may share the result end here. A hedge is the exception while its key holds the lease.
+// So the tokens of all flights that may share the result end here. No reader joins a second load by a token.
 func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	for _, a := range attempts {
 		if a.refusal == nil {
 			continue
 		}
-		if !a.Data.isHedge() || !a.Token.Current() {
+		if !r.plan.second {
 			r.View.Discard(a.Key)
 		}
 		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
@@ -52,35 +52,37 @@ func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 }
 
 // keepUnstored keeps the result for as long as it satisfies a read without options.
-func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) {
+func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) (kept bool) {
 	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
 	if a.absent {
 		ttl = r.Expiry.NegativeTTL
 	}
 	if entry.NoStore || a.absent && ttl == 0 {
-		return // Redis would not have kept it either
+		return false // Redis would not have kept it either
 	}
 	r.noteUnstored(a.Key, a.refusal)
 	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
-	if ttl > 0 && !r.lag.Within(a.Key, began) {
-		record := Record{Absent: a.absent, Unstored: true, at: began}
-		r.Values.fill(r.View, a.Key, a.unstored, record, a.value, began.Add(ttl), a.Data.bytes)
+	if ttl <= 0 || r.lag.Within(a.Key, began) {
+		return false
 	}
+	record, deadline := Record{Absent: a.absent, Unstored: true, at: began}, began.Add(ttl)
+	result := r.Values.fill(r.View, a.Key, a.unstored, record, a.value, deadline, a.Data.bytes)
+	return result == localcache.Filled && localcache.Now() < deadline
 }
 
 // endWithUnstored ends a flight with the result of another load, if that is recent enough for all its readers.
-func (p *Pipeline) endWithUnstored(f *flight) bool {
-	found, info, ok := p.View.PeekValue(f.Key)
-	if !ok || !found.Unstored || info.State != localcache.Servable {
+func (r *read) endWithUnstored(f *flight) bool {
+	found, info, ok := r.View.PeekValue(f.Key)
+	if !ok || !found.Unstored || info.State != localcache.Servable || found.at < r.plan.NotBefore {
 		return false
 	}
-	o := outcome{value: p.Values.Of(found), absent: found.Absent}
+	o := outcome{value: r.Values.Of(found), absent: found.Absent}
 	if o.absent {
 		o.err = errs.ErrNotFound
 	}
-	if !p.flights.PublishAsOf(f, found.at, func(j *job) { j.outcome = o }) {
+	if !r.flights.PublishAsOf(f, found.at, func(j *job) { j.outcome = o }) {
 		return false
 	}
-	p.remove(f)
+	r.remove(f)
 	return true
 }

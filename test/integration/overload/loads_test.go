@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -53,10 +54,11 @@ func within(t *testing.T, limit time.Duration) context.Context {
 
 func errorOf[V any](_ V, err error) error { return err }
 
-func TestFewLoadsGoOnWithoutReaders(t *testing.T) {
+// typedAndDerived runs a test on a cache, and on derived values that copy its items.
+func typedAndDerived(t *testing.T, test func(t *testing.T, db *source, cache getter)) {
 	for _, name := range []string{"typed", "derived"} {
 		RunVirtual(t, name, func(t *testing.T) {
-			db, client := &source{took: 3 * time.Second}, Open(t, OptionsFor(StartMemory(t)))
+			db, client := new(source), Open(t, OptionsFor(StartMemory(t)))
 			items := StringCache(t, client, db.load)
 			var cache getter = items
 			if name == "derived" {
@@ -66,27 +68,73 @@ func TestFewLoadsGoOnWithoutReaders(t *testing.T) {
 				Check(t, err)
 				cache = pages
 			}
-			var patient sync.WaitGroup
-			for _, key := range Numbered("", 50) {
-				if key == "40" {
-					patient.Go(func() {
-						time.Sleep(time.Millisecond)
-						Check(t, errorOf(cache.Get(t.Context(), key)))
-					})
-				}
-				Mentions(t, errorOf(cache.Get(within(t, 10*time.Millisecond), key)), "deadline")
-			}
-			time.Sleep(time.Second)
-			if n, most := db.running.Load(), map[string]int64{"typed": 3, "derived": 5}[name]; n > most {
-				t.Errorf("%d loads run for one reader", n)
-			}
-			patient.Wait()
-			Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), "0")))
-			if n := db.queries.Load(); n != 50 {
-				t.Errorf("50 items took %d queries", n)
-			}
+			test(t, db, cache)
 		})
 	}
+}
+
+// giveUpOn reads the keys one after another, with too short a deadline.
+func giveUpOn(t *testing.T, cache getter, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		Mentions(t, errorOf(cache.Get(within(t, 10*time.Millisecond), key)), "deadline")
+	}
+}
+
+func TestLoadsOfAHealthySourceFinishWithoutReaders(t *testing.T) {
+	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+		db.took = 3 * time.Second
+		for _, round := range []string{"before a load has ended", "afterwards"} {
+			keys := Numbered(round, 50)
+			giveUpOn(t, cache, keys)
+			time.Sleep(db.took)
+			for _, key := range keys {
+				Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), key)))
+			}
+		}
+		if n := db.queries.Load(); n != 100 {
+			t.Errorf("100 items took %d queries", n)
+		}
+	})
+}
+
+func TestBacklogOnASlowSourceIsShed(t *testing.T) {
+	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+		db.took = 5 * time.Millisecond
+		Check(t, errorOf(cache.Get(t.Context(), "usual")))
+		db.took = 3 * time.Second
+		keys := Numbered("", 50)
+		giveUpOn(t, cache, keys)
+		if n := db.running.Load(); n > 8 {
+			t.Errorf("%d loads run without a reader", n)
+		}
+		// The items may just be slow, so they are not cancelled twice.
+		giveUpOn(t, cache, keys)
+		time.Sleep(db.took)
+		for _, key := range keys {
+			Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), key)))
+		}
+	})
+}
+
+// Fast loads show that the source is healthy, although the slow items are overdue.
+func TestSlowItemsBesideFastOnesAreNotCancelled(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		fast, slow := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
+		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
+			if strings.HasPrefix(key, "slow") {
+				return slow.load(ctx, key)
+			}
+			return fast.load(ctx, key)
+		})
+		for _, key := range Numbered("", 20) {
+			Want(t, cache, key, key)
+			giveUpOn(t, cache, []string{"slow" + key})
+		}
+		if n := slow.running.Load(); n != 20 {
+			t.Errorf("%d of 20 slow loads still run", n)
+		}
+	})
 }
 
 func TestLoadWhoseResultNothingKeepsIsCancelled(t *testing.T) {
@@ -131,8 +179,8 @@ func TestDeadNodesLeaseFailsNoRead(t *testing.T) {
 	})
 }
 
-// Each read with Fresh has its own flight, and so its own hedge.
-func TestHedgesThatQueueShareOneLoad(t *testing.T) {
+// Each read with Fresh has its own flight.
+func TestSecondLoadsThatQueueShareOneQuery(t *testing.T) {
 	for name, result := range map[string]error{"value": nil, "absence": nearcache.ErrNotFound, "failure": io.EOF} {
 		RunVirtual(t, name, func(t *testing.T) {
 			db, slow, server := &source{took: 100 * time.Millisecond}, &source{took: 600 * time.Millisecond}, StartMemory(t)
@@ -160,23 +208,6 @@ func TestHedgesThatQueueShareOneLoad(t *testing.T) {
 			readers.Wait()
 			if n := db.queries.Load(); n != 1 {
 				t.Errorf("%d queries, want 1", n)
-			}
-		})
-	}
-}
-
-func TestReaderStillTakesTheResultOfALiveNode(t *testing.T) {
-	for took, queries := range map[time.Duration]int64{400 * time.Millisecond: 1, 800 * time.Millisecond: 2} {
-		RunVirtual(t, took.String(), func(t *testing.T) {
-			db, server := &source{took: took}, StartMemory(t)
-			var readers sync.WaitGroup
-			for range 2 {
-				cache := StringCache(t, Open(t, OptionsFor(server)), db.load)
-				readers.Go(func() { Check(t, errorOf(cache.Get(within(t, time.Second), "k"))) })
-			}
-			readers.Wait()
-			if n := db.queries.Load(); n != queries {
-				t.Errorf("%d queries, want %d", n, queries)
 			}
 		})
 	}
@@ -214,40 +245,15 @@ func TestBusyItemLoadsOncePerBoundInAnOutage(t *testing.T) {
 	})
 }
 
-func TestOverdueLoad(t *testing.T) {
-	for name, test := range map[string]struct {
-		later                time.Duration // how long the item's further queries take
-		maxFailures, queries int64
-	}{
-		"one query hangs":  {later: 10 * time.Millisecond, maxFailures: 2, queries: 3},
-		"the item is slow": {later: 3 * time.Second, maxFailures: 28, queries: 2},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			var queries, failures atomic.Int64
-			load := func(ctx context.Context, key string) (string, error) {
-				switch {
-				case key == "fast":
-					return key, nil
-				case queries.Add(1) == 1:
-					return key, background.Pause(ctx, 3*time.Second)
-				}
-				return key, background.Pause(ctx, test.later)
-			}
-			cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), load)
-			Want(t, cache, "fast", "fast")
-			var readers sync.WaitGroup
-			for range 40 {
-				readers.Go(func() {
-					if errorOf(cache.Get(within(t, 300*time.Millisecond), "k")) != nil {
-						failures.Add(1)
-					}
-				})
-				time.Sleep(100 * time.Millisecond)
-			}
-			readers.Wait()
-			if failures.Load() > test.maxFailures || queries.Load() != test.queries {
-				t.Errorf("%d reads failed after %d queries", failures.Load(), queries.Load())
-			}
-		})
-	}
+func TestHangingQueryEndsAtLoadTimeout(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := &source{took: time.Hour}
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{Load: db.load, LoadTimeout: 2 * time.Second})
+		for range 7 {
+			Mentions(t, errorOf(cache.Get(within(t, 300*time.Millisecond), "k")), "deadline")
+		}
+		if db.queries.Load() != 1 || db.running.Load() != 0 {
+			t.Errorf("%d of %d queries still run", db.running.Load(), db.queries.Load())
+		}
+	})
 }

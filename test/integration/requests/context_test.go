@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -86,8 +87,12 @@ func TestRefreshKeepsTenantsApart(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
+		version := "1"
+		if strings.HasSuffix(t.Name(), "transaction") { // a hit makes no query on a transaction
+			version = "0"
+		}
 		for _, key := range keys {
-			f.want(t, first, key, key[:1]+"1")
+			f.want(t, first, key, key[:1]+version)
 		}
 	})
 }

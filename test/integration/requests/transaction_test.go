@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -36,14 +37,99 @@ func TestReaderWithTheLastConnectionDoesNotWaitForALoadThatNeedsIt(t *testing.T)
 			return new(database).load(ctx, key)
 		}}
 		here, elsewhere := newNode(t, server, config), newNode(t, server, config)
+		framework(inTransaction).want(t, elsewhere, "b", "b0") // the node learns what the loader reads
 		var first sync.WaitGroup
 		first.Go(func() { frameworks["immutable"].want(t, here, "a", "a0") })
 		time.Sleep(patience)
-		framework(inTransaction).want(t, here, "a", "a0")
-		framework(inTransaction).want(t, elsewhere, "a", "a0")
+		for _, cache := range []getter{here, elsewhere} {
+			began := time.Now()
+			framework(inTransaction).want(t, cache, "a", "a0")
+			if took := time.Since(began); took > queryTime+time.Millisecond {
+				t.Errorf("the read took %v, and its query %v", took, queryTime)
+			}
+		}
 		close(freed)
 		first.Wait()
 	})
+}
+
+func TestRequestsInTransactionsShareALoaderOnThePool(t *testing.T) {
+	for name, test := range map[string]struct {
+		usesPool bool
+		queries  int64
+	}{"pool": {true, 1}, "transaction": {false, 18}} {
+		RunVirtual(t, name, func(t *testing.T) {
+			db := new(database)
+			cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: func(ctx context.Context, key string) (string, error) {
+				time.Sleep(3 * queryTime) // until then, the cache cannot know what the loader uses
+				if test.usesPool {
+					ctx = asTenant("a")
+				}
+				return db.load(ctx, key)
+			}})
+			var readers sync.WaitGroup
+			for range 18 {
+				readers.Go(func() { framework(inTransaction).want(t, cache, "a", "a0") })
+			}
+			readers.Wait()
+			if n := db.queries.Load(); n != test.queries {
+				t.Errorf("%d queries, want %d", n, test.queries)
+			}
+		})
+	}
+}
+
+// The lease's holder looks silent, and then stores its result while the reader's query runs.
+func TestNothingCancelsAQueryOnATransaction(t *testing.T) {
+	for name, config := range map[string]nearcache.Config[string]{
+		"first load":    {},
+		"RequestScoped": {RequestScoped: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server, db := StartMemory(t), new(database)
+			config.Codec = nearcache.String()
+			config.Load = func(ctx context.Context, key string) (string, error) {
+				time.AfterFunc(patience, func() { server.Do(t, "SET", Prefix+key, "a0") })
+				row, err := db.load(ctx, key)
+				Check(t, err)
+				return row, err
+			}
+			cache := newNode(t, server, config)
+			server.Do(t, "SET", Prefix+"a", l2.NewLease(""), "PX", "6000")
+			withTimeout(inTransaction, time.Second).want(t, cache, "a", "a0")
+			if n := db.queries.Load(); n != 1 {
+				t.Errorf("%d queries", n)
+			}
+		})
+	}
+}
+
+func TestFailSafeCancelsNoQueryOnATransaction(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := new(database)
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{
+			TTL: time.Second, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+			Load: func(ctx context.Context, key string) (string, error) {
+				row, err := db.load(ctx, key)
+				Check(t, err)
+				return row, err
+			},
+		})
+		framework(inTransaction).want(t, cache, "a", "a0")
+		time.Sleep(2 * time.Second)
+		withTimeout(inTransaction, queryTime+time.Millisecond).want(t, cache, "a", "a0")
+	})
+}
+
+func withTimeout(f framework, timeout time.Duration) framework {
+	return func(t *testing.T, tenant string) (context.Context, func()) {
+		ctx, end := f(t, tenant)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		return ctx, func() {
+			cancel()
+			end()
+		}
+	}
 }
 
 func TestUpdatesInTransactions(t *testing.T) {

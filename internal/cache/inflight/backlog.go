@@ -1,0 +1,94 @@
+package inflight
+
+import (
+	"container/list"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A backlog chooses the orphans that would keep a slow source from recovering.
+//
+// A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
+// readers, and no call has succeeded in the usual time since they began. Each new call then replaces the oldest overdue
+// orphan. An item may be slow on a healthy source too, so a key loses only one call that way.
+type backlog struct {
+	orphans list.List // of *demanded that may be cancelled, oldest first
+
+	usual  time.Duration      // of the last call that was not overdue; 0 before the first
+	prompt localcache.Instant // when that call began
+	late   int                // calls that began later, and have become orphans
+
+	// The least time for one key: that of such a call for a single key or, before the first, its share of a batch.
+	fastest   time.Duration
+	sawSingle bool
+
+	// spared has the keys whose calls were cancelled. When it is full, it replaces sparedBefore.
+	spared, sparedBefore map[localcache.Key]bool
+}
+
+const (
+	// minLate is how many calls in a row show that the source has fallen behind. The default pool of pgx has as few as
+	// four connections.
+	minLate = 4
+
+	// maxSpared is how many keys a backlog remembers at least.
+	maxSpared = 4096
+)
+
+// add takes a call that has lost its last reader.
+func (b *backlog) add(c *demanded) {
+	if !c.counted && c.began >= b.prompt {
+		c.counted = true
+		b.late++
+	}
+	if !slices.ContainsFunc(c.keys, b.spares) {
+		c.place = b.orphans.PushBack(c)
+	}
+}
+
+// victim returns the orphan that a new call replaces, or nil.
+func (b *backlog) victim() *demanded {
+	if b.late < minLate || b.orphans.Len() == 0 {
+		return nil
+	}
+	c := b.orphans.Front().Value.(*demanded)
+	if !b.overdue(c) {
+		return nil
+	}
+	for _, key := range c.keys {
+		b.spare(key)
+	}
+	return c
+}
+
+func (b *backlog) overdue(c *demanded) bool {
+	return b.usual > 0 && localcache.Now().Sub(c.began) > 2*b.usual
+}
+
+// finished learns from a call that has succeeded.
+func (b *backlog) finished(c *demanded) {
+	if b.overdue(c) {
+		return
+	}
+	b.usual = max(localcache.Now().Sub(c.began), time.Nanosecond)
+	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
+		b.fastest, b.sawSingle = b.usual/time.Duration(len(c.keys)), isSingle
+	}
+	b.prompt, b.late = c.began, 0
+	for _, key := range c.keys {
+		delete(b.spared, key)
+		delete(b.sparedBefore, key)
+	}
+}
+
+func (b *backlog) spares(key localcache.Key) bool { return b.spared[key] || b.sparedBefore[key] }
+
+func (b *backlog) spare(key localcache.Key) {
+	if len(b.spared) >= maxSpared {
+		b.spared, b.sparedBefore = nil, b.spared
+	}
+	lists.Put(&b.spared, key, true)
+}

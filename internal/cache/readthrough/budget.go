@@ -1,0 +1,96 @@
+package readthrough
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A budget divides the time of one read. An instant of 0 means never.
+type budget struct {
+	// check is when the read stops waiting for a fence, and looks for deletions so that fail-safe can answer.
+	check localcache.Instant
+
+	// fallBack is when fail-safe answers although the flights still run.
+	fallBack localcache.Instant
+
+	// lastMoment is the latest fallBack that still meets the caller's deadline.
+	lastMoment localcache.Instant
+
+	// second is when the read next considers a second load: see second.go. That repeats after each interval.
+	second   localcache.Instant
+	interval time.Duration
+
+	began, deadline localcache.Instant
+}
+
+// The terms of a budget.
+type terms struct {
+	began, deadline localcache.Instant // deadline is 0 if there is none
+	softTimeout     time.Duration      // 0 if none applies
+	fallsBack       bool               // fail-safe may answer
+	mayLoadAgain    bool               // the read has a loader, and could use a second load
+}
+
+// deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
+const deadlineMargin = 20 * time.Millisecond
+
+func budgetOf(t terms) (b budget) {
+	b.began, b.deadline = t.began, t.deadline
+	var lastMoment, soft localcache.Instant
+	if t.deadline != 0 {
+		whole := t.deadline.Sub(t.began)
+		lastMoment = t.deadline.Add(-min(whole/10, deadlineMargin))
+		if t.mayLoadAgain {
+			b.second, b.interval = t.began.Add(whole/2), max(whole/20, time.Millisecond)
+		}
+	}
+	if t.softTimeout > 0 {
+		soft = t.began.Add(t.softTimeout)
+	}
+	if t.fallsBack {
+		b.lastMoment, b.fallBack = lastMoment, earlier(soft, lastMoment)
+	}
+	if b.fallBack != 0 {
+		b.check = t.began.Add(b.fallBack.Sub(t.began) / 2)
+	}
+	return b
+}
+
+// next returns the first instant of the budget, or 0.
+func (b *budget) next() localcache.Instant { return earlier(cmp.Or(b.check, b.fallBack), b.second) }
+
+// interrupts reports whether the reader may act on a slow fetch that begins now, before that has timed out.
+func (b *budget) interrupts(now localcache.Instant, patience, timeout time.Duration) bool {
+	mayLoad := b.second != 0 && b.second.Sub(now) < timeout && b.deadline.Sub(now) > patience
+	return b.fallBack != 0 || mayLoad
+}
+
+// forSecond returns how long a second load may take to be of use. Behind a silent node, nothing else brings the item, so
+// the load is also of use to the readers that came a little later.
+func (b *budget) forSecond(now localcache.Instant, silent bool) time.Duration {
+	if silent {
+		return b.deadline.Sub(b.began)
+	}
+	return b.deadline.Sub(now)
+}
+
+// dropFailSafe removes the instants of fail-safe.
+func (b *budget) dropFailSafe() { b.check, b.fallBack, b.lastMoment = 0, 0, 0 }
+
+// earlier is min for instants of which 0 means never.
+func earlier(a, b localcache.Instant) localcache.Instant {
+	if a == 0 || b == 0 {
+		return cmp.Or(a, b)
+	}
+	return min(a, b)
+}
+
+// at returns a channel that receives at an instant, or nil for 0.
+func at(instant localcache.Instant) <-chan time.Time {
+	if instant == 0 {
+		return nil
+	}
+	return time.After(instant.Sub(localcache.Now()))
+}

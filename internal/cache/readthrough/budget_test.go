@@ -1,0 +1,54 @@
+package readthrough
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+func TestBudget(t *testing.T) {
+	t.Parallel()
+	const began, ms = localcache.Instant(time.Hour), time.Millisecond
+	after := func(d time.Duration) localcache.Instant {
+		if d == 0 {
+			return 0
+		}
+		return began.Add(d)
+	}
+	for name, test := range map[string]struct {
+		timeout, soft           time.Duration
+		fallsBack, loads        bool
+		check, fallBack, second time.Duration
+		first                   time.Duration
+	}{
+		"no deadline":                   {loads: true},
+		"no deadline, fail-safe":        {loads: true, fallsBack: true},
+		"no loader":                     {timeout: 1000 * ms},
+		"deadline":                      {timeout: 1000 * ms, loads: true, second: 500 * ms, first: 500 * ms},
+		"SoftTimeout without fail-safe": {soft: 100 * ms, loads: true},
+		"SoftTimeout":                   {soft: 100 * ms, fallsBack: true, check: 50 * ms, fallBack: 100 * ms, first: 50 * ms},
+		"fail-safe": {
+			timeout: 1000 * ms, fallsBack: true, loads: true, check: 490 * ms, fallBack: 980 * ms, second: 500 * ms, first: 490 * ms,
+		},
+		"fail-safe, short deadline": {
+			timeout: 100 * ms, fallsBack: true, loads: true, check: 45 * ms, fallBack: 90 * ms, second: 50 * ms, first: 45 * ms,
+		},
+		"SoftTimeout before the deadline": {
+			timeout: 1000 * ms, soft: 100 * ms, fallsBack: true, loads: true,
+			check: 50 * ms, fallBack: 100 * ms, second: 500 * ms, first: 50 * ms,
+		},
+		"SoftTimeout after the deadline": {
+			timeout: 100 * ms, soft: 1000 * ms, fallsBack: true, check: 45 * ms, fallBack: 90 * ms, first: 45 * ms,
+		},
+	} {
+		b := budgetOf(terms{
+			began: began, deadline: after(test.timeout), softTimeout: test.soft, fallsBack: test.fallsBack, mayLoadAgain: test.loads,
+		})
+		got := [...]localcache.Instant{b.check, b.fallBack, b.second, b.next()}
+		want := [...]localcache.Instant{after(test.check), after(test.fallBack), after(test.second), after(test.first)}
+		if got != want {
+			t.Errorf("%s: check, fallBack, second and the first instant are %v, want %v", name, got, want)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package readthrough
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+func TestNextStep(t *testing.T) {
+	t.Parallel()
+	plans := [...]facts{
+		{lease: toFill, loads: true, waits: true, shared: true}, // Get
+		{lease: toFill, waits: true, shared: true},              // Get without a loader
+		{lease: noLease, loads: true},                           // Get with NoStore
+		{lease: toRefresh, loads: true},
+		{lease: toUpdate, loads: true, waits: true},
+	}
+	const alone, wait, lease, fail = loadWithoutLease, waitForLease, takeLease, failUnleased
+	const notApplicable step = 255
+	for name, test := range map[string]struct {
+		facts
+		want [len(plans)]step
+	}{
+		"a value":              {facts{reply: l2.Held, usable: true}, [...]step{answer, answer, answer, answer, answer}},
+		"a useless value":      {facts{reply: l2.Held}, [...]step{lease, answer, alone, lease, lease}},
+		"an absence":           {facts{reply: l2.Negative}, [...]step{answer, answer, answer, answer, answer}},
+		"another type":         {facts{reply: l2.Refused}, [...]step{answer, answer, answer, answer, answer}},
+		"nothing":              {facts{reply: l2.Missing}, [...]step{lease, answer, alone, answer, lease}},
+		"no Redis":             {facts{reply: l2.NoRedis}, [...]step{alone, answer, alone, answer, notApplicable}},
+		"an outage":            {facts{reply: l2.Unavailable}, [...]step{alone, answer, alone, answer, answer}},
+		"the leader's timeout": {facts{reply: l2.Unavailable, cutOff: true}, [...]step{fetchAgain, fetchAgain, answer, answer, answer}},
+		"Close":                {facts{reply: l2.Unavailable, cutOff: true, closed: true}, [...]step{answer, answer, answer, answer, answer}},
+		"a first lease":        {facts{reply: l2.Leased, mayWait: true}, [...]step{wait, wait, alone, answer, wait}},
+		"one lease too many":   {facts{reply: l2.Leased}, [...]step{alone, wait, alone, answer, lease}},
+		"a write":              {facts{reply: l2.Leased, mustWait: true}, [...]step{wait, wait, alone, answer, wait}},
+
+		"the race is won":  {facts{race: won}, [...]step{loadWithLease, notApplicable, notApplicable, loadWithLease, loadWithLease}},
+		"the race is lost": {facts{race: lost}, [...]step{wait, notApplicable, notApplicable, wait, wait}},
+		"a batch goes on":  {facts{race: lost, ridesWith: true}, [...]step{alone, notApplicable, notApplicable, notApplicable, notApplicable}},
+		"a refusal":        {facts{race: refused}, [...]step{alone, notApplicable, notApplicable, fail, fail}},
+		"a cancelled try":  {facts{race: refused, cutOff: true}, [...]step{wait, notApplicable, notApplicable, wait, wait}},
+	} {
+		for i, plan := range plans {
+			f := test.facts
+			f.lease, f.loads, f.waits, f.shared = plan.lease, plan.loads, plan.waits, plan.shared
+			if got, want := next(f), test.want[i]; want != notApplicable && got != want {
+				t.Errorf("%s, plan %d: step %d, want %d", name, i, got, want)
+			}
+		}
+	}
+}
+
+func TestWhatHindersAReader(t *testing.T) {
+	t.Parallel()
+	const now, patience, keys = localcache.Instant(time.Hour), 100 * time.Millisecond, 10
+	longAgo := now.Add(-patience)
+	for name, test := range map[string]struct {
+		progress
+		want bool
+	}{
+		"a prompt fetch":           {progress{state: fetching, since: longAgo + 1}, false},
+		"a slow fetch":             {progress{state: fetching, since: longAgo}, true},
+		"a slow lease":             {progress{state: leasing, since: longAgo}, true},
+		"a prompt store":           {progress{state: storing, since: now}, false},
+		"a slow store":             {progress{state: storing, since: longAgo}, true},
+		"a queue":                  {progress{state: queued}, false},
+		"a slow load":              {progress{state: loading, keys: keys}, false},
+		"a larger batch":           {progress{state: loading, keys: keys + 1}, true},
+		"a live node":              {progress{state: awaitingLease, keys: keys}, false},
+		"a live node's larger one": {progress{state: awaitingLease, keys: keys + 1}, true},
+		"a silent node":            {progress{state: awaitingLease, silent: true}, true},
+		"a write":                  {progress{state: awaitingLease}, false},
+	} {
+		if got := test.hinders(keys, now, patience); got != test.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package readthrough
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A reader that has used half its time starts a second load of the keys whose flights are hindered: see progress.hinders.
+//
+// A second load has its own flight and no lease. It leaves the first flight alone, and the reader takes the first success.
+// Readers share a second load that began after they did.
+
+// errSecond is why a second load has no lease.
+var errSecond = errors.New("a reader could not wait for Redis, for a silent node or for a larger batch")
+
+// patience is how long a round trip may take before it hinders a reader.
+func (p *Pipeline) patience() time.Duration { return p.Node.RemoteTimeout / 10 }
+
+// considerSecond helps the open slots whose flights are hindered.
+func (r *read) considerSecond(now localcache.Instant) {
+	var hindered []*slot
+	fastest := r.demand.Fastest()
+	for i := range r.waiting.batch {
+		s := &r.waiting.batch[i]
+		if r.settle(s) || r.flights.Done(s.flight) == nil {
+			continue
+		}
+		p := s.flight.Data.status.effective()
+		if !p.hinders(r.plan.keys, now, r.patience()) || r.takeUnstored(s, p) {
+			continue
+		}
+		if s.second == nil && fastest <= r.plan.budget.forSecond(now, p.silent) {
+			hindered = append(hindered, s)
+		}
+	}
+	switch {
+	case len(hindered) == 0, r.borrow().UsesConnection():
+	case r.borrow().Serial():
+		r.secondInCall(hindered)
+	default:
+		r.startSecond(hindered)
+	}
+}
+
+// takeUnstored answers a slot with a loaded result that is still on its way to Redis.
+func (r *read) takeUnstored(s *slot, p progress) bool {
+	if p.result != nil {
+		s.answerBeside(r.resultOf(p.result))
+	}
+	return s.answered
+}
+
+// startSecond runs the second loads in a read of their own, because the workers of this one may all be waiting for Redis.
+func (r *read) startSecond(hindered []*slot) {
+	if r.second == nil {
+		r.second = &read{Pipeline: r.Pipeline, plan: r.plan, span: r.span}
+		r.second.plan.second = true
+		r.second.caller.request = r.borrow()
+	}
+	flights := make([]*flight, len(hindered))
+	for i, s := range hindered {
+		first := &s.flight.Data
+		s.second = &flight{Name: s.flight.Name}
+		j := &s.second.Data
+		j.key, j.span, j.from, j.beganAt = first.key, r.span, r.owner(s.Key), r.beganAt
+		j.first, j.awaited = &first.status, first.status.lastSecond()
+		j.reply, j.step = l2.Reply{State: l2.Unavailable, Err: errSecond}, loadWithoutLease
+		if r.plan.remembers {
+			j.lastGood.Store(r.FailSafe.Token(s.Hash))
+		}
+		flights[i] = s.second
+	}
+	r.second.enqueue(flights)
+}
+
+// claimKey returns the key under which the read's loads of an item exclude each other.
+func (r *read) claimKey(f *flight) localcache.Key {
+	if r.plan.second {
+		return f.Key.Twin()
+	}
+	return f.Key
+}
+
+// settle answers a slot with the success of its second load, unless the first flight has succeeded.
+// It reports whether the slot is answered.
+func (r *read) settle(s *slot) bool {
+	if !s.answered && s.second != nil && r.succeeded(s.second) && !r.succeeded(s.flight) {
+		s.answerBeside(r.resultOf(&s.second.Data.outcome))
+	}
+	return s.answered
+}
+
+func (r *read) succeeded(f *flight) bool {
+	return r.flights.Done(f) == nil && errs.Failure(f.Data.outcome.err) == nil && f.Data.outcome.stale == nil
+}
+
+// withSecondFailure adds the failure of a slot's second load to the error of a reader that has run out of time.
+func (r *read) withSecondFailure(s *slot, ended error) error {
+	if s.second == nil || r.flights.Done(s.second) != nil {
+		return ended
+	}
+	failure := errs.Failure(s.second.Data.outcome.err)
+	if failure == nil || failure == errDeclined { //nolint:errorlint // a loader may wrap it
+		return ended
+	}
+	return fmt.Errorf("%w, and a second load has failed: %w", ended, failure)
+}
+
+// keepSecond precedes the answer of a second load. Its result may be newer than the one that another flight is about to
+// get, and later readers must not go back in time. So L1 serves the result, or the key's tokens end.
+func (r *read) keepSecond(a *attempt, began localcache.Instant) {
+	kept := false
+	if first := a.Data.first; first != nil && a.result.ok {
+		first.whileAtLease(func() { kept = r.keepUnstored(a, a.result.entry, began) })
+	}
+	if kept {
+		r.waiters.Wake(a.Key) // the first flight ends with it: see endWithUnstored
+	} else if errs.Failure(a.err) == nil && !r.servesSame(a) {
+		r.View.Discard(a.Key)
+	}
+}
+
+// servesSame reports whether L1 already serves the value of an attempt.
+func (r *read) servesSame(a *attempt) bool {
+	held, info, ok := r.View.PeekValue(a.Key)
+	servesValue := ok && info.State == localcache.Servable && !held.Absent && !held.Unstored
+	return servesValue && a.err == nil && r.Codec.Equal(r.Values.Of(held), a.value)
+}
