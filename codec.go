@@ -9,7 +9,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
-	"github.com/go-nearcache/nearcache/internal/readonly"
 )
 
 // A Codec converts between values and what Redis stores. Redis stores the result of Encode unchanged, so any program can read it.
@@ -72,7 +71,7 @@ func (c erasedConfig) codec(keys keycodec.Space, options Options) *valuecodec.Co
 	return &valuecodec.Codec{
 		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
 		Marshal:    safeConvert("Encode", c.Codec.Encode),
-		Unmarshal:  safeConvert("Decode", readonly.Decoder(c.valueType, c.Codec.Decode)),
+		Unmarshal:  safeConvert("Decode", c.Codec.Decode),
 		IsJSON:     c.isJSON,
 		Borrows:    !c.isJSON && c.valueType.Kind() != reflect.String,
 		Unused:     !options.encodes(),

@@ -156,8 +156,10 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
 	_, value := c.config.payloadOf(r)
+	var clipped int64
 	if r.err == nil {
-		value.Set(readonly.Clip(computed))
+		value.Set(computed)
+		clipped = readonly.Clip(value)
 	}
 	c.watch.Share(run.key.hash, value)
 	r.ended = localcache.Now()
@@ -167,7 +169,7 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	}
 	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
 		if run.own == 0 && !isOvertaken {
-			c.store(run.key, r, previous)
+			c.store(run.key, r, previous, clipped)
 		}
 		if previous != nil {
 			previous.inputs.Release() // later reads must not go back to it
@@ -252,7 +254,8 @@ func (c *cache) call(ctx context.Context, load *reqctx.Load, run *computation) (
 const noteTTL = time.Minute
 
 // store puts a result into L1. If the result is not valid, L1 gets it without its value.
-func (c *cache) store(key anyKey, r, previous *result) {
+// clipped are the bytes of the value that can no longer be measured.
+func (c *cache) store(key anyKey, r, previous *result, clipped int64) {
 	r.invalidatedBy = previous.lastInvalidation()
 	if previous.invalidation() != "" {
 		c.counts.invalidations.Add(1)
@@ -265,7 +268,8 @@ func (c *cache) store(key anyKey, r, previous *result) {
 	}
 	if r.inputs.End() == nil && r.ended < deadline {
 		r.kept, r.valuePin = true, new(pin)
-		if fill(r, deadline, bytes+heapsize.OfShared(c.valueSizes, value, c.node.SharedParts, r.valuePin)) {
+		valueBytes := clipped + heapsize.OfShared(c.valueSizes, value, c.node.SharedParts, r.valuePin)
+		if fill(r, deadline, bytes+valueBytes) {
 			return
 		}
 		r.kept = false

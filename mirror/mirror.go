@@ -26,7 +26,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -153,7 +152,6 @@ func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
 	if decode == nil {
 		_, decode = valuecodec.JSON(c.values.Type)
 	}
-	decode = readonly.Decoder(c.values.Type, decode)
 	return func(data []byte) (value erased.Value, err error) {
 		if l2.IsReserved(data) {
 			return value, errors.New("it is a marker of a later release")

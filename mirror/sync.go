@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -241,6 +242,7 @@ func (m *mirror) decode(ctx context.Context, e *entry, reply *l2.Reply) {
 	switch {
 	case err == nil:
 		m.values.valueOf(e).Set(value)
+		e.bytes += readonly.Clip(m.values.valueOf(e))
 	case err == errNoItem: //nolint:errorlint // see erasedConfig.decoder
 		e.present = false
 	default:

@@ -5,188 +5,101 @@ import (
 	"reflect"
 
 	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Decoder makes a codec's values safe for append: their slices have no spare capacity, which readers would share.
-// It changes a decoded value in place, because nobody else has it yet.
-func Decoder(t reflect.Type, decode func([]byte) (erased.Value, error)) func([]byte) (erased.Value, error) {
-	p := planOf(t)
-	if !p.hasSlices {
-		return decode
-	}
-	return func(data []byte) (erased.Value, error) {
-		value, err := decode(data)
-		if err == nil {
-			c := clipper{owned: true}
-			c.inPlace(p, value.Reflect())
-		}
-		return value, err
-	}
+// Clip removes the spare capacity of the slices that a variable holds directly, so that readers can append to them.
+// It follows no pointer, map or slice, because their targets may belong to the program.
+//
+// Clip returns the bytes of that capacity. They stay in memory, but can no longer be measured.
+func Clip(value erased.Value) (hidden int64) {
+	var c clipper
+	c.clip(planOf(value.Reflect().Type()), value.Reflect(), false)
+	return c.hidden
 }
 
-// Clip returns a value of the program without spare capacity in its slices. It writes nothing that the value points
-// to, and copies the parts that change. It leaves the parts alone whose address may matter: a pointer to a struct with
-// unexported fields, and all pointers of a value with a cycle or with pointers as map keys.
-func Clip(value erased.Value) erased.Value {
-	p := planOf(value.Reflect().Type())
-	if !p.hasSlices {
-		return value
-	}
-	clipped, c := value.Copy(), clipper{}
-	c.inPlace(p, clipped.Reflect())
-	if c.addressesMatter {
-		clipped, c = value.Copy(), clipper{addressesMatter: true}
-		c.inPlace(p, clipped.Reflect())
-	}
-	return clipped
+// ClipJSON removes the spare capacity of all slices that encoding/json has allocated for a value.
+// Of a part that decodes itself, it clips only what Clip would.
+func ClipJSON(value erased.Value) {
+	var c clipper
+	c.clip(planOf(value.Reflect().Type()), value.Reflect(), true)
 }
 
-// A clipper visits one value.
-type clipper struct {
-	owned           bool // it may write all that the value points to
-	addressesMatter bool // it must not copy the target of a pointer
-	depth           int
-	seen            map[reference]reflect.Value // the replacement, or the zero Value during the visit
-}
+type clipper struct{ hidden int64 }
 
-// A reference identifies a pointer, a slice or a map.
-type reference struct {
-	of      reflect.Type
-	address uintptr
-	length  int
-}
-
-func referenceOf(v reflect.Value) reference {
-	r := reference{of: v.Type(), address: v.Pointer()}
-	if v.Kind() == reflect.Slice {
-		r.length = v.Len()
-	}
-	return r
-}
-
-// treeDepth is how deep a decoded value counts as a tree, which saves the search for cycles.
-const treeDepth = 4
-
-// inPlace clips v, whose own memory the clipper may write. It reports whether that memory has changed.
-func (c *clipper) inPlace(p *plan, v reflect.Value) (changed bool) {
+// clip reports whether it has changed the memory of v itself. owned says that the library has allocated all that v
+// references.
+func (c *clipper) clip(p *plan, v reflect.Value, owned bool) (changed bool) {
 	if !p.hasSlices {
 		return false
 	}
+	owned = owned && !p.decodesItself
 	switch v.Kind() {
 	case reflect.Struct:
 		for _, f := range p.fields {
-			changed = c.inPlace(f.plan, writable(v.Field(f.index))) || changed
+			changed = c.clip(f.plan, writable(v.Field(f.index)), owned) || changed
 		}
 	case reflect.Array:
-		for i := range v.Len() {
-			changed = c.inPlace(p.elem, v.Index(i)) || changed
-		}
+		changed = c.elements(p, v, owned)
 	case reflect.Interface:
-		if v.IsNil() {
-			return false
-		}
-		if dynamic := planOf(v.Elem().Type()); dynamic.hasSlices {
-			content := copyOf(v.Elem())
-			changed = c.inPlace(dynamic, content)
-			if changed {
-				v.Set(content)
-			}
+		changed = !v.IsNil() && c.content(v, owned)
+	case reflect.Slice:
+		changed = c.slice(p, v, owned)
+	case reflect.Map:
+		if owned {
+			c.entries(p, v)
 		}
 	default:
-		return !v.IsNil() && c.once(p, v)
-	}
-	return changed
-}
-
-// once follows a reference unless it has been followed before.
-func (c *clipper) once(p *plan, v reflect.Value) (changed bool) {
-	if !p.elem.hasSlices || c.owned && c.depth < treeDepth {
-		return c.follow(p, v)
-	}
-	ref := referenceOf(v)
-	replacement, seen := c.seen[ref]
-	switch {
-	case !seen:
-		lists.Put(&c.seen, ref, reflect.Value{})
-		changed = c.follow(p, v)
-		c.seen[ref] = copyOf(v)
-	case !replacement.IsValid():
-		c.addressesMatter = true
-	case replacement.Pointer() != ref.address || v.Kind() == reflect.Slice && v.Cap() > v.Len():
-		v.Set(replacement)
-		changed = true
-	}
-	return changed
-}
-
-func (c *clipper) follow(p *plan, v reflect.Value) (changed bool) {
-	c.depth++
-	defer func() { c.depth-- }()
-	switch {
-	case v.Kind() == reflect.Slice:
-		return c.slice(p, v)
-	case v.Kind() == reflect.Map:
-		return c.entries(p, v)
-	case c.owned:
-		c.inPlace(p.elem, v.Elem())
-	case !p.elem.private && !c.addressesMatter:
-		if target := copyOf(v.Elem()); c.inPlace(p.elem, target) {
-			v.Set(target.Addr())
-			return true
+		if owned && !v.IsNil() {
+			c.clip(p.elem, v.Elem(), true)
 		}
 	}
-	return false
+	return changed
 }
 
-// slice moves the elements if much capacity is spare, because L1 could no longer measure that memory.
-func (c *clipper) slice(p *plan, v reflect.Value) (changed bool) {
+func (c *clipper) elements(p *plan, list reflect.Value, owned bool) (changed bool) {
+	for i := 0; p.elem.hasSlices && i < list.Len(); i++ {
+		changed = c.clip(p.elem, list.Index(i), owned) || changed
+	}
+	return changed
+}
+
+func (c *clipper) content(v reflect.Value, owned bool) (changed bool) {
+	dynamic := planOf(v.Elem().Type())
+	if !dynamic.hasSlices {
+		return false
+	}
+	content := copyOf(v.Elem())
+	changed = c.clip(dynamic, content, owned)
+	if changed {
+		v.Set(content)
+	}
+	return changed
+}
+
+func (c *clipper) slice(p *plan, v reflect.Value, owned bool) (changed bool) {
 	n, spare := v.Len(), v.Cap()-v.Len()
-	moved := spare > n/8 && !p.elem.guarded
-	if moved {
-		move(v)
+	if owned && spare > n/8 && !p.elem.guarded {
+		exact := reflect.MakeSlice(v.Type(), n, n)
+		reflect.Copy(exact, v)
+		v.Set(exact)
 	} else if spare > 0 {
 		v.SetCap(n)
+		c.hidden += int64(spare) * int64(v.Type().Elem().Size())
 	}
-	visits := p.elem.hasSlices && (c.owned || !p.elem.guarded)
-	for i := 0; visits && i < n; i++ {
-		if moved || c.owned {
-			c.inPlace(p.elem, v.Index(i))
-		} else if element := copyOf(v.Index(i)); c.inPlace(p.elem, element) {
-			move(v)
-			moved = true
-			v.Index(i).Set(element)
-		}
+	if owned {
+		c.elements(p, v, true)
 	}
-	return moved || spare > 0
+	return spare > 0
 }
 
-// move gives a slice an array of its own, of just its length.
-func move(slice reflect.Value) {
-	exact := reflect.MakeSlice(slice.Type(), slice.Len(), slice.Len())
-	reflect.Copy(exact, slice)
-	slice.Set(exact)
-}
-
-func (c *clipper) entries(p *plan, v reflect.Value) (moved bool) {
-	c.addressesMatter = c.addressesMatter || v.Type().Key().Kind() == reflect.Pointer
+func (c *clipper) entries(p *plan, v reflect.Value) {
 	element := reflect.New(v.Type().Elem()).Elem()
-	for entry := copyOf(v).MapRange(); entry.Next(); {
+	for entry := v.MapRange(); entry.Next(); {
 		element.SetIterValue(entry)
-		if !c.inPlace(p.elem, element) {
-			continue
+		if c.clip(p.elem, element, true) {
+			v.SetMapIndex(entry.Key(), element)
 		}
-		if !c.owned && !moved {
-			own := reflect.MakeMapWithSize(v.Type(), v.Len())
-			for key, value := range v.Seq2() {
-				own.SetMapIndex(key, value)
-			}
-			v.Set(own)
-			moved = true
-		}
-		v.SetMapIndex(entry.Key(), element)
 	}
-	return moved
 }
 
 func copyOf(v reflect.Value) reflect.Value {

@@ -2,85 +2,75 @@ package readonly
 
 import (
 	"reflect"
-	"sync"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-func roomy() []int { return append(make([]int, 0, 4), 1, 2, 3) }
+func roomy() []int64 { return append(make([]int64, 0, 4), 1, 2, 3) }
 
-type leaf struct{ List []int }
+type leaf struct{ List []int64 }
 
 type tree struct {
-	Pointer, Again *leaf
-	Slice          []leaf
-	Map            map[string][]int
-	Any            any
-	array          [1]leaf
+	List  []int64
+	Any   any
+	array [1]leaf
+
+	Pointer *leaf
+	Slice   []leaf
+	Map     map[string][]int64
 }
 
-func newTree() *tree {
-	shared := &leaf{roomy()}
-	return &tree{shared, shared, []leaf{{roomy()}}, map[string][]int{"": roomy()}, []any{leaf{roomy()}}, [1]leaf{{roomy()}}}
-}
-
-func (v *tree) wantCapacity(t *testing.T, want int) {
-	t.Helper()
-	for i, list := range [][]int{v.Pointer.List, v.Slice[0].List, v.Map[""], v.Any.([]any)[0].(leaf).List, v.array[0].List} {
-		if cap(list) != want {
-			t.Errorf("slice %d has room for %d, want %d", i, cap(list), want)
-		}
+func newTree() tree {
+	return tree{
+		List: roomy(), Any: leaf{roomy()}, array: [1]leaf{{roomy()}},
+		Pointer: &leaf{roomy()}, Slice: []leaf{{roomy()}}, Map: map[string][]int64{"": roomy()},
 	}
-	if !reflect.DeepEqual(v, newTree()) || v.Pointer != v.Again {
+}
+
+// wantCapacity checks the slices that the tree holds directly, and those that it references.
+func (v tree) wantCapacity(t *testing.T, held, referenced int) {
+	t.Helper()
+	got := [...]int{
+		cap(v.List), cap(v.Any.(leaf).List), cap(v.array[0].List),
+		cap(v.Pointer.List), cap(v.Slice[0].List), cap(v.Map[""]),
+	}
+	if want := [...]int{held, held, held, referenced, referenced, referenced}; got != want {
+		t.Errorf("the capacities are %v, want %v", got, want)
+	}
+	if !reflect.DeepEqual(v, newTree()) {
 		t.Errorf("the value has changed: %+v", v)
 	}
 }
 
-func clipOf[V any](value V) V { return erased.As[V](Clip(erased.Of(&value))) }
-
-// decodedAs passes a value through a Decoder.
-func decodedAs[V any](value V) V {
-	decode := func([]byte) (erased.Value, error) { return erased.Of(&value), nil }
-	decoded, _ := Decoder(reflect.TypeFor[V](), decode)(nil)
-	return erased.As[V](decoded)
+func TestClipJSONClipsEverySlice(t *testing.T) {
+	value := new(newTree())
+	ClipJSON(erased.Of(&value))
+	value.wantCapacity(t, 3, 3)
 }
 
-func TestDecoderClipsEverySlice(t *testing.T) {
-	decodedAs(newTree()).wantCapacity(t, 3)
-}
-
-func TestClipLeavesTheOriginalAlone(t *testing.T) {
+func TestClipKeepsEveryAddress(t *testing.T) {
 	original := newTree()
-	clipped := clipOf(*original)
-	clipped.wantCapacity(t, 3)
-	original.wantCapacity(t, 4)
-	if clipOf(clipped).Pointer != clipped.Pointer {
-		t.Error("a part without spare capacity was copied")
+	clipped := original
+	if hidden := Clip(erased.Of(&clipped)); hidden != 3*8 {
+		t.Errorf("%d bytes are hidden, want one element for each of three slices", hidden)
+	}
+	clipped.wantCapacity(t, 3, 4)
+	original.wantCapacity(t, 4, 4)
+	if clipped.Pointer != original.Pointer || &clipped.List[0] != &original.List[0] {
+		t.Error("a part was replaced by a copy")
 	}
 }
 
-func TestClipKeepsAddressesThatMatter(t *testing.T) {
-	type ring struct {
-		Next *ring
-		List []int
-	}
-	cycle := &ring{List: roomy()}
-	cycle.Next = cycle
-	type indexed struct {
-		First *leaf
-		Rank  map[*leaf]int
-	}
-	first := &leaf{roomy()}
-	locked := &struct {
-		sync.Mutex
-		List []int
-	}{List: roomy()}
-	private := newTree()
-	if clipOf(cycle) != cycle || clipOf(indexed{first, map[*leaf]int{first: 1}}).First != first || clipOf(locked) != locked || clipOf(private) != private {
-		t.Error("a pointer has changed")
-	}
-	if cap(decodedAs(cycle).List) != 3 {
-		t.Error("a decoded cycle was not clipped")
-	}
+// An interned value decodes to the entries of a table that the program shares.
+type interned struct{ tree }
+
+func (*interned) UnmarshalText([]byte) error { return nil }
+
+func TestClipJSONLeavesTheTablesOfTheProgramAlone(t *testing.T) {
+	table := newTree()
+	value := []*interned{{table}}
+	ClipJSON(erased.Of(&value))
+	value[0].wantCapacity(t, 3, 4)
+	table.wantCapacity(t, 4, 4)
 }

@@ -1,6 +1,8 @@
 package readonly
 
 import (
+	"encoding"
+	"encoding/json"
 	"reflect"
 	"strings"
 	"sync"
@@ -10,9 +12,9 @@ import (
 
 // A plan says where the values of a type have slices that a reader can reach.
 type plan struct {
-	hasSlices bool
-	guarded   bool // it has a lock, so it must be neither read nor copied
-	private   bool // it has unexported fields, so a copy may not work as the original does
+	hasSlices     bool
+	guarded       bool // it has a lock, so it must be neither read nor copied
+	decodesItself bool // so it may reference memory of the program
 
 	elem   *plan
 	fields []field // those with slices
@@ -38,18 +40,15 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	if p := made[t]; p != nil {
 		return p
 	}
-	p := &plan{hasSlices: true}
+	p := &plan{hasSlices: true, decodesItself: decodesItself(t)}
 	made[t] = p
 	switch t.Kind() {
 	case reflect.Interface:
 	case reflect.Slice:
 		p.elem = build(t.Elem(), made)
-	case reflect.Pointer, reflect.Array:
+	case reflect.Pointer, reflect.Array, reflect.Map:
 		p.elem = build(t.Elem(), made)
 		p.hasSlices, p.guarded = p.elem.hasSlices, t.Kind() == reflect.Array && p.elem.guarded
-	case reflect.Map:
-		p.elem = build(t.Elem(), made)
-		p.hasSlices = p.elem.hasSlices || t.Key().Kind() == reflect.Pointer // see clipper.addressesMatter
 	case reflect.Struct:
 		p.addFields(t, made)
 	default:
@@ -60,11 +59,10 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 
 func (p *plan) addFields(t reflect.Type, made map[reflect.Type]*plan) {
 	if t.Size() > 0 && heapsize.Guarded(t) {
-		p.guarded, p.private, p.hasSlices = true, true, false
+		p.guarded, p.hasSlices = true, false
 		return
 	}
 	for f := range t.Fields() {
-		p.private = p.private || !f.IsExported()
 		leadsToInternals := f.Type.Kind() == reflect.Pointer || f.Type.Kind() == reflect.Interface
 		if !isVisible(f) && leadsToInternals || f.Type.Size() == 0 {
 			continue
@@ -75,7 +73,12 @@ func (p *plan) addFields(t reflect.Type, made map[reflect.Type]*plan) {
 			p.fields = append(p.fields, field{f.Index[0], part})
 		}
 	}
-	p.private, p.hasSlices = p.private || p.guarded, len(p.fields) > 0
+	p.hasSlices = len(p.fields) > 0
+}
+
+func decodesItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 // IsHiddenField reports whether a field holds the data of an opaque protobuf message.

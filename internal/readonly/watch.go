@@ -119,3 +119,18 @@ func bitsOf(number reflect.Value) uint64 {
 	}
 	return 0
 }
+
+// A reference identifies a pointer, a slice or a map.
+type reference struct {
+	of      reflect.Type
+	address uintptr
+	length  int
+}
+
+func referenceOf(v reflect.Value) reference {
+	r := reference{of: v.Type(), address: v.Pointer()}
+	if v.Kind() == reflect.Slice {
+		r.length = v.Len()
+	}
+	return r
+}

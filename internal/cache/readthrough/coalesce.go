@@ -43,6 +43,7 @@ type job struct {
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	entry    expiry.Entry  // of the fetched value: see examineFetched
 	bytes    int64         // that the value references: see examine
+	clipped  int64         // bytes of capacity that readonly.Clip has hidden from examine
 	previous erased.Value  // the value that a refresh replaces
 
 	waited  bool   // it has waited aside: see await

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -246,6 +247,7 @@ func (r *read) decode(ctx context.Context, j *job) (erased.Value, error) {
 	value, err := r.Codec.Decode(j.reply.Data)
 	if err == nil {
 		r.count(&r.Counts.RemoteHits)
+		j.clipped = readonly.Clip(value)
 		return value, nil
 	}
 	r.countUndecoded(err)

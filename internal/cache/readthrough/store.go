@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -126,6 +127,7 @@ func (r *read) encode(a *attempt) (result storable) {
 			r.Counts.Unstored.Add(1)
 		}
 	}
+	a.Data.clipped = readonly.Clip(a.value)
 	result.ok = err == nil && a.stale == nil
 	return result
 }
@@ -259,7 +261,7 @@ func (r *read) handOver(a *attempt) {
 // examine reads all of a value that L1 and fail-safe need. It comes before any reader has the value, because a reader's
 // write to a map during a later walk would end the process.
 func (r *read) examine(f *flight, value erased.Value) {
-	f.Data.bytes = r.sizes.Of(value)
+	f.Data.bytes = r.sizes.Of(value) + f.Data.clipped
 	r.watch.Share(f.Key, value)
 }
 

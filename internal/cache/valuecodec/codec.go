@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
-	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
@@ -160,7 +159,6 @@ func (c *Codec) EncodeWritten(key string, value erased.Value) ([]byte, error) {
 // The error says why the value cannot be stored. Pass the data to Merge before storing them.
 func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	if c.Unused {
-		*value = readonly.Clip(*value)
 		return nil, c.checkSize(key, *value)
 	}
 	data, err := c.encode(key, *value)
@@ -168,13 +166,11 @@ func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 		c.logFailure("nearcache: a loaded value cannot be stored: every read of it loads", err)
 	}
 	if data == nil {
-		*value = readonly.Clip(*value)
 		return nil, err
 	}
 	returned, undecodable := c.Unmarshal(data)
 	if undecodable != nil {
 		c.logFailure("nearcache: the codec cannot read what it wrote: every read of such a value loads", undecodable)
-		*value = readonly.Clip(*value)
 		return data, err
 	}
 	if c.CompareAll || c.fidelity.due() {

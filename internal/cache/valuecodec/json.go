@@ -12,13 +12,21 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/readonly"
 )
 
 // JSON returns the functions of the default codec for a type.
 func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode func([]byte) (erased.Value, error)) {
 	form := sync.OnceValue(func() jsonForm { return jsonFormOf(t) })
 	gaps, empty := coverageOf(t), checkNotEmpty(t)
-	decode = jsonDecoder(t)
+	unmarshal := jsonDecoder(t)
+	decode = func(data []byte) (erased.Value, error) {
+		value, err := unmarshal(data)
+		if err == nil {
+			readonly.ClipJSON(value)
+		}
+		return value, err
+	}
 	return func(shared erased.Value) ([]byte, error) {
 		value := shared.Copy() // a MarshalJSON may write to its receiver
 		data, err := json.Marshal(form().addressed(value.Pointer()))
@@ -29,7 +37,7 @@ func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode fun
 			return nil, err
 		}
 		if hidden := form().hidden; hidden != nil {
-			if _, failed := decode(data); failed != nil && !errors.Is(failed, errs.ErrNotFound) {
+			if _, failed := unmarshal(data); failed != nil && !errors.Is(failed, errs.ErrNotFound) {
 				return nil, fmt.Errorf("encoding/json does not call the methods of *%v for a %v in a map or an interface: store a *%v there: %w", hidden, hidden, hidden, failed)
 			}
 		}

@@ -36,21 +36,91 @@ func roleCaches(t *testing.T, client *nearcache.Client) []roleReader {
 	return []roleReader{NewCache(t, client, nearcache.Config[*role]{Name: "roles", Load: loadRole}), computed}
 }
 
+// wantNoRoom reads an item with a load, a fetch and a hit.
+func wantNoRoom[V any](t *testing.T, get func(context.Context, string, ...nearcache.ReadOption) (V, error), list func(V) []string) {
+	t.Helper()
+	for range 3 {
+		value, err := get(t.Context(), "member")
+		Check(t, err)
+		if l := list(value); len(l) != 3 || cap(l) != 3 {
+			t.Errorf("%v has room for %d", l, cap(l))
+		}
+		time.Sleep(time.Second)
+	}
+}
+
 func TestAppendReachesNoOtherReader(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
+	RunVirtual(t, "behind a pointer of the default codec", func(t *testing.T) {
 		client := Open(t, OptionsFor(StartMemory(t)))
 		mirrored, err := mirror.New(t.Context(), client, mirror.Config[*role]{Name: "mirrored", Prefix: Prefix})
 		Check(t, err)
+		permissions := func(r *role) []string { return r.Permissions }
+		wantNoRoom(t, NewCache(t, client, nearcache.Config[*role]{Load: loadRole}).Get, permissions)
+		wantNoRoom(t, mirrored.Get, permissions)
+	})
+	RunVirtual(t, "held directly", func(t *testing.T) {
+		load := func(ctx context.Context, key string) (role, error) {
+			r, err := loadRole(ctx, key)
+			return *r, err
+		}
+		codec := nearcache.Codec[role]{
+			Encode: nearcache.JSON[role]().Encode,
+			Decode: func([]byte) (role, error) { return load(t.Context(), "") },
+		}
+		client := Open(t, OptionsFor(StartMemory(t)))
 		withoutRedis := nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)})
-		for i, cache := range append(slices.Concat(roleCaches(t, client), roleCaches(t, withoutRedis)), mirrored) {
-			for range 3 { // a load, a fetch and a hit
-				r, err := cache.Get(t.Context(), "member")
-				Check(t, err)
-				if len(r.Permissions) != 3 || cap(r.Permissions) != 3 {
-					t.Errorf("cache %d: %v has room for %d", i, r.Permissions, cap(r.Permissions))
-				}
-				time.Sleep(time.Second)
+		mirrored, err := mirror.New(t.Context(), client, mirror.Config[role]{Name: "mirrored", Prefix: Prefix, Codec: codec})
+		Check(t, err)
+		computed, err := derived.New(client, derived.Config[string, role]{Name: "computed", Compute: load})
+		Check(t, err)
+		permissions := func(r role) []string { return r.Permissions }
+		wantNoRoom(t, NewCache(t, client, nearcache.Config[role]{Load: load, Codec: codec}).Get, permissions)
+		wantNoRoom(t, NewCache(t, withoutRedis, nearcache.Config[role]{Load: load}).Get, permissions)
+		wantNoRoom(t, computed.Get, permissions)
+		wantNoRoom(t, mirrored.Get, permissions)
+	})
+}
+
+func TestValueKeepsItsPointers(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		type account struct{ Role *role }
+		member, _ := loadRole(t.Context(), "")
+		load := func(context.Context, string) (account, error) { return account{member}, nil }
+		codec := nearcache.Codec[account]{
+			Encode: nearcache.JSON[account]().Encode,
+			Decode: func([]byte) (account, error) { return account{member}, nil },
+		}
+		client := Open(t, OptionsFor(StartMemory(t)))
+		withoutRedis := nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)})
+		computed, err := derived.New(client, derived.Config[string, account]{Name: "computed", Compute: load})
+		Check(t, err)
+		for name, get := range map[string]func(context.Context, string, ...nearcache.ReadOption) (account, error){
+			"a codec":       NewCache(t, client, nearcache.Config[account]{Load: load, Codec: codec}).Get,
+			"without Redis": NewCache(t, withoutRedis, nearcache.Config[account]{Load: load}).Get,
+			"derived":       computed.Get,
+		} {
+			got, err := get(t.Context(), "1")
+			Check(t, err)
+			if got.Role != member || cap(member.Permissions) != 8 {
+				t.Errorf("%s: the program's table was replaced or modified", name)
 			}
+		}
+	})
+}
+
+func TestClippedCapacityIsCharged(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const capacity = 1 << 16
+		load := func(context.Context, string) ([]byte, error) { return make([]byte, 1, capacity), nil }
+		client := nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)})
+		computed, err := derived.New(client, derived.Config[string, []byte]{Name: "computed", Compute: load})
+		Check(t, err)
+		before := client.Stats().Local.Bytes
+		Check(t, errorOf(NewCache(t, client, nearcache.Config[[]byte]{Load: load}).Get(t.Context(), "1")))
+		Check(t, errorOf(computed.Get(t.Context(), "1")))
+		time.Sleep(time.Second)
+		if charged := client.Stats().Local.Bytes - before; charged < 2*capacity {
+			t.Errorf("two values of %d bytes were charged %d", capacity, charged)
 		}
 	})
 }
