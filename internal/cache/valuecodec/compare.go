@@ -16,6 +16,8 @@ import (
 type comparison struct {
 	report func(kind difference, field, why string) // neither is, or has, a key or a value
 	left   int                                      // how many parts it still compares
+
+	taggable bool // the tag json:"-" would leave the current part out
 }
 
 // A difference says how much a part has changed.
@@ -74,7 +76,7 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 				continue
 			}
 			if f.IsExported() || f.Anonymous || !heapsize.Guarded(a.Type()) && !a.Field(i).IsZero() {
-				c.compare(field+"."+f.Name, a.Field(i), b.Field(i))
+				c.compareField(field, f, a.Field(i), b.Field(i))
 			}
 		}
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
@@ -94,6 +96,13 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 			c.lost(field, why)
 		}
 	}
+}
+
+func (c *comparison) compareField(parent string, f reflect.StructField, a, b reflect.Value) {
+	outer := c.taggable
+	c.taggable = f.IsExported() && f.Tag.Get("json") != "-"
+	c.compare(parent+"."+f.Name, a, b)
+	c.taggable = outer
 }
 
 func (c *comparison) compareBehind(field string, a, b reflect.Value) {
@@ -165,7 +174,7 @@ func formOf(p any) (form []byte, err error) {
 	defer func() { _ = recover() }() // what its method cannot do is not for this to report
 	switch v := p.(type) {
 	case json.Marshaler:
-		return v.MarshalJSON()
+		return json.Marshal(v) // it normalizes white space and the escapes for HTML
 	case encoding.TextMarshaler:
 		return v.MarshalText()
 	case encoding.BinaryMarshaler:

@@ -46,10 +46,14 @@ func (f *fidelity) isNew(field string) bool {
 // compare logs the fields of a value that differ after a round trip through the codec.
 func (c *Codec) compare(given, returned erased.Value) {
 	a, b := given.Reflect(), returned.Reflect()
-	forms := comparison{left: maxCompared, report: func(kind difference, field, why string) {
+	forms := comparison{left: maxCompared}
+	forms.report = func(kind difference, field, why string) {
 		ctx, remedy := context.Background(), "none is needed"
 		if kind != harmless {
-			ctx, remedy = usercode.Advice(ctx), `export the field with a concrete type, tag it json:"-", or set Config.Codec`
+			ctx, remedy = usercode.Advice(ctx), "export the field with a concrete type, or set Config.Codec"
+			if forms.taggable && c.IsJSON {
+				remedy = `give the field a concrete type, tag it json:"-", or set Config.Codec`
+			}
 		}
 		if kind == lost {
 			c.fidelity.lost.Store(&field)
@@ -59,6 +63,6 @@ func (c *Codec) compare(given, returned erased.Value) {
 				slog.String("cache", c.Keys.Cache), slog.String("field", field), slog.String("why", why),
 				slog.String("remedy", remedy))
 		}
-	}}
+	}
 	forms.compare(a.Type().String(), a, b)
 }

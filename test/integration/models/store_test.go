@@ -3,6 +3,7 @@ package models_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"reflect"
 	"sync"
 	"testing"
@@ -172,4 +173,26 @@ func wantUnchanged[V any](t *testing.T, row V) {
 	if !reflect.DeepEqual(source.row, row) {
 		t.Errorf("%#v became %#v", row, source.row)
 	}
+}
+
+// A lossy document writes a field that it does not read.
+type lossy struct{ Theme string }
+
+func (l lossy) MarshalJSON() ([]byte, error) { return json.Marshal(l.Theme) }
+func (*lossy) UnmarshalJSON([]byte) error    { return nil }
+
+func TestUpdateWithoutLoaderAcceptsReformattedJSON(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		Check(t, updateLoaded(t, struct{ Settings json.RawMessage }{json.RawMessage(`{"theme": "<dark>"}`)}))
+		if err := updateLoaded(t, struct{ Settings lossy }{lossy{"dark"}}); !errors.Is(err, nearcache.ErrInvalidValue) {
+			t.Errorf("an update of a value that has lost data returned %v", err)
+		}
+	})
+}
+
+// updateLoaded updates an item that GetFunc has loaded.
+func updateLoaded[V any](t *testing.T, row V) error {
+	cache := newCache(t, nearcache.Config[V]{Store: func(context.Context, string, V) error { return nil }})
+	Check(t, errorOf(cache.GetFunc(t.Context(), "1", func(context.Context, string) (V, error) { return row, nil })))
+	return errorOf(cache.Update(t.Context(), "1", func(v V, _ bool) (V, error) { return v, nil }))
 }
