@@ -200,7 +200,10 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 		m.Origins = m.Node.Origins
 	}
 	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
-		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Refresh, Batches: config.LoadMany != nil, Refused: &m.refused}
+		m.Refresher = &refresh.Ahead{
+			Spawn: m.Scope.Go, Refresh: m.Refresh, Loads: true, Batches: config.LoadMany != nil, Refused: &m.refused,
+			Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
+		}
 	} else if role.generations && !m.Node.NoRedis {
 		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
 		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
@@ -213,8 +216,9 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	}
 	if config.RefreshInvalidated > 0 {
 		m.hot = &refresh.Hot{
-			Spawn: m.Scope.Go, Read: m.reread, Observe: m.Contexts.Observe, Batches: config.LoadMany != nil,
+			Spawn: m.Scope.Go, Read: m.reread, Loads: m.Loads(), Batches: config.LoadMany != nil,
 			PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
+			Readers: reqctx.Readers{Keys: &m.Contexts}, Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
 		}
 		m.Samplers = append(m.Samplers, m.hot)
 	}
@@ -222,7 +226,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 }
 
 // reread reads hot keys for nobody. The next reader gets any error again.
-func (m *member) reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
+func (m *member) reread(ctx context.Context, keys []string, origin reqctx.Origin, loads bool) {
 	if m.Flags()&readthrough.Bypass != 0 {
 		return
 	}
@@ -230,7 +234,7 @@ func (m *member) reread(ctx context.Context, keys []string, observed reqctx.Cove
 		keys = m.tagged.index.Current(ctx, keys)
 	}
 	m.rereads.Add(uint64(len(keys)))
-	m.Reread(ctx, keys, observed)
+	m.Reread(ctx, keys, origin, loads)
 }
 
 func (m *member) Invalidate(full string, cause localcache.Cause) {

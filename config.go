@@ -61,10 +61,9 @@ type Config[V any] struct {
 	// may outlive its caller.
 	//
 	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the key
-	// then load for themselves. A reader that finds an item due waits for the refresh, unless the loader takes its transaction
-	// from the context. RefreshInvalidated only rereads
-	// Redis, Shadow skips every sample, and FailSafe.SoftTimeout does not apply to the reader that loads.
-	// A batch calls Load, Store or Remove for one key at a time.
+	// then load for themselves. A reader that finds an item due waits for the refresh, unless the loader takes its
+	// transaction from the context. RefreshInvalidated only rereads Redis, Shadow skips every sample, and
+	// FailSafe.SoftTimeout does not apply to the reader that loads. A batch calls Load, Store or Remove for one key at a time.
 	RequestScoped bool
 
 	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node, over all callers. Further calls wait,
@@ -132,7 +131,7 @@ type Config[V any] struct {
 	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
 	// counts those. The cost is reads and loads of items that may never be read again.
 	//
-	// A loader that needs a value from its reader's context, such as the tenant, is left to the next reader.
+	// A load is left to the next reader if it needs a context value that differs between readers, such as the tenant.
 	RefreshInvalidated int
 
 	// Shadow compares a sample of hits with what the loader returns. Default: off.

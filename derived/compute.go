@@ -145,6 +145,9 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 		span.End(0, false, r.err)
 		return
 	}
+	if errs.Failure(r.err) == nil {
+		load.Succeeded()
+	}
 	if run.answer.stale != nil {
 		r.inputs.Refuse("", "an input was stale")
 	}

@@ -1,17 +1,18 @@
 package reqctx
 
 import (
+	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
 )
 
-// Keys are what one cache has learned about the contexts of its loaders and readers. The zero value is ready.
+// Keys are what one cache has learned about the contexts of its loaders. The zero value is ready.
 type Keys struct {
-	read    keyList     // the keys that loaders have looked up
-	carried keyList     // the keys under which sampled readers had values that count: see Observe
-	scoped  atomic.Bool // every load ends with its caller
-	loaded  atomic.Bool // a loader has returned, so read is probably complete
+	read   keyList       // the keys that loaders have looked up
+	last   atomic.Uint64 // a KeySet: what the last successful load has looked up, and the discarded ones since
+	scoped atomic.Bool   // every load ends with its caller
+	loaded atomic.Bool   // a loader has returned, so read is probably complete
 }
 
 // ScopeToCalls makes every load end with the call that started it.
@@ -31,6 +32,25 @@ func (k *Keys) Learned() <-chan struct{} {
 // Any reports whether a loader has looked up a key.
 func (k *Keys) Any() bool { return len(k.read.all()) > 0 }
 
+// A KeySet is a subset of the learned keys. It has a bit for each position, and the last bit stands for all further ones.
+type KeySet uint64
+
+func keyAt(position int) KeySet { return 1 << min(position, 63) }
+
+// expected predicts the lookups of the next load. A wrong prediction costs at most that load.
+func (k *Keys) expected() KeySet { return KeySet(k.last.Load()) }
+
+// in yields the keys of a set with their positions.
+func (k *Keys) in(set KeySet) iter.Seq2[int, any] {
+	return func(yield func(int, any) bool) {
+		for i, key := range k.read.all() {
+			if set&keyAt(i) != 0 && !yield(i, key) {
+				return
+			}
+		}
+	}
+}
+
 // maxKeys bounds a keyList, in case a program makes up keys. A key beyond it can only cause discarded loads.
 const maxKeys = 256
 
@@ -48,22 +68,24 @@ func (l *keyList) all() []any {
 	return nil
 }
 
-func (l *keyList) has(key any) bool { return slices.Contains(l.all(), key) }
-
-// add reports whether the list has the key afterwards.
-func (l *keyList) add(key any) bool {
-	if l.has(key) {
-		return true
+// add returns the position of the key, or maxKeys if the list cannot hold it.
+func (l *keyList) add(key any) (position int) {
+	if i := slices.Index(l.all(), key); i >= 0 {
+		return i
 	}
 	l.adding.Lock()
 	defer l.adding.Unlock()
 	keys := l.all()
-	if len(keys) < maxKeys && isComparable(key) && !l.has(key) {
-		l.keys.Store(new(append(keys, copyOf(key).data)))
-		if l.grown != nil {
-			close(l.grown)
-			l.grown = nil
-		}
+	if i := slices.Index(keys, key); i >= 0 {
+		return i
 	}
-	return l.has(key)
+	if len(keys) == maxKeys || !isComparable(key) {
+		return maxKeys
+	}
+	l.keys.Store(new(append(keys, copyOf(key).data)))
+	if l.grown != nil {
+		close(l.grown)
+		l.grown = nil
+	}
+	return len(keys)
 }

@@ -9,19 +9,25 @@ import (
 	"sync"
 
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/heapsize"
 )
 
 // A kind says what a load may do with a context value.
 type kind uint8
 
 const (
-	incidental  kind = iota // nil, a span, baggage or a logger: it does not decide what a loader returns
+	incidental  kind = iota // nil or a span: it does not decide what a loader returns
+	logger                  // it decides nothing either, but a loader may fail without it
 	plain                   // it stays valid after its request
 	pooled                  // a framework reuses it for another request
 	connection              // it ends with its request, and runs one query at a time
 	transaction             // a connection whose writes may be rolled back
 	unavailable             // the request has ended without a copy of it, or the readers of a batch disagree
 )
+
+// counts reports whether such a value may decide what a loader returns.
+func (k kind) counts() bool { return k >= plain }
 
 // endsWithRequest reports whether a load may use such a value only while its caller waits.
 func (k kind) endsWithRequest() bool { return k == pooled || k.isConnection() }
@@ -32,11 +38,15 @@ func kindOf(data any) kind {
 	if data == nil {
 		return incidental
 	}
-	return kindOfValue(reflect.ValueOf(data))
+	return kindOfValue(reflect.ValueOf(data), maxDepth)
 }
 
-// kindOfValue also looks into a struct that is passed by copy, which may wrap a transaction.
-func kindOfValue(v reflect.Value) kind {
+// maxDepth bounds the search through embedded fields, which may form a cycle.
+const maxDepth = 8
+
+// kindOfValue also looks into a struct that may wrap a transaction: into all fields of one that is passed by copy, and
+// otherwise into the embedded ones.
+func kindOfValue(v reflect.Value, depth int) kind {
 	if v.Kind() == reflect.Interface {
 		v = v.Elem()
 	}
@@ -45,16 +55,55 @@ func kindOfValue(v reflect.Value) kind {
 	}
 	class := classOf(v.Type())
 	switch {
+	case depth == 0:
 	case class.name == gormDB:
-		return max(plain, kindOfValue(fieldOf(fieldOf(v, "Statement"), "ConnPool")))
-	case strings.HasSuffix(class.name, ".Queries"): // sqlc generates it
-		return max(plain, kindOfValue(fieldOf(v, "db")))
+		return max(plain, kindOfValue(fieldOf(fieldOf(v, "Statement"), "ConnPool"), depth-1))
+	case strings.HasSuffix(class.name, sqlcQueries):
+		return max(plain, kindOfValue(fieldOf(v, "db"), depth-1))
 	case class.kind == plain && v.Kind() == reflect.Struct:
-		for _, field := range v.Fields() {
-			class.kind = max(class.kind, kindOfValue(field))
+		for i := range v.NumField() {
+			class.kind = max(class.kind, kindOfValue(v.Field(i), depth))
+		}
+	default:
+		for _, i := range class.embedded {
+			field := v.Elem().Field(i)
+			if field.Kind() == reflect.Struct {
+				field = field.Addr() // its other fields may be changing
+			}
+			if inner := kindOfValue(field, depth-1); inner.isConnection() {
+				class.kind = max(class.kind, inner)
+			}
 		}
 	}
 	return class.kind
+}
+
+// embeddedIn returns the embedded fields of a struct whose types can be or embed a connection.
+func embeddedIn(t reflect.Type, depth int) (indexes []int) {
+	if t.Kind() != reflect.Struct || depth == 0 {
+		return nil
+	}
+	for f := range t.Fields() {
+		name := nameOf(f.Type)
+		holdsAny := f.Type.Kind() == reflect.Interface && !heapsize.Guarded(t) // a lock suggests that it changes
+		isKnown := isTransaction(f.Type) || kindsByName[name].isConnection() || name == gormDB || strings.HasSuffix(name, sqlcQueries)
+		if f.Anonymous && (holdsAny || isKnown || embeddedIn(pointee(f.Type), depth-1) != nil) {
+			indexes = append(indexes, f.Index[0])
+		}
+	}
+	return indexes
+}
+
+func pointee(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
+}
+
+// nameOf returns the name of a type with its import path, and without a major version or a pointer.
+func nameOf(t reflect.Type) string {
+	return majorVersion.ReplaceAllString(pointee(t).PkgPath(), "") + "." + pointee(t).Name()
 }
 
 // fieldOf returns a field of a struct or of a pointer to one, or the zero Value.
@@ -66,8 +115,11 @@ func fieldOf(v reflect.Value, name string) reflect.Value {
 	return v.FieldByName(name)
 }
 
-// gormDB is a pool or a transaction, depending on its connection.
-const gormDB = "gorm.io/gorm.DB"
+// These types are a pool or a transaction, depending on their connection.
+const (
+	gormDB      = "gorm.io/gorm.DB"
+	sqlcQueries = ".Queries"
+)
 
 // kindsByName has the types that no method identifies. docs/loaders.md lists them.
 var kindsByName = map[string]kind{
@@ -81,7 +133,7 @@ var kindsByName = map[string]kind{
 	"database/sql.Conn":                      connection,
 	"github.com/jackc/pgx.Conn":              connection,
 	"github.com/jackc/pgx/pgxpool.Conn":      connection,
-	"github.com/sirupsen/logrus.Entry":       incidental,
+	"github.com/sirupsen/logrus.Entry":       logger,
 }
 
 var transactionTypes = []reflect.Type{
@@ -90,35 +142,39 @@ var transactionTypes = []reflect.Type{
 	reflect.TypeFor[interface{ AbortTransaction(context.Context) error }](),
 }
 
+func isTransaction(t reflect.Type) bool { return slices.ContainsFunc(transactionTypes, t.Implements) }
+
 // A class is what the type of a value tells about it.
 type class struct {
-	name string // with its import path, and without a major version or a pointer
-	kind kind
+	name     string
+	kind     kind
+	embedded []int // the fields behind the pointer that may lead to a connection
 }
 
 var (
 	classes        sync.Map // reflect.Type to class
 	majorVersion   = regexp.MustCompile(`/v\d+\b`)
-	incidentalName = regexp.MustCompile(`^go\.opentelemetry\.io/|(Logger|\.logger|\.[Ss]pan)$`)
+	incidentalName = regexp.MustCompile(`^go\.opentelemetry\.io/contrib/instrumentation/|\.[Ss]pan$`)
+	loggerName     = regexp.MustCompile(`(Logger|\.logger)$`)
 )
 
 func classOf(t reflect.Type) class {
 	if known, ok := classes.Load(t); ok {
 		return known.(class)
 	}
-	named := t
-	if t.Kind() == reflect.Pointer {
-		named = t.Elem()
-	}
-	c := class{name: majorVersion.ReplaceAllString(named.PkgPath(), "") + "." + named.Name(), kind: plain}
+	c := class{name: nameOf(t), kind: plain}
 	listed, isListed := kindsByName[c.name]
 	switch {
 	case isListed:
 		c.kind = listed
-	case slices.ContainsFunc(transactionTypes, t.Implements):
+	case isTransaction(t):
 		c.kind = transaction
 	case incidentalName.MatchString(c.name), t.Implements(reflect.TypeFor[trace.Span]()):
 		c.kind = incidental
+	case loggerName.MatchString(c.name):
+		c.kind = logger
+	case t.Kind() == reflect.Pointer:
+		c.embedded = embeddedIn(t.Elem(), maxDepth)
 	}
 	classes.Store(t, c)
 	return c

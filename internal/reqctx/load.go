@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// An Origin supplies the context values of a load: a *Request, a Batch, or the result of Keys.NoReader.
+// An Origin supplies the context values of a load: a *Request, a Batch, or NoReader.
 type Origin interface {
 	// Spoiled reports whether its values may be wrong.
 	Spoiled() bool
@@ -30,8 +30,8 @@ type Load struct {
 	deadline time.Time // of the caller, if the load is expected to end with it
 
 	started   atomic.Bool
-	looked    atomic.Bool // the loader has asked for a value
-	outlasted atomic.Bool // the loader's own context had ended when it returned
+	read      atomic.Uint64 // the KeySet of the loader's lookups
+	outlasted atomic.Bool   // the loader's own context had ended when it returned
 	spoiled   atomic.Bool
 	cancelled atomic.Bool
 	obeys     atomic.Bool // the loader has asked whether its context has ended
@@ -99,7 +99,7 @@ func (l *Load) Start() bool {
 	if l.keys.scoped.Load() {
 		return l.scopeToCall()
 	}
-	if request, ok := l.origin.(*Request); ok && request.isLeaving() && request.Scoped() {
+	if request, ok := l.origin.(*Request); ok && request.isLeaving() && (request.Scoped() || request.lacksCopy()) {
 		l.abort()
 		return false
 	}
@@ -140,9 +140,19 @@ func (l *Load) Cancel() {
 }
 
 func (l *Load) abort() {
-	l.spoiled.Store(true)
+	l.spoil()
 	l.cancel(context.Canceled)
 }
+
+// spoil discards the result. Later loads are then expected to need the same values.
+func (l *Load) spoil() {
+	l.spoiled.Store(true)
+	l.keys.last.Or(l.read.Load())
+}
+
+// Succeeded makes the loader's lookups the prediction for later loads. A failed load predicts nothing, because it may
+// have stopped early, or logged its error with values that other loads ignore.
+func (l *Load) Succeeded() { l.keys.last.Store(l.read.Load()) }
 
 // Value implements context.Context.
 func (l *Load) Value(key any) any {
@@ -156,8 +166,7 @@ func (l *Load) Value(key any) any {
 }
 
 func (l *Load) take(key any) value {
-	l.keys.read.add(key)
-	l.looked.Store(true)
+	l.read.Or(uint64(keyAt(l.keys.read.add(key))))
 	v := l.origin.take(key)
 	if v.kind.isConnection() {
 		l.connected.Store(true)
@@ -167,14 +176,14 @@ func (l *Load) take(key any) value {
 		v = value{kind: unavailable}
 	}
 	if v.kind == unavailable {
-		l.spoiled.Store(true) // without a cancellation, so that one load teaches all the keys
+		l.spoil() // without a cancellation, so that one load teaches all the keys
 	}
 	return v
 }
 
 func (l *Load) overdue() bool { return !l.deadline.IsZero() && !time.Now().Before(l.deadline) }
 
-func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.looked.Load() && l.origin.Spoiled() }
+func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.read.Load() != 0 && l.origin.Spoiled() }
 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {

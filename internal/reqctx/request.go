@@ -17,25 +17,22 @@ type Request struct {
 	done     <-chan struct{} // of the caller
 	outer    *Load           // the loader that makes the call, or nil
 
-	mu      sync.Mutex
-	copies  []entry
-	rest    context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
-	lost    bool            // the caller has taken rest away
-	leaving bool            // no further load may hold the caller
-	left    bool
-	holders []*Load // the loads that must end before the caller leaves
-}
-
-type entry struct {
-	key   any
-	value value
+	mu        sync.Mutex
+	copies    []entry
+	snapshots []snapshot      // of the learned keys, in their order: see Group
+	covered   int             // so many of the learned keys were copied when rest was lost
+	rest      context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
+	lost      bool            // the caller has taken rest away
+	leaving   bool            // no further load may hold the caller
+	left      bool
+	holders   []*Load // the loads that must end before the caller leaves
 }
 
 // Borrow returns the Request of a call. The caller must Leave before that call returns.
 func (k *Keys) Borrow(ctx context.Context) *Request {
 	r := &Request{keys: k, done: ctx.Done()}
 	r.deadline, _ = ctx.Deadline()
-	r.rest = walk(ctx, r.add)
+	r.copies, r.rest = copyAll(ctx)
 	if r.rest != nil {
 		r.outer, _ = r.rest.Value(loadKey{}).(*Load)
 	}
@@ -47,7 +44,9 @@ var noLoader Keys
 // Borrow is Keys.Borrow for background work that calls no loader.
 func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
 
-func (r *Request) add(key, data any) { r.copies = append(r.copies, entry{key, copyOf(data)}) }
+func (r *Request) add(key, data any) {
+	r.copies = append(r.copies, entry{key: key, value: copyOf(data)})
+}
 
 // Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
 //
@@ -72,9 +71,11 @@ func (r *Request) release() (holders []*Load) {
 		r.mu.Lock()
 	}
 	if _, ours := r.rest.(*Load); r.rest != nil && !ours {
-		for _, key := range r.keys.read.all() {
+		learned := r.keys.read.all()
+		for _, key := range learned {
 			r.add(key, r.rest.Value(key))
 		}
+		r.covered = len(learned)
 		walk(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)), r.add)
 		r.rest, r.lost = nil, true
 	}
@@ -90,9 +91,9 @@ func (r *Request) Value(key any) any { return r.peek(key).lasting() }
 func (r *Request) find(key any) (value, *Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, e := range r.copies {
-		if e.key == key {
-			return e.value, nil
+	for i := range r.copies {
+		if e := &r.copies[i]; e.key == key {
+			return e.get(), nil
 		}
 	}
 	if r.lost {
@@ -163,8 +164,27 @@ func (r *Request) Spoiled() bool { return r.outer != nil && r.outer.isSpoiled() 
 
 // Scoped reports whether a load for this request is expected to end with its caller.
 func (r *Request) Scoped() bool {
-	endsWithRequest := func(key any) bool { return r.peek(key).kind.endsWithRequest() }
-	return r.keys.scoped.Load() || slices.ContainsFunc(r.keys.read.all(), endsWithRequest)
+	for _, key := range r.keys.in(r.keys.expected()) {
+		if r.peek(key).kind.endsWithRequest() {
+			return true
+		}
+	}
+	return r.keys.scoped.Load()
+}
+
+// hidesValues reports whether the caller's context could not list all its values.
+func (r *Request) hidesValues() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, isLoad := r.rest.(*Load)
+	return r.lost || r.rest != nil && !isLoad
+}
+
+// lacksCopy reports whether the caller has left before a loader looked up a further key.
+func (r *Request) lacksCopy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lost && r.covered < len(r.keys.read.all())
 }
 
 // UsesConnection reports whether the cache's loaders are known to look up the request's transaction or connection.
@@ -182,8 +202,8 @@ func (r *Request) HoldsConnection() bool {
 
 // Serial reports whether the request's loads must not overlap, because they may share a connection.
 func (r *Request) Serial() bool {
-	hidesValues := func(r *Request) bool { return r.rest != nil && kindOf(r.rest) == pooled }
-	return r.keys.scoped.Load() || r.HoldsConnection() || !r.keys.loaded.Load() && r.anyOutward(hidesValues)
+	isPooled := func(r *Request) bool { return r.rest != nil && kindOf(r.rest) == pooled }
+	return r.keys.scoped.Load() || r.HoldsConnection() || !r.keys.loaded.Load() && r.anyOutward(isPooled)
 }
 
 // anyOutward tests the request and those of the enclosing loads, each under its lock.

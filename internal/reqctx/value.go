@@ -1,6 +1,7 @@
 package reqctx
 
 import (
+	"context"
 	"reflect"
 	"strings"
 
@@ -21,15 +22,58 @@ func (v value) lasting() any {
 	return v.data
 }
 
-// agrees reports whether two lasting values make a loader return the same.
-func (v value) agrees(other value) bool {
-	if v.kind == incidental && other.kind == incidental {
-		return true
+func isComparable(data any) bool {
+	t := reflect.TypeOf(data)
+	if t == nil || !t.Comparable() {
+		return false
 	}
-	return isComparable(v.data) && v.data == other.data
+	mayHoldInterfaces := t.Size() > 0 && (t.Kind() == reflect.Struct || t.Kind() == reflect.Array)
+	return !mayHoldInterfaces || reflect.ValueOf(data).Comparable() // that allocates
 }
 
-func isComparable(data any) bool { return data != nil && reflect.ValueOf(data).Comparable() }
+// An entry is a copy of a context value.
+type entry struct {
+	key   any
+	value value
+	text  string // if it is not empty, it must replace the string in value before any use
+}
+
+// copyAll copies the values that walk visits. Most are strings that no loader looks up, so those share one allocation.
+func copyAll(ctx context.Context) (entries []entry, rest context.Context) {
+	count, size := 0, 0
+	walk(ctx, func(_, data any) {
+		count++
+		size += len(textOf(data))
+	})
+	var texts strings.Builder
+	texts.Grow(size)
+	entries = make([]entry, 0, count)
+	rest = walk(ctx, func(key, data any) {
+		start := texts.Len()
+		if n, _ := texts.WriteString(textOf(data)); n > 0 {
+			entries = append(entries, entry{key, value{data, kindOf(data)}, texts.String()[start:]})
+		} else {
+			entries = append(entries, entry{key: key, value: copyOf(data)})
+		}
+	})
+	return entries, rest
+}
+
+// textOf returns the text of a string of any type, and otherwise "".
+func textOf(data any) string {
+	if v := reflect.ValueOf(data); v.Kind() == reflect.String {
+		return v.String()
+	}
+	return ""
+}
+
+func (e *entry) get() value {
+	if e.text != "" {
+		e.value.data = reflect.ValueOf(e.text).Convert(reflect.TypeOf(e.value.data)).Interface()
+		e.text = ""
+	}
+	return e.value
+}
 
 // copyOf classifies a context value, and clones its strings.
 func copyOf(data any) value {
@@ -60,8 +104,8 @@ func cloneStrings(v reflect.Value) {
 	case reflect.String:
 		*(*string)(v.Addr().UnsafePointer()) = strings.Clone(v.String())
 	case reflect.Struct:
-		for _, field := range v.Fields() {
-			cloneStrings(field)
+		for i := range v.NumField() {
+			cloneStrings(v.Field(i))
 		}
 	case reflect.Array:
 		for i := range v.Len() {

@@ -47,7 +47,7 @@ func (a *adviser) Handle(ctx context.Context, record slog.Record) error {
 func (a *adviser) isNew(record slog.Record) bool {
 	subject := []string{record.Message}
 	for attribute := range record.Attrs {
-		if slices.Contains([]string{"cache", "mirror", "prefix", "field", "cause"}, attribute.Key) {
+		if slices.Contains([]string{"cache", "mirror", "prefix", "field", "cause", "context_key"}, attribute.Key) {
 			subject = append(subject, attribute.String())
 		}
 	}

@@ -72,12 +72,12 @@ func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _
 	})
 }
 
-// Reread reads items into L1 for no reader. It only asks Redis if the loader needs a reader's context.
-func (p *Pipeline) Reread(ctx context.Context, keys []string, observed reqctx.Coverage) {
+// Reread reads items into L1 for no reader. Without loads, it only asks Redis.
+func (p *Pipeline) Reread(ctx context.Context, keys []string, origin reqctx.Origin, loads bool) {
 	q := p.Query(ctx, Options{Flags: Optional})
 	pl := p.planRead(ctx, q, nil, len(keys), len(keys) > 1)
-	pl.origin = p.Contexts.NoReader(observed)
-	if p.Contexts.NeedReader(observed) {
+	pl.origin = origin
+	if !loads {
 		pl.dropLoads()
 	}
 	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: p.Look(key, q)} })

@@ -58,7 +58,7 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 		return nil
 	}
 	request := p.Contexts.Borrow(ctx)
-	request.Leave()
+	defer request.Leave()
 	p.Refresher.Schedule(request, claimed, caller)
 	if request.Scoped() && !request.UsesConnection() {
 		return claimed

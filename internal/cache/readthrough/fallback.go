@@ -65,7 +65,7 @@ var errSlowLoad = errors.New("nearcache: Redis or the load took longer than Fail
 // early, a slow item would never be loaded.
 func (r *read) staysForLoad() bool {
 	b := &r.waiting.budget
-	if b.fallBack == b.lastMoment || !r.borrow().Scoped() {
+	if b.fallBack == b.lastMoment || !r.borrow().Scoped() && !r.borrow().Busy() {
 		return false
 	}
 	b.fallBack, r.plan.budget.fallBack = b.lastMoment, b.lastMoment

@@ -52,10 +52,14 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys, leasedAt(attempts))
 		load.Returned(ctx)
 	}
-	endDemand(slices.ContainsFunc(outcomes, func(o outcome) bool { return errs.Failure(o.err) == nil }))
+	succeeded := slices.ContainsFunc(outcomes, func(o outcome) bool { return errs.Failure(o.err) == nil })
+	endDemand(succeeded)
 	if !load.Usable() {
 		span.End(errDeclined)
 		return false
+	}
+	if succeeded {
+		load.Succeeded()
 	}
 	var failure error
 	for i, key := range keys {

@@ -28,6 +28,8 @@ const (
 // readers find the key due. It implements readthrough.Refresher. Set the exported fields before use.
 type Ahead struct {
 	Spawn   Spawn
+	Advisor Advisor
+	Loads   bool           // Refresh calls a loader
 	Batches bool           // the cache has LoadMany
 	Refused *atomic.Uint64 // counts the refreshes that maxPending prevents
 
@@ -38,6 +40,9 @@ type Ahead struct {
 	mu      sync.Mutex
 	last    map[localcache.Key]attempt
 	sweeps  ratelimit.Limit
+
+	makeTrial sync.Once
+	trial     chan struct{} // holds an element while a trial runs: see awaitTrial
 }
 
 // An attempt holds back further refreshes of the value that was due when it began.
@@ -49,43 +54,79 @@ type attempt struct {
 type scheduled struct {
 	item    readthrough.DueItem
 	request *reqctx.Request
+	keys    reqctx.KeySet // by which it was grouped
 }
 
 // Schedule implements readthrough.Refresher. A batch holds only items whose readers agree on what the loader reads.
 func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader) {
-	learned := request.Learned()
-	group, complete := request.Group()
-	if !complete {
+	a.schedule(request, items, load, request.Expected())
+}
+
+// schedule assumes that the loader looks up the given context keys.
+func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader, keys reqctx.KeySet) {
+	how, ok := grouping{alone: true}, request.Lasts(keys)
+	if ok && a.Batches && load == nil {
+		how = grouping{delay: linger}
+		how.group, ok = request.Group(keys)
+	}
+	if !ok {
 		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
 	}
-	how := grouping{alone: true}
-	if a.Batches && load == nil {
-		how = grouping{group: group, delay: linger}
+	if rival, splits := a.batcher.rival(how.group); splits && !how.alone {
+		a.Advisor.advise(splitBatches, request.Differences(rival.request, keys&rival.keys))
 	}
-	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, learned, load) }
+	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, load) }
 	for _, item := range items {
 		item.Key = strings.Clone(item.Key)
-		a.batcher.add(request, a.Spawn, scheduled{item, request}, how, run)
+		a.batcher.add(request, a.Spawn, scheduled{item, request, keys}, how, run)
 	}
 }
 
-// runBatch refreshes items that were grouped when so many context keys were known.
-func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, learned int, load readthrough.Loader) {
+// runBatch refreshes items. It groups them again if loaders turn out to look up further context keys.
+func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, load readthrough.Loader) {
 	items := lists.Map(batch, func(s scheduled) readthrough.DueItem { return s.item })
 	readers := reqctx.Batch(lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request }))
+	endTrial := a.awaitTrial(ctx, readers)
+	defer endTrial()
+	grouped := batch[0].keys
+	regroup := func(i int) { a.schedule(readers[i], items[i:i+1], load, grouped|readers[i].Expected()) }
+	if readers.Outdated(grouped) {
+		for i := range batch {
+			regroup(i)
+		}
+		return
+	}
 	pauses := make([]time.Duration, len(batch))
 	defer func() {
-		regroups := readers[0].Learned() > learned // a new key may have made the load useless
-		for i, s := range batch {
-			if regroups && pauses[i] > 0 {
-				a.Schedule(s.request, items[i:i+1], load)
+		outdated := readers.Outdated(grouped)
+		for i := range batch {
+			if outdated && pauses[i] > 0 {
+				regroup(i)
 			} else {
 				a.end(items[i:i+1], pauses[i:i+1])
 			}
 		}
 	}()
 	pauses = a.Refresh(ctx, readers, keysOf(items), load)
+}
+
+// awaitTrial lets one refresh run at a time while the loader may get nil for a value that its readers had.
+func (a *Ahead) awaitTrial(ctx context.Context, readers reqctx.Batch) (end func()) {
+	if !a.Loads || !readers.Untried() {
+		return func() {}
+	}
+	a.makeTrial.Do(func() { a.trial = make(chan struct{}, 1) })
+	select {
+	case a.trial <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+	if readers.Untried() {
+		return func() { <-a.trial }
+	}
+	<-a.trial
+	return func() {}
 }
 
 // Run implements readthrough.Refresher.

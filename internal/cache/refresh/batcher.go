@@ -58,6 +58,18 @@ func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, how grouping,
 	return started
 }
 
+// rival returns an item of another open batch if a group has none of its own.
+func (b *batcher[T]) rival(group reqctx.Group) (item T, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.open[group] == nil {
+		for _, batch := range b.open {
+			return (*batch)[0], true
+		}
+	}
+	return item, false
+}
+
 func (b *batcher[T]) seal(group reqctx.Group, batch *[]T) []T {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -25,9 +25,11 @@ var hotSampler = ratelimit.NewSampler(1.0 / 64)
 // Set the exported fields before use.
 type Hot struct {
 	Spawn     Spawn
-	Read      func(ctx context.Context, keys []string, observed reqctx.Coverage)
-	Observe   func(context.Context) reqctx.Coverage // see reqctx.Keys
-	Batches   bool                                  // the cache has LoadMany
+	Read      func(ctx context.Context, keys []string, origin reqctx.Origin, loads bool)
+	Readers   reqctx.Readers
+	Advisor   Advisor
+	Loads     bool // the cache has Load or LoadMany
+	Batches   bool // the cache has LoadMany
 	PerSecond int
 	Keys      *HotKeys       // its lock also guards breaker
 	Refused   *atomic.Uint64 // counts the reads that PerSecond prevents
@@ -39,7 +41,7 @@ type Hot struct {
 // Sample marks the keys of some hits as hot.
 func (h *Hot) Sample(ctx context.Context, hit readthrough.Hit) {
 	if !hit.Found.Absent && hotSampler.Picks(hit.Hash, hit.Began) {
-		h.Keys.mark(hit.Hash, hit.Key, h.Observe(ctx))
+		h.Keys.mark(hit.Hash, hit.Key, h.Readers.Observe(ctx))
 	}
 }
 
@@ -79,7 +81,7 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	h.Keys.mu.Lock()
 	observed := batch[0].observed
 	for _, k := range batch {
-		observed = min(observed, k.observed)
+		observed = observed.And(k.observed)
 		k.pending = false // an invalidation from now on needs another read
 		k.reading++
 	}
@@ -91,7 +93,12 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 			k.reading--
 		}
 	}()
-	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), observed)
+	origin := reqctx.NoReader{Readers: &h.Readers, Observed: observed}
+	lacks, varying := origin.Lacks()
+	if h.Loads {
+		h.Advisor.advise(stoppedLoads, varying)
+	}
+	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), origin, !lacks)
 }
 
 // A breaker opens when a second brings more events than the budget, and closes after a second that stays within it.

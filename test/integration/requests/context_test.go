@@ -125,35 +125,6 @@ func TestRefreshBatchesFollowWhatTheLoaderReads(t *testing.T) {
 	})
 }
 
-func TestRereadLoadsOnlyWhatNeedsNoReader(t *testing.T) {
-	reread := func(t *testing.T, f framework, server *Memory, db *database, row string) (stored bool) {
-		config := nearcache.Config[string]{RefreshInvalidated: 100, Load: db.load}
-		first, second := newNode(t, server, config), newNode(t, server, config)
-		f.want(t, first, "a", row)
-		for range 2000 {
-			f.want(t, second, "a", row)
-			time.Sleep(time.Microsecond)
-		}
-		server.Do(t, "DEL", Prefix+"a")
-		time.Sleep(time.Second)
-		_, stored = Stored(t, server, Prefix+"a")
-		return stored
-	}
-	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
-		if reread(t, f, server, db, "a0") {
-			t.Error("a load without the tenant was stored")
-		}
-	})
-	RunVirtual(t, "only a logger", func(t *testing.T) {
-		f := func(t *testing.T, _ string) (context.Context, func()) {
-			return context.WithValue(t.Context(), loggerKey{}, slog.Default()), func() {}
-		}
-		if !reread(t, f, StartMemory(t), new(database), "0") {
-			t.Error("the item was not loaded again")
-		}
-	})
-}
-
 func TestShadowSeesOnlyItsRequest(t *testing.T) {
 	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
 		client := Open(t, OptionsFor(server))

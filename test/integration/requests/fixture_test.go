@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+	"go.opentelemetry.io/otel/baggage"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -40,6 +41,11 @@ var frameworks = map[string]framework{
 	"pooled context": func(t *testing.T, tenant string) (context.Context, func()) {
 		ctx := &pooledContext{t: t, request: asTenant(tenant)}
 		return ctx, func() { ctx.recycled.Store(true) }
+	},
+	"baggage": func(t *testing.T, tenant string) (context.Context, func()) {
+		bag, err := baggage.Parse("region=eu,tenant=" + tenant)
+		Check(t, err)
+		return baggage.ContextWithBaggage(context.Background(), bag), func() {}
 	},
 	"transaction": inTransaction,
 }
@@ -106,6 +112,7 @@ func (d *database) load(ctx context.Context, _ string) (tenant string, err error
 	} else {
 		err = background.Pause(ctx, queryTime)
 		tenant, _ = ctx.Value(tenantKey{}).(string)
+		tenant += baggage.FromContext(ctx).Member("tenant").Value()
 	}
 	_, _ = ctx.Value(loggerKey{}), ctx.Value(driverKey{})
 	return fmt.Sprint(tenant, d.version.Load()), err

@@ -1,0 +1,42 @@
+package refresh
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+const (
+	splitBatches = "nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers"
+	stoppedLoads = "nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, " +
+		"and it differs between readers or holds a pointer"
+)
+
+// An Advisor logs once for each context key that its values hinder background loads.
+type Advisor struct {
+	Logger *slog.Logger
+	Cache  string
+
+	advised sync.Map // of context keys
+}
+
+func (a *Advisor) advise(message string, keys []any) {
+	for _, key := range keys {
+		if _, repeated := a.advised.LoadOrStore(key, true); !repeated {
+			a.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message,
+				slog.String("cache", a.Cache), slog.String("context_key", describe(key)))
+		}
+	}
+}
+
+// describe names the type of a context key. Several keys may have one string type, so it adds their text.
+func describe(key any) string {
+	if v := reflect.ValueOf(key); v.Kind() == reflect.String {
+		return fmt.Sprintf("%T(%s)", key, v.String())
+	}
+	return fmt.Sprintf("%T", key)
+}
