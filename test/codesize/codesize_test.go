@@ -14,11 +14,11 @@ var limits = []struct {
 	making  int // in the package that makes the cache
 	using   int // in a package that only uses it
 }{
-	{sampleservice.Cache, 60_000, 50_000},
-	{sampleservice.Tagged, 80_000, 70_000},
-	{sampleservice.Keyed, 80_000, 15_000},
-	{sampleservice.Derived, 20_000, 15_000},
-	{sampleservice.Mirror, 20_000, 15_000},
+	{sampleservice.Cache, 45_000, 26_000},
+	{sampleservice.Tagged, 46_000, 27_000},
+	{sampleservice.Keyed, 60_000, 12_000},
+	{sampleservice.Derived, 25_000, 10_000},
+	{sampleservice.Mirror, 11_000, 8_500},
 }
 
 const remedy = `Go compiles these functions again for each value type, in every package of a user that mentions the type.
