@@ -12,14 +12,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// features say how the caches of a seed are configured and read.
+// features say how the caches of a seed are configured and read, and how its services are built.
 type features struct {
 	RefreshAhead, StaleWhileRevalidate, RefreshInvalidated bool
 	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
 	LoadMany, GetFunc, Tags, RequestScoped                 bool
 
 	KeyTracking bool // all nodes but the first have RequireKeyTracking
+
+	// The uncached service has the following features too.
+
+	Baggage bool // the tenant travels only in OpenTelemetry's baggage
 }
+
+// refreshes reports whether a hit refreshes an item that is due.
+func (f features) refreshes() bool { return f.RefreshAhead || f.StaleWhileRevalidate }
 
 // choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
 // of refresh.
@@ -31,6 +38,7 @@ func choose(seed int) (framework, features) {
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
 		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
+		Baggage: seed%5 == 3,
 	}
 }
 

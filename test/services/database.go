@@ -63,9 +63,11 @@ type database struct {
 	admin *pgx.Conn // sees the rows of all tenants
 	pool  *pgxpool.Pool
 	orm   *gorm.DB
+
+	tenantOf func(context.Context) string
 }
 
-func openDatabase(t *testing.T, url, name string) *database {
+func openDatabase(t *testing.T, url, name string, f features) *database {
 	admin, err := pgx.Connect(t.Context(), url)
 	harness.Check(t, err)
 	t.Cleanup(func() { _ = admin.Close(context.Background()) })
@@ -84,7 +86,10 @@ func openDatabase(t *testing.T, url, name string) *database {
 	t.Cleanup(func() { _ = conns.Close() })
 	orm, err := gorm.Open(postgres.New(postgres.Config{Conn: conns}), &gorm.Config{Logger: logger.Discard})
 	harness.Check(t, err)
-	return &database{admin, pool, orm}
+	if f.Baggage {
+		return &database{admin, pool, orm, tenantInBaggage}
+	}
+	return &database{admin, pool, orm, tenantOf}
 }
 
 // rows returns the rows of all tables and tenants.
@@ -134,7 +139,7 @@ func (d *database) withPgx(ctx context.Context, run func(pgx.Tx) error) error {
 		return run(tx)
 	}
 	return pgx.BeginFunc(forDriver(ctx), d.pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(forDriver(ctx), "SELECT set_config('app.tenant', $1, true)", tenantOf(ctx)); err != nil {
+		if _, err := tx.Exec(forDriver(ctx), "SELECT set_config('app.tenant', $1, true)", d.tenantOf(ctx)); err != nil {
 			return err
 		}
 		return run(tx)
@@ -148,7 +153,7 @@ func (d *database) withGorm(ctx context.Context, run func(*gorm.DB) error) error
 		return run(tx.WithContext(forDriver(ctx)))
 	}
 	return d.orm.WithContext(forDriver(ctx)).Transaction(func(tx *gorm.DB) error {
-		if err := tx.Exec("SELECT set_config('app.tenant', ?, true)", tenantOf(ctx)).Error; err != nil {
+		if err := tx.Exec("SELECT set_config('app.tenant', ?, true)", d.tenantOf(ctx)).Error; err != nil {
 			return err
 		}
 		return run(tx)

@@ -2,7 +2,8 @@
 //
 // One multi-tenant service runs twice: straight on PostgreSQL, and through nearcache on three nodes. Seeded requests go
 // to both over HTTP, and some clients give up. Each cached answer must be one that the uncached service gave within the
-// bound, and the two databases must end equal. A seed also chooses the web framework and the features of the caches.
+// bound, and the two databases must end equal. A seed also chooses the web framework, and the features of the caches
+// and of the service.
 //
 //	make services           # 20 seeds
 //	make services SEED=7    # one seed; the order of goroutines varies between runs
@@ -12,6 +13,7 @@
 //	service.go     the handlers, which both sides share; add an endpoint here
 //	database.go    the schema with row-level security, and the queries of pgx and GORM
 //	frameworks.go  Gin, chi and Fiber, and how each puts the tenant into the context
+//	baggage.go     the tenant in OpenTelemetry's baggage
 //	caches.go      the features of a seed, and the caches or their uncached stand-ins; add a feature here
 //	clients.go     the seeded requests
 //	judge.go       the verdict on a history

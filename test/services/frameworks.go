@@ -20,16 +20,23 @@ import (
 type framework struct {
 	name  string
 	serve func(*testing.T, *service) string
+	// standard says that its contexts have only types of the standard library, whose values the cache can list.
+	standard bool
 }
 
 var frameworks = []framework{
-	{"gin", serveGin},
-	{"chi", serveChi},
-	{"fasthttp", serveFiber(func(c *fiber.Ctx) context.Context {
-		c.Locals("tenant", c.Params("tenant"))
+	{name: "gin", serve: serveGin},
+	{name: "chi", serve: serveChi, standard: true},
+	{name: "fasthttp", serve: serveFiber(func(c *fiber.Ctx, f features) context.Context {
+		if !f.Baggage {
+			c.Locals("tenant", c.Params("tenant"))
+		}
 		return c.Context()
 	})},
-	{"fiber", serveFiber(func(c *fiber.Ctx) context.Context {
+	{name: "fiber", standard: true, serve: serveFiber(func(c *fiber.Ctx, f features) context.Context {
+		if f.Baggage {
+			return c.UserContext()
+		}
 		return context.WithValue(c.UserContext(), tenantKey{}, c.Params("tenant")) // points into the request's buffer
 	})},
 }
@@ -57,7 +64,9 @@ func serveGin(t *testing.T, s *service) string {
 	router := gin.New()
 	router.ContextWithFallback = true // the context ends when the client gives up
 	router.POST("/:tenant/:endpoint/:id/:round", func(c *gin.Context) {
-		c.Set("tenant", c.Param("tenant"))
+		if !s.Baggage {
+			c.Set("tenant", c.Param("tenant"))
+		}
 		status, body := s.respond(c, c.Param)
 		c.Data(status, "text/plain", body)
 	})
@@ -77,11 +86,11 @@ func serveChi(t *testing.T, s *service) string {
 // patienceHeader says when the client gives up, because fasthttp does not notice that a client has left.
 const patienceHeader = "Patience"
 
-func serveFiber(contextOf func(*fiber.Ctx) context.Context) func(*testing.T, *service) string {
+func serveFiber(contextOf func(*fiber.Ctx, features) context.Context) func(*testing.T, *service) string {
 	return func(t *testing.T, s *service) string {
 		app := fiber.New(fiber.Config{DisableStartupMessage: true})
 		app.Post("/:tenant/:endpoint/:id/:round", func(c *fiber.Ctx) error {
-			ctx := contextOf(c)
+			ctx := contextOf(c, s.features)
 			if patience, _ := time.ParseDuration(c.Get(patienceHeader)); patience > 0 {
 				// It is no deadline, because FailSafe may answer beyond the bound shortly before one.
 				impatient, cancel := context.WithCancel(ctx)

@@ -30,9 +30,11 @@ type answers map[string]string
 
 const absent = "(absent)"
 
+type handler func(*service, context.Context, request) (answers, error)
+
 // An endpoint reads or writes the items of one ID.
 type endpoint struct {
-	handle func(*service, context.Context, request) (answers, error)
+	handle handler
 	// changes lists the reading endpoints that show all that this endpoint writes. It is empty for a read.
 	changes []string
 }
@@ -57,6 +59,7 @@ var endpoints = map[string]endpoint{
 
 // A service is one process of the application.
 type service struct {
+	features
 	db                       *database
 	customers, orders, carts store[string]
 	users                    store[*user]
@@ -67,10 +70,10 @@ type service struct {
 }
 
 func newService(t *testing.T, db *database, n node) *service {
-	s := &service{db: db}
+	s := &service{features: n.features, db: db}
 
 	customers := nearcache.Config[string]{Name: "customers"}
-	if n.LoadMany {
+	if n.LoadMany && n.client != nil { // the uncached Get needs Load
 		customers.LoadMany = func(ctx context.Context, keys []string) (map[string]string, error) {
 			return db.records(ctx, "customer", keys)
 		}
@@ -115,7 +118,11 @@ func (s *service) respond(ctx context.Context, param func(name string) string) (
 	r := request{tenant: param("tenant"), endpoint: param("endpoint")}
 	r.id, _ = strconv.Atoi(param("id"))
 	r.round, _ = strconv.Atoi(param("round"))
-	result, err := endpoints[r.endpoint].handle(s, ctx, r)
+	handle := endpoints[r.endpoint].handle
+	if s.Baggage {
+		handle = withBaggage(handle)
+	}
+	result, err := handle(s, ctx, r)
 	if err != nil {
 		return http.StatusInternalServerError, []byte(err.Error())
 	}

@@ -32,14 +32,14 @@ func TestSameAnswers(t *testing.T) {
 		framework, features := choose(seed)
 		t.Run(fmt.Sprintf("%d-%s", seed, framework.name), func(t *testing.T) {
 			t.Logf("%+v", features)
-			uncachedDB := openDatabase(t, postgres.URL(), fmt.Sprint("uncached", seed))
-			cachedDB := openDatabase(t, postgres.URL(), fmt.Sprint("cached", seed))
+			uncachedDB := openDatabase(t, postgres.URL(), fmt.Sprint("uncached", seed), features)
+			cachedDB := openDatabase(t, postgres.URL(), fmt.Sprint("cached", seed), features)
 			options := harness.OptionsFor(redistest.Start(t, redistest.Config{}))
 			options.MaxStaleness = harness.Bound
 
 			c := clients{http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 16}}, start: time.Now()}
 			defer c.http.CloseIdleConnections()
-			c.uncached = framework.serve(t, newService(t, uncachedDB, node{}))
+			c.uncached = framework.serve(t, newService(t, uncachedDB, node{features: features}))
 			var fleet []*nearcache.Client
 			var services []*service
 			for id := range nodes {
@@ -104,7 +104,7 @@ func requireActivity(t *testing.T, f features, h history, fleet []*nearcache.Cli
 	for name := range fleet[0].Stats().Caches {
 		required = append(required, "hits of "+name)
 	}
-	if f.RefreshAhead || f.StaleWhileRevalidate {
+	if f.refreshes() {
 		required = append(required, "refreshes")
 	}
 	t.Logf("%d responses, %d give-ups, %d hits, %d refreshes, %d rereads, %d shadow comparisons", counts["responses"],
@@ -127,4 +127,16 @@ func TestDefaultSeedsHaveEachFeatureOnAndOff(t *testing.T) {
 			t.Errorf("%s is the same in all default seeds", field.Name)
 		}
 	}
+}
+
+// Only such a seed lets the refreshes of several tenants meet in one call of the orders' LoadMany.
+// With tags, a mixed batch shows only in some runs.
+func TestADefaultSeedRefreshesWithBaggageInTheBackground(t *testing.T) {
+	for seed := range defaultSeeds {
+		framework, f := choose(seed)
+		if f.Baggage && framework.standard && f.refreshes() && !f.RequestScoped && !f.Tags {
+			return
+		}
+	}
+	t.Error("no default seed has baggage, background refreshes without tags, and a context of the standard library")
 }
