@@ -22,11 +22,14 @@ type features struct {
 
 	// The uncached service has the following features too.
 
-	Baggage bool // the tenant travels only in OpenTelemetry's baggage
+	Baggage     bool // the tenant travels only in OpenTelemetry's baggage
+	Transaction bool // each request runs in one transaction, which its context holds
 }
 
-// refreshes reports whether a hit refreshes an item that is due.
-func (f features) refreshes() bool { return f.RefreshAhead || f.StaleWhileRevalidate }
+// refreshes reports whether a hit refreshes an item that is due. A hit refreshes nothing on a transaction.
+func (f features) refreshes() bool {
+	return (f.RefreshAhead || f.StaleWhileRevalidate) && !f.Transaction
+}
 
 // choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
 // of refresh.
@@ -38,7 +41,7 @@ func choose(seed int) (framework, features) {
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
 		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
-		Baggage: seed%5 == 3,
+		Baggage: seed%5 == 3, Transaction: seed%7 == 2 || seed%7 == 5,
 	}
 }
 

@@ -10,11 +10,12 @@
 //
 // The files are:
 //
-//	service.go     the handlers, which both sides share; add an endpoint here
-//	database.go    the schema with row-level security, and the queries of pgx and GORM
-//	frameworks.go  Gin, chi and Fiber, and how each puts the tenant into the context
-//	baggage.go     the tenant in OpenTelemetry's baggage
-//	caches.go      the features of a seed, and the caches or their uncached stand-ins; add a feature here
-//	clients.go     the seeded requests
-//	judge.go       the verdict on a history
+//	service.go      the handlers, which both sides share; add an endpoint here
+//	database.go     the schema with row-level security, and the queries of pgx and GORM
+//	frameworks.go   Gin, chi and Fiber, and how each puts the tenant into the context
+//	baggage.go      the tenant in OpenTelemetry's baggage
+//	transaction.go  a transaction for each request, and the invalidations that follow it
+//	caches.go       the features of a seed, and the caches or their uncached stand-ins; add a feature here
+//	clients.go      the seeded requests
+//	judge.go        the verdict on a history
 package services

@@ -14,12 +14,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
-	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -37,24 +35,26 @@ type endpoint struct {
 	handle handler
 	// changes lists the reading endpoints that show all that this endpoint writes. It is empty for a read.
 	changes []string
+	// usesGorm says that its queries go through GORM, and not through pgx.
+	usesGorm bool
 }
 
 var endpoints = map[string]endpoint{
 	"customer":       {handle: (*service).customer},
-	"customer-in-tx": {handle: (*service).customerInTransaction},
+	"customer-in-tx": {handle: withPgxTransaction((*service).customer)},
 	"orders":         {handle: (*service).listOrders},
 	"checkout":       {handle: (*service).checkout},
-	"user":           {handle: (*service).user},
-	"user-in-tx":     {handle: (*service).userInTransaction},
+	"user":           {handle: (*service).user, usesGorm: true},
+	"user-in-tx":     {handle: withGormTransaction((*service).user), usesGorm: true},
 	"permissions":    {handle: (*service).permissions},
 	"device":         {handle: (*service).device},
 
-	"rename-customer": {(*service).renameCustomer, []string{"customer", "orders"}},
-	"toggle-customer": {(*service).toggleCustomer, []string{"customer"}},
-	"fill-cart":       {(*service).fillCart, []string{"checkout"}},
-	"first-checkout":  {(*service).firstCheckout, []string{"checkout"}},
-	"rename-user":     {(*service).renameUser, []string{"user"}},
-	"label-device":    {(*service).labelDevice, []string{"device"}},
+	"rename-customer": {handle: (*service).renameCustomer, changes: []string{"customer", "orders"}},
+	"toggle-customer": {handle: (*service).toggleCustomer, changes: []string{"customer"}},
+	"fill-cart":       {handle: (*service).fillCart, changes: []string{"checkout"}},
+	"first-checkout":  {handle: (*service).firstCheckout, changes: []string{"checkout"}},
+	"rename-user":     {handle: (*service).renameUser, changes: []string{"user"}, usesGorm: true},
+	"label-device":    {handle: (*service).labelDevice, changes: []string{"device"}},
 }
 
 // A service is one process of the application.
@@ -119,6 +119,9 @@ func (s *service) respond(ctx context.Context, param func(name string) string) (
 	r.id, _ = strconv.Atoi(param("id"))
 	r.round, _ = strconv.Atoi(param("round"))
 	handle := endpoints[r.endpoint].handle
+	if s.Transaction {
+		handle = withRequestTransaction(endpoints[r.endpoint])
+	}
 	if s.Baggage {
 		handle = withBaggage(handle)
 	}
@@ -150,22 +153,16 @@ func (s *service) customer(ctx context.Context, r request) (answers, error) {
 	return answer("customer", r.id, name, err)
 }
 
-func (s *service) customerInTransaction(ctx context.Context, r request) (result answers, err error) {
-	err = s.db.withPgx(ctx, func(tx pgx.Tx) error {
-		result, err = s.customer(context.WithValue(ctx, pgxKey{}, tx), r)
-		return err
-	})
-	return result, err
-}
-
 func (s *service) renameCustomer(ctx context.Context, r request) (answers, error) {
 	if err := s.db.saveRecord(ctx, "customer", r.key(), r.text()); err != nil {
 		return nil, err
 	}
-	if tagged, ok := s.orders.(*nearcache.Tagged[string]); ok {
-		return nil, errors.Join(s.customers.Delete(ctx, r.key()), tagged.InvalidateTag(ctx, r.tenant))
-	}
-	return nil, errors.Join(s.customers.Delete(ctx, r.key()), s.orders.Delete(ctx, r.key()))
+	return nil, afterCommit(ctx, func(ctx context.Context) error {
+		if tagged, ok := s.orders.(*nearcache.Tagged[string]); ok {
+			return errors.Join(s.customers.Delete(ctx, r.key()), tagged.InvalidateTag(ctx, r.tenant))
+		}
+		return errors.Join(s.customers.Delete(ctx, r.key()), s.orders.Delete(ctx, r.key()))
+	})
 }
 
 func (s *service) toggleCustomer(ctx context.Context, r request) (answers, error) {
@@ -175,7 +172,8 @@ func (s *service) toggleCustomer(ctx context.Context, r request) (answers, error
 	} else {
 		err = s.db.exec(ctx, "DELETE FROM records WHERE kind = 'customer' AND id = $1", r.id)
 	}
-	return nil, errors.Join(err, s.customers.Delete(ctx, r.key()))
+	invalidate := func(ctx context.Context) error { return s.customers.Delete(ctx, r.key()) }
+	return nil, errors.Join(err, afterCommit(ctx, invalidate))
 }
 
 var orphanText = fmt.Sprintf("the customer of order %d", orphanID)
@@ -221,6 +219,9 @@ func (s *service) checkout(ctx context.Context, r request) (answers, error) {
 	cartID := (r.id-1)%lastPermanentID + 1
 	var customer, cart string
 	group, groupCtx := errgroup.WithContext(ctx)
+	if s.Transaction {
+		group.SetLimit(1) // a transaction runs one query at a time
+	}
 	group.Go(func() (err error) {
 		customer, err = s.customers.Get(groupCtx, r.key())
 		return err
@@ -239,9 +240,14 @@ func (s *service) checkout(ctx context.Context, r request) (answers, error) {
 func (s *service) cartOrDefault(ctx, readCtx context.Context, key string) (string, error) {
 	cart, err := s.carts.Get(readCtx, key)
 	if errors.Is(err, nearcache.ErrNotFound) {
-		return "empty", s.carts.Set(ctx, key, "empty")
+		return "empty", s.setCart(ctx, key, "empty")
 	}
 	return cart, err
+}
+
+func (s *service) setCart(ctx context.Context, key, cart string) error {
+	defer settle(ctx, s.carts, key)
+	return s.carts.Set(ctx, key, cart)
 }
 
 // firstCheckout asks for a cart that does not exist yet.
@@ -252,7 +258,7 @@ func (s *service) firstCheckout(ctx context.Context, r request) (answers, error)
 }
 
 func (s *service) fillCart(ctx context.Context, r request) (answers, error) {
-	return nil, s.carts.Set(ctx, r.key(), r.text())
+	return nil, s.setCart(ctx, r.key(), r.text())
 }
 
 // String shows what the service's API shows of a user.
@@ -268,15 +274,8 @@ func (s *service) user(ctx context.Context, r request) (answers, error) {
 	return answer("user", r.id, u.String(), err)
 }
 
-func (s *service) userInTransaction(ctx context.Context, r request) (result answers, err error) {
-	err = s.db.withGorm(ctx, func(tx *gorm.DB) error {
-		result, err = s.user(context.WithValue(ctx, gormKey{}, tx), r)
-		return err
-	})
-	return result, err
-}
-
 func (s *service) renameUser(ctx context.Context, r request) (answers, error) {
+	defer settle(ctx, s.users, r.key())
 	u, err := s.users.Update(ctx, r.key(), func(current *user, exists bool) (*user, error) {
 		if !exists {
 			return nil, errors.New("no such user")
@@ -321,5 +320,6 @@ func (s *service) labelDevice(ctx context.Context, r request) (answers, error) {
 		return nil, err
 	}
 	err = s.db.exec(ctx, "UPDATE devices SET label = $1 WHERE id = $2", r.text(), r.deviceID())
-	return nil, errors.Join(err, devices.Delete(ctx, r.deviceID()))
+	invalidate := func(ctx context.Context) error { return devices.Delete(ctx, r.deviceID()) }
+	return nil, errors.Join(err, afterCommit(ctx, invalidate))
 }
