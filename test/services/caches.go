@@ -24,6 +24,7 @@ type features struct {
 
 	Baggage     bool // the tenant travels only in OpenTelemetry's baggage
 	Transaction bool // each request runs in one transaction, which its context holds
+	Dataloader  bool // concurrent loads of records share a query; off with Transaction, whose queries cannot be shared
 }
 
 // refreshes reports whether a hit refreshes an item that is due. A hit refreshes nothing on a transaction.
@@ -37,11 +38,12 @@ func choose(seed int) (framework, features) {
 	random := rand.New(rand.NewPCG(uint64(seed), 0))
 	coin := func() bool { return random.IntN(2) == 0 }
 	refresh := seed / len(frameworks) % 3
+	transaction := seed%7 == 2 || seed%7 == 5
 	return frameworks[seed%len(frameworks)], features{
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
 		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
-		Baggage: seed%5 == 3, Transaction: seed%7 == 2 || seed%7 == 5,
+		Baggage: seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
 	}
 }
 

@@ -173,16 +173,19 @@ func idOf(key string) string {
 	return id
 }
 
-// records returns the bodies of the records that exist, by key.
-func (d *database) records(ctx context.Context, kind string, keys []string) (map[string]string, error) {
-	ids := make([]string, len(keys))
-	for i, key := range keys {
-		ids[i] = idOf(key)
+type recordKey struct{ kind, key string }
+
+// records returns the bodies of the records that exist.
+func (d *database) records(ctx context.Context, keys []recordKey) (map[recordKey]string, error) {
+	kinds, ids := make([]string, len(keys)), make([]string, len(keys))
+	for i, k := range keys {
+		kinds[i], ids[i] = k.kind, idOf(k.key)
 	}
-	bodies := make(map[string]string)
+	bodies := make(map[recordKey]string)
 	err := d.withPgx(ctx, func(tx pgx.Tx) error {
-		rows, err := tx.Query(forDriver(ctx), `SELECT n - 1, body FROM unnest($2::text[]) WITH ORDINALITY asked(id, n)
-			JOIN records ON records.id = asked.id::int AND kind = $1`, kind, ids)
+		rows, err := tx.Query(forDriver(ctx), `SELECT n - 1, body
+			FROM unnest($1::text[], $2::text[]) WITH ORDINALITY asked(kind, id, n)
+			JOIN records ON records.id = asked.id::int AND records.kind = asked.kind`, kinds, ids)
 		if err != nil {
 			return err
 		}
@@ -197,8 +200,27 @@ func (d *database) records(ctx context.Context, kind string, keys []string) (map
 	return bodies, err
 }
 
-func (d *database) record(ctx context.Context, kind, key string) (string, error) {
-	bodies, err := d.records(ctx, kind, []string{key})
+// A recordReader is database.records, or a dataloader in front of it. Its result may have further records.
+type recordReader func(context.Context, []recordKey) (map[recordKey]string, error)
+
+// many returns the bodies of the records of one kind that exist, by key.
+func (read recordReader) many(ctx context.Context, kind string, keys []string) (map[string]string, error) {
+	asked := make([]recordKey, len(keys))
+	for i, key := range keys {
+		asked[i] = recordKey{kind, key}
+	}
+	found, err := read(ctx, asked)
+	bodies := make(map[string]string)
+	for _, k := range asked {
+		if body, exists := found[k]; exists {
+			bodies[k.key] = body
+		}
+	}
+	return bodies, err
+}
+
+func (read recordReader) one(ctx context.Context, kind, key string) (string, error) {
+	bodies, err := read.many(ctx, kind, []string{key})
 	body, exists := bodies[key]
 	if err == nil && !exists {
 		return "", nearcache.ErrNotFound

@@ -15,6 +15,7 @@
 //	frameworks.go   Gin, chi and Fiber, and how each puts the tenant into the context
 //	baggage.go      the tenant in OpenTelemetry's baggage
 //	transaction.go  a transaction for each request, and the invalidations that follow it
+//	dataloader.go   the dataloaders that merge the queries of concurrent loads
 //	caches.go       the features of a seed, and the caches or their uncached stand-ins; add a feature here
 //	clients.go      the seeded requests
 //	judge.go        the verdict on a history

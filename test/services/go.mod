@@ -9,6 +9,7 @@ require (
 	github.com/go-chi/chi/v5 v5.5.0
 	github.com/go-nearcache/nearcache v0.0.0-20261229035950-7091dac9c488
 	github.com/gofiber/fiber/v2 v2.52.16
+	github.com/graph-gophers/dataloader/v7 v7.1.0
 	github.com/jackc/pgx/v5 v5.13.0
 	go.opentelemetry.io/otel v1.47.0
 	golang.org/x/sync v0.25.0

@@ -61,6 +61,8 @@ var endpoints = map[string]endpoint{
 type service struct {
 	features
 	db                       *database
+	records                  recordReader
+	dataloaders              *dataloaders // nil without that feature
 	customers, orders, carts store[string]
 	users                    store[*user]
 	roles                    store[[]string]
@@ -70,15 +72,21 @@ type service struct {
 }
 
 func newService(t *testing.T, db *database, n node) *service {
-	s := &service{features: n.features, db: db}
+	s := &service{features: n.features, db: db, records: db.records}
+	if n.Dataloader {
+		s.dataloaders = newDataloaders(db)
+		s.records = s.dataloaders.records
+	}
 
 	customers := nearcache.Config[string]{Name: "customers"}
 	if n.LoadMany && n.client != nil { // the uncached Get needs Load
 		customers.LoadMany = func(ctx context.Context, keys []string) (map[string]string, error) {
-			return db.records(ctx, "customer", keys)
+			return s.records.many(ctx, "customer", keys)
 		}
 	} else {
-		customers.Load = func(ctx context.Context, key string) (string, error) { return db.record(ctx, "customer", key) }
+		customers.Load = func(ctx context.Context, key string) (string, error) {
+			return s.records.one(ctx, "customer", key)
+		}
 	}
 	s.customers = newStore(t, n, customers)
 
@@ -86,14 +94,14 @@ func newService(t *testing.T, db *database, n node) *service {
 
 	s.carts = newStore(t, n, nearcache.Config[string]{
 		Name:  "carts",
-		Load:  func(ctx context.Context, key string) (string, error) { return db.record(ctx, "cart", key) },
+		Load:  func(ctx context.Context, key string) (string, error) { return s.records.one(ctx, "cart", key) },
 		Store: func(ctx context.Context, key, cart string) error { return db.saveRecord(ctx, "cart", key, cart) },
 	})
 	s.users = newStore(t, n, nearcache.Config[*user]{Name: "users", Load: db.user, Store: db.saveUser})
 	s.roles = newStore(t, n, nearcache.Config[[]string]{
 		Name: "roles",
 		Load: func(ctx context.Context, key string) ([]string, error) {
-			body, err := db.record(ctx, "role", key)
+			body, err := s.records.one(ctx, "role", key)
 			return slices.Collect(strings.FieldsSeq(body)), err // three words, with room for a fourth
 		},
 	})
@@ -182,7 +190,7 @@ func isOrphanFailure(failure string) bool { return strings.Contains(failure, orp
 
 // loadOrders reads each order's customer from another cache, and gives up at the first error.
 func (s *service) loadOrders(ctx context.Context, keys []string) (map[string]string, error) {
-	orders, err := s.db.records(ctx, "order", keys)
+	orders, err := s.records.many(ctx, "order", keys)
 	if err != nil {
 		return nil, err
 	}

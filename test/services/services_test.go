@@ -58,7 +58,7 @@ func TestSameAnswers(t *testing.T) {
 			}
 			report(t, h.judge(harness.Bound))
 			report(t, compareRows(uncachedDB.rows(t), cachedDB.rows(t)))
-			requireActivity(t, features, h, fleet)
+			requireActivity(t, features, h, fleet, services)
 		})
 	}
 }
@@ -77,7 +77,7 @@ func report(t *testing.T, faults []fault) {
 }
 
 // requireActivity fails a run that has not exercised what it should judge.
-func requireActivity(t *testing.T, f features, h history, fleet []*nearcache.Client) {
+func requireActivity(t *testing.T, f features, h history, fleet []*nearcache.Client, services []*service) {
 	t.Helper()
 	counts := make(map[string]uint64)
 	required := []string{"give-ups"}
@@ -107,8 +107,15 @@ func requireActivity(t *testing.T, f features, h history, fleet []*nearcache.Cli
 	if f.refreshes() {
 		required = append(required, "refreshes")
 	}
-	t.Logf("%d responses, %d give-ups, %d hits, %d refreshes, %d rereads, %d shadow comparisons", counts["responses"],
-		counts["give-ups"], counts["hits"], counts["refreshes"], counts["rereads"], counts["shadows"])
+	if f.Dataloader {
+		required = append(required, "shared queries")
+		for _, s := range services {
+			counts["shared queries"] += s.dataloaders.shared.Load()
+		}
+	}
+	t.Logf("%d responses, %d give-ups, %d hits, %d refreshes, %d rereads, %d shadow comparisons, %d shared queries",
+		counts["responses"], counts["give-ups"], counts["hits"], counts["refreshes"], counts["rereads"],
+		counts["shadows"], counts["shared queries"])
 	for _, name := range required {
 		if counts[name] == 0 {
 			t.Errorf("the run has no %s, so it shows too little", name)
