@@ -72,6 +72,15 @@ var guarantees = []guarantee{
 	{name: "commands are bounded", ofCall: checkCommands},
 	{name: "nothing leaks", ofWhole: checkLeaks},
 
+	// check_contract.go and check_requests.go: the six lines of the contract in docs/loaders.md
+	{name: "a live node's load is not repeated", ofWhole: checkNotRepeated},
+	{name: "an extra attempt only adds a chance", ofRead: checkExtraAttempt},
+	{name: "a loaded value is not withheld", ofRead: checkNotWithheld},
+	{name: "only harmful loads are cancelled", ofWhole: checkCancellations},
+	{name: "a backlog is shed", ofWhole: checkShedding},
+	{name: "nobody gets another reader's cancellation", ofRead: checkForeignCancellation},
+	{name: "a transaction is its caller's", ofCall: checkTransaction},
+
 	// counter.go
 	{name: "no increment is lost", ofWhole: checkCounter},
 
@@ -196,6 +205,9 @@ func (h *history) trace() string {
 	}
 	for n, l := range h.loads {
 		lines[l.began.order] = fmt.Sprintf("load %d on node %d %v %s: %.80s", n+1, l.node, l.span, l.outcome, fmt.Sprint(l.rows))
+		if l.caller != nil {
+			lines[l.began.order] += fmt.Sprintf(", for the call at %v", l.caller.began.at)
+		}
 	}
 	for _, m := range h.computations {
 		lines[m.began.order] = fmt.Sprintf("computation of %+v on node %d %v: %.80v", m.key, m.node, m.span, m.err)

@@ -114,6 +114,7 @@ func checkCallError(h *history, c *call) string {
 	case c.deadline != 0 && c.took()+h.margin() >= c.deadline, during(with(redisFaults, reopenCache)...):
 	case fences && (!h.confirms() || during(untrack)):
 	case !fences && h.writeThrough && during(failSource, panicSource, hangSource):
+	case !fences && h.writeThrough && during(crawlSource) && crawlLoadTime >= h.config.LoadTimeout:
 	case c.do == update && slices.ContainsFunc(h.items[c.items()[0]].loads, func(l *load) bool {
 		return l.caller == c && (l.outcome != succeeded || l.staleInput || during(untrack))
 	}):
@@ -271,7 +272,8 @@ func checkFailSafe(h *history, r *read) string {
 		return "" // an answer could break "deleted data stays deleted"
 	}
 	soft := h.config.FailSafe.SoftTimeout
-	if !r.stores() || !h.sourced() || h.config.RequestScoped { // a load for one reader cannot go on without that reader
+	loadsInCall := !r.stores() || h.config.RequestScoped || h.onTransaction(r.call)
+	if loadsInCall || !h.sourced() { // a load for one reader cannot go on without that reader
 		soft = 0
 	}
 	switch {

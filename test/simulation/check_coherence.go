@@ -145,7 +145,7 @@ func checkFresh(h *history, r *read) string {
 
 // checkFence covers every read after a successful fence of its node.
 func checkFence(h *history, r *read) string {
-	if len(h.items[r.item].writes) == 1 || h.mayBeStale(r) {
+	if len(h.items[r.item].writes) == 1 || h.mayBeStale(r) || h.mayBeKept(r) {
 		return ""
 	}
 	for _, c := range slices.Backward(h.calls) {
@@ -154,6 +154,16 @@ func checkFence(h *history, r *read) string {
 		}
 	}
 	return ""
+}
+
+// mayBeKept reports whether ServeStale may have answered a plain read with an entry from before a disconnect.
+// Such an entry may precede a fence, and GetItem does not call it stale while it is within the bound.
+func (h *history) mayBeKept(r *read) bool {
+	applies := h.options.OnDisconnect == nearcache.ServeStale && !r.strict()
+	return applies && slices.ContainsFunc(h.events, func(e *event) bool {
+		disconnects := e.do == cutBus || e.node == r.node && (e.do == cut || e.do == cutLink)
+		return disconnects && e.began.before(r.ended) && e.began.at >= r.began.at-h.options.MaxStaleness
+	})
 }
 
 // checkSession covers the writes whose response the user had before the request. The bound replaces a slow fence, and says nothing about its last tick.

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -54,7 +55,8 @@ func (h *history) awaited(r *read) (n int) {
 }
 
 // orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
-// A read waits until such a lease expires, its holder returns or half its own time is over, whatever other reads load.
+// A read waits until such a lease expires or its holder returns, whatever other reads load. With a deadline, it waits
+// only until half its time is over and the holder is silent.
 func (h *history) orphanedLeases(r *read) (leases []span) {
 	if !h.redis {
 		return nil
@@ -69,7 +71,8 @@ func (h *history) orphanedLeases(r *read) (leases []span) {
 				lease := l.span
 				lease.ended.at = min(e.ended.at, e.began.at+h.leaseTTL())
 				if r.limit != 0 {
-					lease.ended.at = min(lease.ended.at, r.began.at+r.limit/2)
+					silent := e.began.at + silentAfter + r.limit/20 // the reader looks after each twentieth of its time
+					lease.ended.at = min(lease.ended.at, max(r.began.at+r.limit/2, silent))
 				}
 				leases = append(leases, lease)
 			}
@@ -91,9 +94,9 @@ func checkConvoy(h *history, r *read) string {
 			limit++
 		}
 	}
-	for _, l := range h.items[r.item].loads { // under RequestScoped a load ends with its caller, and the others start over
-		dropped := h.config.RequestScoped && l.outcome == failed && l.caller != nil && l.caller != r.call &&
-			h.ranOutOfTime(l.caller)
+	for _, l := range h.items[r.item].loads { // after a load that has ended with its caller, the others start over
+		starter := cmp.Or(l.transaction, l.caller)
+		dropped := h.endsWithCaller(l) && l.outcome == failed && starter != r.call && h.ranOutOfTime(starter)
 		if dropped && l.node == r.node && l.overlaps(r.began.at, r.ended.at) {
 			limit++
 		}
@@ -111,20 +114,41 @@ func (h *history) ranOutOfTime(c *call) bool {
 	return c.left || h.config.FailSafe.MaxAge > 0 && c.deadline != 0 && c.took() >= lastMoment
 }
 
-// checkSingleLoad looks for a load of an item that another load was about to store, or had stored.
-func checkSingleLoad(h *history) string {
-	if h.config.Shadow.SampleRate > 0 || h.degraded() {
-		return ""
-	}
-	for _, i := range h.sortedItems() {
-		loads := slices.DeleteFunc(slices.Clone(h.items[i].loads), func(l *load) bool { return !l.shared() })
-		for n := 1; n < len(loads); n++ {
-			if first, second := loads[n-1], loads[n]; h.makesNeedless(first, second, i) {
-				return fmt.Sprintf("node %d loaded %v %v, although node %d had loaded it %v", second.node, i, second.span, first.node, first.span)
-			}
+// checkSingleLoad looks for a load of an item that another load had stored.
+func checkSingleLoad(h *history) string { return describe(h.needlessLoads(), false) }
+
+// A repetition is a load that its predecessor has made needless.
+type repetition struct {
+	item          item
+	first, second *load
+}
+
+func (p repetition) overlaps() bool { return p.second.began.at < p.first.ended.at }
+
+// describe returns the text of the first repetition whose loads overlap, or of the first whose loads do not.
+func describe(all []repetition, overlapping bool) string {
+	for _, p := range all {
+		if p.overlaps() == overlapping {
+			return fmt.Sprintf("node %d loaded %v %v, although node %d had loaded it %v",
+				p.second.node, p.item, p.second.span, p.first.node, p.first.span)
 		}
 	}
 	return ""
+}
+
+func (h *history) needlessLoads() (all []repetition) {
+	if h.config.Shadow.SampleRate > 0 || h.degraded() {
+		return nil
+	}
+	for _, i := range h.sortedItems() {
+		loads := lists.Filter(h.items[i].loads, func(l *load) bool { return l.shared() && !h.mayBeExtra(l, i) })
+		for n := 1; n < len(loads); n++ {
+			if first, second := loads[n-1], loads[n]; h.makesNeedless(first, second, i) {
+				all = append(all, repetition{i, first, second})
+			}
+		}
+	}
+	return all
 }
 
 func (h *history) makesNeedless(first, second *load, i item) bool {
@@ -143,7 +167,7 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
-	case first.node != second.node && h.mayHedge(second, i), h.mayHedge(first, i), second.mayProbe(first):
+	case h.mayMeetUnusedLease(first, i), h.mayMeetUnusedLease(second, i):
 		return false
 	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
 		return false
@@ -155,6 +179,15 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	missedFill := second.began.at == first.ended.at || second.caller != nil && second.caller.began.at == first.ended.at
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
+	})
+}
+
+// mayMeetUnusedLease reports whether a load has waited while a request-scoped read on another node ran out of time.
+// That read may have given up a lease before its loader began, which counts as a load that stored nothing.
+func (h *history) mayMeetUnusedLease(l *load, i item) bool {
+	return h.redis && slices.ContainsFunc(h.items[i].reads, func(r *read) bool {
+		scoped := h.config.RequestScoped || h.onTransaction(r.call)
+		return scoped && r.left && r.node != l.node && l.wanted()-h.margin() <= r.ended.at && r.ended.at <= l.began.at
 	})
 }
 
@@ -170,27 +203,6 @@ func (h *history) passedInQueue(first, second *load) bool {
 func (h *history) mayReplaceGeneration(first, second *load) bool {
 	return h.tagged && h.requiresBus() && slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.ofLoader() && c.node == second.node && c.cache == second.cache && c.overlaps(first.wanted(), second.began.at)
-	})
-}
-
-// mayProbe reports whether a load began beside another one of its node, which had outlasted the reader's whole timeout.
-func (l *load) mayProbe(running *load) bool {
-	if l.node != running.node || l.caller == nil || l.caller.limit == 0 {
-		return false
-	}
-	return running.began.at+l.caller.limit <= l.began.at && l.began.at <= running.ended.at
-}
-
-// mayHedge reports whether a reader on a load's node had used half its time while another node was loading the item.
-func (h *history) mayHedge(l *load, i item) bool {
-	return h.redis && slices.ContainsFunc(h.items[i].reads, func(r *read) bool {
-		if r.node != l.node || r.limit == 0 {
-			return false
-		}
-		half := r.began.at + r.limit/2
-		return half <= min(l.began.at, r.ended.at) && slices.ContainsFunc(h.items[i].loads, func(other *load) bool {
-			return other.node != l.node && other.overlaps(half-h.margin(), r.ended.at+h.margin())
-		})
 	})
 }
 
@@ -334,6 +346,9 @@ func checkRefresh(h *history, r *read) string {
 	share, stale := h.config.RefreshAhead, h.config.StaleWhileRevalidate
 	if share == 0 && stale == 0 || !r.found || !h.sourced() || !r.ordinary() || h.mayBeStale(r) || h.latency == 0 || !h.confirms() || h.touched(r.item) ||
 		h.config.MaxConcurrentLoads > 0 || r.inner {
+		return ""
+	}
+	if h.onTransaction(r.call) { // it leaves the refresh to other readers
 		return ""
 	}
 	fetches := r.took() > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller == r.call })

@@ -85,6 +85,17 @@ var mutants = map[string]mutant{
 	"deleted data stays deleted": {overwritten(step{do: remove, node: 1}, 1100*ms, "FailSafe"), returnFirst(1)},
 	"values expire":              {repeated(1100 * ms), returnFirst(3)},
 
+	"a live node's load is not repeated":  {behindSlowLoad(step{do: getItem}, 1200*ms), loadBeside(1, 600*ms)},
+	"an extra attempt only adds a chance": {behindSilentNode, failEarly(1, 700*ms)},
+	"a loaded value is not withheld":      {stalledAt(20 * ms), timeOut(0)},
+	"only harmful loads are cancelled":    {scenario{steps: []step{{do: get, deadline: 20 * ms}}}, cancelLoad(0)},
+	"a backlog is shed":                   {backlogOf(minBacklog), spareLoads},
+	"nobody gets another reader's cancellation": {
+		scenario{steps: []step{{do: get, deadline: 20 * ms, dataloader: true}, {do: get}}},
+		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errRequestEnded },
+	},
+	"a transaction is its caller's": {inTransactionAfter(step{do: get, key: 2}), cancelLoad(1)},
+
 	"no increment is lost": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },
@@ -200,7 +211,7 @@ var nearMisses = []struct {
 	by              reader
 	mutant
 }{
-	{"a reader with more than half its time left", "one load per key", cacheReader, mutant{
+	{"a reader with more than half its time left", "a live node's load is not repeated", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, node: everyNode, deadline: 200 * ms}}},
 		func(h *history, _ []*read) {
 			second := *h.loads[0]
@@ -216,15 +227,112 @@ var nearMisses = []struct {
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
 		func(h *history, _ []*read) { h.computations[1].ended = never },
 	}},
-	{"a load that is not overdue", "one load per key", cacheReader, mutant{
-		scenario{steps: []step{{do: getItem, deadline: 200 * ms}}},
-		func(h *history, _ []*read) {
-			second := *h.loads[0]
-			second.began = second.ended
-			h.items[item{}].loads = append(h.items[item{}].loads, &second)
+	{"a load of the reader's own node", "a live node's load is not repeated", cacheReader, mutant{
+		behindSlowLoad(step{do: getItem, node: 1}, 400*ms), loadBeside(1, 400*ms),
+	}},
+	{"a batch as large as the request", "a live node's load is not repeated", cacheReader, mutant{
+		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
+		func(h *history, reads []*read) { reads[1].keys = hotKeys },
+	}},
+	{"a larger batch, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
+		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
+		func(h *history, _ []*read) { h.loads[1].began.at -= ms },
+	}},
+	{"a transaction that the loader ignores", "a live node's load is not repeated", cacheReader, mutant{
+		scenario{steps: []step{{do: get}, {after: 10 * ms, do: get, inTransaction: true}}}, loadBeside(1, 0),
+	}},
+	{"a reader has left, without RequestScoped", "one load per key", cacheReader, mutant{
+		scenario{steps: []step{{do: get, node: 1, deadline: 35 * ms}, {after: 45 * ms, do: get}}}, loadAgain(1),
+	}},
+	{"RequestScoped, and no reader has left", "one load per key", cacheReader, mutant{
+		scenario{[]string{"RequestScoped"}, []step{{do: get, node: 1}, {after: 45 * ms, do: get}}}, loadAgain(1),
+	}},
+	{"a transaction that has met nobody", "one load per key", cacheReader, mutant{
+		scenario{[]string{"transaction"}, []step{{do: get, inTransaction: true}, {after: 200 * ms, do: get}}},
+		loadAgain(1),
+	}},
+	{"beside a slow fetch", "an extra attempt only adds a chance", cacheReader, mutant{
+		scenario{steps: []step{
+			{do: freezeData, lasts: 700 * ms}, {do: failSource, lasts: 300 * ms}, {do: get, deadline: 400 * ms},
+		}},
+		failEarly(0, 300*ms),
+	}},
+	{"a wait for the second load after the first", "an extra attempt only adds a chance", cacheReader, mutant{
+		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms), slowRead(1),
+	}},
+	{"a reader that has joined the load", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{steps: []step{
+			{do: get}, {do: get, deadline: 400 * ms}, {after: 20 * ms, do: freezeData, lasts: 700 * ms},
+		}},
+		timeOut(1),
+	}},
+	{"a slow lease", "a loaded value is not withheld", cacheReader, mutant{
+		stalledAt(500 * time.Microsecond),
+		func(h *history, reads []*read) {
+			timeOut(0)(h, reads)
+			h.loads[0].rows, h.items[item{}].loads = nil, nil
 		},
 	}},
+	{"a healthy store", "a loaded value is not withheld", cacheReader, mutant{
+		repeated(60 * ms), func(h *history, reads []*read) { reads[0].ended.at = h.loads[0].ended.at },
+	}},
+	{"a Tagged that holds its generations", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{[]string{"Tagged"}, []step{
+			{do: get, key: absentKey, repeat: 1, every: 100 * ms}, {after: 300 * ms, do: freezeData, lasts: 700 * ms},
+			{do: get, key: absentKey, deadline: 400 * ms},
+		}},
+		func(h *history, _ []*read) {
+			timeOut(2)(h, h.items[item{key: absentKey}].reads)
+			h.loads, h.items[item{key: absentKey}].loads = nil, nil
+		},
+	}},
+	{"three loads without a reader", "only harmful loads are cancelled", cacheReader, mutant{
+		backlogOf(minBacklog - 1), cancelLoad(1),
+	}},
+	{"a load with a reader, in a backlog", "only harmful loads are cancelled", cacheReader, mutant{
+		backlogOf(minBacklog), cancelLoad(1 + minBacklog),
+	}},
+	{"a background load for a known transaction", "only harmful loads are cancelled", cacheReader, mutant{
+		inTransactionAfter(step{do: get, key: 2}),
+		func(h *history, reads []*read) {
+			cancelLoad(1)(h, reads)
+			h.loads[1].transaction = nil
+		},
+	}},
+	{"a cancellation without a cause", "nobody gets another reader's cancellation", cacheReader, mutant{
+		repeated(0), func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, context.Canceled },
+	}},
+	{"a wait for another load", "a transaction is its caller's", cacheReader, mutant{
+		inTransactionAfter(step{do: get}), slowRead(1),
+	}},
+	{"a query after the call", "a transaction is its caller's", cacheReader, mutant{
+		inTransactionAfter(step{do: get, key: 2}), func(h *history, _ []*read) { h.loads[1].ended = h.end },
+	}},
+	{"two queries at a time", "a transaction is its caller's", cacheReader, mutant{
+		scenario{[]string{"transaction"}, []step{{do: getMany, keys: hotKeys, inTransaction: true}}},
+		func(h *history, _ []*read) { h.loads[0].ended = h.loads[1].ended },
+	}},
+	{"a refresh of a hit", "a transaction is its caller's", cacheReader, mutant{
+		scenario{[]string{"RefreshAhead", "transaction"}, []step{
+			{do: get}, {after: 1600 * ms, do: get, inTransaction: true},
+		}},
+		func(h *history, reads []*read) {
+			refresh := *h.loads[0]
+			refresh.span, refresh.caller, refresh.transaction = reads[1].span, reads[1].call, reads[1].call
+			h.loads = append(h.loads, &refresh)
+		},
+	}},
+	{"a transaction that the loader ignores", "due items are refreshed", cacheReader, mutant{
+		scenario{[]string{"RefreshAhead"}, []step{{do: getItem, inTransaction: true, repeat: 3, every: 450 * ms}}},
+		func(h *history, _ []*read) { h.items[item{}].loads = h.loads[:1] },
+	}},
+	{"a slow Store within LoadTimeout", "errors of writes and fences have a cause", cacheReader, mutant{
+		scenario{[]string{"Store and Remove", "LoadTimeout 2s"}, []step{{do: crawlSource, lasts: 50 * ms}, {do: set}}},
+		func(h *history, _ []*read) { h.calls[0].err = context.DeadlineExceeded },
+	}},
 	{"RequireBus", "bounded staleness", cacheReader, losingMessages("RequireBus", step{after: 1100 * ms, do: get})},
+	{"a recent disconnect, without ServeStale", "Fence", cacheReader, fencedAfterCut("BypassLocal", 300*ms)},
+	{"ServeStale, and a disconnect before the bound", "Fence", cacheReader, fencedAfterCut("ServeStale", 1100*ms)},
 	{"RequireBus", "Fresh", cacheReader, losingMessages("RequireBus", step{after: 5 * ms, do: get, bound: fresh})},
 	{"RequireBus without Redis", "Fence", cacheReader, losingMessages("RequireBus without Redis", step{after: 5 * ms, do: get, bound: afterFence})},
 	{"RequireBus without Redis, while the bus is cut", "bounded staleness", cacheReader, mutant{
@@ -493,14 +601,14 @@ var nearMisses = []struct {
 		scenario{steps: []step{{do: cut, node: 1, lasts: 1500 * ms}, {after: 100 * ms, do: getItem}, {after: 10 * ms, do: getItem, node: 1}}},
 		repeatLoad,
 	}},
-	{"after half of the time behind an orphaned lease", "a read waits for few loads", cacheReader, mutant{
+	{"after half of the time behind a silent node", "a read waits for few loads", cacheReader, mutant{
 		scenario{steps: []step{
 			{do: getItem, node: 1},
 			{after: 10 * ms, do: cut, node: 1, lasts: 1500 * ms},
-			{after: 10 * ms, do: getItem, deadline: 500 * ms},
+			{after: 10 * ms, do: getItem, deadline: 800 * ms},
 		}},
 		func(h *history, _ []*read) {
-			h.loads = h.loads[1:] // the hedge comes first
+			h.loads = h.loads[1:] // the second load comes first
 			repeatLoad(h, h.items[item{}].reads[1:])
 		},
 	}},
@@ -609,6 +717,15 @@ func servingStale(kind string, last step) mutant {
 	last.after, last.do = 1100*ms, get
 	steps := []step{{do: get}, {after: 100 * ms, do: cutLink, lasts: 3000 * ms}, {do: invalidate, node: 1}, last}
 	return mutant{scenario{[]string{kind, "ServeStale", "TTL 1m"}, steps}, returnFirst(1)}
+}
+
+// fencedAfterCut gives a read after a fence the value from before a disconnect.
+func fencedAfterCut(policy string, pause time.Duration) mutant {
+	steps := []step{
+		{do: getItem}, {after: 100 * ms, do: cutLink, lasts: 50 * ms}, {do: invalidate, node: 1},
+		{after: pause, do: getItem, bound: afterFence},
+	}
+	return mutant{scenario{[]string{"RequireBus", policy, "TTL 1m"}, steps}, returnFirst(1)}
 }
 
 // servingDeleted gives a read with FailSafe a value that was deleted during a fault.

@@ -11,6 +11,9 @@
 // A derived value is a copy of what one read returned (derive.go), and a mirror holds a cache whose source is Redis (mirror.go). So the checks of
 // coherence judge their answers like those of a cache, with the bound of the outermost read.
 //
+// The contract of loads in docs/loaders.md has its own episodes (generate_loads.go) and checks (check_contract.go,
+// check_requests.go). Their reads may carry a transaction or a dataloader (request.go).
+//
 // Under RequireBus the faults of the link befall the node's connection to the broker (bus.go). A write counts once its call has returned nil, so one
 // that is pending binds only its own node, and the audit. No other program writes, except for a flush of Redis that Client.Flush follows.
 //

@@ -64,7 +64,7 @@ func (w *world) happen(s step) {
 		hold(everyNode, func() { w.refuseMessages(true) }, func() { w.refuseMessages(false) })
 	case loseMessages:
 		hold(everyNode, func() { w.network.SetFaults(broadcast.Faults{Loss: 1}) }, func() { w.network.SetFaults(broadcast.Faults{}) })
-	case slowSource, failSource, failInputs, panicSource, hangSource:
+	case slowSource, crawlSource, slowBatches, failSource, failInputs, panicSource, hangSource:
 		hold(everyNode, func() { w.record(func(moment) { w.source.fault = s.do }) }, func() { w.record(func(moment) { w.source.fault = "" }) })
 	case stickLoader:
 		w.record(func(moment) { w.source.sticks = &s })

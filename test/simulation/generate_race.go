@@ -28,6 +28,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.of(r.target.cache).config.FailSafe.MaxAge > 0 && oneIn(t, 5) {
 		return r.sourceOutage()
 	}
+	if r.of(r.target.cache).sourced() && oneIn(t, 4) {
+		return r.slowLoad()
+	}
 	if r.requiresBus() && oneIn(t, 3) {
 		return r.onBus()
 	}

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"context"
 	"math"
 	"slices"
 	"time"
@@ -77,6 +78,7 @@ type call struct {
 	left     bool             // the context of the read had ended when it returned
 	audit    bool             // the call was made after all faults had ended
 	panicked string           // the value and the stack
+	ctx      context.Context  // of a read with a dataloader
 	reads    []*read
 	writes   []*write
 
@@ -159,6 +161,10 @@ type load struct {
 	staleInput  bool            // its own read returned a stale value
 	rows        map[item]row    // what it read of each item that it was asked for
 	behind      map[item]*write // the commits that a lagging source has hidden from it
+
+	transaction *call  // the read whose transaction it has taken, or nil
+	queried     moment // when its query began, after the reads of its inputs; zero if it made none
+	cancelled   bool   // it failed after its own context had ended
 }
 
 // wanted returns when the load was asked for. If Redis did not answer then, the load takes no lease, however long it has waited for its turn.

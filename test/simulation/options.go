@@ -31,6 +31,7 @@ type settings struct {
 	recursive               bool // the loader of a hot key also reads another key of its own cache
 	writeThrough            bool
 	uneven                  bool // every second query takes three times as long, so later ones overtake it
+	usesTransaction         bool // the loader looks up its reader's transaction
 	sessions                bool
 
 	derives, mirrors bool
@@ -198,6 +199,7 @@ var dimensions = []dimension{
 	toggle("MaxValueBytes", 6, func(s *settings) { s.config.MaxValueBytes = len(padding) }),
 	toggle("MaxConcurrentLoads", 4, func(s *settings) { s.config.MaxConcurrentLoads = 1 }),
 	toggle("RequestScoped", 8, func(s *settings) { s.config.RequestScoped = true }),
+	toggle("transaction", 3, func(s *settings) { s.usesTransaction = true }),
 	toggle("Clone", 5, func(s *settings) { s.config.Clone = func(v value) value { v.Copy = true; return v } }),
 	toggle("Version", 5, func(s *settings) { s.config.Version = "v2" }),
 	toggle("Codec", 2, func(s *settings) { s.config.Codec = binaryCodec }),

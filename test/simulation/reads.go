@@ -68,6 +68,7 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 	if deadline, ok := ctx.Deadline(); ok {
 		c.limit = time.Until(deadline)
 	}
+	ctx = c.equip(ctx)
 	cache := w.fleet[c.node].caches[c.cache].Load()
 	setting := cache.Bypass()
 	if c.bypassed = c.bypass | setting; c.within != nil {

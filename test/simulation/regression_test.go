@@ -415,6 +415,21 @@ var regressions = map[string]scenario{
 			{after: 20010 * ms, do: getItem, deadline: ms, repeat: 2, every: 60 * ms},
 		},
 	},
+	"ServeStale serves a kept entry after a fence": {
+		options: []string{"RequireBus", "latency 0", "loads take no time", "ServeStale"},
+		steps: []step{
+			{do: getItem}, {do: getItem}, {do: cut, lasts: 50 * ms, trimmed: true},
+			{after: 20 * ms, do: invalidate, node: 1},
+			{after: 20 * ms, do: getItem, bound: afterFence, repeat: 2, every: 10 * ms},
+		},
+	},
+	"request-scoped readers give up their leases before the load": {
+		options: []string{"Tagged", "4 nodes", "latency 2ms", "NegativeTTL", "RequestScoped"},
+		steps: []step{
+			{do: get, cache: 1, key: 1, repeat: 2, every: 410 * ms},
+			{do: getItem, node: everyNode, cache: 1, key: 1, deadline: 20 * ms},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

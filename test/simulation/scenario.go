@@ -32,6 +32,9 @@ type step struct {
 	ttl      time.Duration // of a write; 0: the cache's
 	thenRead bool          // the writer reads the items as soon as the write has returned
 
+	dataloader    bool // the queries of the loads that this read starts end with its context
+	inTransaction bool // the context of the read has a transaction
+
 	repeat  int           // further reads
 	every   time.Duration // the time between their starts
 	lasts   time.Duration // how long a fault or a setting stays
@@ -117,6 +120,8 @@ const (
 	dropPushes     action = "dropPushes" // breaks the guarantees, so only tests of the checker use it
 
 	slowSource  action = "slowSource"
+	crawlSource action = "crawlSource" // a query outlasts the time for which a lease is a sign of life
+	slowBatches action = "slowBatches" // a query takes longer with each key
 	failSource  action = "failSource"
 	failInputs  action = "failInputs" // only the loads for other loaders and for computations fail
 	panicSource action = "panicSource"
@@ -166,6 +171,8 @@ func (s step) String() string {
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)
 	add(s.thenRead, "thenRead: %v", true)
+	add(s.dataloader, "dataloader: %v", true)
+	add(s.inTransaction, "inTransaction: %v", true)
 	add(s.repeat != 0, "repeat: %d", s.repeat)
 	duration("every", s.every)
 	duration("lasts", s.lasts)

@@ -31,6 +31,8 @@ type replacement struct {
 const (
 	initialVersion = 1
 	slowLoadTime   = 300 * ms
+	crawlLoadTime  = 900 * ms
+	slowKeyTime    = 100 * ms
 	storeTime      = 10 * ms
 )
 
@@ -67,6 +69,7 @@ func (w *world) loader(node, cache int) func(context.Context, string) (value, er
 // loadRows is every loader. It reads first and then takes its time, so that a write can overtake it.
 func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (map[string]value, error) {
 	l := &load{node: node, cache: cache, caller: callerOf(ctx), outcome: failed, rows: make(map[item]row, len(keys))}
+	l.transaction = w.transactionOf(ctx)
 	var id int
 	var fault action
 	var sticks *step
@@ -86,12 +89,12 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 			t.loads = append(t.loads, l)
 		}
 	})
-	defer w.record(func(now moment) { l.ended = now })
+	defer w.record(func(now moment) { l.ended, l.cancelled = now, l.outcome == failed && ctx.Err() != nil })
 	if fault == failInputs && l.caller != nil && l.caller.inner {
 		fault = failSource
 	}
 	if w.nested && cache == 1 {
-		input := w.read(ctx, &call{step: step{do: getItem, node: node, key: number(keys[0])}, inner: true})[0]
+		input := w.read(ctx, l.inputCall(0, number(keys[0])))[0]
 		if input.err != nil {
 			return nil, input.err
 		}
@@ -99,16 +102,17 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 		l.staleInput = input.stale
 	}
 	if key := number(keys[0]); w.recursive && key < hotKeys {
-		input := w.read(ctx, &call{step: step{do: getItem, node: node, cache: cache, key: hotKeys + key}, inner: true})[0]
+		input := w.read(ctx, l.inputCall(cache, hotKeys+key))[0]
 		if input.err != nil {
 			return nil, input.err
 		}
 		l.staleInput = input.stale
 	}
+	w.record(func(now moment) { l.queried = now })
 	if sticks != nil {
 		l.outcome = stuck
 		w.stick(sticks.lasts)
-	} else if err := w.query(ctx, fault, w.loadTime); err != nil {
+	} else if err := w.queryFor(ctx, l, fault); err != nil {
 		return nil, err
 	} else {
 		l.outcome = succeeded
@@ -120,6 +124,12 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 		}
 	}
 	return values, nil
+}
+
+// inputCall returns the read that a loader makes.
+func (l *load) inputCall(cache, key int) *call {
+	s := step{do: getItem, node: l.node, cache: cache, key: key, inTransaction: l.transaction != nil}
+	return &call{step: s, inner: true}
 }
 
 // lagsBehind reports whether a load misses a commit, which may be nil. The source lags only where Config.SourceLag promises to cover it: after the
@@ -139,6 +149,15 @@ func (w *world) stick(lasts time.Duration) {
 	_ = background.Pause(w.ctx, w.abandonedAfter()+lasts) // the end of the run frees it too
 }
 
+// queryFor makes the query of a load.
+func (w *world) queryFor(ctx context.Context, l *load, fault action) error {
+	takes := w.loadTime
+	if fault == slowBatches {
+		takes = time.Duration(len(l.rows)) * slowKeyTime
+	}
+	return throughDataloader(ctx, l.caller, func(ctx context.Context) error { return w.query(ctx, fault, takes) })
+}
+
 // query takes the time of one query, and fails as the fault says.
 func (w *world) query(ctx context.Context, fault action, takes time.Duration) error {
 	w.record(func(moment) {
@@ -151,6 +170,8 @@ func (w *world) query(ctx context.Context, fault action, takes time.Duration) er
 		<-ctx.Done()
 	case slowSource:
 		takes = slowLoadTime
+	case crawlSource:
+		takes = crawlLoadTime
 	}
 	if err := errors.Join(background.Pause(ctx, takes), ctx.Err()); err != nil {
 		return err

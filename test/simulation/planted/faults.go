@@ -33,6 +33,23 @@ var faults = []fault{
 	{"a degraded L1 answers Fresh", pipeline + "local.go",
 		"!pl.Bounded && (!pl.Nested", "(PLANTED || !pl.Bounded) && (!pl.Nested"},
 
+	// The contract of loads, by its lines.
+	{"contract 1: a slow node gives no sign of life", pipeline + "load.go",
+		"if leased != 0 {", "if leased != 0 && !PLANTED {"},
+	{"contract 2: a failed second load fails its reader", pipeline + "second.go",
+		"s.second != nil && r.succeeded(s.second)",
+		"s.second != nil && (r.succeeded(s.second) || PLANTED && r.flights.Done(s.second) == nil)"},
+	{"contract 3: a reader waits for a slow store", pipeline + "store.go",
+		`if r.plan.lease != toFill || a.marker == ""`, "OLD || PLANTED"},
+	{"contract 4: a load ends with its last reader", "internal/cache/inflight/demand.go",
+		"if now >= c.keptUntil", "OLD || PLANTED"},
+	{"contract 4: a backlog is not shed", "internal/cache/inflight/backlog.go",
+		"if b.late < minLate", "OLD || PLANTED"},
+	{"contract 5: readers share a dataloader's cancellation", pipeline + "answer.go",
+		"if j.outcome.foreign.Retries(", "if !PLANTED && j.outcome.foreign.Retries("},
+	{"contract 6: a transaction waits for another load", pipeline + "connection.go",
+		"return r.plan.mayLoadAlone()", "OLD && !PLANTED"},
+
 	// Fail-safe.
 	{"FailSafe ignores deletion markers", failSafe,
 		"keysOf(items), since) {", "OLD\nif PLANTED { deleted = false }"},

@@ -1,0 +1,338 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// These checks cover lines 1 to 4 of the contract in docs/loaders.md.
+
+const (
+	// silentAfter is how long a sign of life counts.
+	silentAfter = 500 * ms
+	// minBacklog is how many loads must lose their readers before a source has fallen behind.
+	minBacklog = 4
+)
+
+// slowRoundTrip is how long a round trip takes before it allows a second load.
+func (s *settings) slowRoundTrip() time.Duration { return s.options.RemoteTimeout / 10 }
+
+// halfTime returns when a read has used half its time, or never.
+func (c *call) halfTime() time.Duration {
+	if c.limit == 0 {
+		return never.at
+	}
+	return c.began.at + c.limit/2
+}
+
+// checkNotRepeated looks for a load beside one that was about to store the item.
+func checkNotRepeated(h *history) string { return describe(h.needlessLoads(), true) }
+
+// mayBeExtra reports whether a load may run beside another one while all nodes are alive. Redis does not store it.
+func (h *history) mayBeExtra(l *load, i item) bool {
+	return h.mayPassBatch(l, i) || h.mayLoadForTransaction(l, i)
+}
+
+// mayPassBatch reports whether the caller of a load had used half its time behind a batch larger than its request.
+func (h *history) mayPassBatch(l *load, i item) bool {
+	c := l.caller
+	if c == nil || l.began.at < c.halfTime() {
+		return false
+	}
+	return slices.ContainsFunc(h.items[i].loads, func(batch *load) bool {
+		return len(batch.rows) > max(c.keys, 1) && batch.overlaps(c.halfTime()-h.margin(), l.began.at+h.margin())
+	})
+}
+
+// checkExtraAttempt looks for a read that has ended with the failure of its second load, while its first attempt ran,
+// or that has not taken the first success. checkCancellations covers a second load that cancels the first.
+func checkExtraAttempt(h *history, r *read) string {
+	if !r.stores() || r.inner || h.onTransaction(r.call) {
+		return ""
+	}
+	if l := h.firstSuccess(r); l != nil && r.ended.at > l.ended.at+h.margin() {
+		return fmt.Sprintf("it went on waiting after a load had succeeded at %v", l.ended.at)
+	}
+	if r.err == nil || r.left || r.expired() {
+		return ""
+	}
+	for _, l := range h.items[r.item].loads {
+		if l.caller != r.call || l.outcome != failed || l.began.at < r.halfTime() {
+			continue
+		}
+		if first := h.leaseHolder(r, l); first != nil {
+			return fmt.Sprintf("its second load has failed, and the load that began at %v still ran", first.began.at)
+		}
+		if e := h.youngStall(r); e != nil && e.began.before(r.began) {
+			return "its second load has failed, and Redis could still answer"
+		}
+	}
+	return ""
+}
+
+// firstSuccess returns which has succeeded first: the second load of a single read, or the stored load beside it.
+// It returns nil if that is uncertain. Under RequestScoped, a reader waits for its second load.
+func (h *history) firstSuccess(r *read) *load {
+	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
+		return l.overlaps(r.began.at-h.margin(), r.ended.at)
+	})
+	if len(loads) != 2 || r.keys > 0 || h.config.RequestScoped || h.config.Shadow.SampleRate > 0 || h.degraded() {
+		return nil
+	}
+	first, second := loads[0], loads[1]
+	isSecond := second.caller == r.call && second.began.at >= r.halfTime() && second.began.before(first.ended)
+	undisturbed := h.calm(first.wanted(), r.ended.at) && h.writesWithin(r.item, first.wanted(), r.ended.at) == 0
+	stored := h.redis && first.shared() && !h.mayBeExtra(first, r.item) && h.storable(first, r.item)
+	switch {
+	case !isSecond || !undisturbed:
+		return nil
+	case stored && first.ended.before(second.ended):
+		return first
+	case second.outcome == succeeded && !second.staleInput:
+		return second
+	}
+	return nil
+}
+
+// leaseHolder returns the load under whose lease a read has certainly spent all its time, or nil.
+func (h *history) leaseHolder(r *read, second *load) *load {
+	others := lists.Filter(h.items[r.item].loads, func(l *load) bool {
+		settled := l.outcome == succeeded && l.ended.at < r.began.at-h.margin()
+		return l != second && !settled && l.overlaps(r.began.at-h.leaseTTL(), r.ended.at)
+	})
+	if len(others) != 1 || h.degraded() {
+		return nil
+	}
+	first := others[0]
+	outlasts := first.began.before(r.began) && r.ended.at < min(first.ended.at, first.began.at+h.config.LoadTimeout)
+	leased := first.shared() && !h.mayBeExtra(first, r.item) && (h.redis || first.node == r.node) &&
+		h.calm(first.wanted(), first.began.at) && h.config.Shadow.SampleRate == 0
+	undisturbed := h.writesWithin(r.item, first.wanted(), r.ended.at) == 0 &&
+		!h.affected(r.node, r.began.at, r.ended.at, disturbances...) &&
+		!h.affected(everyNode, r.began.at, r.ended.at, evictions...)
+	if outlasts && leased && undisturbed {
+		return first
+	}
+	return nil
+}
+
+// youngStall returns a freeze that holds up the commands of a read's node until the read ends, or nil. It is the only
+// disturbance, and no command has timed out yet.
+func (h *history) youngStall(r *read) *event {
+	faults := lists.Filter(h.events, func(e *event) bool {
+		return slices.Contains(disturbances, e.do) && e.overlaps(r.began.at-h.aftermath(), r.ended.at)
+	})
+	if len(faults) != 1 || !h.redis {
+		return nil
+	}
+	e := faults[0]
+	freezes := e.node == r.node && (e.do == freeze || e.do == freezeData)
+	if freezes && r.ended.at < min(e.ended.at, e.began.at+h.options.RemoteTimeout-h.margin()) {
+		return e
+	}
+	return nil
+}
+
+// checkNotWithheld expects that a read gets what its own load has returned in time, and that a slow Redis delays that
+// load by no more than half the read's time.
+func checkNotWithheld(h *history, r *read) string {
+	if r.inner || !h.sourced() || errors.Is(r.err, nearcache.ErrClosed) {
+		return ""
+	}
+	if r.err == nil {
+		return h.returnedBeforeStore(r)
+	}
+	for _, l := range h.items[r.item].loads {
+		inTime := l.ended.at < r.ended.at && (r.deadline == 0 || l.ended.at < r.began.at+r.deadline)
+		if l.outcome == succeeded && !l.staleInput && inTime && r.gaveUp() && (l.caller == r.call || h.joined(r, l)) {
+			return fmt.Sprintf("its load had succeeded at %v", l.ended.at)
+		}
+	}
+	if h.waitedOnlyForRedis(r) {
+		return "it waited for Redis until its deadline, and no load began"
+	}
+	return ""
+}
+
+// joined reports whether a plain read has certainly waited for another read's load on its node.
+func (h *history) joined(r *read, l *load) bool {
+	plain := r.ordinary() && !h.onTransaction(r.call) && !h.tagged && !h.degraded()
+	during := l.node == r.node && r.began.at+h.margin() < l.ended.at
+	if !plain || !during || !h.isForeground(l) || h.writesWithin(r.item, l.wanted(), r.ended.at) > 0 {
+		return false
+	}
+	alone := !slices.ContainsFunc(h.items[r.item].loads, func(other *load) bool {
+		return other != l && other.overlaps(l.wanted()-h.margin(), r.ended.at)
+	})
+	e := h.youngStall(r)
+	stallsLater := e != nil && e.began.at > r.began.at+h.margin() && h.calm(l.wanted(), e.began.at-1)
+	return alone && (stallsLater || h.calm(l.wanted(), r.ended.at))
+}
+
+// returnedBeforeStore looks for a single read that has not waited for a healthy Redis to store its load.
+func (h *history) returnedBeforeStore(r *read) string {
+	l := h.loadOf(r)
+	if l == nil || l.caller != r.call || !h.redis || r.keys > 0 || !r.stores() || r.left || h.mayBeStale(r) {
+		return ""
+	}
+	meetsOthers := h.writesWithin(r.item, r.began.at-h.leaseTTL(), r.ended.at) > 0 ||
+		slices.ContainsFunc(h.items[r.item].loads, func(other *load) bool {
+			return other != l && other.overlaps(r.began.at-h.margin(), r.ended.at)
+		})
+	leased := !meetsOthers && !h.mayBeExtra(l, r.item) && h.calm(r.began.at, r.ended.at)
+	if leased && r.ended.at < l.ended.at+2*h.latency {
+		return "it returned before Redis had stored that"
+	}
+	return ""
+}
+
+// waitedOnlyForRedis reports whether a read has timed out without a load, although it had the time for one.
+func (h *history) waitedOnlyForRedis(r *read) bool {
+	e := h.youngStall(r)
+	plain := r.ordinary() && r.keys == 0 && !h.onTransaction(r.call) && h.config.MaxConcurrentLoads == 0
+	written := h.writesWithin(r.item, r.began.at-h.leaseTTL(), r.ended.at) > 0
+	if e == nil || !plain || written || r.limit == 0 || !r.expired() {
+		return false
+	}
+	slow := max(r.halfTime(), max(r.began.at, e.began.at)+h.slowRoundTrip()+h.margin())
+	left := r.ended.at - slow - r.limit/20 // the reader looks after each twentieth of its time
+	return left > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool {
+		_, loadsItem := l.rows[r.item]
+		maySeemTooSlow := l.node == r.node && l.began.before(r.ended) && l.took() >= left
+		return maySeemTooSlow || loadsItem && l.overlaps(e.began.at-h.margin(), r.ended.at)
+	})
+}
+
+// checkCancellations looks for a shared load whose context has ended early, although its result was of use.
+func checkCancellations(h *history) string {
+	for n, l := range h.loads {
+		ownsContext := l.shared() && !h.endsWithCaller(l) && (l.caller == nil || len(l.caller.writes) == 0)
+		if !h.cancelledEarly(l) || !ownsContext || h.revealsTransaction(l) {
+			continue
+		}
+		if r := h.readerOf(l); r != nil {
+			return fmt.Sprintf("load %d was cancelled at %v, while %v waited", n+1, l.ended.at, r.call)
+		}
+		if h.wouldBeKept(l) && !h.mayBeShed(l) {
+			return fmt.Sprintf("load %d was cancelled at %v, without a backlog", n+1, l.ended.at)
+		}
+	}
+	return ""
+}
+
+// cancelledEarly reports whether something other than LoadTimeout and Close has ended the context of a load.
+func (h *history) cancelledEarly(l *load) bool {
+	return l.cancelled && l.took() < h.config.LoadTimeout && l.ended.before(h.end) &&
+		!h.affected(l.node, l.began.at, l.ended.at, reopenCache)
+}
+
+// readerOf returns a single read that still waited for an item of a load when that load ended, or nil.
+func (h *history) readerOf(l *load) *read {
+	for i := range l.rows {
+		for _, r := range h.items[i].reads {
+			mayJoin := r.node == l.node && r.stores() && !h.tagged && !h.onTransaction(r.call) &&
+				r.began.at+h.margin() < l.ended.at && h.calm(r.began.at, l.ended.at)
+			waits := r.keys == 0 && r.ended.at > l.ended.at && (r.call == l.caller || mayJoin)
+			if waits {
+				return r
+			}
+		}
+	}
+	return nil
+}
+
+// wouldBeKept reports whether a load certainly had the right to store one of its items.
+func (h *history) wouldBeKept(l *load) bool {
+	if !h.calm(l.wanted(), l.began.at) {
+		return false
+	}
+	for i := range l.rows {
+		meetsOthers := slices.ContainsFunc(h.items[i].loads, func(other *load) bool {
+			return other != l && other.overlaps(l.wanted()-h.margin(), l.began.at+h.margin())
+		})
+		if !meetsOthers && !h.mayBeExtra(l, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayBeShed reports whether a load was overdue on a source that had fallen behind.
+func (h *history) mayBeShed(l *load) bool {
+	earlier := lists.Filter(h.loads, func(other *load) bool {
+		return other.node == l.node && other.cache == l.cache && other.began.at <= l.ended.at
+	})
+	outlivedCaller := func(other *load) bool {
+		return other.caller != nil && other.caller.ended.at <= min(other.ended.at, l.ended.at)
+	}
+	showsUsualTime := func(other *load) bool {
+		return other.outcome != failed && other.ended.at <= l.ended.at && 2*other.took() < l.took()
+	}
+	return len(lists.Filter(earlier, outlivedCaller)) >= minBacklog && slices.ContainsFunc(earlier, showsUsualTime)
+}
+
+// checkShedding looks for a load that began beside a backlog of overdue loads without readers, and replaced none.
+func checkShedding(h *history) string {
+	for n, l := range h.loads {
+		if h.meetsBacklog(l) {
+			return fmt.Sprintf("load %d began at %v beside a backlog, and no load was cancelled", n+1, l.began.at)
+		}
+	}
+	return ""
+}
+
+// meetsBacklog reports whether a read's load has certainly met its cache's first backlog, and left it as it was.
+func (h *history) meetsBacklog(l *load) bool {
+	if !h.isForeground(l) || !h.calm(0, l.began.at) {
+		return false
+	}
+	var usual, lastEnd time.Duration // at most
+	var running []*load
+	for _, other := range h.loads {
+		switch {
+		case other.node != l.node || other.cache != l.cache || !other.began.before(l.began):
+		case !h.isForeground(other), other.cancelled && other.ended.at <= l.began.at:
+			return false
+		case other.ended.at > l.began.at:
+			running = append(running, other)
+		case other.outcome == succeeded:
+			usual, lastEnd = max(usual, other.took(), time.Nanosecond), max(lastEnd, other.ended.at)
+		}
+	}
+	counts := func(other *load) bool {
+		overdue := l.wanted()-other.began.at > 2*usual
+		return overdue && other.began.at > lastEnd && h.isOrphan(other, l.wanted(), l.began.at)
+	}
+	return usual > 0 && len(running) >= minBacklog && len(lists.Filter(running, counts)) == len(running)
+}
+
+// isForeground reports whether a user's read has started a load and waited for it, and the load may outlive that read.
+func (h *history) isForeground(l *load) bool {
+	c := l.caller
+	if c == nil || c.inner || !c.stores() || h.endsWithCaller(l) || h.config.Shadow.SampleRate > 0 {
+		return false
+	}
+	return slices.ContainsFunc(c.reads, func(r *read) bool {
+		_, loadsItem := l.rows[r.item]
+		return loadsItem && (r.failed() || h.loadOf(r) == l)
+	})
+}
+
+// isOrphan reports whether nobody has wanted the items of a load within a period.
+func (h *history) isOrphan(l *load, from, to time.Duration) bool {
+	wants := func(r *read) bool {
+		lingers := h.config.FailSafe.MaxAge > 0 && r.found && r.overlaps(from-h.leaseTTL(), to)
+		return r.node == l.node && (lingers || r.overlaps(from, to))
+	}
+	for i := range l.rows {
+		if slices.ContainsFunc(h.items[i].reads, wants) || h.writesWithin(i, l.wanted(), to) > 0 {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,116 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+// These checks cover lines 5 and 6 of the contract in docs/loaders.md.
+
+// checkForeignCancellation looks for the end of another request in the error of a read whose own context lives.
+func checkForeignCancellation(h *history, r *read) string {
+	if r.err == nil || r.inner || r.left || r.expired() {
+		return ""
+	}
+	if errors.Is(r.err, errRequestEnded) {
+		return "that is the end of the request that started the load"
+	}
+	if errors.Is(r.err, context.Canceled) && !h.affected(r.node, r.began.at, r.ended.at, reopenCache) {
+		return "nothing has cancelled this read"
+	}
+	return ""
+}
+
+// onTransaction reports whether the loads of a read take a transaction.
+func (h *history) onTransaction(c *call) bool { return h.usesTransaction && c.inTransaction }
+
+// endsWithCaller reports whether a load cannot outlive the request that started it.
+func (h *history) endsWithCaller(l *load) bool {
+	return l.caller != nil && (h.config.RequestScoped || l.transaction != nil || l.caller.dataloader)
+}
+
+// revealsTransaction reports whether a background load has looked for its caller's transaction before the node knew
+// that its loader does so. Such a load gets nil, and is discarded.
+func (h *history) revealsTransaction(l *load) bool {
+	return l.caller != nil && h.onTransaction(l.caller) && l.transaction == nil && !h.knowsTransaction(l.caller)
+}
+
+// mayLoadForTransaction reports whether a load in a transaction has met another call or load of its item.
+func (h *history) mayLoadForTransaction(l *load, i item) bool {
+	if l.transaction == nil {
+		return false
+	}
+	from, to, t := l.wanted()-h.margin(), l.began.at, h.items[i]
+	return slices.ContainsFunc(t.reads, func(r *read) bool { return r.call != l.caller && r.overlaps(from, to) }) ||
+		slices.ContainsFunc(t.loads, func(other *load) bool {
+			return other != l && other.overlaps(from, to+h.margin())
+		})
+}
+
+// checkTransaction judges the queries on the transaction of a read, and the time that the read spent without one.
+func checkTransaction(h *history, c *call) string {
+	if !h.onTransaction(c) || c.inner || !c.ended.before(h.end) {
+		return ""
+	}
+	loads := lists.Filter(h.loads, func(l *load) bool { return l.transaction == c })
+	for _, l := range loads {
+		if text := h.misuse(c, l, loads); text != "" {
+			return fmt.Sprintf("its load %v %s", l.span, text)
+		}
+	}
+	waited := c.took()
+	for _, l := range loads {
+		if l.caller == c {
+			waited -= l.took() + h.margin()
+		}
+	}
+	mayWait := !h.knowsTransaction(c) || !h.calm(c.began.at, c.ended.at) || h.config.MaxConcurrentLoads > 0
+	if waited > h.margin() && !mayWait {
+		return fmt.Sprintf("it waited %v for something other than Redis and its own queries", waited)
+	}
+	return ""
+}
+
+// misuse says what is wrong with one of the loads on the transaction of a read, or returns "".
+func (h *history) misuse(c *call, l *load, all []*load) string {
+	overlaps := func(other *load) bool {
+		counts := other != l && other.outcome != stuck && other.queried != moment{}
+		return counts && other.queried.before(l.queried) && l.queried.before(other.ended)
+	}
+	isHit := func(r *read) bool {
+		_, loadsItem := l.rows[r.item]
+		served := h.loadOf(r)
+		return loadsItem && served != nil && served.ended.at < c.began.at-h.margin() && !h.mayBeStale(r) &&
+			h.calm(c.began.at, c.ended.at)
+	}
+	contextLived := c.deadline == 0 || l.ended.at < c.began.at+c.deadline
+	switch {
+	case c.ended.before(l.ended) && l.outcome != stuck:
+		return "ran after the read had returned"
+	case contextLived && h.cancelledEarly(l) && !h.timedOutAround(l, all):
+		return "was cancelled while the read's context lived"
+	case slices.ContainsFunc(all, overlaps):
+		return "made its query beside another one"
+	case l.caller == c && slices.ContainsFunc(c.reads, isHit):
+		return "refreshed a hit"
+	}
+	return ""
+}
+
+// timedOutAround reports whether LoadTimeout has ended a load that encloses a nested one.
+func (h *history) timedOutAround(l *load, all []*load) bool {
+	return slices.ContainsFunc(all, func(outer *load) bool {
+		return outer.began.before(l.began) && outer.began.at+h.config.LoadTimeout == l.ended.at
+	})
+}
+
+// knowsTransaction reports whether a load of a read's cache and node has looked for a transaction before that read.
+func (h *history) knowsTransaction(c *call) bool {
+	return !h.affected(c.node, 0, c.ended.at, reopenCache) && slices.ContainsFunc(h.loads, func(l *load) bool {
+		return l.node == c.node && l.cache == c.cache && l.began.before(c.began)
+	})
+}
