@@ -430,6 +430,15 @@ var regressions = map[string]scenario{
 			{do: getItem, node: everyNode, cache: 1, key: 1, deadline: 20 * ms},
 		},
 	},
+	"a second load outlives a failure in another transaction": {
+		options: []string{"LoadMany", "LoadTimeout 2s", "transaction"},
+		steps: []step{
+			{do: hangSource, lasts: 5 * ms},
+			{do: getMany, keys: hotKeys, inTransaction: true},
+			{after: 1500 * ms, do: slowSource, lasts: 1500 * ms},
+			{do: get, deadline: 700 * ms},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

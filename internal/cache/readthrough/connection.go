@@ -76,6 +76,7 @@ func (r *read) failedForAnother(s *slot) bool {
 }
 
 // loadAlone loads the keys of some slots inside the caller's call, without Redis. It returns a new slot for each.
+// A second load that already runs may still answer first.
 func (r *read) loadAlone(open []*slot, fallsBack bool) []slot {
 	r.borrow().Reclaim()
 	r.caller.reclaimed = true
@@ -83,7 +84,7 @@ func (r *read) loadAlone(open []*slot, fallsBack bool) []slot {
 	pl.second, pl.shared, pl.lease, pl.fillsL1, pl.remembers, pl.inputs = true, false, noLease, false, false, nil
 	pl.fallsBack = fallsBack
 	pl.budget = r.budgetOf(r.ctx, &pl)
-	own := lists.Map(open, func(s *slot) slot { return slot{Lookup: s.Lookup} })
+	own := lists.Map(open, func(s *slot) slot { return slot{Lookup: s.Lookup, second: s.second} })
 	r.run(r.ctx, pl, r.span, own)
 	return own
 }
