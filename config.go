@@ -72,6 +72,9 @@ type Config[V any] struct {
 	// Nested loaders cannot deadlock if they read with the loader's context, because a waiting loader lends its slot to such reads.
 	// Their time in the queue counts against the outer LoadTimeout. An abandoned call (see LoadTimeout) frees its slot, so the limit
 	// protects the source only from loaders that obey their context.
+	//
+	// A loader that is known to use its reader's transaction or connection takes no slot, because the calls in the
+	// slots may be waiting for that connection.
 	MaxConcurrentLoads int
 
 	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set, and on each node

@@ -207,13 +207,14 @@ func (h *history) mayReplaceGeneration(first, second *load) bool {
 }
 
 // checkLoadLimit counts the calls that hold a slot. Abandoned calls do not, and the loads for inner reads may borrow that of a waiting loader.
+// A load on its reader's transaction takes none.
 func checkLoadLimit(h *history) string {
 	limit := h.config.MaxConcurrentLoads
 	if limit == 0 {
 		return ""
 	}
 	loads := slices.DeleteFunc(slices.Clone(h.loads), func(l *load) bool {
-		return l.caller != nil && l.caller.inner && (h.recursive || h.nested && l.cache == 1)
+		return l.transaction != nil || l.caller != nil && l.caller.inner && (h.recursive || h.nested && l.cache == 1)
 	})
 	for n, l := range loads {
 		running := 1

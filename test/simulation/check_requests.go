@@ -68,7 +68,7 @@ func checkTransaction(h *history, c *call) string {
 			waited -= l.took() + h.margin()
 		}
 	}
-	mayWait := !h.knowsTransaction(c) || !h.calm(c.began.at, c.ended.at) || h.config.MaxConcurrentLoads > 0
+	mayWait := !h.knowsTransaction(c) || !h.calm(c.began.at, c.ended.at)
 	if waited > h.margin() && !mayWait {
 		return fmt.Sprintf("it waited %v for something other than Redis and its own queries", waited)
 	}

@@ -326,6 +326,10 @@ var nearMisses = []struct {
 		scenario{[]string{"RefreshAhead"}, []step{{do: getItem, inTransaction: true, repeat: 3, every: 450 * ms}}},
 		func(h *history, _ []*read) { h.items[item{}].loads = h.loads[:1] },
 	}},
+	{"a transaction that the loader ignores", "concurrent loads are limited", cacheReader, mutant{
+		scenario{steps: []step{{do: get}, {after: 100 * ms, do: getMany, keys: hotKeys, inTransaction: true}}},
+		func(h *history, _ []*read) { h.config.MaxConcurrentLoads = 1 },
+	}},
 	{"a slow Store within LoadTimeout", "errors of writes and fences have a cause", cacheReader, mutant{
 		scenario{[]string{"Store and Remove", "LoadTimeout 2s"}, []step{{do: crawlSource, lasts: 50 * ms}, {do: set}}},
 		func(h *history, _ []*read) { h.calls[0].err = context.DeadlineExceeded },

@@ -439,6 +439,12 @@ var regressions = map[string]scenario{
 			{do: get, deadline: 700 * ms},
 		},
 	},
+	"a transaction waits for no slot": {options: []string{"MaxConcurrentLoads", "transaction"}, steps: []step{
+		{do: slowSource, lasts: 5 * ms},
+		{do: get},
+		{after: 10 * ms, do: get, key: 2, inTransaction: true},
+		{do: get, inTransaction: true},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

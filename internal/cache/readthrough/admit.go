@@ -18,7 +18,7 @@ var errDeclined = fmt.Errorf("nearcache: the load was dropped, because its calle
 
 // admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
 func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflight.Ticket) {
-	if r.Limiter.Max == 0 {
+	if r.Limiter.Max == 0 || r.loadsOnConnection() { // a call that holds a slot may need that connection or its locks
 		return flights, nil
 	}
 	flights = lists.Filter(flights, func(f *flight) bool { // waiting for a running load needs no slot

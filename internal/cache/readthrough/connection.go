@@ -9,9 +9,14 @@ import (
 // the database nor the cache would see that deadlock. So a reader whose loader uses its connection waits only for Redis
 // and for its own queries. Those run one at a time, and nobody shares the result of one that has no lease.
 
-// usesConnection reports whether the loader is known to take the reader's transaction or connection.
+// usesConnection reports whether a read must make its own queries in place of sharing those of others.
 func (r *read) usesConnection() bool {
-	return r.plan.mayLoadAlone() && r.Contexts.Any() && r.borrow().UsesConnection()
+	return r.plan.mayLoadAlone() && r.loadsOnConnection()
+}
+
+// loadsOnConnection reports whether the loader is known to take the reader's transaction or connection.
+func (r *read) loadsOnConnection() bool {
+	return r.plan.origin == nil && r.Contexts.Any() && r.borrow().UsesConnection()
 }
 
 // waitsForOthers reports whether a slot's flight depends on somebody else's load. Otherwise the channel is closed
