@@ -191,10 +191,10 @@ func (h *history) mayMeetUnusedLease(l *load, i item) bool {
 	})
 }
 
-// passedInQueue reports whether a loader's read has loaded while an earlier read waited for its turn. It does not join
-// such a read, and without Redis no lease tells that read of the result.
+// passedInQueue reports whether a loader's read and another read have wanted an item at the same time, under a limit.
+// The loader's read joins no other read, and without Redis no lease tells the later one of the result.
 func (h *history) passedInQueue(first, second *load) bool {
-	nested := first.caller != nil && first.caller.ofLoader()
+	nested := first.caller != nil && first.caller.ofLoader() || second.caller != nil && second.caller.ofLoader()
 	return h.config.MaxConcurrentLoads > 0 && nested && second.wanted() <= first.ended.at
 }
 

@@ -563,6 +563,12 @@ var nearMisses = []struct {
 		}},
 		loadAgain(1),
 	}},
+	{"a nested read after a load under a limit", "one load per key", cacheReader, mutant{
+		scenario{options: []string{"bus only", "nested loader", "MaxConcurrentLoads"}, steps: []step{
+			{do: get}, {after: 200 * ms, do: get, cache: 1},
+		}},
+		func(h *history, _ []*read) { loadAgain(1)(h, h.items[item{}].reads) },
+	}},
 	{"a nested read of a Tagged on another node", "one load per key", cacheReader, mutant{
 		scenario{options: []string{"RequireBus without Redis", "nested loader", "Tagged"}, steps: []step{
 			{do: get, repeat: 1, every: 200 * ms}, {do: get, node: 1, cache: 1, key: 2},

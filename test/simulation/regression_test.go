@@ -445,6 +445,10 @@ var regressions = map[string]scenario{
 		{after: 10 * ms, do: get, key: 2, inTransaction: true},
 		{do: get, inTransaction: true},
 	}},
+	"a nested read under a limit meets a running load": {
+		options: []string{"bus only", "nested loader", "MaxConcurrentLoads"},
+		steps:   []step{{do: getMany, keys: hotKeys}, {after: 20 * ms, do: getItem, cache: 1}},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
