@@ -159,7 +159,9 @@ func callSource(ctx context.Context, function string, timeout time.Duration, do 
 	return background.MaskCause(ctx, err)
 }
 
-func safeEntry(keys keycodec.Space, entry func(string, erased.Value) EntryOptions) func(string, erased.Value) (expiry.Entry, error) {
+func safeEntry(
+	keys keycodec.Space, entry func(string, erased.Value) EntryOptions,
+) func(string, erased.Value) (expiry.Entry, error) {
 	if entry == nil {
 		return nil
 	}

@@ -225,7 +225,9 @@ func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, opt
 	return writeFailure(t.items.name(), "set", err, eachKeyError(keys, failures))
 }
 
-func (t *tagged) put(ctx context.Context, keys []string, values []erased.Value, options []WriteOption, do func([]string, []erased.Value, time.Duration) ([]error, error)) ([]error, error) {
+func (t *tagged) put(
+	ctx context.Context, keys []string, values []erased.Value, options []WriteOption, do func([]string, []erased.Value, time.Duration) ([]error, error),
+) ([]error, error) {
 	ttl, err := t.beforeWrite(options)
 	if err != nil {
 		return nil, err
@@ -258,7 +260,9 @@ func (t *tagged) maxTTL(location string, value erased.Value, override time.Durat
 	return t.items.reads.Expiry.MaxRemote(entry, override)
 }
 
-func (t *tagged) update(ctx context.Context, key string, change write.Change, options []WriteOption) (value erased.Value, err error) {
+func (t *tagged) update(
+	ctx context.Context, key string, change write.Change, options []WriteOption,
+) (value erased.Value, err error) {
 	ttl, err := t.beforeWrite(options)
 	if err != nil {
 		return value, err

@@ -204,7 +204,9 @@ const (
 )
 
 // call calls Compute. It survives whatever Compute does.
-func (c *cache) call(ctx context.Context, load *reqctx.Load, run *computation) (value erased.Value, stale *inflight.Staleness, err error) {
+func (c *cache) call(
+	ctx context.Context, load *reqctx.Load, run *computation,
+) (value erased.Value, stale *inflight.Staleness, err error) {
 	ctx, call, err := c.limiter.Enter(ctx, c.config.Name, []string{run.text}, []*inflight.Claim{&run.claim})
 	if err != nil {
 		return value, nil, err

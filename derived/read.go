@@ -29,7 +29,8 @@ import (
 //
 // One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
 //
-// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on as a load does: see docs/loaders.md.
+// A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on as a load
+// does: see docs/loaders.md.
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
@@ -137,7 +138,9 @@ func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err e
 }
 
 // resolve answers a read that is no plain hit. found is the result in L1, or nil.
-func (c *cache) resolve(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options, found *result) (answer, error) {
+func (c *cache) resolve(
+	ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options, found *result,
+) (answer, error) {
 	if carried := extension.OptionsIn(ctx); carried.Flags != 0 && !c.node.Unbounded {
 		o = c.tighten(o, carried)
 		q = c.switches.Query(ctx, o)

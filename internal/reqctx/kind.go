@@ -85,9 +85,10 @@ func embeddedIn(t reflect.Type, depth int) (indexes []int) {
 	}
 	for f := range t.Fields() {
 		name := nameOf(f.Type)
+		isKnown := isTransaction(f.Type) || kindsByName[name].isConnection()
+		isClient := name == gormDB || strings.HasSuffix(name, sqlcQueries)
 		holdsAny := f.Type.Kind() == reflect.Interface && !heapsize.Guarded(t) // a lock suggests that it changes
-		isKnown := isTransaction(f.Type) || kindsByName[name].isConnection() || name == gormDB || strings.HasSuffix(name, sqlcQueries)
-		if f.Anonymous && (holdsAny || isKnown || embeddedIn(pointee(f.Type), depth-1) != nil) {
+		if f.Anonymous && (isKnown || isClient || holdsAny || embeddedIn(pointee(f.Type), depth-1) != nil) {
 			indexes = append(indexes, f.Index[0])
 		}
 	}

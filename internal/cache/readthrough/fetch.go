@@ -106,7 +106,9 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 	for i, f := range flights {
 		f.Data.reply = replies[i]
 	}
-	if withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || slices.ContainsFunc(flights, func(f *flight) bool { return f.Data.replaces }); withTTLs {
+	replaces := slices.ContainsFunc(flights, func(f *flight) bool { return f.Data.replaces })
+	withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || replaces
+	if withTTLs {
 		r.askTTLs(ctx, lists.Filter(flights, holdsResult))
 	}
 	return withTTLs

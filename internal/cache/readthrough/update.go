@@ -33,7 +33,9 @@ func (p *Pipeline) runForWriter(ctx context.Context, pl plan, key string) outcom
 	return p.runOne(ctx, pl, key)
 }
 
-func (p *Pipeline) current(ctx context.Context, pl plan, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
+func (p *Pipeline) current(
+	ctx context.Context, pl plan, key string,
+) (value erased.Value, exists bool, held l2.Reply, err error) {
 	o := p.runForWriter(ctx, pl, key)
 	switch {
 	case o.reply == nil || o.reply.State == l2.Unavailable || errs.Failure(o.err) != nil:
@@ -51,7 +53,9 @@ const maxLagWaits = 16
 // ForStore is ForUpdate for a value that goes to the source, and so must be neither damaged by the codec nor outdated.
 // It returns the loader's own value. While the source lags, it returns a complete value from Redis, or else waits.
 // stores has the context keys that Config.Store reads.
-func (p *Pipeline) ForStore(ctx context.Context, key string, stores *reqctx.Keys) (value erased.Value, exists bool, held l2.Reply, err error) {
+func (p *Pipeline) ForStore(
+	ctx context.Context, key string, stores *reqctx.Keys,
+) (value erased.Value, exists bool, held l2.Reply, err error) {
 	if !p.Loads() {
 		return p.undamaged(ctx, key)
 	}

@@ -155,7 +155,8 @@ func (c *Codec) EncodeWritten(key string, value erased.Value) ([]byte, error) {
 	return data, nil
 }
 
-// EncodeLoaded encodes a loaded value and replaces *value with its round trip, so that the first reader gets what later readers get.
+// EncodeLoaded encodes a loaded value and replaces *value with its round trip, so that the first reader gets what
+// later readers get.
 // The error says why the value cannot be stored. Pass the data to Merge before storing them.
 func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	if c.Unused {

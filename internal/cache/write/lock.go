@@ -43,7 +43,9 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 const crowdedPause = 10 * time.Millisecond
 
 // awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
-func (w *Writer) awaitLock(ctx context.Context, key string, lock *l2.Lock, since localcache.Instant) (acquired bool, err error) {
+func (w *Writer) awaitLock(
+	ctx context.Context, key string, lock *l2.Lock, since localcache.Instant,
+) (acquired bool, err error) {
 	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
 	defer release()
 	if err := cmp.Or(w.Check(key), background.Cause(ctx)); err != nil {

@@ -28,7 +28,9 @@ type Change = func(current erased.Value, exists bool) (erased.Value, error)
 
 // Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers get it.
 // The source has no compare-and-set, so with Store each try also holds the item's l2.Lock.
-func (w *Writer) Update(ctx context.Context, key string, change Change, override time.Duration) (none erased.Value, _ Failures, err error) {
+func (w *Writer) Update(
+	ctx context.Context, key string, change Change, override time.Duration,
+) (none erased.Value, _ Failures, err error) {
 	if err := w.Check(key); err != nil {
 		return none, nil, err
 	}
@@ -55,7 +57,9 @@ func (w *Writer) Update(ctx context.Context, key string, change Change, override
 	return none, nil, fmt.Errorf("cache %q: update: %w", w.Keys.Cache, errs.ErrConflict)
 }
 
-func (w *Writer) tryUpdate(ctx context.Context, key string, change Change, override time.Duration) (value erased.Value, swapped bool, failures Failures, err error) {
+func (w *Writer) tryUpdate(
+	ctx context.Context, key string, change Change, override time.Duration,
+) (value erased.Value, swapped bool, failures Failures, err error) {
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
 	var lock *l2.Lock
@@ -112,7 +116,9 @@ func (w *Writer) tryUpdate(ctx context.Context, key string, change Change, overr
 }
 
 // swap replaces old with the value, if the key still holds old. lock is nil without Store.
-func (w *Writer) swap(ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded) (bool, error) {
+func (w *Writer) swap(
+	ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded,
+) (bool, error) {
 	if w.Store == nil {
 		w.Supply.NoteSetAlone()
 		return w.replace(ctx, key, old, s.Setting)

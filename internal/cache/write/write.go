@@ -117,7 +117,9 @@ func (w *Writer) withLocalEviction(ctx context.Context, keys []string, do func(f
 }
 
 // change is withLocalEviction with its own way to announce the keys.
-func (w *Writer) change(ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error) (Failures, error) {
+func (w *Writer) change(
+	ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error,
+) (Failures, error) {
 	if !w.Node.Begin() {
 		return nil, errs.ErrClosed
 	}

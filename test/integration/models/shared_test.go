@@ -37,7 +37,9 @@ func roleCaches(t *testing.T, client *nearcache.Client) []roleReader {
 }
 
 // wantNoRoom reads an item with a load, a fetch and a hit.
-func wantNoRoom[V any](t *testing.T, get func(context.Context, string, ...nearcache.ReadOption) (V, error), list func(V) []string) {
+func wantNoRoom[V any](
+	t *testing.T, get func(context.Context, string, ...nearcache.ReadOption) (V, error), list func(V) []string,
+) {
 	t.Helper()
 	for range 3 {
 		value, err := get(t.Context(), "member")

@@ -72,7 +72,8 @@ func TestEndOfARequestFailsNoOtherReader(t *testing.T) {
 	}
 }
 
-// A singleflight passes on the cancellation of a caller that the cache does not know. A loader may also fail that way by itself.
+// A singleflight passes on the cancellation of a caller that the cache does not know. A loader may also fail that way
+// by itself.
 func TestCancellationInsideALoaderIsRetriedTwice(t *testing.T) {
 	for name, test := range map[string]struct {
 		failure         error
