@@ -134,7 +134,7 @@ type Config[V any] struct {
 	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
 	// counts those. The cost is reads and loads of items that may never be read again.
 	//
-	// A load is left to the next reader if it needs a context value that differs between readers, such as the tenant.
+	// A loader that needs a value from its reader's context, such as the tenant, is left to the next reader.
 	RefreshInvalidated int
 
 	// Shadow compares a sample of hits with what the loader returns. Default: off.

@@ -51,6 +51,16 @@ func (r *Request) Lasts(keys KeySet) bool {
 	return !r.keys.scoped.Load() && !r.lacksCopy()
 }
 
+// Connections returns those of some keys under which the request has a transaction or a connection.
+func (r *Request) Connections(keys KeySet) (found []any) {
+	for _, key := range r.keys.in(keys) {
+		if r.peek(key).kind.isConnection() {
+			found = append(found, key)
+		}
+	}
+	return found
+}
+
 // A Group is the same for requests that can probably share a Batch.
 type Group uint64
 

@@ -28,6 +28,9 @@ func (f Foreign) Retries(before int, isNested bool) bool {
 // Is reports whether the error may be somebody else's.
 func (f Foreign) Is() bool { return f != notForeign }
 
+// IsUnknown reports whether the end of the load's own request does not explain the error.
+func (f Foreign) IsUnknown() bool { return f == ofUnknown }
+
 // Foreign judges the error of the loader, which has returned.
 func (l *Load) Foreign(err error) Foreign {
 	cancelled, expired := errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded)

@@ -2,81 +2,74 @@ package reqctx
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Readers learn the context values of a cache's sampled readers, for the loads that no reader starts.
+// Readers learn under which keys a cache's sampled readers have values, for the loads that no reader starts.
+//
+// Such a load gets a reader's logger, but no value that counts, even if all readers have had the same. The write that
+// causes the load may have changed just that value.
 type Readers struct {
 	Keys *Keys
 
-	mu     sync.Mutex
-	common map[any]snapshot // for a learned key: what all readers since then have agreed on, or else unavailable
-	listed map[any]value    // for any key that a reader had: its logger, or unavailable for a value that counts
+	mu      sync.Mutex
+	carried map[any]value // a logger, or unavailable for a value that counts
 }
 
-// A Coverage says which keys Observe has checked in a reader's context.
-type Coverage struct {
-	learned int  // so many of the learned keys were compared
-	listed  bool // all other keys of the context are in Readers.listed
-}
+// Coverage says which keys Observe has checked in a reader's context: so many of the learned ones, or every key.
+type Coverage int
 
-// And returns what was checked for both of two readers.
-func (c Coverage) And(other Coverage) Coverage {
-	return Coverage{min(c.learned, other.learned), c.listed && other.listed}
-}
+const everyKey Coverage = math.MaxInt
 
-// Observe notes the values of a reader. It must run inside that reader's call.
+// Observe notes the values of a reader.
 func (r *Readers) Observe(ctx context.Context) Coverage {
-	request, learned := r.Keys.Borrow(ctx), r.Keys.read.all()
-	values := lists.Map(learned, request.peek)
+	complete := true
+	note := func(key any, v value) { complete = r.note(key, v) && complete }
+	coverage := everyKey
+	if rest := walk(ctx, func(key, data any) { note(key, value{data, kindOf(data)}) }); rest != nil {
+		learned := r.Keys.read.all()
+		coverage = Coverage(len(learned))
+		for _, key := range learned {
+			if outer, ok := rest.(*Load); ok {
+				note(key, outer.origin.peek(key))
+			} else {
+				data := rest.Value(key)
+				note(key, value{data, kindOf(data)})
+			}
+		}
+	}
+	if !complete {
+		return 0
+	}
+	return coverage
+}
+
+// note reports false if the value is unknown, or there is no room for its key.
+func (r *Readers) note(key any, v value) bool {
+	if v.kind == incidental || v.kind == unavailable {
+		return v.kind == incidental
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for i, key := range learned {
-		r.compare(key, values[i])
-	}
-	listed := request.rest == nil
-	for _, e := range slices.Backward(request.copies) { // an inner value replaces an outer one
-		listed = r.list(e.key, e.value) && listed
-	}
-	return Coverage{len(learned), listed}
-}
-
-func (r *Readers) compare(key any, v value) {
-	common, known := r.common[key]
-	if common.kind == unavailable {
-		return
-	}
-	s := snapshotOf(v)
-	endsWithReader := s.kind.counts() && !s.detached // a pointer's target may be reused
+	old, known := r.carried[key]
 	switch {
-	case endsWithReader, known && !common.agrees(s):
-		common = snapshot{value: value{kind: unavailable}}
-	case s.kind != incidental:
-		common = s
-	}
-	lists.Put(&r.common, key, common)
-}
-
-// list reports false if there is no room for the key.
-func (r *Readers) list(key any, v value) bool {
-	old, known := r.listed[key]
-	switch {
-	case v.kind == incidental, old.kind == unavailable:
-		return true
-	case !known && len(r.listed) >= maxKeys:
+	case !known && len(r.carried) >= maxKeys:
 		return false
+	case old.kind == unavailable:
+		return true
 	case v.kind.counts():
 		v = value{kind: unavailable}
 	}
-	lists.Put(&r.listed, copyOf(key).data, v)
+	lists.Put(&r.carried, copyOf(key).data, v)
 	return true
 }
 
-// NoReader is the Origin of a load that no reader has started. It has the values on which all sampled readers agree,
-// and the logger of one of them.
+// NoReader is the Origin of a load that no reader has started. A lookup spoils the load unless the sampled readers had
+// no value that counts either.
 type NoReader struct {
 	Readers  *Readers
 	Observed Coverage // of the readers of the load's items
@@ -85,24 +78,20 @@ type NoReader struct {
 // Spoiled implements Origin.
 func (NoReader) Spoiled() bool { return false }
 
-// take returns a copy, because loaders may write to a map in their context.
-func (n NoReader) take(key any) value { return snapshotOf(n.peek(key)).value }
+func (n NoReader) take(key any) value { return n.peek(key) }
 
 func (n NoReader) peek(key any) value {
-	r := n.Readers
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch {
-	case slices.Contains(r.Keys.read.all()[:n.Observed.learned], key):
-		return r.common[key].value
-	case n.Observed.listed && isComparable(key):
-		return r.listed[key]
+	checked := n.Observed == everyKey || slices.Contains(n.Readers.Keys.read.all()[:n.Observed], key)
+	if !checked || !isComparable(key) {
+		return value{kind: unavailable}
 	}
-	return value{kind: unavailable}
+	n.Readers.mu.Lock()
+	defer n.Readers.mu.Unlock()
+	return n.Readers.carried[key]
 }
 
-// Lacks reports whether a load would probably be discarded. varying are the context keys that cause that for good.
-func (n NoReader) Lacks() (lacks bool, varying []any) {
+// Lacks reports whether a load would probably be discarded. carried are the context keys that cause that for good.
+func (n NoReader) Lacks() (lacks bool, carried []any) {
 	keys := n.Readers.Keys
 	if keys.scoped.Load() {
 		return true, nil
@@ -112,9 +101,9 @@ func (n NoReader) Lacks() (lacks bool, varying []any) {
 			continue
 		}
 		lacks = true
-		if i < n.Observed.learned {
-			varying = append(varying, key)
+		if i < int(n.Observed) {
+			carried = append(carried, key)
 		}
 	}
-	return lacks, varying
+	return lacks, carried
 }

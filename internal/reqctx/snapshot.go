@@ -13,8 +13,7 @@ import (
 // A snapshot is a context value as it was during its call. The request may change its maps and slices afterwards.
 type snapshot struct {
 	value
-	identity any  // equal values have the same; nil if that is unknown
-	detached bool // it shares no memory with its request
+	identity any // equal values have the same; nil if that is unknown
 }
 
 // agrees reports whether two values make a loader return the same.
@@ -43,7 +42,7 @@ func snapshotOf(v value) snapshot {
 	c := copier{left: maxParts}
 	clone := reflect.ValueOf(new(v.data)).Elem()
 	c.copy(clone)
-	s.data, s.detached = clone.Interface(), !c.shares
+	s.data = clone.Interface()
 	if s.identity == nil {
 		s.identity = content(c.form)
 	}
@@ -60,7 +59,6 @@ const maxParts = 1024
 type copier struct {
 	form   []byte // describes what it has visited, without ambiguity
 	left   int    // of maxParts
-	shares bool   // it has left a reference in the value
 	locked bool   // it is inside a struct with a lock, whose maps and slices it must not read
 }
 
@@ -93,7 +91,6 @@ func (c *copier) note(n uintptr) { c.form = binary.AppendUvarint(c.form, uint64(
 func (c *copier) address(v reflect.Value) {
 	c.note(0)
 	c.form = append(c.form, memoryOf(v)...)
-	c.shares = c.shares || !v.IsNil()
 }
 
 func memoryOf(v reflect.Value) []byte {
@@ -133,7 +130,7 @@ func (c *copier) copied(v reflect.Value) reflect.Value {
 }
 
 func (c *copier) container(v reflect.Value) {
-	if v.IsNil() || c.locked || v.Len() > c.left {
+	if v.IsNil() || c.locked || isRegistry(v.Type()) || v.Len() > c.left {
 		c.address(v)
 		return
 	}
@@ -147,6 +144,13 @@ func (c *copier) container(v reflect.Value) {
 	reflect.Copy(own, v)
 	v.Set(own)
 	c.elements(v)
+}
+
+// isRegistry reports whether a type is a map of counters or of objects. Programs update such maps under locks of their
+// own, and a read without that lock would end the process.
+func isRegistry(t reflect.Type) bool {
+	holdsData := []reflect.Kind{reflect.String, reflect.Bool, reflect.Slice, reflect.Struct, reflect.Map, reflect.Interface}
+	return t.Kind() == reflect.Map && !slices.Contains(holdsData, t.Elem().Kind())
 }
 
 // entries sorts the forms of a map's entries, because the map has no order.

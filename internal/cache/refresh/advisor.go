@@ -10,18 +10,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-const (
-	splitBatches = "nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers"
-	stoppedLoads = "nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, " +
-		"and it differs between readers or holds a pointer"
-)
-
 // An Advisor logs once for each context key that its values hinder background loads.
 type Advisor struct {
 	Logger *slog.Logger
 	Cache  string
 
 	advised sync.Map // of context keys
+}
+
+func (a *Advisor) splitBatches(keys []any) {
+	a.advise("nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers", keys)
+}
+
+func (a *Advisor) stoppedLoads(keys []any) {
+	a.advise("nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, and only readers have it", keys)
+}
+
+func (a *Advisor) stoppedRefreshes(keys []any) {
+	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", keys)
 }
 
 func (a *Advisor) advise(message string, keys []any) {

@@ -70,11 +70,12 @@ func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, l
 		how.group, ok = request.Group(keys)
 	}
 	if !ok {
+		a.Advisor.stoppedRefreshes(request.Connections(keys))
 		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
 	}
 	if rival, splits := a.batcher.rival(how.group); splits && !how.alone {
-		a.Advisor.advise(splitBatches, request.Differences(rival.request, keys&rival.keys))
+		a.Advisor.splitBatches(request.Differences(rival.request, keys&rival.keys))
 	}
 	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, load) }
 	for _, item := range items {

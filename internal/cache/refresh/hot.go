@@ -81,7 +81,7 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	h.Keys.mu.Lock()
 	observed := batch[0].observed
 	for _, k := range batch {
-		observed = observed.And(k.observed)
+		observed = min(observed, k.observed)
 		k.pending = false // an invalidation from now on needs another read
 		k.reading++
 	}
@@ -94,9 +94,9 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 		}
 	}()
 	origin := reqctx.NoReader{Readers: &h.Readers, Observed: observed}
-	lacks, varying := origin.Lacks()
+	lacks, carried := origin.Lacks()
 	if h.Loads {
-		h.Advisor.advise(stoppedLoads, varying)
+		h.Advisor.stoppedLoads(carried)
 	}
 	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), origin, !lacks)
 }

@@ -27,7 +27,7 @@ type hotKey struct {
 	hash       localcache.Key
 	place      *list.Element
 	until      localcache.Instant
-	observed   reqctx.Coverage // of its last sampled reader's context
+	observed   reqctx.Coverage // of its readers' contexts
 	pending    bool            // a read is about to start
 	repeatable bool            // the last invalidation has not been used for Undone yet
 	reading    int             // reads that have started
@@ -57,7 +57,7 @@ func (t *HotKeys) mark(hash localcache.Key, key string, observed reqctx.Coverage
 		lists.Put(&t.byHash, hash, k)
 		t.bytes += k.bytes()
 	}
-	k.observed = observed
+	k.observed = max(k.observed, observed)
 	k.until = now.Add(hotFor)
 	t.order.MoveToBack(k.place)
 	for t.order.Len() > 0 {

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -15,8 +14,8 @@ func TestHotKeysFollowTheBudgetAndKeepTheRecentOnes(t *testing.T) {
 		var reserved int64
 		table, nth := NewHotKeys(budget, func(bytes int64) { reserved += bytes }), localcache.Key{}.Derive
 		for i := range uint64(keys) {
-			table.mark(nth(i+1), "k", reqctx.Coverage{})
-			table.mark(nth(1), "k", reqctx.Coverage{})
+			table.mark(nth(i+1), "k", 0)
+			table.mark(nth(1), "k", 0)
 		}
 		if reserved > budget/hotShare || reserved < budget/hotShare*9/10 || reserved != int64(len(table.byHash))*(hotKeyBytes+1) {
 			t.Errorf("%d keys take %d of %d bytes", len(table.byHash), reserved, budget/hotShare)
@@ -25,7 +24,7 @@ func TestHotKeysFollowTheBudgetAndKeepTheRecentOnes(t *testing.T) {
 			t.Error("want the most popular key and the newest one, and not the oldest")
 		}
 		time.Sleep(hotFor)
-		if table.mark(nth(2), "k", reqctx.Coverage{}); reserved != hotKeyBytes+1 {
+		if table.mark(nth(2), "k", 0); reserved != hotKeyBytes+1 {
 			t.Errorf("one hot key takes %d bytes after the others have cooled", reserved)
 		}
 	})

@@ -256,7 +256,7 @@ func reread(t *testing.T, load func(context.Context, string) (string, error), re
 	return stored, logs
 }
 
-func TestRereadLoadsNothingForReadersThatDiffer(t *testing.T) {
+func TestRereadLoadsNothingThatNeedsAReader(t *testing.T) {
 	for name, f := range frameworks {
 		RunVirtual(t, name, func(t *testing.T) {
 			stored, logs := reread(t, new(database).load, func(cache getter, key string) { f.want(t, cache, key, key+"0") })
@@ -267,37 +267,41 @@ func TestRereadLoadsNothingForReadersThatDiffer(t *testing.T) {
 	}
 }
 
-func TestRereadGetsOnlyWhatAllReadersHave(t *testing.T) {
-	load := func(ctx context.Context, _ string) (string, error) {
-		if logger, ok := ctx.Value(loggerKey{}).(*slog.Logger); !ok || logger == nil {
-			return "without a logger", nil
+func TestRereadGetsTheLoggerOfAReader(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		load := func(ctx context.Context, _ string) (string, error) {
+			return fmt.Sprintf("%T", ctx.Value(loggerKey{})), nil
 		}
-		if pointer, ok := ctx.Value(claimsKey{}).(*string); ok {
-			return *pointer, nil
-		}
-		return roleOf(ctx), nil
-	}
-	pooled := new("pooled")
-	for name, test := range map[string]struct {
-		request func(key string) context.Context
-		stored  string
-	}{
-		"no claims":    {func(string) context.Context { return context.Background() }, `"nobody"`},
-		"equal claims": {func(string) context.Context { return withClaims("reader") }, `"reader"`},
-		"a pointer":    {func(string) context.Context { return context.WithValue(t.Context(), claimsKey{}, pooled) }, ""},
-		"claims of another reader": {func(key string) context.Context {
-			return map[string]context.Context{"a": context.Background(), "b": withClaims("admin")}[key]
-		}, ""},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			stored, _ := reread(t, load, func(cache getter, key string) {
-				ctx := context.WithoutCancel(test.request(key))
-				_, err := cache.Get(context.WithValue(ctx, loggerKey{}, slog.Default().With("key", key)), key)
-				Check(t, err)
-			})
-			if stored != test.stored {
-				t.Errorf("Redis holds %q, want %q", stored, test.stored)
-			}
+		stored, _ := reread(t, load, func(cache getter, key string) {
+			Check(t, errorOf(cache.Get(context.WithValue(t.Context(), loggerKey{}, slog.New(slog.DiscardHandler)), key)))
 		})
-	}
+		if stored != `"*slog.Logger"` {
+			t.Errorf("Redis holds %q", stored)
+		}
+	})
+}
+
+// All readers have had equal claims, but the invalidation may be about a change of just those.
+func TestRereadDoesNotLoadWithTheValuesOfEarlierReaders(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		load := func(ctx context.Context, _ string) (string, error) { return roleOf(ctx), nil }
+		stored, logs := reread(t, load, func(cache getter, key string) { Check(t, errorOf(cache.Get(withClaims("admin"), key))) })
+		if stored != "" || strings.Count(logs.String(), "context_key=requests_test.claimsKey") != 1 {
+			t.Errorf("Redis holds %q, and the log is:\n%s", stored, logs)
+		}
+	})
+}
+
+func TestNodeSaysOnceThatATransactionStopsRefreshes(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		r := newRefreshing(t, func(ctx context.Context) (string, error) { return new(database).load(ctx, "") })
+		request := func(int) context.Context {
+			ctx, _ := inTransaction(t, "a")
+			return ctx
+		}
+		r.fill(t, request(0))
+		if n := r.refresh(t, request); n != 0 || strings.Count(r.logs.String(), "context_key=requests_test.txKey") != 1 {
+			t.Errorf("%d queries, and the log is:\n%s", n, r.logs)
+		}
+	})
 }
