@@ -17,11 +17,14 @@ import (
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
 
-	usual  time.Duration      // of the last call that was not overdue; 0 before the first
-	prompt localcache.Instant // when that call began
+	usual  time.Duration      // the longest of the recent calls that were not overdue; 0 before the first
+	prompt localcache.Instant // when the last of them began
 	late   int                // calls that began later, and have become orphans
 
-	// The least time for one key: that of such a call for a single key or, before the first, its share of a batch.
+	// coupled means that the calls share their queries, so that cancelling one fails others.
+	coupled bool
+
+	// The least time for one key: that of the last such call for a single key or, before the first, its share of a batch.
 	fastest   time.Duration
 	sawSingle bool
 
@@ -33,6 +36,9 @@ const (
 	// minLate is how many calls in a row show that the source has fallen behind. The default pool of pgx has as few as
 	// four connections.
 	minLate = 4
+
+	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
+	decay = 8
 
 	// maxSpared is how many keys a backlog remembers at least.
 	maxSpared = 4096
@@ -51,7 +57,7 @@ func (b *backlog) add(c *demanded) {
 
 // victim returns the orphan that a new call replaces, or nil.
 func (b *backlog) victim() *demanded {
-	if b.late < minLate || b.orphans.Len() == 0 {
+	if b.coupled || b.late < minLate || b.orphans.Len() == 0 {
 		return nil
 	}
 	c := b.orphans.Front().Value.(*demanded)
@@ -73,9 +79,10 @@ func (b *backlog) finished(c *demanded) {
 	if b.overdue(c) {
 		return
 	}
-	b.usual = max(localcache.Now().Sub(c.began), time.Nanosecond)
+	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
+	b.usual = max(took, b.usual-b.usual/decay)
 	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
-		b.fastest, b.sawSingle = b.usual/time.Duration(len(c.keys)), isSingle
+		b.fastest, b.sawSingle = took/time.Duration(len(c.keys)), isSingle
 	}
 	b.prompt, b.late = c.began, 0
 	for _, key := range c.keys {

@@ -201,6 +201,16 @@ func (d *Demand) MakeRoom() {
 	}
 }
 
+// CancelledFromOutside follows a call that has failed with the cancellation of another context. If MakeRoom may have
+// caused that, through a singleflight or a dataloader, it cancels no further call.
+func (d *Demand) CancelledFromOutside() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if b := d.backlog; b != nil && len(b.spared) > 0 {
+		b.coupled = true
+	}
+}
+
 // Fastest estimates the least time that a loader call takes. It is 0 until a call has succeeded.
 func (d *Demand) Fastest() time.Duration {
 	d.mu.Lock()

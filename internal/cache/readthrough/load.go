@@ -71,6 +71,9 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 		} else {
 			a.owner, a.foreign = load.Owner(), load.Foreign(a.err)
 		}
+		if a.foreign.IsUnknown() && errors.Is(a.err, context.Canceled) {
+			r.demand.CancelledFromOutside()
+		}
 	}
 	for _, a := range attempts {
 		a.outcome = first[r.Keys.User(a.Data.key)].outcome

@@ -257,3 +257,64 @@ func TestHangingQueryEndsAtLoadTimeout(t *testing.T) {
 		}
 	})
 }
+
+// A singleflight lets concurrent loads share one query, which has the context of the first.
+type singleflight struct {
+	source
+	mu      sync.Mutex
+	running *func() error // waits for the query
+}
+
+func (s *singleflight) load(ctx context.Context, key string) (string, error) {
+	s.mu.Lock()
+	if s.running == nil {
+		done, err := make(chan struct{}), error(nil)
+		s.running = new(func() error { <-done; return err })
+		go func() {
+			defer close(done)
+			_, err = s.source.load(ctx, key)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.running = nil
+		}()
+	}
+	wait := *s.running
+	s.mu.Unlock()
+	return key, wait()
+}
+
+// A load that joins a query late is much faster than the others. Cancelling one of those fails all.
+func TestLoadsThatShareQueriesFailNoPatientReader(t *testing.T) {
+	for name, usual := range map[string]time.Duration{"healthy": 60 * time.Millisecond, "slow": time.Millisecond} {
+		RunVirtual(t, name, func(t *testing.T) {
+			db := &singleflight{source: source{took: usual}}
+			cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), db.load)
+			Want(t, cache, "usual", "usual")
+			db.took = 60 * time.Millisecond
+			var readers sync.WaitGroup
+			for i, key := range Numbered("", 400) {
+				if i%4 == 0 {
+					readers.Go(func() { Check(t, errorOf(cache.Get(within(t, 3*time.Second), key))) })
+				} else {
+					readers.Go(func() { _, _ = cache.Get(within(t, 20*time.Millisecond), key) })
+				}
+				time.Sleep(2900 * time.Microsecond)
+			}
+			readers.Wait()
+		})
+	}
+}
+
+func TestOneFastLoadDoesNotMakeTheOthersOverdue(t *testing.T) {
+	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+		for _, took := range []time.Duration{time.Second, time.Millisecond} {
+			db.took = took
+			Check(t, errorOf(cache.Get(t.Context(), took.String())))
+		}
+		db.took = time.Second
+		giveUpOn(t, cache, Numbered("", 50))
+		if n := db.running.Load(); n != 50 {
+			t.Errorf("%d of 50 loads still run", n)
+		}
+	})
+}
