@@ -32,6 +32,7 @@ type attempt struct {
 	outcome
 
 	claim    *claim    // the right to load in this process
+	beside   *claim    // for a second load without Redis: the load that was running when it began
 	marker   string    // the lease in the key, until it is replaced or handed over
 	election *election // for a refresh
 
@@ -76,6 +77,9 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 			continue
 		}
 		a := &attempt{flight: f}
+		if r.plan.second && r.Node.NoRedis {
+			a.beside = r.loads.Running(f.Key)
+		}
 		if r.plan.lease != noLease {
 			load, claimed := r.loads.Claim(r.claimKey(f), f.Data.span, sharedResult{status: &f.Data.status})
 			if !claimed {

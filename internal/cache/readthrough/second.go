@@ -120,7 +120,7 @@ func (r *read) keepSecond(a *attempt, began localcache.Instant) {
 	}
 	if kept {
 		r.waiters.Wake(a.Key) // the first flight ends with it: see endWithUnstored
-	} else if errs.Failure(a.err) == nil && !r.servesSame(a) {
+	} else if errs.Failure(a.err) == nil && !r.servesSame(a) && !r.repeatsFirst(a) {
 		r.View.Discard(a.Key)
 	}
 }
@@ -130,4 +130,18 @@ func (r *read) servesSame(a *attempt) bool {
 	held, info, ok := r.View.PeekValue(a.Key)
 	servesValue := ok && info.State == localcache.Servable && !held.Absent && !held.Unstored
 	return servesValue && a.err == nil && r.Codec.Equal(r.Values.Of(held), a.value)
+}
+
+// repeatsFirst reports whether the load beside which an attempt began has ended with the same result. Without Redis,
+// all later results come from later loads, so they are no older.
+func (r *read) repeatsFirst(a *attempt) bool {
+	if a.beside == nil || r.loads.Running(a.Key) == a.beside {
+		return false
+	}
+	first := &a.beside.Result.outcome
+	if first.absent || a.absent {
+		return first.absent == a.absent
+	}
+	hasValue := first.err == nil && first.stale == nil && !first.value.Empty()
+	return hasValue && a.err == nil && r.Codec.Equal(first.value, a.value)
 }

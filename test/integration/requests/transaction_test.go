@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 func TestBatchOfWritesUsesATransactionForOneQueryAtATime(t *testing.T) {
@@ -156,5 +158,31 @@ func TestUpdatesInTransactions(t *testing.T) {
 		}
 		time.Sleep(nearcache.DefaultLoadTimeout + 2*nearcache.DefaultRemoteTimeout) // the second one is rolled back
 		Want(t, cache, "a", row{N: 1})
+	})
+}
+
+// Each reader makes its own query while the key is being loaded. Those queries must not keep the key out of L1 for good.
+func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, f := new(database), framework(inTransaction)
+		var calls atomic.Int64
+		cache := NewCache(t, nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)}), nearcache.Config[string]{
+			Load: func(ctx context.Context, key string) (string, error) {
+				if key == "a" && calls.Add(1) == 1 {
+					defer time.Sleep(queryTime / 2) // later queries overtake the first
+				}
+				return db.load(ctx, key)
+			},
+		})
+		f.want(t, cache, "another", "a0")
+		var readers sync.WaitGroup
+		for range 200 {
+			readers.Go(func() { f.want(t, cache, "a", "a0") })
+			time.Sleep(queryTime/10 + time.Microsecond)
+		}
+		readers.Wait()
+		if n := calls.Load(); n > 50 {
+			t.Errorf("200 reads made %d queries", n)
+		}
 	})
 }
