@@ -92,11 +92,21 @@ func (h *history) firstSuccess(r *read) *load {
 	case !isSecond || !undisturbed:
 		return nil
 	case stored && first.ended.before(second.ended):
+		if r.inTransaction && !h.hadLoaded(r.call) { // the second load might be using that transaction
+			return nil
+		}
 		return first
 	case second.outcome == succeeded && !second.staleInput:
 		return second
 	}
 	return nil
+}
+
+// hadLoaded reports whether a load of a read's cache and node had certainly been of use by half of the read's time.
+func (h *history) hadLoaded(c *call) bool {
+	return !h.affected(c.node, 0, c.ended.at, reopenCache) && slices.ContainsFunc(h.loads, func(l *load) bool {
+		return l.node == c.node && l.cache == c.cache && l.outcome == succeeded && l.ended.at < c.halfTime()
+	})
 }
 
 // leaseHolder returns the load under whose lease a read has certainly spent all its time, or nil.
@@ -199,6 +209,9 @@ func (h *history) waitedOnlyForRedis(r *read) bool {
 	if e == nil || !plain || written || r.limit == 0 || !r.expired() {
 		return false
 	}
+	if h.tagged && !h.knowsGenerations(r) { // it does not know the item's location yet
+		return false
+	}
 	slow := max(r.halfTime(), max(r.began.at, e.began.at)+h.slowRoundTrip()+h.margin())
 	left := r.ended.at - slow - r.limit/20 // the reader looks after each twentieth of its time
 	return left > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool {
@@ -206,6 +219,21 @@ func (h *history) waitedOnlyForRedis(r *read) bool {
 		maySeemTooSlow := l.node == r.node && l.began.before(r.ended) && l.took() >= left
 		return maySeemTooSlow || loadsItem && l.overlaps(e.began.at-h.margin(), r.ended.at)
 	})
+}
+
+// knowsGenerations reports whether L1 certainly holds the generations of a read's item. The first read creates them,
+// and the second one keeps them.
+func (h *history) knowsGenerations(r *read) bool {
+	earlier := lists.Filter(h.items[r.item].reads, func(other *read) bool {
+		recent := other.began.at > r.began.at-h.config.LocalTTL && other.ended.before(r.began)
+		return other.node == r.node && other.ordinary() && other.err == nil && recent
+	})
+	if len(earlier) < 2 || h.degraded() {
+		return false
+	}
+	first, last := earlier[0], earlier[len(earlier)-1]
+	confirmed := r.began.at < h.youngStall(r).began.at+h.options.MaxStaleness/4
+	return first.ended.at+h.margin() < last.began.at && h.calm(first.began.at, last.ended.at+h.margin()) && confirmed
 }
 
 // checkCancellations looks for a shared load whose context has ended early, although its result was of use.

@@ -260,6 +260,15 @@ var nearMisses = []struct {
 	{"a wait for the second load after the first", "an extra attempt only adds a chance", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms), slowRead(1),
 	}},
+	{"a transaction that a loader is known to ignore", "an extra attempt only adds a chance", cacheReader, mutant{
+		scenario{options: []string{"LoadMany", "LoadTimeout 2s"}, steps: []step{
+			{do: get, key: absentKey},
+			{after: 200 * ms, do: crawlSource, lasts: 1500 * ms},
+			{do: getMany, keys: hotKeys},
+			{after: 10 * ms, do: get, deadline: 1200 * ms, inTransaction: true},
+		}},
+		slowRead(1),
+	}},
 	{"a reader that has joined the load", "a loaded value is not withheld", cacheReader, mutant{
 		scenario{steps: []step{
 			{do: get}, {do: get, deadline: 400 * ms}, {after: 20 * ms, do: freezeData, lasts: 700 * ms},
