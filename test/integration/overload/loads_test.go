@@ -261,8 +261,9 @@ func TestHangingQueryEndsAtLoadTimeout(t *testing.T) {
 // A singleflight lets concurrent loads share one query, which has the context of the first.
 type singleflight struct {
 	source
-	mu      sync.Mutex
-	running *func() error // waits for the query
+	mu        sync.Mutex
+	running   *func() error // waits for the query
+	cancelled int
 }
 
 func (s *singleflight) load(ctx context.Context, key string) (string, error) {
@@ -276,6 +277,9 @@ func (s *singleflight) load(ctx context.Context, key string) (string, error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.running = nil
+			if err != nil {
+				s.cancelled++
+			}
 		}()
 	}
 	wait := *s.running
@@ -283,8 +287,9 @@ func (s *singleflight) load(ctx context.Context, key string) (string, error) {
 	return key, wait()
 }
 
-// A load that joins a query late is much faster than the others. Cancelling one of those fails all.
-func TestLoadsThatShareQueriesFailNoPatientReader(t *testing.T) {
+// A load that joins a query late is much faster than the others. Cancelling the first one fails all, so
+// even a slow source loses only one query.
+func TestLoadsThatShareQueriesAreNotShed(t *testing.T) {
 	for name, usual := range map[string]time.Duration{"healthy": 60 * time.Millisecond, "slow": time.Millisecond} {
 		RunVirtual(t, name, func(t *testing.T) {
 			db := &singleflight{source: source{took: usual}}
@@ -301,6 +306,11 @@ func TestLoadsThatShareQueriesFailNoPatientReader(t *testing.T) {
 				time.Sleep(2900 * time.Microsecond)
 			}
 			readers.Wait()
+			db.mu.Lock()
+			defer db.mu.Unlock()
+			if db.cancelled > 1 || db.cancelled > 0 && usual == db.took {
+				t.Errorf("%d shared queries were cancelled", db.cancelled)
+			}
 		})
 	}
 }
