@@ -99,7 +99,7 @@ func (l *Load) Start() bool {
 	if l.keys.scoped.Load() {
 		return l.scopeToCall()
 	}
-	if request, ok := l.origin.(*Request); ok && request.isLeaving() && (request.Scoped() || request.lacksCopy()) {
+	if request, ok := l.origin.(*Request); ok && request.isLeaving() && request.needsCaller() {
 		l.abort()
 		return false
 	}

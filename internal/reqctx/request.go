@@ -172,6 +172,9 @@ func (r *Request) Scoped() bool {
 	return r.keys.scoped.Load()
 }
 
+// needsCaller reports whether a load that begins after the call would probably lack a value.
+func (r *Request) needsCaller() bool { return r.Scoped() || r.UsesConnection() || r.lacksCopy() }
+
 // hidesValues reports whether the caller's context could not list all its values.
 func (r *Request) hidesValues() bool {
 	r.mu.Lock()

@@ -439,6 +439,18 @@ var regressions = map[string]scenario{
 			{do: get, deadline: 700 * ms},
 		},
 	},
+	"a node whose loads have all failed starts none without its reader's transaction": {
+		options: []string{"FailSafe", "transaction"},
+		steps: []step{
+			{do: failSource, lasts: 300 * ms},
+			{do: getItem, key: 12},
+			{do: getItem, node: 1, key: 13},
+			{after: 300 * ms, do: crawlSource, lasts: 3000 * ms},
+			{after: 1 * ms, do: getItem, inTransaction: true},
+			{after: 10 * ms, do: getItem, node: 1, deadline: 1200 * ms, inTransaction: true},
+			{after: 1100 * ms, do: getItem},
+		},
+	},
 	"a transaction waits for no slot": {options: []string{"MaxConcurrentLoads", "transaction"}, steps: []step{
 		{do: slowSource, lasts: 5 * ms},
 		{do: get},
