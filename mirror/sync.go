@@ -243,7 +243,7 @@ func (m *mirror) decode(ctx context.Context, e *entry, reply *l2.Reply) {
 	case err == nil:
 		m.values.valueOf(e).Set(value)
 		e.bytes += readonly.Clip(m.values.valueOf(e))
-	case err == errNoItem: //nolint:errorlint // see erasedConfig.decoder
+	case errors.Is(err, errNoItem):
 		e.present = false
 	default:
 		if errors.Is(err, errs.ErrNotFound) {

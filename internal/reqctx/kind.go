@@ -61,7 +61,7 @@ func kindOfValue(v reflect.Value, depth int) kind {
 	case strings.HasSuffix(class.name, sqlcQueries):
 		return max(plain, kindOfValue(fieldOf(v, "db"), depth-1))
 	case class.kind == plain && v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
+		for i := range v.NumField() { //nolint:modernize // Fields allocates
 			class.kind = max(class.kind, kindOfValue(v.Field(i), depth))
 		}
 	default:

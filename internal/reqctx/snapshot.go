@@ -100,8 +100,8 @@ func memoryOf(v reflect.Value) []byte {
 func (c *copier) fields(v reflect.Value) {
 	outer := c.locked
 	c.locked = outer || heapsize.Guarded(v.Type())
-	for i := range v.NumField() {
-		c.copy(v.Field(i))
+	for _, field := range v.Fields() {
+		c.copy(field)
 	}
 	c.locked = outer
 }

@@ -104,7 +104,7 @@ func cloneStrings(v reflect.Value) {
 	case reflect.String:
 		*(*string)(v.Addr().UnsafePointer()) = strings.Clone(v.String())
 	case reflect.Struct:
-		for i := range v.NumField() {
+		for i := range v.NumField() { //nolint:modernize // Fields allocates
 			cloneStrings(v.Field(i))
 		}
 	case reflect.Array:

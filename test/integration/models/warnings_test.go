@@ -66,7 +66,7 @@ func TestWarningsReachTheDefaultLoggerOnce(t *testing.T) {
 func TestWarningAdvisesOnlyATagThatHelps(t *testing.T) {
 	type tagged struct {
 		Kept   int
-		secret int `json:"-"` //nolint:govet // programs have such tags
+		secret int `json:"-"`
 	}
 	if log := defaultLog(t, tagged{1, 2}, nil); !strings.Contains(log, "secret") || strings.Contains(log, "tag it") {
 		t.Errorf("a field with the tag:\n%s", log)

@@ -73,7 +73,7 @@ func newRefreshing(t *testing.T, query func(context.Context) (string, error)) *r
 }
 
 // fill brings all items into L1, and waits until they are due.
-func (r *refreshing) fill(t *testing.T, ctx context.Context) {
+func (r *refreshing) fill(ctx context.Context, t *testing.T) {
 	for range 2 {
 		_, err := r.GetMany(ctx, r.keys)
 		Check(t, err)
@@ -105,7 +105,7 @@ func TestEqualValuesShareARefreshBatch(t *testing.T) {
 	for roles, warnings := range map[int]int{1: 0, 4: 1} {
 		RunVirtual(t, fmt.Sprint(roles, " roles"), func(t *testing.T) {
 			r := newRefreshing(t, func(ctx context.Context) (string, error) { return roleOf(ctx), nil })
-			r.fill(t, withClaims("old"))
+			r.fill(withClaims("old"), t)
 			role := func(i int) string { return fmt.Sprint("role", i%roles) }
 			if n := r.refresh(t, func(i int) context.Context { return withClaims(role(i)) }); n != int64(roles) {
 				t.Errorf("%d queries", n)
@@ -125,7 +125,7 @@ func TestRefreshGetsASliceAsItWasDuringTheCall(t *testing.T) {
 		})
 		reused := map[string][]string{"role": {"old"}}
 		ctx := context.WithValue(t.Context(), claimsKey{}, reused)
-		r.fill(t, ctx)
+		r.fill(ctx, t)
 		role := func(i int) string { return fmt.Sprint("role", i%2) }
 		r.refresh(t, func(i int) context.Context {
 			reused["role"][0] = role(i)
@@ -146,7 +146,7 @@ func TestOneLookupDoesNotSplitLaterBatches(t *testing.T) {
 				return "row", nil
 			})
 			request := func(i int) context.Context { return context.WithValue(t.Context(), requestIDKey{}, i) }
-			r.fill(t, request(0))
+			r.fill(request(0), t)
 			logs.Store(true)
 			_, _ = r.Get(request(0), "unlucky")
 			if failure == nil {
@@ -169,7 +169,7 @@ func TestWrongPredictionCostsOneDiscardedLoad(t *testing.T) {
 			return "public", nil
 		})
 		readsRole.Store(true)
-		r.fill(t, withClaims("old"))
+		r.fill(withClaims("old"), t)
 		readsRole.Store(false)
 		Get(t, r.Cache, "public")
 		readsRole.Store(true)
@@ -299,7 +299,7 @@ func TestNodeSaysOnceThatATransactionStopsRefreshes(t *testing.T) {
 			ctx, _ := inTransaction(t, "a")
 			return ctx
 		}
-		r.fill(t, request(0))
+		r.fill(request(0), t)
 		if n := r.refresh(t, request); n != 0 || strings.Count(r.logs.String(), "context_key=requests_test.txKey") != 1 {
 			t.Errorf("%d queries, and the log is:\n%s", n, r.logs)
 		}

@@ -2,7 +2,6 @@ package service
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 )
@@ -52,7 +51,7 @@ func (t Traffic) burstPeriod() time.Duration {
 func (d dice) neighbours(s Service, n int) []int {
 	position := d.Float64()
 	if s.Traffic.Skewed {
-		position = math.Pow(position, 3)
+		position = position * position * position
 	}
 	first := int(position * float64(s.Keys))
 	keys := make([]int, n)
