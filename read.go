@@ -29,11 +29,15 @@ import (
 // A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
-	hit, value, err := c.core.get(ctx, key, options)
-	if hit != nil {
-		return readthrough.CopyForReader(*erased.After[V](hit), c.clone), nil
+	// It repeats cache.get, because that call would cost a hit 3 %.
+	p := c.core.reads
+	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
+		return readthrough.CopyForReader(*erased.After[V](found), c.clone), nil
 	}
-	return forReader(value, err, c.clone)
+	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
+	return forReader(answer.Value, answer.Err, c.clone)
 }
 
 // get returns the record of a plain hit, or else the answer of the pipeline.
