@@ -29,7 +29,7 @@ import (
 // A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
-	// It repeats cache.get, because that call would cost a hit 3 %.
+	// It repeats cache.get, because that call costs about 2 ns.
 	p := c.core.reads
 	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
