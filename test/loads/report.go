@@ -12,7 +12,7 @@ import (
 )
 
 // worstSeeds is how many lost seeds the summary describes for each release.
-const worstSeeds = 3
+const worstSeeds = 30
 
 // A page is text whose tabs form columns.
 type page struct{ text strings.Builder }

@@ -13,12 +13,14 @@ import (
 //
 // A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
 // readers, and no call has succeeded in the usual time since they began. Each new call then replaces the oldest overdue
-// orphan. An item may be slow on a healthy source too, so a key loses only one call that way.
+// orphan. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
+// too, so a key loses only one call that way.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
 
 	usual  time.Duration      // the longest of the recent calls that were not overdue; 0 before the first
-	prompt localcache.Instant // when the last of them began
+	last   time.Duration      // of the last of them
+	prompt localcache.Instant // when that one began
 	late   int                // calls that began later, and have become orphans
 
 	// coupled means that the calls share their queries, so that cancelling one fails others.
@@ -36,6 +38,9 @@ const (
 	// minLate is how many calls in a row show that the source has fallen behind. The default pool of pgx has as few as
 	// four connections.
 	minLate = 4
+
+	// manyOrphans show a backlog although some calls are fast. The pool of database/sql serves its queue at random.
+	manyOrphans = 32
 
 	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
 	decay = 8
@@ -57,11 +62,13 @@ func (b *backlog) add(c *demanded) {
 
 // victim returns the orphan that a new call replaces, or nil.
 func (b *backlog) victim() *demanded {
-	if b.coupled || b.late < minLate || b.orphans.Len() == 0 {
+	if b.coupled || b.orphans.Len() == 0 {
 		return nil
 	}
 	c := b.orphans.Front().Value.(*demanded)
-	if !b.overdue(c) {
+	fallenBehind := b.late >= minLate && b.overdue(c)
+	overtaken := b.orphans.Len() >= manyOrphans && b.last > 0 && localcache.Now().Sub(c.began) > 2*b.last
+	if !fallenBehind && !overtaken {
 		return nil
 	}
 	for _, key := range c.keys {
@@ -80,7 +87,7 @@ func (b *backlog) finished(c *demanded) {
 		return
 	}
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
-	b.usual = max(took, b.usual-b.usual/decay)
+	b.usual, b.last = max(took, b.usual-b.usual/decay), took
 	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
 		b.fastest, b.sawSingle = took/time.Duration(len(c.keys)), isSingle
 	}

@@ -322,9 +322,29 @@ func TestOneFastLoadDoesNotMakeTheOthersOverdue(t *testing.T) {
 			Check(t, errorOf(cache.Get(t.Context(), took.String())))
 		}
 		db.took = time.Second
-		giveUpOn(t, cache, Numbered("", 50))
-		if n := db.running.Load(); n != 50 {
-			t.Errorf("%d of 50 loads still run", n)
+		giveUpOn(t, cache, Numbered("", 30))
+		if n := db.running.Load(); n != 30 {
+			t.Errorf("%d of 30 loads still run", n)
+		}
+	})
+}
+
+// A pool that serves its queue at random answers some loads quickly, although it is far behind.
+func TestLongBacklogIsShedBesideFastLoads(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		lucky, queued := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
+		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
+			if strings.HasPrefix(key, "queued") {
+				return queued.load(ctx, key)
+			}
+			return lucky.load(ctx, key)
+		})
+		for _, key := range Numbered("", 100) {
+			Want(t, cache, key, key)
+			giveUpOn(t, cache, []string{"queued" + key})
+		}
+		if n := queued.running.Load(); n > 40 {
+			t.Errorf("%d loads run without a reader", n)
 		}
 	})
 }
