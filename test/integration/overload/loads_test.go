@@ -348,3 +348,30 @@ func TestLongBacklogIsShedBesideFastLoads(t *testing.T) {
 		}
 	})
 }
+
+// Many slow items beside fast ones look like that backlog, although the source is healthy.
+func TestSlowItemsBesideFastOnesLoseOneLoadAtMost(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		fast, slow := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
+		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
+			if strings.HasPrefix(key, "slow") {
+				return slow.load(ctx, key)
+			}
+			return fast.load(ctx, key)
+		})
+		reports := Numbered("slow", 100)
+		for _, round := range []string{"first", "second"} {
+			for _, report := range reports {
+				Want(t, cache, round+report, round+report)
+				_, _ = cache.Get(within(t, 10*time.Millisecond), report) // only a stored report arrives in time
+			}
+			time.Sleep(slow.took + time.Second)
+		}
+		for _, report := range reports {
+			Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), report)))
+		}
+		if n := slow.queries.Load(); n > int64(2*len(reports)) {
+			t.Errorf("%d reports took %d queries", len(reports), n)
+		}
+	})
+}
