@@ -1,12 +1,14 @@
 package simulation
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
@@ -181,7 +183,15 @@ func (h *history) joined(r *read, l *load) bool {
 	})
 	e := h.youngStall(r)
 	stallsLater := e != nil && e.began.at > r.began.at+h.margin() && h.calm(l.wanted(), e.began.at-1)
+	if h.mayQueue(r) { // it gets the result only while Redis holds that up
+		return alone && stallsLater && e.began.at <= l.ended.at && r.began.before(l.began)
+	}
 	return alone && (stallsLater || h.calm(l.wanted(), r.ended.at))
+}
+
+// mayQueue reports whether a batch needs more loader calls than run at once. It reads a key again only in that key's turn.
+func (h *history) mayQueue(r *read) bool {
+	return !h.loadMany && r.keys > cmp.Or(h.config.MaxConcurrentLoads, background.MaxParallel)
 }
 
 // returnedBeforeStore looks for a single read that has not waited for a healthy Redis to store its load.

@@ -275,6 +275,15 @@ var nearMisses = []struct {
 		}},
 		timeOut(1),
 	}},
+	{"a long batch, while Redis holds up another read's result", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{steps: []step{
+			{do: get}, {do: getMany, keys: 20, deadline: 400 * ms}, {after: 20 * ms, do: freezeData, lasts: 700 * ms},
+		}},
+		func(h *history, reads []*read) {
+			h.items[item{}].loads[0].caller = reads[0].call
+			timeOut(1)(h, reads)
+		},
+	}},
 	{"a slow lease", "a loaded value is not withheld", cacheReader, mutant{
 		stalledAt(500 * time.Microsecond),
 		func(h *history, reads []*read) {

@@ -461,6 +461,11 @@ var regressions = map[string]scenario{
 		options: []string{"bus only", "nested loader", "MaxConcurrentLoads"},
 		steps:   []step{{do: getMany, keys: hotKeys}, {after: 20 * ms, do: getItem, cache: 1}},
 	},
+	"a queued read takes what another flight is storing": {options: []string{"MaxConcurrentLoads"}, steps: []step{
+		{do: invalidate}, {do: getMany, keys: 12, deadline: 100 * ms},
+		{do: invalidate}, {do: getMany, keys: 12, bound: fresh},
+		{after: 60 * ms, do: freeze, lasts: 1500 * ms}, {do: getItem},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

@@ -212,7 +212,7 @@ func (r *read) spend(s *slot) {
 
 // giveUp ends the wait for a slot when the reader's context has ended.
 func (r *read) giveUp(ctx context.Context, s *slot) {
-	if r.settle(s) || r.flights.Done(s.flight) == nil || r.takeUnstored(s, s.flight.Data.status.effective()) {
+	if r.settle(s) || r.flights.Done(s.flight) == nil || r.takeUnstored(s, r.progressOf(s)) {
 		return
 	}
 	if r.waiting.budget.fallBack != 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {

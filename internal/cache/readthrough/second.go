@@ -30,7 +30,7 @@ func (r *read) considerSecond(now localcache.Instant) {
 		if r.settle(s) || r.flights.Done(s.flight) == nil {
 			continue
 		}
-		p := s.flight.Data.status.effective()
+		p := r.progressOf(s)
 		if !p.hinders(r.plan.keys, now, r.patience()) || r.takeUnstored(s, p) {
 			continue
 		}
@@ -45,6 +45,24 @@ func (r *read) considerSecond(now localcache.Instant) {
 	default:
 		r.startSecond(hindered)
 	}
+}
+
+// progressOf returns the progress of a slot's flight, or of another flight that is storing a result for this read.
+// A load that began after the read satisfies it, even if the read's own flight is still in a queue.
+func (r *read) progressOf(s *slot) progress {
+	own := s.flight.Data.status.effective()
+	sharesLoads := r.plan.lease == toFill && r.plan.loads()
+	if own.result != nil || !sharesLoads {
+		return own
+	}
+	running := r.loads.Running(s.Hash)
+	if running == nil {
+		return own
+	}
+	if other := running.Result.status.get(); other.result != nil && r.beganAt < other.validAt {
+		return other
+	}
+	return own
 }
 
 // takeUnstored answers a slot with a loaded result that is still on its way to Redis.

@@ -30,7 +30,8 @@ type progress struct {
 	marker string // loading, storing: the flight's lease, if it has one
 	loader *read  // loading: whose loader runs
 
-	result *outcome // storing: a value or an absence that the readers may already have
+	result  *outcome // storing: a value or an absence that the readers may already have
+	validAt uint64   // storing: when the loader was called; see Pipeline.clock
 
 	owner    *status // awaitingLoad: of the flight that loads
 	entitled bool    // awaitingLoad: that load satisfies this flight's readers, even if Redis does not store it

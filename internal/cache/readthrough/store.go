@@ -34,7 +34,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		if mayKeep && a.err == nil {
 			r.examine(a.flight, a.value)
 		}
-		a.Data.status.set(progress{state: storing, marker: a.marker, result: r.earlyResult(a)})
+		a.Data.status.set(progress{state: storing, marker: a.marker, result: r.earlyResult(a), validAt: validAt})
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
