@@ -5,6 +5,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -13,32 +14,47 @@ import (
 type Loads[R any] struct {
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*Load[R]
-	watches map[localcache.Key]*watch[R]
+	watches map[localcache.Key]map[*Watch[R]]bool
 }
 
-// A watch remembers the last load of a key for those who wait for something else.
-type watch[R any] struct {
-	watchers int
-	last     *Load[R]
+// A Watch notes the loads of some keys, for a caller that waits for something else.
+type Watch[R any] struct {
+	Claimed background.Signal // given when a load of one of the keys begins
+
+	all  *Loads[R]
+	last map[localcache.Key]*Load[R] // has every key; guarded by all.mu
 }
 
-// Watch notes the loads of a key until stop is called. stop returns the last one that was claimed while anybody watched, or nil.
-func (l *Loads[R]) Watch(k localcache.Key) (stop func() *Load[R]) {
+// Watch notes the running and the later loads of keys. The caller must call Stop.
+func (l *Loads[R]) Watch(keys []localcache.Key) *Watch[R] {
+	w := &Watch[R]{Claimed: background.NewSignal(), all: l, last: make(map[localcache.Key]*Load[R], len(keys))}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := l.watches[k]
-	if w == nil {
-		w = &watch[R]{last: l.byKey[k]}
-		lists.Put(&l.watches, k, w)
+	for _, k := range keys {
+		w.last[k] = l.byKey[k]
+		watches := l.watches[k]
+		lists.Put(&watches, w, true)
+		lists.Put(&l.watches, k, watches)
 	}
-	w.watchers++
-	return func() *Load[R] {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if w.watchers--; w.watchers == 0 {
-			delete(l.watches, k)
+	return w
+}
+
+// Last returns the last load of a key that the watch has noted, or nil. That load may have ended.
+func (w *Watch[R]) Last(k localcache.Key) *Load[R] {
+	w.all.mu.Lock()
+	defer w.all.mu.Unlock()
+	return w.last[k]
+}
+
+// Stop ends the watch.
+func (w *Watch[R]) Stop() {
+	w.all.mu.Lock()
+	defer w.all.mu.Unlock()
+	for k := range w.last {
+		delete(w.all.watches[k], w)
+		if len(w.all.watches[k]) == 0 {
+			delete(w.all.watches, k)
 		}
-		return w.last
 	}
 }
 
@@ -61,8 +77,9 @@ func (l *Loads[R]) Claim(k localcache.Key, span trace.SpanContext, result R) (lo
 	}
 	load = &Load[R]{Span: span, Done: make(chan struct{}), Result: result, key: k}
 	lists.Put(&l.byKey, k, load)
-	if w := l.watches[k]; w != nil {
-		w.last = load
+	for w := range l.watches[k] {
+		w.last[k] = load
+		w.Claimed.Give()
 	}
 	return load, true
 }

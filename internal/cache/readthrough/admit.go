@@ -1,7 +1,6 @@
 package readthrough
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -21,24 +20,14 @@ func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflig
 	if r.Limiter.Max == 0 || r.loadsOnConnection() { // a call that holds a slot may need that connection or its locks
 		return flights, nil
 	}
-	flights = lists.Filter(flights, func(f *flight) bool { // waiting for a running load needs no slot
-		running := r.loads.Running(r.claimKey(f))
-		if running == nil || r.plan.lease == noLease {
-			return !r.skipLoad(ctx, f)
-		}
-		r.await(f, running)
-		return false
-	})
+	watch := r.loads.Watch(lists.Map(flights, r.claimKey))
+	defer watch.Stop()
+	flights = lists.Filter(r.leaveToOthers(flights, watch), func(f *flight) bool { return !r.skipLoad(ctx, f) })
 	if len(flights) == 0 {
 		return nil, nil
 	}
-	// Another flight of the same key may get its slot first. Its load then answers this one too: see takeShared.
-	watches := lists.Map(flights, func(f *flight) func() *claim { return r.loads.Watch(r.claimKey(f)) })
 	ticket, began := r.Limiter.Request(r.plan.priority), time.Now()
-	err := r.awaitSlot(ctx, ticket, flights)
-	for i, stop := range watches {
-		flights[i].Data.awaited = cmp.Or(stop(), flights[i].Data.awaited)
-	}
+	flights, err := r.awaitSlot(ctx, ticket, flights, watch)
 	r.Node.Telemetry.LoadQueueWait(ctx, r.Keys.Cache, time.Since(began))
 	if err != nil {
 		ticket.Release()
@@ -48,31 +37,51 @@ func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflig
 	return flights, ticket
 }
 
-// awaitSlot gives up if nobody wants the flights any more. It checks that when the caller leaves, and when the slot is granted.
-func (r *read) awaitSlot(ctx context.Context, ticket *inflight.Ticket, flights []*flight) error {
+type loadWatch = inflight.Watch[sharedResult]
+
+// leaveToOthers lets flights wait for the loads that other flights of their keys have begun, which needs no slot.
+// It returns the remaining flights.
+func (r *read) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*flight) {
+	for _, f := range flights {
+		if load := watch.Last(r.claimKey(f)); load != nil && r.plan.lease != noLease {
+			r.await(f, load)
+		} else {
+			rest = append(rest, f)
+		}
+	}
+	return rest
+}
+
+// awaitSlot returns the flights that still need the slot. It gives up if nobody wants them any more, and checks that
+// when the caller leaves and when the slot is granted.
+func (r *read) awaitSlot(
+	ctx context.Context, ticket *inflight.Ticket, flights []*flight, watch *loadWatch,
+) ([]*flight, error) {
 	select {
 	case <-ticket.Granted:
-		return nil
+		return flights, nil
 	default:
 	}
 	if r.plan.shared && r.plan.priority == inflight.Background {
-		return errDeclined // users could join these flights, and would wait behind all others
+		return flights, errDeclined // users could join these flights, and would wait behind all others
 	}
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
-		return errDeclined // a reader that already has its value would wait
+		return flights, errDeclined // a reader that already has its value would wait
 	}
-	for leader, granted := r.borrow().CallerDone(), false; !granted; {
+	for leader, granted := r.borrow().CallerDone(), false; !granted && len(flights) > 0; {
 		select {
 		case <-ticket.Granted:
 			granted = true
+		case <-watch.Claimed:
 		case <-ctx.Done():
-			return background.Cause(ctx)
+			return flights, background.Cause(ctx)
 		case <-leader:
 			leader = nil
 		}
+		flights = r.leaveToOthers(flights, watch)
 		if r.deserted() && !slices.ContainsFunc(flights, r.awaited) {
-			return errDeclined
+			return flights, errDeclined
 		}
 	}
-	return nil
+	return flights, nil
 }

@@ -375,3 +375,19 @@ func TestSlowItemsBesideFastOnesLoseOneLoadAtMost(t *testing.T) {
 		}
 	})
 }
+
+// Two flights of one key wait for a slot, with other keys between them.
+func TestQueuedReadTakesTheLoadThatBeginsFirst(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := &source{took: 100 * time.Millisecond}
+		config := nearcache.Config[string]{Codec: nearcache.String(), Load: db.load, MaxConcurrentLoads: 1}
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), config)
+		var earlier sync.WaitGroup
+		defer earlier.Wait()
+		for _, key := range append([]string{"running", "wanted"}, Numbered("between", 5)...) {
+			earlier.Go(func() { Want(t, cache, key, key) })
+			time.Sleep(time.Millisecond)
+		}
+		Check(t, errorOf(cache.Get(within(t, 3*db.took), "wanted", nearcache.Fresh())))
+	})
+}
