@@ -178,7 +178,7 @@ func (h *history) joined(r *read, l *load) bool {
 	if !plain || !during || !h.isForeground(l) || h.writesWithin(r.item, l.wanted(), r.ended.at) > 0 {
 		return false
 	}
-	alone := !slices.ContainsFunc(h.items[r.item].loads, func(other *load) bool {
+	alone := !h.mayJoinStricter(r, l) && !slices.ContainsFunc(h.items[r.item].loads, func(other *load) bool {
 		return other != l && other.overlaps(l.wanted()-h.margin(), r.ended.at)
 	})
 	e := h.youngStall(r)
@@ -187,6 +187,15 @@ func (h *history) joined(r *read, l *load) bool {
 		return alone && stallsLater && e.began.at <= l.ended.at && r.began.before(l.began)
 	}
 	return alone && (stallsLater || h.calm(l.wanted(), r.ended.at))
+}
+
+// mayJoinStricter reports whether a read may have joined the flight of a strict read, which came too late for a load.
+// Only Redis can prove that a load is still current when it ends.
+func (h *history) mayJoinStricter(r *read, l *load) bool {
+	return !h.redis && slices.ContainsFunc(h.items[r.item].reads, func(other *read) bool {
+		between := l.began.at <= other.began.at && other.began.at <= r.began.at
+		return other.node == r.node && other.call != l.caller && other.strict() && between
+	})
 }
 
 // mayQueue reports whether a batch needs more loader calls than run at once. It reads a key again only in that key's turn.

@@ -284,6 +284,12 @@ var nearMisses = []struct {
 			timeOut(1)(h, reads)
 		},
 	}},
+	{"a later strict read without Redis", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{[]string{"bus only"}, []step{
+			{do: get}, {after: 10 * ms, do: get, deadline: 400 * ms}, {after: 500 * ms, do: get, bound: fresh},
+		}},
+		timeOut(1),
+	}},
 	{"a slow lease", "a loaded value is not withheld", cacheReader, mutant{
 		stalledAt(500 * time.Microsecond),
 		func(h *history, reads []*read) {

@@ -466,6 +466,12 @@ var regressions = map[string]scenario{
 		{do: invalidate}, {do: getMany, keys: 12, bound: fresh},
 		{after: 60 * ms, do: freeze, lasts: 1500 * ms}, {do: getItem},
 	}},
+	"a plain read joins the flight of a strict one": {
+		options: []string{"bus only", "MaxConcurrentLoads"},
+		steps: []step{
+			{do: getItem}, {do: getItem}, {do: getMany, keys: 3, bypass: nearcache.BypassL1}, {do: getItem, deadline: 100 * ms},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
