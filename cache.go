@@ -125,6 +125,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 			Load: config.loader, LoadMany: config.safeLoadMany(),
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
 			MaxConcurrentLoads: config.MaxConcurrentLoads, TraceKeys: client.options.TraceKeys,
+			NoMarkers: config.NoMarkers && !n.NoRedis,
 		})
 		m.attach(client, config, role)
 		read := m.ForUpdate

@@ -61,6 +61,7 @@ func erase[V any](c Config[V]) erasedConfig {
 		LoadTimeout: c.LoadTimeout, MaxConcurrentLoads: c.MaxConcurrentLoads, RequestScoped: c.RequestScoped,
 		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate,
 		RefreshInvalidated: c.RefreshInvalidated, SourceLag: c.SourceLag, Shadow: c.Shadow, FailSafe: c.FailSafe,
+		NoMarkers: c.NoMarkers,
 	}
 	if load := c.LoadMany; load != nil {
 		e.LoadMany = func(ctx context.Context, keys []string) (map[string]erased.Value, error) {

@@ -178,6 +178,19 @@ type Config[V any] struct {
 	// During a rollout, caches of several versions run side by side. An item has one Redis key, which holds each version that was
 	// loaded. So a write, a deletion and a tag reach all versions.
 	Version string
+
+	// NoMarkers makes the cache write nothing but encoded values into its items' keys. Set it while code without this library
+	// reads them, such as the previous release during a rollout. That code would take a lease or an absence marker for a value.
+	// Default false. Nodes with and without it run side by side, and docs/cache-aside.md has the steps.
+	//
+	// A load takes no lease, and stores its value only if the key is empty. The staleness bound, Fresh and read-your-writes hold.
+	// While any node has the option, two things are lost. Each node loads for itself, and only its own readers share the load.
+	// And a load that began before another node's or program's deletion may store the old value after it, as in cache-aside.
+	// Redis then serves that value until the next write or its TTL.
+	//
+	// With NegativeTTL, Redis gets no absence, and L1 reuses one for at most Options.MaxStaleness. Version, Store, SourceLag,
+	// RefreshAhead, StaleWhileRevalidate and NewTagged need markers or headers, so they are refused.
+	NoMarkers bool
 }
 
 // EntryOptions are what Config.Entry decides for one item. A zero field means the value in Config, not "no time left".
@@ -321,8 +334,24 @@ func (c erasedConfig) validate(client Options) error {
 		within("SourceLag", c.SourceLag, time.Millisecond, 10*time.Minute).unless(c.SourceLag == 0),
 		{len(c.Version) > valuecodec.MaxVersionLength, "Version", fmt.Sprintf("%q", c.Version), fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength)},
 		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "incomplete", "must have both Encode and Decode, or neither"},
-	}, c.Shadow.rules(loads), c.FailSafe.rules(client, c.LoadTimeout))
+	}, c.markerRules(), c.Shadow.rules(loads), c.FailSafe.rules(client, c.LoadTimeout))
 }
+
+// markerRules refuse the features that write something other than a value into an item's key.
+func (c erasedConfig) markerRules() []rule {
+	return []rule{
+		{c.NoMarkers && c.Version != "", "Version", fmt.Sprintf("%q", c.Version),
+			"conflicts with NoMarkers: it puts a header before each value, so set it after the rollout"},
+		{c.NoMarkers && c.Store != nil, "Store", "set",
+			"conflicts with NoMarkers: it holds a marker in the key while it runs, so write the source yourself, and then call Delete"},
+		{c.NoMarkers && c.SourceLag != 0, "SourceLag", c.SourceLag,
+			"conflicts with NoMarkers: it dates a load by its lease, so load from the primary until the rollout has ended"},
+		{c.NoMarkers && c.RefreshAhead > 0, "RefreshAhead", c.RefreshAhead, refreshNeedsMarkers},
+		{c.NoMarkers && c.StaleWhileRevalidate != 0, "StaleWhileRevalidate", c.StaleWhileRevalidate, refreshNeedsMarkers},
+	}
+}
+
+const refreshNeedsMarkers = "conflicts with NoMarkers: a slow refresh puts a lease into the key, so set it after the rollout"
 
 func (s FailSafe) rules(client Options, loadTimeout time.Duration) []rule {
 	off := s.MaxAge == 0

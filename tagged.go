@@ -20,7 +20,7 @@ import (
 // L1 caches generations like any item. So a read costs one more hit per tag, plus one for the whole cache. Only this library can
 // compute an item's Redis key, to write or delete it.
 //
-// Values, codecs and options are those of [Config], except Store, Remove, FailSafe and SourceLag. While Redis is unavailable the
+// Values, codecs and options are those of [Config], except Store, Remove, FailSafe, SourceLag and NoMarkers. While Redis is unavailable the
 // loader answers, as for a Cache.
 //
 // Without Redis (Options.Bus), each node keeps its own generations in L1, for each tag and each item. Invalidations, writes and

@@ -51,6 +51,8 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 		return nil, errs.Config(config.Name, "SourceLag", config.SourceLag, "is not supported with tags: the loader must see every change that was committed before a tag is invalidated")
 	case config.Store != nil || config.Remove != nil:
 		return nil, errs.Config(config.Name, "Store or Remove", "set", "is not supported with tags: change the source, and then call Delete")
+	case config.NoMarkers:
+		return nil, errs.Config(config.Name, "NoMarkers", true, "is not supported with tags: an item's key begins with the generations of its tags, which only this library can read, so use New")
 	}
 	n := client.node
 	index := &tags.Index{

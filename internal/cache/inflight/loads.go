@@ -100,3 +100,12 @@ func (l *Loads[R]) Running(k localcache.Key) *Load[R] {
 	defer l.mu.Unlock()
 	return l.byKey[k]
 }
+
+// Each calls do for every running load. do must not use the Loads.
+func (l *Loads[R]) Each(do func(*Load[R])) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, load := range l.byKey {
+		do(load)
+	}
+}

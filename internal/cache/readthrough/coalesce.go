@@ -50,6 +50,8 @@ type job struct {
 	awaited *claim // the last load of this process that it waited for
 	leases  leaseWait
 
+	supersedes *creation // the value that its load replaces, or nil: see read.supersedes
+
 	// Any goroutine may use these.
 	status status
 	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
@@ -159,7 +161,8 @@ func (r *read) coalesce(s *slot) {
 			return
 		}
 		filled, held := r.View.FilledAt(s.Hash)
-		s.flight.Data.replaces = held && (s.Result == localcache.Stale || filled >= r.plan.Began)
+		tooOld := s.Result == localcache.Stale || r.plan.noMarkers && r.holdsUnstored(s.Hash)
+		s.flight.Data.replaces = held && (tooOld || filled >= r.plan.Began)
 	} else {
 		from = cmp.Or(r.plan.refill, r.owner(s.Key))
 		f := &flight{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}

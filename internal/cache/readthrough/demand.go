@@ -67,7 +67,7 @@ func (r *read) keptUntil(a *attempt) localcache.Instant {
 		var until localcache.Instant
 		a.Data.first.whileAtLease(func() { until = localcache.Now().Add(r.staleness) })
 		return until
-	case a.refusal == nil, r.plan.remembers:
+	case a.refusal == nil, a.unmarked(), r.plan.remembers:
 		return localcache.Never
 	case errors.Is(a.refusal, errLeased):
 		return 0

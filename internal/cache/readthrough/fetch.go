@@ -49,6 +49,9 @@ func (r *read) mayPresume(f *flight) bool {
 	if j.from.TracksKeys() { // the lease's connection registers no key, and the guess needs all pushes
 		return false
 	}
+	if r.plan.noMarkers { // no lease would check the guess
+		return false
+	}
 	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Healthy(j.from) &&
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
@@ -80,6 +83,12 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		if flights = slices.DeleteFunc(slices.Clone(flights), r.withoutRedis); len(flights) == 0 {
 			return true
 		}
+	}
+	if err := r.awaitUndoneStores(ctx, flights); err != nil {
+		for _, f := range flights {
+			f.Data.reply = l2.Reply{State: l2.Unavailable, Err: err}
+		}
+		return true
 	}
 	remote, asking := r.Node.Remote, ctx
 	if slices.ContainsFunc(flights, func(f *flight) bool { return !f.Confirmed }) {

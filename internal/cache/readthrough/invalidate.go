@@ -11,6 +11,9 @@ import (
 // Invalidate evicts a key, voids its running fetches and wakes the loads that wait for it. It does not block.
 func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted bool) {
 	p.lag.Mark(k)
+	if p.NoMarkers && cause == localcache.Local {
+		markOverwritten(p.loads.Running(k))
+	}
 	p.Counts.Changes.Add(1)
 	isEcho := p.Node.MissPredictor.TakeEcho(k, cause)
 	if isEcho {
@@ -30,7 +33,13 @@ func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted
 }
 
 // Emptied records that all items may have been deleted.
-func (p *Pipeline) Emptied() { p.lag.MarkAll() }
+func (p *Pipeline) Emptied() {
+	p.lag.MarkAll()
+	if p.NoMarkers {
+		p.loads.Each(markOverwritten)
+		p.Node.Unstored.Flush() // no deletion finds the absences there
+	}
+}
 
 // WakeAll makes every waiting load look at Redis again.
 func (p *Pipeline) WakeAll() { p.waiters.WakeAll() }

@@ -127,6 +127,10 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 	if r.plan.lease == noLease {
 		return attempts
 	}
+	if r.plan.noMarkers {
+		r.forgoLeases(attempts)
+		return attempts
+	}
 	var wanted []*attempt
 	for _, a := range attempts {
 		a.Data.status.set(progress{state: leasing})

@@ -76,7 +76,7 @@ type Config struct {
 	LoadMany                            LoadManyFunc
 	LoadTimeout, SoftTimeout, SourceLag time.Duration
 	MaxConcurrentLoads                  int
-	TraceKeys                           bool
+	NoMarkers, TraceKeys                bool
 }
 
 // Hooks connect the features that build on the pipeline. Set them before the first read. Only Events is required.

@@ -157,6 +157,7 @@ type plan struct {
 	lease     leaseKind
 	fillsL1   bool
 	remembers bool // in fail-safe
+	noMarkers bool // the lease is only this node's claim: see unmarked.go
 
 	// shared means that the read joins other readers' flights and they join its own. Its loads then outlive its caller.
 	shared bool
@@ -191,6 +192,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys in
 	pl.load, pl.loadMany = p.loaders(caller, batch)
 	if q.Stores() {
 		pl.shared, pl.lease, pl.fillsL1, pl.remembers = true, toFill, true, p.FailSafe != nil
+		pl.noMarkers = p.NoMarkers
 		pl.warms = q.flags&(Warming|Untracked) == Warming && !p.Node.NoRedis
 	}
 	if pl.call, pl.priority = callerOf(ctx); pl.call != nil {

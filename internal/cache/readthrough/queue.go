@@ -185,9 +185,10 @@ func (r *read) await(f *flight, running *claim) {
 			r.resolve(ctx, one, true)
 			return
 		}
+		f.Data.supersedes = r.supersedes(f)
 		switch {
 		case r.takeShared(f):
-		case r.plan.second:
+		case r.plan.second, f.Data.supersedes != nil:
 			r.enqueue(one)
 		default:
 			r.refetch(ctx, f)

@@ -25,6 +25,7 @@ type sharedResult struct {
 	expires localcache.Instant
 
 	leaseless bool
+	created   *creation // what a load without a lease has stored, or nil
 
 	status *status // of the flight that loads; set from the start
 }

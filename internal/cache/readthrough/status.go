@@ -2,6 +2,7 @@ package readthrough
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/localcache"
@@ -55,6 +56,8 @@ type status struct {
 	current progress
 	changed chan struct{} // nil unless a reader watches
 	second  *claim        // the last second load for one of its readers, or nil
+
+	overwritten atomic.Bool // with NoMarkers: this node has written the key since the flight claimed its load
 }
 
 func (s *status) set(p progress) {

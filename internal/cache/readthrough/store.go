@@ -38,7 +38,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
-	var leased []*attempt
+	var leased, unmarked []*attempt
 	var replacements []l2.Replacement
 	for _, a := range attempts {
 		switch {
@@ -53,6 +53,8 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 				ttl = 0
 			}
 			leased, replacements = append(leased, a), append(replacements, l2.Replacement{Key: r.Keys.Full(a.Data.key), Expected: a.marker, Data: data, TTL: ttl})
+		case a.unmarked():
+			unmarked = append(unmarked, a)
 		case !a.result.ok, errors.Is(a.refusal, errLeased):
 		case a.refusal != nil:
 			r.keepUnstored(a, a.result.entry, began)
@@ -64,6 +66,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 	if r.plan.lease == toRefresh {
 		background.ForEach(len(attempts), func(i int) { r.storeRefreshed(lasting, attempts[i]) })
 	}
+	r.storeUnmarked(lasting, unmarked, began)
 	stillValidAt := r.clock.Add(1)
 	r.replaceLeases(lasting, leased, replacements)
 	r.releaseLeases(ctx, attempts)
@@ -79,7 +82,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
 			shared := &a.claim.Result
 			shared.outcome, shared.validAt, shared.leaseless = a.outcome, validAt, a.refusal != nil
-			if a.stored {
+			if a.stored && !a.unmarked() {
 				shared.validAt = stillValidAt
 			} else if r.Node.NoRedis && a.err == nil {
 				shared.expires = localcache.Now().Add(r.Expiry.MaxRemote(a.result.entry, 0))
@@ -92,7 +95,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 
 // earlyResult returns what readers may have while Redis stores it, or nil.
 func (r *read) earlyResult(a *attempt) *outcome {
-	if r.plan.lease != toFill || a.marker == "" || errs.Failure(a.err) != nil {
+	if r.plan.lease != toFill || a.marker == "" && !a.unmarked() || errs.Failure(a.err) != nil {
 		return nil
 	}
 	return new(a.outcome)
@@ -114,7 +117,7 @@ func (r *read) encode(a *attempt) (result storable) {
 	}
 	var err error
 	if r.plan.lease == toFill || r.plan.lease == toRefresh {
-		if result.entry, err = r.Expiry.Of(a.Data.key, a.value); err != nil && a.leased() {
+		if result.entry, err = r.Expiry.Of(a.Data.key, a.value); err != nil && (a.leased() || a.unmarked()) {
 			a.outcome = outcome{err: err}
 			return result
 		}
@@ -253,6 +256,9 @@ func (r *read) handOver(a *attempt) {
 	r.loads.Release(a.claim)
 	o := a.outcome
 	o.reply = &l2.Reply{State: l2.Leased, Data: []byte(a.marker), Over: new(a.Data.reply)}
+	if r.plan.noMarkers {
+		o.reply = unmarkedReply(a)
+	}
 	if r.end(a.flight, o) {
 		a.marker = ""
 	}

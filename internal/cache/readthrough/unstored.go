@@ -44,7 +44,8 @@ func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 			r.View.Discard(a.Key)
 		}
 		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
-		keptForBound := !errors.Is(a.refusal, errLeased) && r.Node.DegradedTTL == 0 && !r.lag.Within(a.Key, began)
+		hasBound := r.Node.DegradedTTL == 0 || a.unmarked() && !r.owner(a.Data.key).Degraded()
+		keptForBound := !errors.Is(a.refusal, errLeased) && hasBound && !r.lag.Within(a.Key, began)
 		if keptForBound {
 			r.flights.ShareLoad(a.flight, a.unstored, began)
 		}
@@ -60,7 +61,9 @@ func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Ins
 	if entry.NoStore || a.absent && ttl == 0 {
 		return false // Redis would not have kept it either
 	}
-	r.noteUnstored(a.Key, a.refusal)
+	if !a.unmarked() {
+		r.noteUnstored(a.Key, a.refusal)
+	}
 	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
 	if ttl <= 0 || r.lag.Within(a.Key, began) {
 		return false

@@ -20,9 +20,10 @@ import (
 
 // ForUpdate returns an item's current value and what its key holds, once no load or write of the key is running.
 // If the value had to be loaded, the key holds a lease from before that load. The caller must replace it or give it back.
+// With NoMarkers there is no such lease.
 // A value that this cache cannot read is an error, unless the loader supplies the current one.
 func (p *Pipeline) ForUpdate(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
-	return p.current(ctx, plan{asksRedis: true, lease: toUpdate, seesPrevious: true}, key)
+	return p.current(ctx, plan{asksRedis: true, lease: toUpdate, noMarkers: p.NoMarkers, seesPrevious: true}, key)
 }
 
 // runForWriter is runOne with the cache's loader, on behalf of the caller.

@@ -281,6 +281,21 @@ func (ls *Leases) ReplaceMany(ctx context.Context, replacements []Replacement) {
 	}
 }
 
+// CreateEach is ReplaceMany for keys that must be empty. It ignores Expected, and every TTL must be positive.
+func (ls *Leases) CreateEach(ctx context.Context, values []Replacement) {
+	if len(values) == 1 {
+		v := &values[0]
+		v.Replaced, v.Err = ls.Acquire(ctx, v.Key, rueidis.BinaryString(v.Data), v.TTL)
+		return
+	}
+	keys := lists.Map(values, func(v Replacement) string { return v.Key })
+	for i, result := range ls.store.each(ctx, false, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		return leaseCommand(redis, keys[i], rueidis.BinaryString(values[i].Data), values[i].TTL)
+	}) {
+		values[i].Replaced, values[i].Err = result.Error() == nil, reply.FirstError(result.Error())
+	}
+}
+
 // replaceCommand sends the whole script, because a pipeline cannot react to NOSCRIPT.
 func replaceCommand(redis rueidis.Client, p Replacement, tombstone []string) rueidis.Completed {
 	return redis.B().Eval().Script(lua.Replace).Numkeys(int64(1+len(tombstone))).Key(p.Key).Key(tombstone...).
