@@ -115,12 +115,14 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 		keys.Hidden = tags.LocationBytes
 	}
 	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
+	m.absence = absenceOf(config.NotFound)
 	m.entry.Supply.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = readthrough.New(readthrough.Config{
 			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure,
+			LoadError: m.absence.ofLoad, ReadError: m.absence.forReader,
 			Values: config.values, Codec: config.codec(keys, client.options), Expiry: config.expiry(keys),
 			Load: config.loader, LoadMany: config.safeLoadMany(),
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
@@ -155,9 +157,10 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 // It implements node.Member and node.Typed.
 type member struct {
 	*readthrough.Pipeline
-	entry  node.Cache
-	tagged *tagged // the Tagged whose items these are, or nil
-	feed   feed
+	entry   node.Cache
+	tagged  *tagged // the Tagged whose items these are, or nil
+	feed    feed
+	absence absence
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated

@@ -61,7 +61,7 @@ func erase[V any](c Config[V]) erasedConfig {
 		LoadTimeout: c.LoadTimeout, MaxConcurrentLoads: c.MaxConcurrentLoads, RequestScoped: c.RequestScoped,
 		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate,
 		RefreshInvalidated: c.RefreshInvalidated, SourceLag: c.SourceLag, Shadow: c.Shadow, FailSafe: c.FailSafe,
-		NoMarkers: c.NoMarkers,
+		NoMarkers: c.NoMarkers, NotFound: c.NotFound,
 	}
 	if load := c.LoadMany; load != nil {
 		e.LoadMany = func(ctx context.Context, keys []string) (map[string]erased.Value, error) {
@@ -104,7 +104,7 @@ func loaderOf[V any](load loadFunc[V]) readthrough.Loader {
 
 func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, error) {
 	value, err := load(ctx, key)
-	return erased.Of(&value), unambiguous(safeError(err), 1)
+	return erased.Of(&value), err
 }
 
 // eraseChange converts the function of Update.
@@ -120,13 +120,13 @@ func (c erasedConfig) safeLoadMany() readthrough.LoadManyFunc {
 	if c.LoadMany == nil {
 		return nil
 	}
-	cache, load := c.Name, c.LoadMany
+	cache, load, absence := c.Name, c.LoadMany, absenceOf(c.NotFound)
 	return func(ctx context.Context, keys []string) (map[string]erased.Value, map[string]error, error) {
 		values, err := load(ctx, slices.Clone(keys))
 		if err == nil {
 			return values, nil, nil
 		}
-		byKey, rest := splitByKey(cache, safeError(err), keys)
+		byKey, rest := absence.splitByKey(cache, safeError(err), keys)
 		return values, byKey, rest
 	}
 }

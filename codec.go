@@ -14,7 +14,7 @@ import (
 // A Codec converts between values and what Redis stores. Redis stores the result of Encode unchanged, so any program can read it.
 //
 // Both functions are called from many goroutines at once. Decode may retain its bytes and must not modify them. If the bytes mean
-// that there is no item, as null does in JSON, Decode returns ErrNotFound or an error that wraps it.
+// that there is no item, as null does in JSON, Decode returns an error that matches ErrNotFound or Config.NotFound.
 type Codec[V any] struct {
 	Encode func(V) ([]byte, error)
 	Decode func([]byte) (V, error)
@@ -68,10 +68,14 @@ func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V](
 type Sized = heapsize.Sized
 
 func (c erasedConfig) codec(keys keycodec.Space, options Options) *valuecodec.Codec {
+	decode, absence := safeConvert("Decode", c.Codec.Decode), absenceOf(c.NotFound)
 	return &valuecodec.Codec{
 		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
-		Marshal:    safeConvert("Encode", c.Codec.Encode),
-		Unmarshal:  safeConvert("Decode", c.Codec.Decode),
+		Marshal: safeConvert("Encode", c.Codec.Encode),
+		Unmarshal: func(data []byte) (erased.Value, error) {
+			value, err := decode(data)
+			return value, absence.withErrNotFound(err)
+		},
 		IsJSON:     c.isJSON,
 		Borrows:    !c.isJSON && c.valueType.Kind() != reflect.String,
 		Unused:     !options.encodes(),

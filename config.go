@@ -56,6 +56,13 @@ type Config[V any] struct {
 	// also logged. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
 
+	// NotFound is the program's own error for an item that does not exist, such as sql.ErrNoRows. Default nil.
+	//
+	// An error of a loader or of Codec.Decode that matches it counts as ErrNotFound, under the same rules. Every reader of an
+	// absent item then gets an error that matches both, whether the answer comes from the loader, L1 or Redis. Test it
+	// with errors.Is, not with ==. A panic or the cause of a cancellation matches neither.
+	NotFound error
+
 	// RequestScoped keeps every load inside the call that started it. Set it if a loader uses something that ends with
 	// the request and that the library cannot see, such as a transaction in a closure for GetFunc. Default false: a load
 	// may outlive its caller.
@@ -269,7 +276,7 @@ type Shadow struct {
 //	Load: nearcache.LoadFromGetter(getter.Get, groupcache.AllocatingByteSliceSink),
 //	Codec: nearcache.Bytes(),
 //
-// The getter's error is returned unchanged. If the getter has its own error for a missing item, wrap ErrNotFound in it, because only that is cached.
+// The getter's error is returned unchanged. If the getter has its own error for a missing item, set Config.NotFound.
 func LoadFromGetter[Sink any](get func(ctx context.Context, key string, destination Sink) error, sink func(*[]byte) Sink) func(context.Context, string) ([]byte, error) {
 	return func(ctx context.Context, key string) ([]byte, error) {
 		var value []byte
@@ -315,6 +322,8 @@ func (c erasedConfig) validate(client Options) error {
 		{strings.Contains(c.Prefix, keycodec.Reserved), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must not contain %q, which marks the library's own keys", keycodec.Reserved)},
 		{len(client.Prefixes) > 0 && !lists.UnderOneOf(c.Prefix, client.Prefixes), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", client.Prefixes)},
 		{!loads && without, "Load", "nil", "is required without Redis, unless LoadMany is set: nothing else has values"},
+		{c.NotFound != nil && !identifiesAbsence(c.NotFound), "NotFound", fmt.Sprintf("a %T", c.NotFound),
+			"must be an error that errors.Is can match and that means only an absent item, such as sql.ErrNoRows"},
 		within("TTL", c.TTL, time.Millisecond, expiry.MaxTTL),
 		within("LocalTTL", c.LocalTTL, time.Millisecond, expiry.MaxTTL),
 		within("NegativeTTL", c.NegativeTTL, 0, expiry.MaxTTL),

@@ -15,6 +15,7 @@ import (
 var (
 	// ErrNotFound means that there is no such item. A loader returns it, or an error that wraps it, when its source has nothing
 	// under the key, and Get passes it on. Without a loader, Get returns it for a key that Redis does not hold.
+	// Config.NotFound adds the program's own error.
 	ErrNotFound = errs.ErrNotFound
 
 	// ErrClosed is returned by every call on a closed client and on its caches. The errors of a cache that was closed alone also match it.
@@ -95,7 +96,7 @@ func (e *PanicError) Error() string {
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	if errors.Is(err, ErrNotFound) {
-		return notAnAbsence{err}
+		return notAnAbsence{error: err}
 	}
 	return err
 }

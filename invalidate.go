@@ -25,7 +25,7 @@ func (c *Cache[V]) Invalidate(ctx context.Context, keys ...string) error {
 
 func (c *cache) invalidate(ctx context.Context, keys []string) error {
 	failures, err := c.writes.Delete(ctx, keys, false)
-	return writeFailure(c.name(), "invalidate", err, failureOfKeys(keys, failures))
+	return c.writeFailure("invalidate", err, failureOfKeys(keys, failures))
 }
 
 // Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item of a
@@ -159,7 +159,7 @@ func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, 
 		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.name())
 	}
 	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
-	return removed, writeFailure(c.name(), "clear", nil, err)
+	return removed, c.writeFailure("clear", nil, err)
 }
 
 // BulkOptions pace Warm and Clear, which go through many keys and must leave the server to its other users.

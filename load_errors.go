@@ -1,19 +1,108 @@
 package nearcache
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // An error that matches ErrNotFound is cached as an absence. This file decides for which keys a loader's error may match it.
+// Config.NotFound exists only at the edge: a loader's error gains ErrNotFound on its way in, and a reader's error
+// gains Config.NotFound on its way out.
+
+// An absence knows the errors by which one cache's items do not exist.
+type absence struct {
+	own  error // Config.NotFound, or nil
+	both error // what readers get in place of a bare ErrNotFound
+}
+
+func absenceOf(own error) absence { return absence{own: own, both: &twoErrors{own, ErrNotFound}} }
+
+// reportedBy reports whether an error says that an item does not exist.
+func (a absence) reportedBy(err error) bool { return errors.Is(err, ErrNotFound) || a.isOwn(err) }
+
+// isOwn is errors.Is for Config.NotFound. Like ErrNotFound, that does not count as a panic's value, as the cause of a
+// cancellation, or beside a failure.
+func (a absence) isOwn(err error) bool {
+	if !a.matchesOwn(err) || background.IsEnded(err) {
+		return false
+	}
+	var parts []error
+	switch e := err.(type) { //nolint:errorlint // each level of the tree is visited
+	case *PanicError, notAnAbsence:
+		return false
+	case interface{ Unwrap() error }:
+		parts = []error{e.Unwrap()}
+	case interface{ Unwrap() []error }:
+		parts = e.Unwrap()
+	}
+	matchesItself := !slices.ContainsFunc(parts, a.matchesOwn)
+	return matchesItself || slices.ContainsFunc(parts, a.isOwn)
+}
+
+func (a absence) matchesOwn(err error) bool { return a.own != nil && errors.Is(err, a.own) }
+
+// ofLoad converts the error of a load of one key.
+func (a absence) ofLoad(err error) error { return a.unambiguous(safeError(err), 1) }
+
+// withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
+func (a absence) withErrNotFound(err error) error {
+	if a.isOwn(err) && !errors.Is(err, ErrNotFound) {
+		return &twoErrors{err, ErrNotFound}
+	}
+	return err
+}
+
+// forReader makes an absence match both errors, and a failure neither.
+func (a absence) forReader(err error) error {
+	switch {
+	case a.own == nil:
+		return err
+	case err == ErrNotFound: //nolint:errorlint // a cached absence allocates nothing
+		return a.both
+	case errors.Is(err, ErrNotFound) && !a.matchesOwn(err):
+		return &twoErrors{err, a.own}
+	}
+	return a.masked(err)
+}
+
+// masked hides Config.NotFound in an error that proves no absence.
+func (a absence) masked(err error) error {
+	if a.matchesOwn(err) && !a.reportedBy(err) {
+		return notAnAbsence{err, a.own}
+	}
+	return err
+}
+
+// twoErrors is an error that also matches another one. Unlike errors.Join, it describes one event, and keeps its text.
+type twoErrors struct{ err, also error }
+
+func (e *twoErrors) Error() string        { return e.err.Error() }
+func (e *twoErrors) Unwrap() error        { return e.err }
+func (e *twoErrors) Is(target error) bool { return errors.Is(e.also, target) }
+func (e *twoErrors) As(target any) bool   { return errors.As(e.err, target) || errors.As(e.also, target) }
+
+// identifiesAbsence reports whether Config.NotFound can be recognized, and is no failure that the library reports itself.
+func identifiesAbsence(own error) (identifies bool) {
+	failures := []error{context.Canceled, context.DeadlineExceeded, ErrClosed, ErrDisconnected, ErrUnavailable}
+	usercode.Run(func() {
+		_ = own.Error() // it panics for most nil pointers
+		isFailure := slices.ContainsFunc(failures, func(failure error) bool { return errors.Is(own, failure) })
+		identifies = errors.Is(own, own) && !isFailure //nolint:gocritic // a value that cannot be compared matches nothing
+	})
+	return identifies
+}
 
 // splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a value.
-func splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
+func (a absence) splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
 	byKey, asked := make(map[string]error), lists.Set(keys)
 	var split func(error) (rest []error)
 	split = func(err error) (rest []error) {
@@ -22,7 +111,7 @@ func splitByKey(cache string, err error, keys []string) (byKey map[string]error,
 		}
 		switch e := err.(type) { //nolint:errorlint // each level of the tree is visited
 		case *KeyError:
-			cause := unambiguous(e.Err, 1)
+			cause := a.unambiguous(e.Err, 1)
 			if cause == nil {
 				cause = fmt.Errorf("nearcache: the loader of the cache %q returned a KeyError without a cause for %q", cache, e.Key)
 			}
@@ -45,9 +134,9 @@ func splitByKey(cache string, err error, keys []string) (byKey map[string]error,
 	}
 	others := split(err)
 	if len(others) == 1 {
-		return byKey, unambiguous(others[0], len(keys))
+		return byKey, a.unambiguous(others[0], len(keys))
 	}
-	return byKey, unambiguous(errors.Join(others...), len(keys))
+	return byKey, a.unambiguous(errors.Join(others...), len(keys))
 }
 
 func hasKeyError(err error) bool {
@@ -56,39 +145,42 @@ func hasKeyError(err error) bool {
 }
 
 // unambiguous returns the error of a load of so many keys. If it mixes ErrNotFound with a failure, it no longer matches ErrNotFound.
-func unambiguous(err error, keys int) error {
-	if mixesFailure(err, keys) {
-		return notAnAbsence{err}
+func (a absence) unambiguous(err error, keys int) error {
+	if a.mixesFailure(err, keys) {
+		return notAnAbsence{err, a.own}
 	}
-	return err
+	return a.withErrNotFound(err)
 }
 
 // errorfType is the type of fmt.Errorf with several %w. Such an error describes one event, as in "not found: no rows".
 var errorfType = reflect.TypeOf(fmt.Errorf("%w%w", io.EOF, io.EOF))
 
 // mixesFailure reports whether err lists the results of several keys, of which one is ErrNotFound and another is not.
-func mixesFailure(err error, keys int) bool {
-	if !errors.Is(err, ErrNotFound) {
+func (a absence) mixesFailure(err error, keys int) bool {
+	if !a.reportedBy(err) {
 		return false
 	}
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
-		return mixesFailure(errors.Unwrap(err), keys)
+		return a.mixesFailure(errors.Unwrap(err), keys)
 	}
 	isList := keys > 1 && reflect.TypeOf(err) != errorfType || hasKeyError(err)
 	for _, part := range joined.Unwrap() {
-		if isList && errs.Failure(part) != nil || mixesFailure(part, keys) {
+		if isList && part != nil && !a.reportedBy(part) || a.mixesFailure(part, keys) {
 			return true
 		}
 	}
 	return false
 }
 
-// notAnAbsence matches all that its error matches, except ErrNotFound.
-type notAnAbsence struct{ error }
+// notAnAbsence matches all that its error matches, except ErrNotFound and Config.NotFound.
+type notAnAbsence struct {
+	error
+	own error // Config.NotFound, or nil
+}
 
 func (e notAnAbsence) Is(target error) bool {
-	return target != ErrNotFound && errors.Is(e.error, target)
+	return target != ErrNotFound && !errors.Is(target, e.own) && errors.Is(e.error, target)
 }
 
 func (e notAnAbsence) As(target any) bool { return errors.As(e.error, target) }

@@ -151,10 +151,11 @@ func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOpt
 		return err
 	}
 	const maxListed = 100
+	masked := c.member.absence.masked
 	var failed keyErrors
 	for batch := range lists.Batches(keys, readthrough.MaxBatch) {
 		if err := background.Cause(ctx); err != nil {
-			return errors.Join(failed.orNil(), err)
+			return errors.Join(failed.orNil(), masked(err))
 		}
 		for _, failure := range c.reads.Warm(ctx, batch) {
 			switch {
@@ -167,7 +168,7 @@ func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOpt
 			}
 		}
 		if err := pause(ctx, len(batch), true); err != nil {
-			return errors.Join(failed.orNil(), err)
+			return errors.Join(failed.orNil(), masked(err))
 		}
 	}
 	return failed.orNil()

@@ -69,7 +69,7 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 	} else if !n.Unbounded {
 		index.Watermark = n.Servers.All()[0].Shard.AsOf
 	}
-	if err := t.openGenerations(client); err != nil {
+	if err := t.openGenerations(client, config.NotFound); err != nil {
 		return nil, err
 	}
 	config.Prefix = index.Items.Prefix
@@ -80,11 +80,12 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 }
 
 // openGenerations makes the cache of generations, and connects the index to it.
-func (t *tagged) openGenerations(client *Client) error {
+func (t *tagged) openGenerations(client *Client, notFound error) error {
 	c, index := &t.generations, t.index
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
-		Codec: Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
+		Codec:    Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
+		NotFound: notFound, // the readers of items get the failures of this cache
 	}
 	index.Renew = func(ctx context.Context, tagNames []string) error {
 		generations := make(map[string]erased.Value, len(tagNames))
@@ -213,7 +214,7 @@ func (t *tagged) set(ctx context.Context, key string, value erased.Value, option
 	failures, err := t.put(ctx, []string{key}, []erased.Value{value}, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
 		return t.items.writes.Set(ctx, locations[0], values[0], ttl)
 	})
-	return writeFailure(t.items.name(), "set", err, failureOfOne(failures))
+	return t.items.writeFailure("set", err, failureOfOne(failures))
 }
 
 func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error {
@@ -224,7 +225,7 @@ func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, opt
 	failures, err := t.put(ctx, keys, values, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
 		return t.items.writes.SetMany(ctx, locations, values, ttl)
 	})
-	return writeFailure(t.items.name(), "set", err, eachKeyError(keys, failures))
+	return t.items.writeFailure("set", err, eachKeyError(keys, failures))
 }
 
 func (t *tagged) put(
@@ -286,7 +287,7 @@ func (t *tagged) update(
 		}, ttl)
 		return failures, err
 	})
-	return value, writeFailure(t.items.name(), "update", err, failureOfOne(failures))
+	return value, t.items.writeFailure("update", err, failureOfOne(failures))
 }
 
 func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) error {
@@ -301,13 +302,13 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, func(locations []string, _ []int) ([]error, error) {
 		return t.items.writes.Touch(ctx, locations[0], ttl)
 	})
-	return writeFailure(t.items.name(), "touch", err, failureOfOne(failures))
+	return t.items.writeFailure("touch", err, t.items.member.absence.forReader(failureOfOne(failures)))
 }
 
 // deleteAs names the operation in its error.
 func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
 	failures, err := t.delete(ctx, keys)
-	return writeFailure(t.items.name(), operation, err, failureOfKeys(keys, failures))
+	return t.items.writeFailure(operation, err, failureOfKeys(keys, failures))
 }
 
 func (t *tagged) delete(ctx context.Context, keys []string) ([]error, error) {

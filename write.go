@@ -51,7 +51,7 @@ func (c *cache) set(ctx context.Context, key string, value erased.Value, options
 		return err
 	}
 	failures, err := c.writes.Set(ctx, key, value, ttl)
-	return writeFailure(c.name(), "set", err, failureOfOne(failures))
+	return c.writeFailure("set", err, failureOfOne(failures))
 }
 
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time.
@@ -78,7 +78,7 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 		return err
 	}
 	failures, err := c.writes.SetMany(ctx, keys, values, ttl)
-	return writeFailure(c.name(), "set", err, eachKeyError(keys, failures))
+	return c.writeFailure("set", err, eachKeyError(keys, failures))
 }
 
 func split(items map[string]erased.Value) (keys []string, values []erased.Value) {
@@ -116,7 +116,7 @@ func (c *cache) update(ctx context.Context, key string, change write.Change, opt
 		return erased.Value{}, err
 	}
 	value, failures, err := c.writes.Update(ctx, key, change, ttl)
-	return value, writeFailure(c.name(), "update", err, failureOfOne(failures))
+	return value, c.writeFailure("update", err, failureOfOne(failures))
 }
 
 // Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option overrides it.
@@ -131,7 +131,7 @@ func (c *cache) touch(ctx context.Context, key string, options []WriteOption) er
 		return err
 	}
 	failures, err := c.writes.Touch(ctx, key, ttl)
-	return writeFailure(c.name(), "touch", err, failureOfOne(failures))
+	return c.writeFailure("touch", err, c.member.absence.forReader(failureOfOne(failures)))
 }
 
 // Delete removes the item from Redis and from every node, and voids a running load of it. With Config.Remove it removes the item
@@ -148,13 +148,13 @@ func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 
 func (c *cache) deleteMany(ctx context.Context, keys []string) error {
 	failures, err := c.writes.Delete(ctx, keys, true)
-	return writeFailure(c.name(), "delete", err, failureOfKeys(keys, failures))
+	return c.writeFailure("delete", err, failureOfKeys(keys, failures))
 }
 
 // writeFailure returns the reason why a write was rejected, or else its failure with the names of the cache and the operation.
-func writeFailure(cache, operation string, rejection, failure error) error {
+func (c *cache) writeFailure(operation string, rejection, failure error) error {
 	if rejection != nil || failure == nil {
-		return rejection
+		return c.member.absence.masked(rejection)
 	}
-	return fmt.Errorf("nearcache: cache %q: %s: %w", cache, operation, failure)
+	return fmt.Errorf("nearcache: cache %q: %s: %w", c.name(), operation, c.member.absence.masked(failure))
 }

@@ -122,7 +122,7 @@ func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err e
 		_, value := c.config.payloadOf(a.result)
 		c.watch.Check(hash, value)
 	}
-	if errors.Is(err, errs.ErrNotFound) {
+	if err != nil { // the Config.NotFound of an enclosing loader may match a failure too
 		inflight.NoteAbsence(ctx)
 	}
 	if a.stale != nil {

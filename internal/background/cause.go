@@ -39,6 +39,12 @@ func MaskCause(ctx context.Context, err error) error {
 	return err
 }
 
+// IsEnded reports whether err itself is the error that Cause or MaskCause makes of a caller's cause.
+func IsEnded(err error) bool {
+	_, ok := err.(*endedError) //nolint:errorlint // the caller unwraps
+	return ok
+}
+
 // WithCancelCause is context.WithCancelCause for causes that the library sets. Cause returns those unchanged.
 func WithCancelCause(parent context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(parent)

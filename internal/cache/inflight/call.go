@@ -111,12 +111,12 @@ func (c *Call) Taint(s Staleness) {
 // Tainted returns the first stale value that the loader has read, or nil.
 func (c *Call) Tainted() *Staleness { return c.stale.Load() }
 
-// NoteAbsence records that a read with a loader's context has found no item. It does nothing for other contexts.
+// NoteAbsence records that a read with a loader's context has found no item, or has failed. It does nothing for other contexts.
 func NoteAbsence(ctx context.Context) {
 	if call := CallOf(ctx); call != nil {
 		call.absences.Add(1)
 	}
 }
 
-// Absences returns how many of the loader's reads have found no item.
+// Absences returns how many of the loader's reads have returned no item.
 func (c *Call) Absences() int64 { return c.absences.Load() }

@@ -103,10 +103,11 @@ func (m *many) finish(ctx context.Context) (report Report) {
 		if s.answer.Stale && s.answer.Age >= report.Stale.Age {
 			report.Stale = inflight.Staleness{Age: s.answer.Age, Reason: s.answer.Reason}
 		}
-		if errs.Failure(s.answer.Err) != nil {
-			report.Failures = append(report.Failures, Failure{s.Key, s.answer.Err})
-		} else if s.answer.Err != nil && m.query.flags&nested != 0 {
-			inflight.NoteAbsence(ctx)
+		if s.answer.Err == nil {
+			continue
+		}
+		if err := m.handOut(ctx, m.query, s.answer.Err); errs.Failure(err) != nil {
+			report.Failures = append(report.Failures, Failure{s.Key, err})
 		}
 	}
 	return report

@@ -69,6 +69,9 @@ type Config struct {
 	// Describe returns what the log may show of a loader's failure.
 	Describe func(error) []slog.Attr
 
+	// LoadError converts the error of a Loader, on its goroutine. ReadError converts the error that a user's read returns for a key.
+	LoadError, ReadError func(error) error
+
 	// Extends means that a refresh restarts the TTL instead of loading.
 	Extends bool
 

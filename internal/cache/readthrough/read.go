@@ -2,7 +2,6 @@ package readthrough
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -98,10 +97,18 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 	} else if s.answer.Stale {
 		p.reportStaleHits(ctx, batch[:])
 	}
-	if q.flags&nested != 0 && errors.Is(s.answer.Err, errs.ErrNotFound) {
-		inflight.NoteAbsence(ctx)
+	if s.answer.Err != nil {
+		s.answer.Err = p.handOut(ctx, q, s.answer.Err)
 	}
 	return s.answer
+}
+
+// handOut returns the error of one key for its reader. A loader may pass any such error on, and its own cache may take that for an absence.
+func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
+	if q.flags&nested != 0 {
+		inflight.NoteAbsence(ctx)
+	}
+	return p.ReadError(err)
 }
 
 // Cached returns the record of a key if L1 answers at once with a value. Otherwise the caller must read the key, which
