@@ -46,6 +46,7 @@ type Options struct {
 	// names a single server, or one or more nodes of a
 	// Redis Cluster. With Sentinel.MasterSet it names sentinels: the client follows their primary, and discovers the other sentinels.
 	// Sentinels use Sentinel.TLSConfig, not TLSConfig. [ParseURL] fills this field from a URL.
+	// For a single process without a server, package embedded supplies it.
 	//
 	// The client makes its data connections and its tracking connection from these options. It sets DisableCache and DisableRetry,
 	// because it has its own cache and its own retries. DisableRetry and RetryDelay apply only to [Client.Rueidis]. Where they are zero, the
@@ -328,7 +329,8 @@ func (o Options) validate() error {
 	}
 	if err := firstBroken(errs.Option, []rule{
 		{o.Bus != nil && len(redis.InitAddress) > 0 && o.Tracking != Degrade && !onBus, "Bus", "set together with Redis", "conflicts with Redis unless Tracking is Degrade or RequireBus: Redis sends its own invalidations, so leave one of the two out"},
-		{len(redis.InitAddress) == 0 && o.Bus == nil, "Redis.InitAddress", "empty", `must name a server, such as []string{"127.0.0.1:6379"}`},
+		{len(redis.InitAddress) == 0 && o.Bus == nil, "Redis.InitAddress", "empty",
+			`must name a server, such as []string{"127.0.0.1:6379"}: to run one process without Redis, set Options.Redis to embedded.Redis(embedded.Options{})`},
 		{o.StartWithoutRedis && without, "StartWithoutRedis", true, "needs Redis: leave it out"},
 		{redis.PipelineMultiplex > rueidis.MaxPipelineMultiplex, "Redis.PipelineMultiplex", redis.PipelineMultiplex, fmt.Sprintf("must be at most %d", rueidis.MaxPipelineMultiplex)},
 		{redis.RingScaleEachConn > maxRingScale, "Redis.RingScaleEachConn", redis.RingScaleEachConn, fmt.Sprintf("is an exponent of 2, and must be at most %d", maxRingScale)},

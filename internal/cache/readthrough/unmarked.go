@@ -88,7 +88,10 @@ func (r *read) sendUnmarked(
 		case a.Data.status.overwritten.Load() && s.Replaced:
 			outdated = append(outdated, l2.Replacement{Key: s.Key, Expected: string(s.Data)})
 		case s.Replaced:
-			a.stored, a.claim.Result.created = true, &creation{data: s.Data, began: began}
+			a.stored = true
+			if s.TTL > 0 {
+				a.claim.Result.created = &creation{data: s.Data, began: began}
+			}
 			r.Node.Invalidate(s.Key, localcache.Local)
 			continue
 		default:

@@ -42,7 +42,7 @@ var commands = map[string]command{
 	"DEL":      {1, true, remove},
 	"UNLINK":   {1, true, remove},
 	"EXISTS":   {1, true, exists},
-	"TOUCH":    {1, true, exists},
+	"TOUCH":    {1, true, touchKeys},
 	"TYPE":     {1, false, typeOf},
 	"PTTL":     {1, false, func(c *connection, args []string) any { return c.left(args[0]) }},
 	"TTL":      {1, false, secondsLeft},
@@ -50,7 +50,7 @@ var commands = map[string]command{
 	"EXPIRE":   {2, false, func(c *connection, args []string) any { return expire(c, args, 1000) }},
 	"PERSIST":  {1, false, persist},
 	"SCAN":     {1, true, scan},
-	"DBSIZE":   {0, false, func(c *connection, _ []string) any { return len(c.keys("*")) }},
+	"DBSIZE":   {0, false, func(c *connection, _ []string) any { return len(c.keys("*", c.server.slots)) }},
 	"FLUSHDB": {0, true, func(c *connection, _ []string) any {
 		return flush(c, func(p place) bool { return p.database == c.database })
 	}},
@@ -67,7 +67,7 @@ func (c *connection) execute(words []string) any {
 	case c.server.disabled[name]:
 		return failure(fmt.Sprintf("ERR unknown command '%s'", name))
 	case !ok:
-		return failure(fmt.Sprintf("ERR unknown command '%.40s': this Redis is in the memory of a test and knows %s alone; take a real server for the rest",
+		return failure(fmt.Sprintf("ERR unknown command '%.40s': this Redis is in the memory of the process and knows %s alone; take a real server for the rest",
 			printable(words[0]), strings.Join(slices.Sorted(maps.Keys(commands)), " ")))
 	case len(args) < command.least, len(args) > command.least && !command.open:
 		return failure(fmt.Sprintf("ERR wrong number of arguments for '%s' command", strings.ToLower(name)))
@@ -151,7 +151,7 @@ func client(c *connection, args []string) any {
 	case "TRACKINGINFO":
 		return trackingInfo(c)
 	default:
-		return failure(fmt.Sprintf("ERR unknown subcommand '%.40s': this Redis is in the memory of a test", printable(args[0])))
+		return failure(fmt.Sprintf("ERR unknown subcommand '%.40s': this Redis is in the memory of the process", printable(args[0])))
 	}
 }
 
@@ -187,7 +187,7 @@ func info(c *connection, _ []string) any {
 		"# Persistence\r\nrdb_changes_since_last_save:%d\r\nrdb_last_save_time:%d\r\nrdb_saves:0\r\n\r\n"+
 		"# Stats\r\nexpired_keys:%d\r\nevicted_keys:%d\r\n\r\n"+
 		"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_replid:%[2]s\r\nmaster_repl_offset:0\r\n",
-		version, s.run, time.Now().UnixMicro(), s.changes, s.started.Unix(), s.expired, s.evicted)
+		version, s.run, time.Now().UnixMicro(), s.changes, s.started.Unix(), s.expired, s.evicted) + s.memoryInfo()
 }
 
 func get(c *connection, args []string) any {
@@ -225,8 +225,8 @@ func getRange(c *connection, args []string) any {
 }
 
 func set(c *connection, args []string) any {
-	if c.server.full {
-		return outOfMemory
+	if refusal := c.server.refusal(args[0], args[1]); refusal != "" {
+		return refusal
 	}
 	p, value := c.place(args[0]), args[1]
 	old, exists := c.server.get(p)
@@ -282,11 +282,13 @@ func set(c *connection, args []string) any {
 const longestLife = int64(1) << 62
 
 func setMany(c *connection, args []string) any {
-	if c.server.full {
-		return outOfMemory
-	}
 	if len(args)%2 == 1 {
 		return failure("ERR wrong number of arguments for 'mset' command")
+	}
+	for pair := range slices.Chunk(args, 2) {
+		if refusal := c.server.refusal(pair[0], pair[1]); refusal != "" {
+			return refusal
+		}
 	}
 	for pair := range slices.Chunk(args, 2) {
 		c.server.set(c.place(pair[0]), pair[1], 0)
@@ -310,6 +312,13 @@ func remove(c *connection, args []string) any {
 
 func exists(c *connection, args []string) any {
 	return count(c, args, func(p place) bool { return c.left(p.key) != absent })
+}
+
+func touchKeys(c *connection, args []string) any {
+	return count(c, args, func(p place) bool {
+		_, ok := c.get(p.key)
+		return ok
+	})
 }
 
 func typeOf(c *connection, args []string) any {
@@ -351,8 +360,14 @@ func persist(c *connection, args []string) any {
 	return truth(c.server.left(p) >= 0 && c.server.expire(p, 0))
 }
 
-// scan returns all keys at once.
+// scanSlots is how many slots one SCAN visits, whatever its COUNT. A test usually gets all keys at once.
+const scanSlots = 10_000
+
 func scan(c *connection, args []string) any {
+	cursor, err := strconv.ParseUint(args[0], 10, 64)
+	if err != nil {
+		return failure("ERR invalid cursor")
+	}
 	pattern := "*"
 	for rest := args[1:]; len(rest) > 0; rest = rest[2:] {
 		if len(rest) == 1 {
@@ -366,15 +381,19 @@ func scan(c *connection, args []string) any {
 			return syntaxError
 		}
 	}
-	return []any{"0", anys(c.keys(pattern))}
+	slots, next := c.server.slots[min(cursor, uint64(len(c.server.slots))):], uint64(0)
+	if len(slots) > scanSlots {
+		slots, next = slots[:scanSlots], cursor+scanSlots
+	}
+	return []any{strconv.FormatUint(next, 10), anys(c.keys(pattern, slots))}
 }
 
-// keys returns those of the connection's database that match a pattern.
-func (c *connection) keys(pattern string) []string {
+// keys returns the keys in some slots that belong to the connection's database and match a pattern.
+func (c *connection) keys(pattern string, slots []*item) []string {
 	var found []string
-	for p := range c.server.keys {
-		if p.database == c.database && matches(pattern, p.key) {
-			found = append(found, p.key)
+	for _, i := range slots {
+		if i != nil && i.database == c.database && matches(pattern, i.key) {
+			found = append(found, i.key)
 		}
 	}
 	slices.Sort(found)

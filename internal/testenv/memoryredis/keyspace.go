@@ -1,6 +1,9 @@
 package memoryredis
 
-import "time"
+import (
+	"container/list"
+	"time"
+)
 
 // A place is where an item is.
 type place struct {
@@ -9,22 +12,21 @@ type place struct {
 }
 
 type item struct {
+	place
 	value string
 	ends  int64 // in milliseconds since 1970; 0 if it has no end
-	timer *time.Timer
-}
 
-func (i *item) stop() {
-	if i.timer != nil {
-		i.timer.Stop()
-	}
+	slot int           // in Server.slots
+	rank int           // in Server.expiries, if it has an end
+	use  *list.Element // in Server.byUse
 }
 
 // The callers of the methods below hold s.mu.
 
-// get returns the value of a key.
+// get returns the value of a key, and counts as a use of it.
 func (s *Server) get(p place) (value string, ok bool) {
 	if i := s.find(p); i != nil {
+		s.byUse.MoveToBack(i.use)
 		return i.value, true
 	}
 	return "", false
@@ -45,22 +47,32 @@ func now() int64 { return time.Now().UnixMilli() }
 
 // set stores a value. Without an end it stays.
 func (s *Server) set(p place, value string, ends int64) {
-	if old := s.keys[p]; old != nil {
-		old.stop()
+	i := s.keys[p]
+	if i == nil {
+		i = s.add(p)
 	}
-	i := &item{value: value, ends: ends}
-	if ends != 0 {
-		i.timer = time.AfterFunc(time.Until(time.UnixMilli(ends)), func() {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			if s.keys[p] == i {
-				s.removeExpired(p)
-			}
-		})
-	}
-	s.keys[p] = i
+	s.bytes += int64(len(value) - len(i.value))
+	i.value = value
+	s.byUse.MoveToBack(i.use)
+	s.setEnd(i, ends)
 	s.changes++
 	s.changed(p.key)
+	s.makeRoom()
+}
+
+// add enters an empty item into the indexes.
+func (s *Server) add(p place) *item {
+	i := &item{place: p, slot: len(s.slots)}
+	if last := len(s.freeSlots) - 1; last >= 0 {
+		i.slot, s.freeSlots = s.freeSlots[last], s.freeSlots[:last]
+		s.slots[i.slot] = i
+	} else {
+		s.slots = append(s.slots, i)
+	}
+	i.use = s.byUse.PushBack(i)
+	s.keys[p] = i
+	s.bytes += sizeOf(p.key, "")
+	return i
 }
 
 // remove reports whether there was something.
@@ -69,11 +81,20 @@ func (s *Server) remove(p place) bool {
 	if i == nil {
 		return false
 	}
-	i.stop()
-	delete(s.keys, p)
-	s.changes++
+	s.drop(i)
 	s.changed(p.key)
 	return true
+}
+
+// drop removes an item without a push.
+func (s *Server) drop(i *item) {
+	s.setEnd(i, 0)
+	s.slots[i.slot] = nil
+	s.freeSlots = append(s.freeSlots, i.slot)
+	s.byUse.Remove(i.use)
+	delete(s.keys, i.place)
+	s.bytes -= sizeOf(i.key, i.value)
+	s.changes++
 }
 
 // removeExpired counts an expiry, which Redis does not count as a change.
@@ -118,9 +139,7 @@ func (s *Server) expire(p place, ends int64) bool {
 func (s *Server) flush(concerns func(place) bool) {
 	for p, i := range s.keys {
 		if concerns(p) {
-			i.stop()
-			delete(s.keys, p)
-			s.changes++
+			s.drop(i)
 		}
 	}
 	s.flushed()

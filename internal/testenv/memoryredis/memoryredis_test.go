@@ -180,7 +180,7 @@ func TestRefuses(t *testing.T) {
 	command := func(args ...string) string { return string(resp.AppendCommand(nil, args...)) }
 	server.Disable("role", "CLIENT ID")
 	for _, test := range [][2]string{
-		{command("HSET", "h", "f", "v"), "-ERR unknown command 'HSET': this Redis is in the memory of a test and knows AUTH "},
+		{command("HSET", "h", "f", "v"), "-ERR unknown command 'HSET': this Redis is in the memory of the process and knows AUTH "},
 		{command("no\r\nline"), `'no\r\nline'`},
 		{command("HELLO", "4"), "-NOPROTO"},
 		{command("EVAL", "return 1", "0"), "runs the scripts of nearcache alone"},

@@ -30,7 +30,7 @@ var scripts = map[string]script{
 func eval(c *connection, args []string) any {
 	s, ok := scripts[args[0]]
 	if !ok {
-		return failure("ERR this Redis is in the memory of a test and runs the scripts of nearcache alone: take a real server for others")
+		return failure("ERR this Redis is in the memory of the process and runs the scripts of nearcache alone: take a real server for others")
 	}
 	fips140.WithoutEnforcement(func() { // see lua.NewScript
 		c.server.scripts[fmt.Sprintf("%x", sha1.Sum([]byte(args[0])))] = s

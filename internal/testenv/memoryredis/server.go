@@ -1,10 +1,12 @@
-// Package memoryredis is an in-memory Redis for tests. It implements what nearcache uses: strings with TTLs, tracking by prefix and by key, and the
-// scripts of package lua. It opens no socket, so it runs in a testing/synctest bubble. A [Route] injects network faults.
+// Package memoryredis is an in-memory Redis, for package embedded and for tests. It implements what nearcache uses: strings with TTLs,
+// eviction, tracking by prefix and by key, and the scripts of package lua. It opens no socket, so it runs in a testing/synctest bubble.
+// A [Route] injects network faults.
 //
 // The tests of this package send every command and script to a real server too, and compare replies, pushes and counters.
 package memoryredis
 
 import (
+	"container/list"
 	"crypto/rand"
 	"errors"
 	"net"
@@ -21,6 +23,13 @@ type Server struct {
 
 	mu          sync.Mutex
 	keys        map[place]*item
+	slots       []*item // an item keeps its slot, so an index is a cursor of SCAN
+	freeSlots   []int
+	byUse       list.List // of *item, the least recently used first
+	expiries    expiries
+	alarm       *time.Timer // for the first expiry; nil until there is one
+	bytes       int64       // see sizeOf
+	maxBytes    int64
 	connections map[*connection]struct{}
 	scripts     map[string]script // by SHA-1, once EVAL has sent the text
 	tracked     trackingTable
@@ -112,5 +121,8 @@ func (s *Server) Close() {
 	s.running.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.flush(func(place) bool { return true }) // stops the timers
+	s.flush(func(place) bool { return true })
+	if s.alarm != nil {
+		s.alarm.Stop()
+	}
 }

@@ -34,7 +34,7 @@ func track(c *connection, args []string) any {
 		case option == "PREFIX" && len(rest) > 1:
 			prefixes, rest = append(prefixes, rest[1]), rest[1:]
 		default:
-			return failure("ERR this Redis is in the memory of a test, and its CLIENT TRACKING takes only BCAST and PREFIX: " +
+			return failure("ERR this Redis is in the memory of the process, and its CLIENT TRACKING takes only BCAST and PREFIX: " +
 				"set DisableCache in the options of rueidis")
 		}
 	}

@@ -1,0 +1,68 @@
+// Package embedded runs nearcache without a Redis server. It offers a store inside the process, which takes the place of Redis:
+//
+//	options.Redis = embedded.Redis(embedded.Options{})
+//	client, err := nearcache.Open(ctx, options)
+//
+// The store is not shared and not persistent. Other processes do not see its writes and deletions, and its contents end
+// with the process. So use it only for a service that runs as one process. Several processes need Redis, or
+// nearcache.Options.Bus.
+//
+// Every nearcache.Config behaves as with Redis, and so do tags, mirrors and derived values. The store knows only the
+// string commands and scripts that those need. It answers other commands of a drop-in client with an error.
+//
+// The store is never a fallback: no client switches to it when Redis fails. In nearcache.Health, Link.Server is "embedded".
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+)
+
+// DefaultMaxBytes is the default of Options.MaxBytes.
+const DefaultMaxBytes = 64 << 20
+
+const (
+	address  = "embedded"
+	minBytes = 1 << 20
+
+	// bytesPerTrackedKey limits the tracking table of RequireKeyTracking, which also holds the keys that are absent.
+	bytesPerTrackedKey = 1 << 10
+)
+
+// Options configure a store. The zero value of a field means its default.
+type Options struct {
+	// MaxBytes limits the keys, the encoded values and their bookkeeping. L1 has its own budget, nearcache.Options.MaxBytes.
+	// A full store evicts the least recently used keys, as Redis does with allkeys-lru. That includes items without a loader.
+	// The write of a single item that exceeds the limit fails. Default 64 MiB; from 1 MiB.
+	MaxBytes int64
+}
+
+// Redis makes an empty store, and returns the value of nearcache.Options.Redis that connects to it. Clients that get the
+// same value share the store. If the options are invalid, nearcache.Open reports that.
+//
+// The store needs no Close. It is freed once its clients are closed, and nothing refers to them or to the returned value.
+func Redis(options Options) rueidis.ClientOption {
+	dial := newStore(cmp.Or(options.MaxBytes, DefaultMaxBytes))
+	return rueidis.ClientOption{
+		InitAddress: []string{address},
+		DialCtxFn:   func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return dial() },
+	}
+}
+
+func newStore(maxBytes int64) (dial func() (net.Conn, error)) {
+	if maxBytes < minBytes {
+		err := fmt.Errorf("embedded: Options.MaxBytes is %d: it must be at least 1 MiB, or 0 for the default", maxBytes)
+		return func() (net.Conn, error) { return nil, err }
+	}
+	server := memoryredis.New()
+	server.LimitMemory(maxBytes)
+	server.LimitTrackedKeys(int(maxBytes / bytesPerTrackedKey))
+	return server.Dial
+}
