@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"context"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"unsafe"
@@ -147,10 +148,14 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 			c.writes.Contexts.ScopeToCalls()
 		}
 	})
-	if err == nil {
-		m.Codec.WarnOfType()
+	if err != nil {
+		return err
 	}
-	return err
+	m.Codec.WarnOfType()
+	if !role.generations && !n.NoRedis {
+		n.WarnOfAllKeys(config.Prefix, slog.String("cache", config.Name))
+	}
+	return nil
 }
 
 // A member connects a cache's optional features to its pipeline, and passes the node's invalidations to them.

@@ -16,6 +16,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -38,7 +39,9 @@ const BusTopic = "nearcache"
 
 // AllKeys stands for the prefixes of a program whose keys have none in common. Pass it as the only prefix to Options.Prefixes,
 // [NewRueidis] or goredis.Attach. Every write to the server, in any database, then sends an invalidation to every node.
-const AllKeys = "\x00all keys"
+//
+// It is no prefix for a cache or a mirror. Those would put its bytes before each key, and log a warning.
+const AllKeys = node.AllKeys
 
 // Options configure a Client. Set Redis and Prefixes, or Bus. The zero value of any other field means its default.
 type Options struct {

@@ -49,6 +49,9 @@ func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) 
 // The servers of a ring share Options.MaxBytes equally, with at least 1 MiB each. Their addresses are appended to
 // Options.Name.
 func AttachWithOptions(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (*Near, error) {
+	if err := checkNotNil(rdb); err != nil {
+		return nil, err
+	}
 	prefixes, err := adapter.LiteralPrefixes(options.Prefixes)
 	if err != nil {
 		return nil, err

@@ -18,8 +18,20 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
+// checkNotNil also catches a nil pointer, which is what a program without Redis often holds.
+func checkNotNil(rdb redis.UniversalClient) error {
+	if v := reflect.ValueOf(rdb); rdb == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+		return errors.New("goredis: the go-redis client is nil: pass the result of redis.NewClient, " +
+			"or use package embedded to run one process without Redis")
+	}
+	return nil
+}
+
 // checkClient fails for a client whose misses have no staleness bound, not even with [Fresh].
 func checkClient(rdb redis.UniversalClient) error {
+	if err := checkNotNil(rdb); err != nil {
+		return err
+	}
 	ownCache := false
 	switch rdb := rdb.(type) {
 	case *redis.Client:

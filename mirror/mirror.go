@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"log/slog"
 	"reflect"
 	"slices"
 	"strconv"
@@ -257,6 +258,7 @@ func (m *mirror) open(ctx context.Context, client *nearcache.Client, config eras
 	if err := config.validate(n); err != nil {
 		return err
 	}
+	n.WarnOfAllKeys(config.Prefix, slog.String("mirror", config.Name))
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
 	*m = mirror{
 		node: n, keys: keys, values: config.values,
