@@ -81,6 +81,9 @@ var guarantees = []guarantee{
 	{name: "nobody gets another reader's cancellation", ofRead: checkForeignCancellation},
 	{name: "a transaction is its caller's", ofCall: checkTransaction},
 
+	// check_markers.go
+	{name: "NoMarkers stores only values", ofWhole: checkOnlyValues},
+
 	// counter.go
 	{name: "no increment is lost", ofWhole: checkCounter},
 

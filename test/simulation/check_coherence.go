@@ -65,7 +65,9 @@ func (h *history) missed(r *read, mustSee func(*write) bool) (missed *write) {
 	}
 	writes := h.items[r.item].writes
 	for _, origin := range h.origins(r) {
-		i := slices.IndexFunc(writes, func(w *write) bool { return w.changed != never && origin.settled.before(w.changed) && mustSee(w) })
+		i := slices.IndexFunc(writes, func(w *write) bool {
+			return w.changed != never && origin.settled.before(w.changed) && mustSee(w) && !h.mayBeUndone(r, w)
+		})
 		if i < 0 {
 			return nil
 		}

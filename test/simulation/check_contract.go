@@ -214,7 +214,8 @@ func (h *history) returnedBeforeStore(r *read) string {
 			return other != l && other.overlaps(r.began.at-h.margin(), r.ended.at)
 		})
 	leased := !meetsOthers && !h.mayBeExtra(l, r.item) && h.calm(r.began.at, r.ended.at)
-	if leased && r.ended.at < l.ended.at+2*h.latency {
+	sendsNothing := h.unmarked(l.node) && !h.storable(l, r.item) // there is no lease to release
+	if leased && !sendsNothing && r.ended.at < l.ended.at+2*h.latency {
 		return "it returned before Redis had stored that"
 	}
 	return ""

@@ -167,7 +167,7 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
-	case h.mayMeetUnusedLease(first, i), h.mayMeetUnusedLease(second, i):
+	case h.mayMeetUnusedLease(first, i), h.mayMeetUnusedLease(second, i), h.mayRepeatUnmarked(first, second):
 		return false
 	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
 		return false

@@ -128,7 +128,7 @@ func (h *history) undisturbed(series []*computation) bool {
 	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || h.affected(first.node, from, to, bypassCache, bypassFleet) {
 		return false
 	}
-	if h.mayRememberCold(series[1], first) || h.mayBeCrowdedOut(first.node, from, to) {
+	if h.mayRememberCold(series[1], first) || h.mayBeCrowdedOut(first.node, from, to) || h.loadsBesideUnmarked(series) {
 		return false
 	}
 	for _, m := range series[:len(series)-1] {

@@ -96,6 +96,8 @@ var mutants = map[string]mutant{
 	},
 	"a transaction is its caller's": {inTransactionAfter(step{do: get, key: 2}), cancelLoad(1)},
 
+	"NoMarkers stores only values": {repeated(0), func(h *history, _ []*read) { h.config.NoMarkers = true }},
+
 	"no increment is lost": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },
@@ -211,6 +213,17 @@ var nearMisses = []struct {
 	by              reader
 	mutant
 }{
+	{"NoMarkers, and a deletion by the loading node", "no stale fill", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: getItem}, {after: 20 * ms, do: invalidate}, {after: 100 * ms, do: getItem}}},
+		returnFirst(1),
+	}},
+	{"NoMarkers, and a deletion after the store", "bounded staleness", cacheReader, mutant{
+		overwritten(step{do: invalidate, node: 1}, 1100*ms, "NoMarkers"), returnFirst(1),
+	}},
+	{"NoMarkers, and a read that waits for its node's load", "Fresh", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: getItem}, {after: 5 * ms, do: invalidate, node: 1}, {after: 5 * ms, do: getItem, bound: fresh}}},
+		returnFirst(1),
+	}},
 	{"a reader with more than half its time left", "a live node's load is not repeated", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, node: everyNode, deadline: 200 * ms}}},
 		func(h *history, _ []*read) {
@@ -712,7 +725,7 @@ var nearMisses = []struct {
 		scenario{options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{{do: get, repeat: 1, every: 200 * ms}}},
 		func(h *history, reads []*read) {
 			during := slices.IndexFunc(h.commands[0], func(m sent) bool { return reads[0].began.before(m.moment) })
-			h.commands[0] = append(h.commands[0], slices.Repeat([]sent{{h.commands[0][during].moment, "b:1"}}, 20)...)
+			h.commands[0] = append(h.commands[0], slices.Repeat([]sent{{moment: h.commands[0][during].moment, tombstoneOf: "b:1"}}, 20)...)
 		},
 	}},
 	{"a garbled value that was replaced", "errors of writes and fences have a cause", cacheReader,

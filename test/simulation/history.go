@@ -141,7 +141,8 @@ type write struct {
 // sent is a command for a key, with the moment at which Redis received it.
 type sent struct {
 	moment
-	tombstoneOf string // the Redis key whose tombstone it reads, or ""
+	tombstoneOf  string // the Redis key whose tombstone it reads, or ""
+	storesMarker bool
 }
 
 type outcome string
@@ -249,7 +250,7 @@ func (h *history) storable(l *load, i item) bool {
 		return false
 	}
 	if !l.rows[i].exists {
-		return h.config.NegativeTTL > 0
+		return h.config.NegativeTTL > 0 && !h.unmarked(l.node)
 	}
 	return h.fits(i)
 }

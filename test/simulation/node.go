@@ -66,7 +66,7 @@ func (w *world) openNode(id int) (err error) {
 				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix)
 			}) {
 			w.record(func(now moment) {
-				w.h.commands[id] = append(w.h.commands[id], sent{now, tombstoneReadBy(command)})
+				w.h.commands[id] = append(w.h.commands[id], sent{now, tombstoneReadBy(command), storesMarker(command)})
 			})
 		}
 	})
@@ -130,6 +130,7 @@ func (w *world) recordGaps(n *node) error {
 func (w *world) openCache(n *node, index int) (err error) {
 	config := w.config
 	config.Name, config.Prefix = cacheNames[index], prefixOf(index)
+	config.NoMarkers = config.NoMarkers && (!w.redis || w.unmarked(n.id))
 	if w.load {
 		config.Load = w.loader(n.id, index)
 	}

@@ -33,6 +33,7 @@ type settings struct {
 	uneven                  bool // every second query takes three times as long, so later ones overtake it
 	usesTransaction         bool // the loader looks up its reader's transaction
 	sessions                bool
+	mixedMarkers            bool // only every second node has Config.NoMarkers
 
 	derives, mirrors bool
 	mirrorStaleLimit time.Duration
@@ -187,6 +188,12 @@ var dimensions = []dimension{
 	toggle("Until", 3, func(s *settings) {
 		s.config.Entry = func(_ string, v value) nearcache.EntryOptions { return nearcache.Until(time.Unix(0, v.Expires)) }
 	}),
+	{
+		{"markers", 10, func(*settings) {}},
+		{"NoMarkers", 1, func(s *settings) { s.config.NoMarkers = true }},
+		{"NoMarkers beside markers", 1, func(s *settings) { s.config.NoMarkers, s.mixedMarkers = true, true }},
+	},
+	toggle("NotFound", 4, func(s *settings) { s.config.NotFound = errNoRow }),
 	toggle("RefreshAhead", 2, func(s *settings) { s.config.RefreshAhead = 0.5 }),
 	toggle("StaleWhileRevalidate", 3, func(s *settings) { s.config.StaleWhileRevalidate = 2 * time.Second }),
 	toggle("RefreshInvalidated", 6, func(s *settings) { s.config.RefreshInvalidated = 100 }),
@@ -219,6 +226,8 @@ var conflicts = [][2][]string{
 	{{"RequireBus without Redis"}, {"no loader", "GetFunc", "StartWithoutRedis", "RefreshAhead", "StaleWhileRevalidate"}},
 	{{"RequireKeyTracking", "RequireKeyTracking beside BCAST"}, {"SourceLag", "mirror", "mirror with StaleLimit"}},
 	{{"Tagged", "Keyed on Tagged"}, {"Store and Remove", "FailSafe", "SoftTimeout", "RetryAfter", "SourceLag"}},
+	{{"Tagged", "Keyed on Tagged"}, {"NoMarkers", "NoMarkers beside markers"}},
+	{{"NoMarkers", "NoMarkers beside markers"}, {"RefreshAhead", "StaleWhileRevalidate", "Store and Remove", "SourceLag", "Version"}},
 	{{"no loader"}, {"SourceLag", "Shadow"}},
 	{{"GetFunc"}, {"SourceLag", "Shadow"}},
 	{{"FailReads"}, {"FailSafe", "SoftTimeout", "RetryAfter"}},

@@ -135,11 +135,16 @@ func (w *world) ask(ctx context.Context, c *call, cache *cache) (err error) {
 		return err
 	}
 	r := c.reads[0]
-	if r.value, r.stale, r.found, r.err = got.Value, got.Stale, err == nil, err; errors.Is(err, nearcache.ErrNotFound) {
+	if r.value, r.stale, r.found, r.err = got.Value, got.Stale, err == nil, err; w.isAbsence(err) {
 		r.err = nil
 	}
 	r.told = c.do == getItem && r.err == nil // see mayBeStale
 	return err
+}
+
+// isAbsence requires both errors under the option NotFound. No check accepts an error that matches only one.
+func (s *settings) isAbsence(err error) bool {
+	return errors.Is(err, nearcache.ErrNotFound) && (s.config.NotFound == nil || errors.Is(err, s.config.NotFound))
 }
 
 // fail gives all items of a call the same error, or no value if that is ErrNotFound.

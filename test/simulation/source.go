@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,7 +37,10 @@ const (
 	storeTime      = 10 * ms
 )
 
-var errSource = errors.New("the source is down")
+var (
+	errSource = errors.New("the source is down")
+	errNoRow  = errors.New("no row") // the option NotFound
+)
 
 func initialRow(key int) row { return row{initialVersion, key != absentKey} }
 
@@ -60,7 +64,7 @@ func (w *world) loader(node, cache int) func(context.Context, string) (value, er
 		values, err := w.loadRows(ctx, node, cache, []string{key})
 		v, found := values[key]
 		if err == nil && !found {
-			err = nearcache.ErrNotFound
+			err = cmp.Or(w.config.NotFound, nearcache.ErrNotFound)
 		}
 		return v, err
 	}

@@ -18,6 +18,8 @@ var faults = []fault{
 	{"a load is stored although its lease has ended", pipeline + "store.go",
 		"if a.stored = replacements[i].Replaced; !a.stored {",
 		"if p := replacements[i]; PLANTED && !p.Replaced && p.TTL > 0 { _ = r.Node.Remote.Put(ctx, p.Key, p.Data, p.TTL, func(error) {}) }\nOLD"},
+	{"with NoMarkers, a load is stored after its own node's deletion", pipeline + "invalidate.go",
+		"p.NoMarkers && cause == localcache.Local", "OLD && !PLANTED"},
 	{"a read joins a flight that is older than its bound", "internal/cache/inflight/table.go",
 		"old.began >= notBefore && !old.Confirmed", "PLANTED || OLD"},
 	{"a read shares a load from before a write", pipeline + "share.go",
