@@ -190,7 +190,7 @@ type Config[V any] struct {
 	// reads them, such as the previous release during a rollout. That code would take a lease or an absence marker for a value.
 	// Default false. Nodes with and without it run side by side, and docs/cache-aside.md has the steps.
 	//
-	// A load takes no lease, and stores its value only if the key is empty. The staleness bound, Fresh and read-your-writes hold.
+	// A load takes no lease, and never replaces another writer's value. The staleness bound, Fresh and read-your-writes hold.
 	// While any node has the option, two things are lost. Each node loads for itself, and only its own readers share the load.
 	// And a load that began before another node's or program's deletion may store the old value after it, as in cache-aside.
 	// Redis then serves that value until the next write or its TTL.

@@ -31,6 +31,8 @@
 //   - [Fresh] and [MaxStaleness] set the staleness bound of one read.
 //   - [Client.Rueidis] and package goredis serve the commands of an existing Redis client from L1.
 //   - Options.Bus keeps caches coherent by messages, without Redis.
+//   - Package embedded replaces Redis for a service that runs as one process.
+//   - Config.NoMarkers and Config.NotFound let a service replace its own cache code: see docs/cache-aside.md.
 //   - [Client.Health], [Client.Stats] and [Cache.Explain] show what a node does, and why.
 //   - Package nearcachetest runs tests without a server.
 //
@@ -49,7 +51,7 @@
 //
 // That is the default mode. [RequireKeyTracking] keeps the guarantees with fewer pushes, for large fleets.
 // [RequireBus] keeps the guarantees without tracking, for writes through this library.
-// [Degrade], [ServeStale], Config.FailSafe, Options.Bus alone and the drop-in clients weaken some of them. The main
+// [Degrade], [ServeStale], Config.FailSafe, Config.NoMarkers, Options.Bus alone and the drop-in clients weaken some of them. The main
 // exclusions are a change of the source without an invalidation, writes that Redis loses in a failover, SWAPDB, and the time for which
 // the machine is suspended.
 //
@@ -58,7 +60,7 @@
 // # Markers in Redis
 //
 // While a load runs, the key holds a marker that starts with a zero byte and "nearcache". It also holds one for Config.NegativeTTL after
-// a load that found nothing. Programs that read the keys directly should treat such a value as a miss.
+// a load that found nothing. Programs that read the keys directly should treat such a value as a miss. If they cannot, set Config.NoMarkers.
 //
 // # Concurrency
 //

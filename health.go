@@ -20,7 +20,7 @@ type Health struct {
 	Mode   Mode        // the worst of all servers
 	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, or what hinders a relay or a mirror; otherwise empty
 	Since  time.Time   // when this state began
-	Link   LinkStats   // the tracking connection; of several, the one in the worst state
+	Link   LinkStats   // the tracking connection; of several, the one in the worst state; its Server is "embedded" for that package's store
 	Links  []LinkStats // one for each primary, and then one for each replica that is read
 
 	Undelivered UndeliveredStats // invalidations that wait for Redis; they do not affect Ready

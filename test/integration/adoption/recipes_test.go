@@ -1,0 +1,45 @@
+package adoption_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// These are the recipes of docs/cache-aside.md that rely on more than one documented call.
+
+func TestRecipeBatchLoaderInContext(t *testing.T) {
+	type loaderKey struct{}
+	type batchLoader = func(context.Context, []string) (map[string]string, error)
+	Virtual(t, func(t *testing.T) {
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
+			RequestScoped: true, NoMarkers: true,
+			LoadMany: func(ctx context.Context, keys []string) (map[string]string, error) {
+				return ctx.Value(loaderKey{}).(batchLoader)(ctx, keys)
+			},
+		})
+		for _, key := range []string{"1", "2"} {
+			load := func(context.Context, []string) (map[string]string, error) { return map[string]string{key: "own"}, nil }
+			items, err := cache.GetMany(context.WithValue(t.Context(), loaderKey{}, load), []string{key})
+			if items[key] != "own" || err != nil {
+				t.Errorf("GetMany returned %v, %v", items, err)
+			}
+		}
+	})
+}
+
+func TestRecipeCacheForFirstByte(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		options := OptionsFor(server)
+		options.Prefixes = []string{nearcache.AllKeys}
+		source := NewSource(map[string]string{"rice/7": "10"})
+		cache := NewCache(t, Open(t, options), nearcache.Config[string]{Prefix: "p", Load: source.Load})
+		Warm(t, cache, "rice/7", "10")
+		source.Set("rice/7", "12")
+		server.Do(t, "DEL", "price/7")
+		Want(t, cache, "rice/7", "12", nearcache.Fresh())
+	})
+}
