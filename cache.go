@@ -122,8 +122,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = readthrough.New(readthrough.Config{
-			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure,
-			LoadError: m.absence.ofLoad, ReadError: m.absence.forReader,
+			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure, Errors: m.absence,
 			Values: config.values, Codec: config.codec(keys, client.options), Expiry: config.expiry(keys),
 			Load: config.loader, LoadMany: config.safeLoadMany(),
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
@@ -165,7 +164,7 @@ type member struct {
 	entry   node.Cache
 	tagged  *tagged // the Tagged whose items these are, or nil
 	feed    feed
-	absence absence
+	absence *absence
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated

@@ -68,17 +68,26 @@ func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V](
 type Sized = heapsize.Sized
 
 func (c erasedConfig) codec(keys keycodec.Space, options Options) *valuecodec.Codec {
-	decode, absence := safeConvert("Decode", c.Codec.Decode), absenceOf(c.NotFound)
 	return &valuecodec.Codec{
 		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
-		Marshal: safeConvert("Encode", c.Codec.Encode),
-		Unmarshal: func(data []byte) (erased.Value, error) {
-			value, err := decode(data)
-			return value, absence.withErrNotFound(err)
-		},
+		Marshal:    safeConvert("Encode", c.Codec.Encode),
+		Unmarshal:  c.decoder(),
 		IsJSON:     c.isJSON,
 		Borrows:    !c.isJSON && c.valueType.Kind() != reflect.String,
 		Unused:     !options.encodes(),
 		CompareAll: options.Testing.CompareValues,
+	}
+}
+
+// decoder returns a Decode that does not panic, and reports an absence as ErrNotFound.
+func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
+	decode := safeConvert("Decode", c.Codec.Decode)
+	if c.NotFound == nil {
+		return decode
+	}
+	absence := absenceOf(c.NotFound)
+	return func(data []byte) (erased.Value, error) {
+		value, err := decode(data)
+		return value, absence.withErrNotFound(err)
 	}
 }

@@ -133,6 +133,8 @@ func TestEraseKeepsEveryField(t *testing.T) {
 			}
 		case reflect.Func:
 			v.Set(reflect.MakeFunc(v.Type(), nil))
+		case reflect.Interface:
+			v.Set(reflect.ValueOf(ErrNotFound))
 		case reflect.Bool:
 			v.SetBool(true)
 		case reflect.String:

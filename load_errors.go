@@ -18,20 +18,28 @@ import (
 // Config.NotFound exists only at the edge: a loader's error gains ErrNotFound on its way in, and a reader's error
 // gains Config.NotFound on its way out.
 
-// An absence knows the errors by which one cache's items do not exist.
+// An absence knows the errors by which one cache's items do not exist. It implements readthrough.Errors.
 type absence struct {
 	own  error // Config.NotFound, or nil
 	both error // what readers get in place of a bare ErrNotFound
 }
 
-func absenceOf(own error) absence { return absence{own: own, both: &twoErrors{own, ErrNotFound}} }
+// onlyErrNotFound is shared by the caches without Config.NotFound, of which a client may have thousands.
+var onlyErrNotFound absence
+
+func absenceOf(own error) *absence {
+	if own == nil {
+		return &onlyErrNotFound
+	}
+	return &absence{own: own, both: &twoErrors{own, ErrNotFound}}
+}
 
 // reportedBy reports whether an error says that an item does not exist.
-func (a absence) reportedBy(err error) bool { return errors.Is(err, ErrNotFound) || a.isOwn(err) }
+func (a *absence) reportedBy(err error) bool { return errors.Is(err, ErrNotFound) || a.isOwn(err) }
 
 // isOwn is errors.Is for Config.NotFound. Like ErrNotFound, that does not count as a panic's value, as the cause of a
 // cancellation, or beside a failure.
-func (a absence) isOwn(err error) bool {
+func (a *absence) isOwn(err error) bool {
 	if !a.matchesOwn(err) || background.IsEnded(err) {
 		return false
 	}
@@ -48,21 +56,21 @@ func (a absence) isOwn(err error) bool {
 	return matchesItself || slices.ContainsFunc(parts, a.isOwn)
 }
 
-func (a absence) matchesOwn(err error) bool { return a.own != nil && errors.Is(err, a.own) }
+func (a *absence) matchesOwn(err error) bool { return a.own != nil && errors.Is(err, a.own) }
 
-// ofLoad converts the error of a load of one key.
-func (a absence) ofLoad(err error) error { return a.unambiguous(safeError(err), 1) }
+// OfLoad converts the error of a load of one key.
+func (a *absence) OfLoad(err error) error { return a.unambiguous(safeError(err), 1) }
 
 // withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
-func (a absence) withErrNotFound(err error) error {
+func (a *absence) withErrNotFound(err error) error {
 	if a.isOwn(err) && !errors.Is(err, ErrNotFound) {
 		return &twoErrors{err, ErrNotFound}
 	}
 	return err
 }
 
-// forReader makes an absence match both errors, and a failure neither.
-func (a absence) forReader(err error) error {
+// ForReader makes an absence match both errors, and a failure neither.
+func (a *absence) ForReader(err error) error {
 	switch {
 	case a.own == nil:
 		return err
@@ -75,7 +83,7 @@ func (a absence) forReader(err error) error {
 }
 
 // masked hides Config.NotFound in an error that proves no absence.
-func (a absence) masked(err error) error {
+func (a *absence) masked(err error) error {
 	if a.matchesOwn(err) && !a.reportedBy(err) {
 		return notAnAbsence{err, a.own}
 	}
@@ -102,7 +110,7 @@ func identifiesAbsence(own error) (identifies bool) {
 }
 
 // splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a value.
-func (a absence) splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
+func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
 	byKey, asked := make(map[string]error), lists.Set(keys)
 	var split func(error) (rest []error)
 	split = func(err error) (rest []error) {
@@ -145,7 +153,7 @@ func hasKeyError(err error) bool {
 }
 
 // unambiguous returns the error of a load of so many keys. If it mixes ErrNotFound with a failure, it no longer matches ErrNotFound.
-func (a absence) unambiguous(err error, keys int) error {
+func (a *absence) unambiguous(err error, keys int) error {
 	if a.mixesFailure(err, keys) {
 		return notAnAbsence{err, a.own}
 	}
@@ -156,7 +164,7 @@ func (a absence) unambiguous(err error, keys int) error {
 var errorfType = reflect.TypeOf(fmt.Errorf("%w%w", io.EOF, io.EOF))
 
 // mixesFailure reports whether err lists the results of several keys, of which one is ErrNotFound and another is not.
-func (a absence) mixesFailure(err error, keys int) bool {
+func (a *absence) mixesFailure(err error, keys int) bool {
 	if !a.reportedBy(err) {
 		return false
 	}

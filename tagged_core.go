@@ -302,7 +302,7 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, func(locations []string, _ []int) ([]error, error) {
 		return t.items.writes.Touch(ctx, locations[0], ttl)
 	})
-	return t.items.writeFailure("touch", err, t.items.member.absence.forReader(failureOfOne(failures)))
+	return t.items.writeFailure("touch", err, t.items.member.absence.ForReader(failureOfOne(failures)))
 }
 
 // deleteAs names the operation in its error.

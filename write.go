@@ -131,7 +131,7 @@ func (c *cache) touch(ctx context.Context, key string, options []WriteOption) er
 		return err
 	}
 	failures, err := c.writes.Touch(ctx, key, ttl)
-	return c.writeFailure("touch", err, c.member.absence.forReader(failureOfOne(failures)))
+	return c.writeFailure("touch", err, c.member.absence.ForReader(failureOfOne(failures)))
 }
 
 // Delete removes the item from Redis and from every node, and voids a running load of it. With Config.Remove it removes the item

@@ -162,7 +162,7 @@ func (r *read) keepAlive() localcache.Instant {
 func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []string) []outcome {
 	if r.plan.load != nil {
 		value, err := r.plan.load.Load(ctx, keys[0])
-		return []outcome{{value: value, err: r.LoadError(err)}}
+		return []outcome{{value: value, err: r.Errors.OfLoad(err)}}
 	}
 	absences := call.Absences()
 	values, failures, rest := r.plan.loadMany(ctx, keys)

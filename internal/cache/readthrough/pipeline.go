@@ -54,6 +54,12 @@ type Loader interface {
 // A LoadManyFunc loads several items. failures holds the errors of single keys, and err applies to all other keys without a value.
 type LoadManyFunc = func(ctx context.Context, keys []string) (values map[string]erased.Value, failures map[string]error, err error)
 
+// Errors converts between the program's errors and those of the pipeline, in which only ErrNotFound is an absence.
+type Errors interface {
+	OfLoad(error) error    // gets the error of a Loader, on its goroutine
+	ForReader(error) error // gets the error that a user's read returns for a key
+}
+
 // A Config describes one cache. The fields from Load on mean what they mean in the root package.
 type Config struct {
 	Node   *node.Node
@@ -69,8 +75,7 @@ type Config struct {
 	// Describe returns what the log may show of a loader's failure.
 	Describe func(error) []slog.Attr
 
-	// LoadError converts the error of a Loader, on its goroutine. ReadError converts the error that a user's read returns for a key.
-	LoadError, ReadError func(error) error
+	Errors Errors
 
 	// Extends means that a refresh restarts the TTL instead of loading.
 	Extends bool

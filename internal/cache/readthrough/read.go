@@ -108,7 +108,7 @@ func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
 	if q.flags&nested != 0 {
 		inflight.NoteAbsence(ctx)
 	}
-	return p.ReadError(err)
+	return p.Errors.ForReader(err)
 }
 
 // Cached returns the record of a key if L1 answers at once with a value. Otherwise the caller must read the key, which

@@ -105,6 +105,7 @@ var notCalled = map[string]string{
 	"Options.TracerProvider": "the instruments of OpenTelemetry, which say of themselves that they never panic",
 	"Options.MeterProvider":  "the same",
 	"Options.Propagator":     "the same",
+	"Config.NotFound":        "a value to compare with; New refuses one whose methods panic",
 }
 
 // TestEveryCallbackHasATrap fails when a function or an interface joins the options and is not in the list of what may misbehave.
