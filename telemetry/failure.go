@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"strings"
 
-	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
+	semconv "go.opentelemetry.io/otel/semconv/v1.39.0"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -84,7 +84,7 @@ func errorType(err error) string {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return "eof"
 	}
-	kind := semconv.ErrorType(err).Value.AsString()
+	kind := semconv.ErrorType(typed(err)).Value.AsString()
 	if !anonymousTypes[kind] {
 		return kind
 	}
@@ -99,6 +99,23 @@ func errorType(err error) string {
 	}
 	return other
 }
+
+// typed returns the error in a chain that names its own type, or else the first one that fmt.Errorf has not made.
+func typed(err error) error {
+	type selfNaming interface {
+		error
+		ErrorType() string
+	}
+	if named, ok := errors.AsType[selfNaming](err); ok && named.ErrorType() != "" {
+		return named
+	}
+	for reflect.TypeOf(err) == wrapperType && errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
+
+var wrapperType = reflect.TypeOf(fmt.Errorf("%w", errAny))
 
 var other = semconv.ErrorTypeOther.Value.AsString()
 

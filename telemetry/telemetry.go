@@ -11,9 +11,12 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
-	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 )
+
+// schemaURL names the conventions that the telemetry follows. This package takes the names from semconv 1.39.0, which
+// has the same ones and comes with older releases of OpenTelemetry.
+const schemaURL = "https://opentelemetry.io/schemas/1.43.0"
 
 const (
 	// ScopeName is the instrumentation scope of every metric and span of the library.
@@ -84,9 +87,9 @@ func New(options Options) (*Telemetry, error) {
 	t := &Telemetry{
 		hasProvider: !isPlaceholder(provider),
 		tracer: provider.Tracer(ScopeName,
-			trace.WithInstrumentationVersion(Version), trace.WithSchemaURL(semconv.SchemaURL)),
+			trace.WithInstrumentationVersion(Version), trace.WithSchemaURL(schemaURL)),
 		meter: cmp.Or(options.MeterProvider, otel.GetMeterProvider()).Meter(ScopeName,
-			metric.WithInstrumentationVersion(Version), metric.WithSchemaURL(semconv.SchemaURL)),
+			metric.WithInstrumentationVersion(Version), metric.WithSchemaURL(schemaURL)),
 		propagator:     cmp.Or(options.Propagator, otel.GetTextMapPropagator()),
 		processAsChild: options.ProcessAsChild,
 		namespace:      options.Namespace,

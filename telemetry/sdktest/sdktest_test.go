@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/telemetry"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/propagation"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
@@ -15,6 +14,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 func TestMain(m *testing.M) {
@@ -152,7 +153,7 @@ func (s *sdk) only(t testing.TB) sdktrace.ReadOnlySpan {
 func describe(attributes []attribute.KeyValue) string {
 	words := make([]string, len(attributes))
 	for n, a := range attributes {
-		words[n] = string(a.Key) + "=" + a.Value.String()
+		words[n] = string(a.Key) + "=" + fmt.Sprint(a.Value.AsInterface())
 	}
 	return set(words...)
 }

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -108,7 +109,7 @@ func (s series) observe(name string, value float64, options []metric.ObserveOpti
 	key := []string{name}
 	for _, a := range attributes.ToSlice() {
 		if a.Key != attribute.Key("server.port") {
-			key = append(key, a.Value.String())
+			key = append(key, fmt.Sprint(a.Value.AsInterface()))
 		}
 	}
 	s.values[strings.Join(key, " ")] += value
