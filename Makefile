@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis faults bench patterns incidents services simulate planted loads chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -98,6 +98,9 @@ api: ## compare the exported API with each release, and fail on what is gone or 
 
 test-go-get: ## install every module from a git URL of this repository, and run the program of README.md and copies of the examples
 	@scripts/test-go-get
+
+test-versions: ## test with the oldest and the newest dependencies: ONLY (oldest or newest), MODULES (folders with spaces; default: those that need only Redis)
+	@scripts/test-versions $(or $(ONLY),both) $(MODULES)
 
 fuzz: ## fuzz each target for FUZZTIME (default 10s)
 	@scripts/fuzz
