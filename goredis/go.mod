@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229035950-7091dac9c488
+	github.com/go-nearcache/nearcache v0.0.0-20261229132618-bb179359a871
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80
 )
