@@ -192,7 +192,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	}
 	if config.FailSafe.MaxAge > 0 {
 		var keyTracking *failsafe.KeyTracking
-		if client.options.Tracking == RequireKeyTracking {
+		if m.Node.Servers.Capabilities().RegistersKeys {
 			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go}
 		}
 		m.lastGood = failsafe.New(m.Node.Local, failsafe.Config{
@@ -300,8 +300,8 @@ func (m *member) Emptied() {
 }
 
 func (m *member) Flushed(why servers.FlushReason) {
-	if why == servers.FlushAll && m.Node.Servers.TrackKeys { // the tombstones of missed deletions are gone
-		m.lastGood.Flush()
+	if why == servers.FlushAll && m.Node.Servers.Capabilities().RegistersKeys {
+		m.lastGood.Flush() // the tombstones of missed deletions are gone
 	}
 	m.feed.send(EventFlush, "", why.String(), nil)
 }

@@ -98,7 +98,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	old := s.flights[name]
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
-		if from.TracksKeys() {
+		if from.Capabilities().RegistersKeys {
 			fenced := min(from.LastFence(), watermark) // a fence that still runs has promised nothing
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}

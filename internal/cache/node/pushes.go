@@ -55,7 +55,7 @@ func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.
 	switch s := p.servers.Of("", full); {
 	case !s.Pushes() || !p.tracks(full): // the interval grows with the wait, so a short load is noticed soon
 		return min(limit, unpushedPoll, max(localcache.Now().Sub(since)/2, shortestPoll))
-	case s.FollowedReplica() != "" || s.TracksKeys():
+	case s.FollowedReplica() != "" || s.Capabilities().RegistersKeys:
 		return min(limit, unsurePoll)
 	}
 	return limit

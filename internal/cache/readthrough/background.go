@@ -154,7 +154,7 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 		}
 	}
 	pl := plan{asksRedis: true, fillsL1: true, batch: true, refill: from}
-	pl.remembers = p.FailSafe != nil && from.TracksKeys() // the last good values have lost their registrations too
+	pl.remembers = p.FailSafe != nil && from.Capabilities().RegistersKeys // the last good values have lost their registrations too
 	p.run(ctx, pl, trace.SpanContext{}, batch)
 	for _, s := range batch {
 		if s.flight == nil {

@@ -46,7 +46,7 @@ func (r *read) leaseWithoutFetch(f *flight) {
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
 func (r *read) mayPresume(f *flight) bool {
 	j := &f.Data
-	if j.from.TracksKeys() { // the lease's connection registers no key, and the guess needs all pushes
+	if j.from.Capabilities().RegistersKeys { // the lease's connection registers no key, and the guess needs all pushes
 		return false
 	}
 	if r.plan.noMarkers { // no lease would check the guess

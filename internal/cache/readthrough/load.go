@@ -246,7 +246,7 @@ func Previous[V any](ctx context.Context) (value V, ok bool) {
 // It hides the value of an outer loader.
 func (r *read) withPrevious(ctx context.Context, a *attempt) context.Context {
 	value := a.Data.previous
-	unchecked := value.Empty() && a.Data.from.TracksKeys() // no note has told fail-safe of a deletion
+	unchecked := value.Empty() && a.Data.from.Capabilities().RegistersKeys // no note has told fail-safe of a deletion
 	if value.Empty() && r.FailSafe != nil {
 		value = r.FailSafe.Peek(a.Key).Value
 	}

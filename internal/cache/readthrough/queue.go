@@ -251,7 +251,7 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 			continue
 		case <-pushed:
 			tooMany := f.Data.leases.countPush()
-			if tooMany && f.Data.from.TracksKeys() {
+			if tooMany && f.Data.from.Capabilities().RegistersKeys {
 				_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
 			}
 			// The push is probably the load's own, and its result is about to be shared.

@@ -332,7 +332,7 @@ func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 	}
 	var reason string
 	switch {
-	case reply.Shard == nil && f.Data.from.TracksKeys():
+	case reply.Shard == nil && f.Data.from.Capabilities().RegistersKeys:
 		reason = "its key was not registered: the tracking connection was down or late, or does not cover the key"
 	case !f.Token.Of(reply.Shard):
 		reason = "the reply came from another server than the tracking connection's"

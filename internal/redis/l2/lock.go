@@ -38,7 +38,9 @@ const promptTries = 4
 
 // Crowded reports whether pushes may wake the waiter although the lock does not change. That happens in a full
 // tracking table, where each try evicts the key of another waiter.
-func (l *Lock) Crowded() bool { return l.store.Servers.TrackKeys && l.sightings > promptTries }
+func (l *Lock) Crowded() bool {
+	return l.store.Servers.Capabilities().RegistersKeys && l.sightings > promptTries
+}
 
 func (l *Lock) noteRival(token string) {
 	if token != l.rival {

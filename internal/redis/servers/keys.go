@@ -10,7 +10,7 @@ import (
 type keyTracked struct{ tracked }
 
 func (keyTracked) capabilities() Capabilities {
-	return Capabilities{SeesOtherWriters: true, WatchesServers: true}
+	return Capabilities{SeesOtherWriters: true, RegistersKeys: true, WatchesServers: true}
 }
 
 // A keyHandler makes its tracker leave BCAST off, and passes each connection to the server's reads.
@@ -21,9 +21,6 @@ func (h keyHandler) ReadOn(connection conn.KeyTracking) { h.server.Send.SetKeyTr
 
 // registers implements send.Config.Registers.
 func (p *Pool) registers(key string) bool { return lists.UnderOneOf(key, p.wantedPrefixes()) }
-
-// TracksKeys reports whether the server pushes only registered keys.
-func (s *Server) TracksKeys() bool { return s.tracksKeys }
 
 // LatestEpoch returns the shard's epoch, or else the one that has ended with the last tracking connection.
 func (s *Server) LatestEpoch() uint64 {

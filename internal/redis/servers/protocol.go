@@ -14,6 +14,9 @@ type Capabilities struct {
 	// PushesUnreadKeys means that Redis pushes the changes of all keys under the prefixes, read by this node or not.
 	PushesUnreadKeys bool
 
+	// RegistersKeys means that Redis pushes only the next change of a key that was read on the tracking connection.
+	RegistersKeys bool
+
 	// WatchesServers means that each server has its own source, which shows whether that server answers as a primary.
 	WatchesServers bool
 }
@@ -39,6 +42,9 @@ type protocol interface {
 
 // Capabilities returns what the source of invalidations reports.
 func (p *Pool) Capabilities() Capabilities { return p.protocol.capabilities() }
+
+// Capabilities returns those of the server's pool.
+func (s *Server) Capabilities() Capabilities { return s.pool.Capabilities() }
 
 // SourceName names the source of invalidations in Health.
 func (p *Pool) SourceName() string { return p.protocol.String() }

@@ -25,7 +25,6 @@ type Server struct {
 	Primary  *Server // nil unless this is a replica
 
 	pool       *Pool
-	tracksKeys bool
 	pinned     *conn.Pinned // of a primary: keeps the data connections on the server of the tracking connection
 	invalid    error        // what is wrong with Options.Redis; pinned is nil then
 	mode       modeState
@@ -41,7 +40,7 @@ type Server struct {
 
 // newServer makes a server. configure sets the fields of its send.Config that depend on its kind.
 func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Config)) *Server {
-	s := &Server{pool: p, tracksKeys: p.TrackKeys, Node: node, Shard: p.Local.NewShard()}
+	s := &Server{pool: p, Node: node, Shard: p.Local.NewShard()}
 	s.initParts()
 	config := send.Config{
 		Settings: p.Settings, Address: node.Address, Unreachable: s.Unreachable, Silent: s.silent,
@@ -76,7 +75,7 @@ func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 		if s.invalid == nil {
 			config.Pinned, config.Redis = s.pinned, s.pinned.FailFast()
 		}
-		if p.TrackKeys {
+		if p.Capabilities().RegistersKeys {
 			config.Registers = p.registers
 		}
 	})

@@ -173,7 +173,7 @@ func (t *Tracking) open(ctx context.Context) error {
 		options.Topology = s.pool.watch.report
 	}
 	switch {
-	case s.TracksKeys(): // registrations end with their connection, so no epoch resumes
+	case s.Capabilities().RegistersKeys: // registrations end with their connection, so no epoch resumes
 		options.Handler = keyHandler{t}
 	case s.pool.readsReplicas():
 		options.Position = s.replicas.onPrimaryPosition
