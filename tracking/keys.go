@@ -3,6 +3,8 @@ package tracking
 import (
 	"context"
 	"errors"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -90,6 +92,14 @@ func (tc *trackingConn) Read(ctx context.Context, commands ...rueidis.Completed)
 		tc.reads.settle(number)
 	}
 	return results
+}
+
+// AllowsMGET implements conn.KeyTracking. Before 7.0, Redis puts the push of an expired key inside the reply to MGET
+// (fact 17 of docs/coherence.md). An unknown version counts as an old one.
+func (tc *trackingConn) AllowsMGET() bool {
+	first, _, _ := strings.Cut(tc.server.Version, ".")
+	major, _ := strconv.Atoi(first)
+	return major >= 7
 }
 
 // MarkLate implements conn.KeyTracking. It starts a heartbeat, whose reply shows that the connection has caught up.

@@ -12,6 +12,9 @@ type KeyTracking interface {
 	// Read sends reads in one round trip. It fails at once if the connection is down, or has too many unanswered reads.
 	Read(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult
 
+	// AllowsMGET reports whether Read may send MGET.
+	AllowsMGET() bool
+
 	// MarkLate makes Prompt false until the server has answered all reads that were sent so far.
 	MarkLate()
 

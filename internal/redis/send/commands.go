@@ -80,7 +80,7 @@ func (c *Client) Values(
 		defer c.ReleaseExclusive()
 		exclusive = true
 	}
-	if c.Router.Slotted() {
+	if !c.usesMGET() {
 		return c.getEach(ctx, keys, exclusive)
 	}
 	var messages []rueidis.RedisMessage
@@ -113,7 +113,7 @@ func (c *Client) Values(
 	return values, slices.Repeat([]bool{registered}, len(keys)), nil
 }
 
-// getEach is Values for a cluster, where one command cannot span slots.
+// getEach is Values without MGET.
 func (c *Client) getEach(
 	ctx context.Context, keys []string, exclusive bool,
 ) (values []*rueidis.RedisMessage, direct []bool, err error) {

@@ -123,7 +123,7 @@ func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) 
 		return c.fetchAlone(ctx, batch[0])
 	case batch[0].batched:
 		return c.fetchEach(ctx, &c.batcher, batch, false)
-	case len(batch) == 1 || c.Router.Slotted():
+	case len(batch) == 1 || !c.usesMGET():
 		return c.fetchEach(ctx, c.ValueReader(), batch, exclusive)
 	}
 	return c.fetchMerged(ctx, batch, exclusive)

@@ -68,7 +68,7 @@ func (r *registrar) read(
 ) (results []rueidis.RedisResult, registered bool) {
 	connection := r.promptConnection()
 	switch {
-	case connection == nil || !slices.ContainsFunc(commands, r.readsTrackedKey):
+	case connection == nil, !carries(connection, commands), !slices.ContainsFunc(commands, r.readsTrackedKey):
 		return r.DoMulti(ctx, commands...), false
 	case r.owner.expectsLarge(): // a large reply would delay the pushes and all other reads
 		registered = r.owner.RegisterPromptly(ctx, keysOf(commands))
@@ -92,6 +92,24 @@ func (r *registrar) read(
 		return conn.FailAll(cmp.Or(ctx.Err(), context.DeadlineExceeded), len(commands)), false
 	}
 	return r.DoMulti(ctx, copyCommands(r, commands)...), false
+}
+
+// usesMGET reports whether one command may read several keys.
+func (c *Client) usesMGET() bool {
+	if c.Router.Slotted() {
+		return false
+	}
+	if c.registrar == nil {
+		return true
+	}
+	connection := c.registrar.promptConnection()
+	return connection == nil || connection.AllowsMGET()
+}
+
+// carries reports whether a connection may send the commands. It may have replaced the one that usesMGET has seen.
+func carries(connection conn.KeyTracking, commands rueidis.Commands) bool {
+	isMGET := func(command rueidis.Completed) bool { return command.Commands()[0] == "MGET" }
+	return connection.AllowsMGET() || !slices.ContainsFunc(commands, isMGET)
 }
 
 // promptConnection returns the tracking connection, or nil if it is down or late.
