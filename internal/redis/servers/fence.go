@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,9 @@ import (
 // A replica that does not catch up in time is suspended until it does.
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
+	if p.unowned != nil {
+		p.unowned.replicas.raiseFloor(since) // so that later reads share no earlier fetch: see LastFence
+	}
 	return p.timeFence(ctx, func() error {
 		return InParallel(p.All(), func(s *Server) error { return s.fenceOrSuspendReplica(ctx, since) })
 	})
@@ -26,6 +30,9 @@ func (p *Pool) Fence(ctx context.Context) error {
 func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Instant) error {
 	s.replicas.raiseFloor(since)
 	fenced, err := s.fence(ctx, since)
+	if errors.Is(err, errOpening) { // L1 holds nothing of the server, and whatever it fetches later is new enough
+		return nil
+	}
 	replicaIsBehind := err != nil && Fenced(err)
 	if replicaIsBehind {
 		fenced.server.Shard.Suspend()
@@ -119,16 +126,24 @@ func (t *Tracking) fence(ctx context.Context) error {
 	return err
 }
 
+// errOpening is why a server has no source before its first attempt to open has ended.
+var errOpening = errors.New("the server's first connection is being opened")
+
 // fenceSource fences the source in any mode, and the next source if the node switches meanwhile.
 func (t *Tracking) fenceSource(ctx context.Context) error {
 	for {
 		source := t.source()
 		if source == nil {
-			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, t.Status().LastError)
+			return fmt.Errorf("%w: %w", tracking.ErrLinkDown, t.whyNoSource())
 		}
 		err := source.Fence(ctx)
 		if err == nil || ctx.Err() != nil || t.source() == source {
 			return err
 		}
 	}
+}
+
+func (t *Tracking) whyNoSource() error {
+	_, failure := t.lastFailure()
+	return cmp.Or(failure, errOpening)
 }
