@@ -214,6 +214,9 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 		}
 	} else if role.generations && !m.Node.NoRedis {
 		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
+		if m.Node.Servers.Capabilities().RegistersKeys {
+			m.Expiry.RefreshAhead = tags.RegisteredRenewal
+		}
 		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
 	}
 	if client.verifier != nil {

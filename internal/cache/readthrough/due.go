@@ -87,7 +87,8 @@ func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Load
 func (r *read) refreshFetched(f *flight) {
 	j := &f.Data
 	hasReader := r.plan.foreground && r.plan.origin == nil
-	if !hasReader || !r.due(j.key, &j.reply) || !r.refreshes(r.plan.caller) {
+	wanted := hasReader || r.Extends // a refill also adds a registration, which only the extension ends
+	if !wanted || !r.due(j.key, &j.reply) || !r.refreshes(r.plan.caller) {
 		return
 	}
 	if item := (DueItem{j.key, f.Key, r.refreshAt(j.key, &j.reply)}); r.Refresher.Claim(item) {

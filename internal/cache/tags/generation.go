@@ -20,6 +20,10 @@ const (
 	// GenerationRenewal is the remaining share of the TTL at which a read restarts it. That is rare, because it invalidates all nodes.
 	GenerationRenewal = 0.5
 
+	// RegisteredRenewal is GenerationRenewal under per-key tracking: a read restarts the TTL after an hour.
+	// Redis remembers each connection that has read a generation, also a closed one, until the key changes.
+	RegisteredRenewal = 1 - float64(time.Hour)/float64(GenerationTTL)
+
 	// LocationBytes is the length of the encoded generation that precedes an item's key.
 	LocationBytes = 22
 )
