@@ -98,10 +98,11 @@ func (m *member) explain(ctx context.Context, key string) Explanation {
 	if found, info, ok := m.View.PeekValue(hash); ok {
 		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
-		e.Local = LocalExplanation{Present: true, Servable: fresh && !bypassed && info.State == localcache.Servable, Late: found.Unstored, Info: info}
+		usable := !bypassed && info.State == localcache.Servable && !found.Outdated(s, notBefore)
+		e.Local = LocalExplanation{Present: true, Servable: fresh && usable, Late: found.Unstored && !found.Missing, Info: info}
 		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
 			e.Link.Staleness <= m.Node.Rules.StaleLimit
-		e.Local.Stale = servesStale && !fresh && !bypassed && info.State == localcache.Servable
+		e.Local.Stale = servesStale && !fresh && usable
 	}
 	if last, ok := m.View.LastInvalidation(hash); ok {
 		e.LastInvalidation = &Invalidation{Cause: last.Cause, At: last.At.Time()}

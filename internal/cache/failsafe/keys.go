@@ -125,7 +125,7 @@ func (s *Store) register(ctx context.Context, items []item) (epochs map[localcac
 	items = lists.Filter(items, func(item item) bool { return item.proof.takeAttempt() })
 	s.mu.Unlock()
 	keys := lists.Map(items, func(item item) string { return k.Prefix + item.key })
-	for i, epoch := range k.Node.Remote.Register(ctx, keys) {
+	for i, epoch := range k.Node.Remote.Registrations.Add(ctx, keys) {
 		lists.Put(&epochs, items[i].hash, epoch)
 	}
 	return epochs

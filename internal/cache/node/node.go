@@ -269,6 +269,7 @@ func (n *Node) Close(ctx context.Context) error {
 		n.Remote.Undelivered.Close(ctx, graceOver),
 		n.Remote.Unannounced.Close(ctx, graceOver),
 	)
+	n.Remote.Registrations.Flush(graceOver)
 	n.wakeAll()
 	for _, c := range n.Caches.All() {
 		c.Shutdown()

@@ -56,6 +56,8 @@ type job struct {
 	status status
 	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
 
+	registeredAbsent atomic.Bool // see register.go
+
 	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
 	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
 
@@ -202,6 +204,7 @@ func (p *Pipeline) end(f *flight, o outcome) bool {
 // remove releases what a published flight holds. It may be called more than once.
 func (p *Pipeline) remove(f *flight) {
 	p.flights.Remove(f)
+	p.endRegistration(f)
 	if p.FailSafe != nil {
 		p.FailSafe.Release(f.Key, f.Data.lastGood.Swap(0))
 	}

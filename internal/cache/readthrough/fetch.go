@@ -24,7 +24,8 @@ func (r *read) fetch(ctx context.Context, flights []*flight) {
 		r.leaseWithoutFetch(flights[0])
 		return
 	}
-	r.resolve(ctx, flights, r.ask(r.limitFetch(ctx), flights, !r.plan.batch))
+	asking := r.registering(r.limitFetch(ctx), flights, false)
+	r.resolve(ctx, flights, r.ask(asking, flights, !r.plan.batch))
 }
 
 // limitFetch makes a wait for a fence count towards the timeout of the fetch.
@@ -46,8 +47,8 @@ func (r *read) leaseWithoutFetch(f *flight) {
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
 func (r *read) mayPresume(f *flight) bool {
 	j := &f.Data
-	if j.from.Capabilities().RegistersKeys { // the lease's connection registers no key, and the guess needs all pushes
-		return false
+	if j.from.Capabilities().RegistersKeys {
+		return false // the lease's connection registers no key, and the guess needs all pushes
 	}
 	if r.plan.noMarkers { // no lease would check the guess
 		return false
@@ -61,7 +62,8 @@ func (r *read) refetch(ctx context.Context, f *flight) {
 	f.Data.status.set(progress{state: fetching})
 	f.Data.from, f.Data.presumed = r.owner(f.Data.key), false
 	r.renew(f)
-	r.ask(ctx, []*flight{f}, true)
+	flights := []*flight{f}
+	r.ask(r.registering(ctx, flights, true), flights, true)
 }
 
 // renew replaces a token that ended while the flight waited. The flight then counts as begun now, so it keeps its old token while a
@@ -98,22 +100,27 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		j := &flights[0].Data
 		r.flights.Fetch(flights[0], func() string {
 			j.reply = remote.FetchFor(asking, j.from, r.Keys.Full(j.key))
+			j.noteRegistration()
 			return j.reply.Content()
 		})
 		return true
 	}
 	keys, from := r.addresses(flights)
 	replies := remote.FetchManyFrom(asking, keys, from, &r.itemSize, &r.timeouts)
-	if r.plan.foreground && !r.plan.loads() {
-		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
-		if remote.RefuseOtherTypes(ctx, keys, replies) != nil {
-			for i := range replies {
-				replies[i].Shard = nil // so that no absence is stored
-			}
-		}
-	}
 	for i, f := range flights {
 		f.Data.reply = replies[i]
+		f.Data.noteRegistration()
+	}
+	if r.plan.foreground && !r.plan.loads() {
+		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
+		err := remote.RefuseOtherTypes(ctx, keys, replies)
+		for i, f := range flights {
+			f.Data.reply = replies[i]
+			f.Data.noteRegistration()
+			if err != nil {
+				f.Data.reply.Shard = nil // so that no absence is stored
+			}
+		}
 	}
 	replaces := slices.ContainsFunc(flights, func(f *flight) bool { return f.Data.replaces })
 	withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || replaces
@@ -199,7 +206,9 @@ func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 // fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
 func (r *read) fetchLater(flights []*flight) {
 	r.demandAll()
-	r.detach(flights, func(ctx context.Context) { r.resolve(ctx, flights, r.ask(ctx, flights, len(flights) == 1)) })
+	r.detach(flights, func(ctx context.Context) {
+		r.resolve(ctx, flights, r.ask(r.registering(ctx, flights, false), flights, len(flights) == 1))
+	})
 }
 
 // keepLater reads the TTLs of published flights and stores their values, while the reader goes on.

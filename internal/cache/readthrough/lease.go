@@ -230,6 +230,9 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 	r.Node.Remote.Leases.TakeLeases(ctx, leases, r.LeaseTTL())
 	unregistered := registered()
 	for i, a := range attempts {
+		if leases[i].Acquired {
+			a.Data.registeredAbsent.Store(false)
+		}
 		switch l := leases[i]; {
 		case !l.Acquired:
 			a.refusal = l.Err

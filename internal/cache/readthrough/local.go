@@ -26,7 +26,8 @@ type Record struct {
 	// Missing marks an absence that only means that Redis holds nothing. It does not answer a reader with a loader.
 	Missing bool
 
-	// Unstored marks a loaded value that Redis did not accept: see keepUnstored. Then at is when its load began.
+	// Unstored marks a record that no push may end. It is a loaded value that Redis did not accept (see keepUnstored),
+	// or with Missing an absence without a registration (see register.go). Then at is when its load or fetch began.
 	Unstored bool
 
 	lastTouch uint32             // see touch.Reporter; atomic once the record is in L1
@@ -183,8 +184,8 @@ func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *slot, fences map[
 	if err := p.Check(s.Key); err != nil {
 		return err
 	}
-	pl.ignoreMissing(s)
 	owner := p.owner(s.Key)
+	p.ignoreMissing(pl, s, owner)
 	if s.Result == localcache.Stale && s.Found.Unstored {
 		if s.Found.at >= pl.NotBefore && (owner.Shard.Live() || p.Node.Rules.OnDisconnect != readpolicy.Fail) {
 			p.reader.LookedAgain.Add(1)
@@ -205,17 +206,26 @@ func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *slot, fences map[
 		}
 		return pl.fence(ctx, owner)
 	})
-	if pl.ignoreMissing(s); s.Result == localcache.Hit && asOf != 0 {
+	p.ignoreMissing(pl, s, owner)
+	if s.Result == localcache.Hit && asOf != 0 {
 		p.markStale(pl, s, localcache.Now().Sub(asOf), errs.ErrDisconnected)
 	}
 	return err
 }
 
-// ignoreMissing makes a Missing record a miss for a read with a loader. It follows every look at L1, because each may find another record.
-func (pl *plan) ignoreMissing(s *slot) {
-	if s.Found != nil && s.Found.Missing && pl.loads() {
-		s.Found, s.Result = nil, localcache.Miss
+// ignoreMissing makes a Missing record a miss if the read has a loader, or if the record is outdated.
+// It follows every look at L1, because each may find another record.
+func (p *Pipeline) ignoreMissing(pl *plan, s *slot, owner *servers.Server) {
+	if s.Found == nil || !s.Found.Missing {
+		return
 	}
+	if !pl.loads() && !s.Found.Outdated(owner, pl.NotBefore) {
+		return
+	}
+	if s.Found.Unstored {
+		p.View.Discard(s.Hash) // the read may find a value, after which no reader may get the absence
+	}
+	s.Found, s.Result = nil, localcache.Miss
 }
 
 // lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
@@ -226,7 +236,8 @@ func (p *Pipeline) lookDegraded(pl *plan, s *slot, owner *servers.Server) {
 		p.reader.Bypassed.Add(1)
 	case s.Result == localcache.Stale && !pl.Bounded && (!pl.Nested || pl.inputs != nil && owner.Unreachable()):
 		s.Found, s.Result = p.reader.Look(s.Hash, localcache.Now(), math.MinInt64)
-		if pl.ignoreMissing(s); s.Result == localcache.Hit {
+		p.ignoreMissing(pl, s, owner)
+		if s.Result == localcache.Hit {
 			info, _ := p.View.Peek(s.Hash)
 			p.markStale(pl, s, info.Age, degradedError(mode))
 		}

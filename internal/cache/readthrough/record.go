@@ -7,7 +7,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -80,7 +79,7 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, s *slot) {
 		set.Confirm(full, j.from.Shard.Epoch(), deadline)
 	case j.outcome.err == nil || j.outcome.absent: // a batch may still be writing the TTL into this reply
 		set.Refuse(full, notStored)
-	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
+	case reply != nil && reply.AbsenceTracked() && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
 		// Redis pushes any write of the item, so the absence needs no Config.NegativeTTL. A bus does not announce another node's load.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
 	default:

@@ -284,8 +284,9 @@ func (r *read) keepFetched(f *flight, o outcome) {
 		defer r.dropUnreplaced(f)
 	}
 	if f.Data.reply.State == l2.Missing && r.plan.shared && r.Expiry.NegativeTTL > 0 {
-		// There is no loader, so Redis is the source. Any write of the key invalidates this entry.
-		r.fill(f, outcome{absent: true}, expiry.Entry{}, &l2.Reply{State: l2.Missing, TTL: l2.NoExpiry, Fetched: f.Data.reply.Fetched, Shard: f.Data.reply.Shard})
+		missing := f.Data.reply // there is no loader, so Redis is the source
+		missing.TTL = l2.NoExpiry
+		r.fill(f, outcome{absent: true}, expiry.Entry{}, &missing)
 	}
 	if o.err != nil && !o.absent || !r.plan.fillsL1 {
 		return
@@ -330,6 +331,10 @@ func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 	if reply.TTL != l2.NoExpiry {
 		ttl = min(ttl, reply.TTL)
 	}
+	if reply.Unregistered {
+		record.Unstored, record.at = true, reply.Fetched
+		ttl = min(ttl, r.staleness)
+	}
 	var reason string
 	switch {
 	case reply.Shard == nil && f.Data.from.Capabilities().RegistersKeys:
@@ -344,7 +349,10 @@ func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 		reason = "its TTL has ended"
 	default:
 		deadline := reply.Fetched.Add(min(ttl, f.Data.maxTTL))
-		if f.Data.inputDeadline.Store(int64(r.inputDeadline(&record, deadline))); r.Codec.TooLarge(reply.Data) {
+		if !record.Unstored {
+			f.Data.inputDeadline.Store(int64(r.inputDeadline(&record, deadline)))
+		}
+		if r.Codec.TooLarge(reply.Data) {
 			r.Codec.Oversized.Add(1)
 			r.Codec.LogTooLarge("Config.MaxValueBytes")
 			reason = "it is longer than Config.MaxValueBytes"

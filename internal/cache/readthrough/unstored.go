@@ -76,7 +76,7 @@ func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Ins
 // endWithUnstored ends a flight with the result of another load, if that is recent enough for all its readers.
 func (r *read) endWithUnstored(f *flight) bool {
 	found, info, ok := r.View.PeekValue(f.Key)
-	if !ok || !found.Unstored || info.State != localcache.Servable || found.at < r.plan.NotBefore {
+	if !ok || !found.Unstored || found.Missing || info.State != localcache.Servable || found.at < r.plan.NotBefore {
 		return false
 	}
 	o := outcome{value: r.Values.Of(found), absent: found.Absent}

@@ -27,6 +27,8 @@ type Store struct {
 	Undelivered Undelivered // deletions that wait for Redis
 	Unannounced Undelivered // announcements that wait for the bus
 	Pending     Pending
+
+	Registrations Registrations
 }
 
 // A Config holds the dependencies of a Store. Every field is required.
@@ -61,6 +63,7 @@ type Caches interface {
 func New(config Config) *Store {
 	r := &Store{Config: config, Announcer: pushed{}}
 	r.Leases.store, r.Tombstones.store, r.Scanner.store, r.Pending.store = r, r, r, r
+	r.Registrations.store = r
 	r.Holders.store, r.Holders.id = r, rand.Text()[:holderIDLength]
 	for _, u := range []*Undelivered{&r.Undelivered, &r.Unannounced} {
 		u.store, u.keys, u.prefixes = r, make(map[string]*pendingKey), make(map[string]*pendingPrefix)
@@ -81,7 +84,13 @@ type Reply struct {
 	Shard   *localcache.Shard // of the server that answered, if it owns the key; if nil, the reply must not be cached
 	Unsure  bool              // Fetch has found no string, but the key may have another type: Inspect can tell
 	Over    *Reply            // for a lease that is handed to a writer: what the key held before
+
+	// Unregistered marks a Missing key that does not exist, and whose creation Redis will not push: see send.ExistingKeys.
+	Unregistered bool
 }
+
+// AbsenceTracked reports whether the key holds no string, and its server would push the key's creation.
+func (r *Reply) AbsenceTracked() bool { return r.State == Missing && r.Shard != nil && !r.Unregistered }
 
 // Content returns the value or the absence marker that the key holds, or "".
 func (r *Reply) Content() string {
@@ -160,6 +169,7 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 	}
 	s.Send.Refusals.Record(ctx, send.Reads, key, nil)
 	switch {
+	case f.Unregistered:
 	case !f.Value.IsNil():
 		answer := classify(f.Value, f.PTTL, f.Began)
 		answer.Shard = s.ShardFor(key, f.Direct)
@@ -173,12 +183,12 @@ func (r *Store) fetchAt(ctx context.Context, s *servers.Server, key string) Repl
 		replies[0].Unsure = err != nil
 		return replies[0]
 	}
-	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, f.Direct)}
+	return Reply{State: Missing, Fetched: f.Began, Shard: s.ShardFor(key, f.Direct), Unregistered: f.Unregistered}
 }
 
 // Special results of PTTL. unknownKey means that PTTL was not sent.
 const (
-	AbsentKey     = -2
+	AbsentKey     = send.AbsentKey
 	persistentKey = -1
 	unknownKey    = -3
 )

@@ -18,7 +18,6 @@ import (
 // FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
 // would cost more than the values. FetchTTLs reads them afterwards.
 func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
-	ctx = send.Unregistered(ctx) // it reads companion keys, which L1 does not keep
 	return r.FetchManyFrom(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
 }
 
@@ -82,7 +81,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			}
 		}()
 		began := localcache.Now()
-		values, direct, err := s.Send.Values(ctx, part, exclusive)
+		values, err := s.Send.Values(ctx, part, exclusive)
 		if !send.Expired(ctx) {
 			timeouts.Record(s.Send, err)
 		}
@@ -98,11 +97,11 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 			if s.Primary == nil {
 				r.Servers.RaiseFloor(key)
 			}
-			answer := Reply{State: Missing, Fetched: began}
-			if values[n] != nil {
-				answer = classify(*values[n], unknownKey, began)
+			answer := Reply{State: Missing, Fetched: began, Unregistered: values[n].Unregistered}
+			if values[n].Message != nil {
+				answer = classify(*values[n].Message, unknownKey, began)
 			}
-			answer.Shard = s.ShardFor(key, direct[n])
+			answer.Shard = s.ShardFor(key, values[n].Direct)
 			replies[first+n] = answer
 			s.Send.Refusals.Record(ctx, send.Reads, key, nil)
 			bytes += int64(len(key)+len(answer.Data)) + send.KeyBytes
@@ -126,6 +125,9 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 			replies[n] = classify(message, unknownKey, began)
 			replies[n].Shard = s.ShardFor(key, direct[n])
 		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // MGET returns nil for both
+			if direct[n] {
+				r.Registrations.End(key)
+			}
 		default:
 			replies[n] = r.failure(ctx, s, key, err)
 			continue
@@ -159,35 +161,15 @@ func (r *Store) FetchTTLs(ctx context.Context, keys []string, from []*servers.Se
 	})
 }
 
-// Register makes Redis push the next change of each key under per-key tracking. It returns the epoch of each
-// registration. That is 0 after a failure, and for an absent key, whose deletion Redis would not push.
-func (r *Store) Register(ctx context.Context, keys []string) (epochs []uint64) {
-	epochs = make([]uint64, len(keys))
-	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, indexes []int, part []string) error {
-		epoch := s.Shard.Epoch()
-		if !s.Pushes() {
-			return nil
-		}
-		build := func(redis rueidis.Client, n int) rueidis.Completed { return redis.B().Pttl().Key(part[n]).Build() }
-		results, direct := s.Send.Each(ctx, s.Send.ValueReader(), "PIPELINE PTTL", len(part), build)
-		for n, i := range indexes {
-			if pttl, err := results[n].AsInt64(); err == nil && pttl != AbsentKey && s.ShardFor(part[n], direct[n]) != nil {
-				epochs[i] = epoch
-			}
-		}
-		return nil
-	})
-	return epochs
-}
-
 // RefuseOtherTypes marks the Missing keys that exist with another type as Refused. It rereads keys that have since become strings.
 func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []Reply) error {
-	if !slices.ContainsFunc(replies, func(answer Reply) bool { return answer.State == Missing }) {
+	mayExist := func(answer Reply) bool { return answer.State == Missing && !answer.Unregistered }
+	if !slices.ContainsFunc(replies, mayExist) {
 		return nil
 	}
 	asked := r.Servers.Owners(keys)
 	for i, answer := range replies {
-		if answer.State != Missing {
+		if !mayExist(answer) {
 			asked[i] = nil
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
 // lockSuffix begins like the suffix of a tombstone, so that Clear and prefix deletions spare a lock, also those of older releases.
@@ -66,7 +67,10 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 	}); l.held || err != nil {
 		return l.held, 0, err
 	}
-	other := l.store.Fetch(ctx, l.Key)
+	other := l.store.Fetch(send.Registering(ctx, send.AllKeys), l.Key) // the waiter needs the lock's push
+	if other.AbsenceTracked() {
+		l.store.Registrations.End(l.Key)
+	}
 	switch {
 	case other.Err != nil || other.State == Missing:
 		return false, 0, other.Err

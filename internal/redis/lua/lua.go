@@ -60,3 +60,11 @@ const Probe = `
 if not redis.call('SET', KEYS[1], '', 'PX', 1, 'NX') then return 0 end
 redis.pcall('DEL', KEYS[1])
 return 1`
+
+// Unregister sets and deletes a key that does not exist, which ends its registrations. No client sees the key.
+// The first DEL lets the script write in a full Redis, and stops a user who could not delete the key again.
+const Unregister = `
+if redis.call('PTTL', KEYS[1]) ~= -2 then return 0 end
+redis.call('DEL', KEYS[1])
+redis.call('SET', KEYS[1], '')
+return redis.call('DEL', KEYS[1])`

@@ -3,11 +3,11 @@ package send
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
@@ -71,21 +71,55 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 	return err == nil
 }
 
-// Values reads keys in one round trip. A value is nil if its key holds no string.
-// direct is Fetched.Direct for each key.
-func (c *Client) Values(
-	ctx context.Context, keys []string, exclusive bool,
-) (values []*rueidis.RedisMessage, direct []bool, err error) {
+// A Value is what Values has found under a key.
+type Value struct {
+	Message *rueidis.RedisMessage // nil if the key holds no string
+
+	// Direct means that this server has answered. Under per-key tracking it has also registered the key, unless
+	// Unregistered is set.
+	Direct bool
+
+	// Unregistered means that the key does not exist, and was therefore left out: see ExistingKeys.
+	Unregistered bool
+}
+
+// Values reads keys in one round trip, or in two with ExistingKeys.
+func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) ([]Value, error) {
+	if !c.screens(ctx) {
+		return c.getAll(ctx, keys, exclusive)
+	}
+	values, err := c.screen(ctx, keys)
+	var existing []int
+	for i, value := range values {
+		if !value.Unregistered {
+			existing = append(existing, i)
+		}
+	}
+	if len(existing) == 0 {
+		return values, err
+	}
+	found, err := c.getAll(ctx, lists.Pick(keys, existing), exclusive)
+	if err != nil {
+		return nil, err
+	}
+	for n, i := range existing {
+		values[i] = found[n]
+	}
+	return values, nil
+}
+
+// getAll reads keys in one round trip.
+func (c *Client) getAll(ctx context.Context, keys []string, exclusive bool) ([]Value, error) {
 	if !exclusive && c.AcquireExclusive(ctx) {
 		defer c.ReleaseExclusive()
 		exclusive = true
 	}
-	if !c.usesMGET() {
+	if !c.usesMGET(ctx) {
 		return c.getEach(ctx, keys, exclusive)
 	}
 	var messages []rueidis.RedisMessage
 	var registered bool
-	err = c.readValues(ctx, "MGET", 1, exclusive, func(ctx context.Context, exclusive bool) (err error) {
+	err := c.readValues(ctx, "MGET", 1, exclusive, func(ctx context.Context, exclusive bool) (err error) {
 		var command rueidis.Completed
 		if b := c.Redis.B(); exclusive {
 			command = b.Arbitrary("MGET").Args(keys...).Blocking()
@@ -101,36 +135,36 @@ func (c *Client) Values(
 		err = errors.New("nearcache: MGET answered with another number of values than it was asked for")
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	values = make([]*rueidis.RedisMessage, len(keys))
+	values := make([]Value, len(keys))
 	for i := range messages {
+		values[i].Direct = registered
 		if !messages[i].IsNil() {
-			values[i] = &messages[i]
-			c.noteReply(values[i])
+			values[i].Message = &messages[i]
+			c.noteReply(&messages[i])
 		}
 	}
-	return values, slices.Repeat([]bool{registered}, len(keys)), nil
+	return values, nil
 }
 
-// getEach is Values without MGET.
-func (c *Client) getEach(
-	ctx context.Context, keys []string, exclusive bool,
-) (values []*rueidis.RedisMessage, direct []bool, err error) {
+// getEach is getAll without MGET.
+func (c *Client) getEach(ctx context.Context, keys []string, exclusive bool) ([]Value, error) {
 	get := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Get().Key(keys[i]).Build() }
 	commands := c.buildAll(len(keys), get)
 	results, direct, err := c.pipeline(ctx, c.ValueReader(), "PIPELINE GET", commands, exclusive, get)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	values = make([]*rueidis.RedisMessage, len(keys))
+	values := make([]Value, len(keys))
 	for i, result := range results {
+		values[i].Direct = direct[i]
 		if message, err := result.ToMessage(); err == nil {
-			values[i] = &message
-			c.noteReply(values[i])
+			values[i].Message = &message
+			c.noteReply(&message)
 		} else if !rueidis.IsRedisNil(err) && !reply.Is(err, reply.WrongType) {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	return values, direct, nil
+	return values, nil
 }

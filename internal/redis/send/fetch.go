@@ -13,11 +13,12 @@ import (
 
 // Fetched is a key's value and TTL.
 type Fetched struct {
-	Value  rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
-	PTTL   int64                // as PTTL replies
-	Began  localcache.Instant   // before the request was sent
-	Direct bool                 // this server has answered, and has registered the key if it tracks single keys
-	Err    error
+	Value rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
+	PTTL  int64                // as PTTL replies
+	Began localcache.Instant   // before the request was sent
+	Err   error
+
+	Direct, Unregistered bool // see Value
 }
 
 // A fetch is one call of Fetch.
@@ -33,6 +34,19 @@ type fetch struct {
 // Fetch reads a value and its TTL in one round trip.
 // The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
+	if c.screens(ctx) {
+		began := localcache.Now()
+		values, err := c.screen(ctx, []string{key})
+		if err != nil {
+			return Fetched{Err: err}
+		}
+		if values[0].Unregistered {
+			return Fetched{PTTL: AbsentKey, Began: began, Direct: values[0].Direct, Unregistered: true}
+		}
+	}
+	if c.registrar != nil && registrationOf(ctx) == NoKeys { // the queue registers its keys
+		return c.fetchOne(ctx, fetch{key: key})
+	}
 	fromPrimary := conn.IsFromPrimary(ctx)
 	if !fromPrimary && c.registrar == nil && c.batcher.active() && !c.expectsLarge() {
 		return c.fetchOne(ctx, fetch{key: key, batched: true})
@@ -68,9 +82,11 @@ func (c *Client) fetchOne(ctx context.Context, f fetch) Fetched {
 	return f.Fetched
 }
 
+var registeringAll = Registering(context.Background(), AllKeys)
+
 // fetchQueued makes the round trip for a batch from the queue, and wakes its readers.
 func (c *Client) fetchQueued(batch []*fetch) {
-	ctx := context.Background()
+	ctx := registeringAll
 	if slices.ContainsFunc(batch, func(f *fetch) bool { return f.fromPrimary }) {
 		ctx = conn.FromPrimary(ctx)
 	}
@@ -123,7 +139,7 @@ func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) 
 		return c.fetchAlone(ctx, batch[0])
 	case batch[0].batched:
 		return c.fetchEach(ctx, &c.batcher, batch, false)
-	case len(batch) == 1 || !c.usesMGET():
+	case len(batch) == 1 || !c.usesMGET(ctx):
 		return c.fetchEach(ctx, c.ValueReader(), batch, exclusive)
 	}
 	return c.fetchMerged(ctx, batch, exclusive)

@@ -22,7 +22,7 @@ func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
 }
 
 // Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys.
-// direct says which replies came from this server. With ValueReader, it is Fetched.Direct.
+// direct says which replies came from this server. With ValueReader, it is Value.Direct.
 func (c *Client) Each(
 	ctx context.Context, redis rueidis.Client, operation string, n int, build Builder,
 ) (results []rueidis.RedisResult, direct []bool) {

@@ -42,19 +42,12 @@ func (c *Client) ValueReader() rueidis.Client {
 	return c.Redis
 }
 
-type unregisteredKey struct{}
-
-// Unregistered returns a context for reads that need no push. A key that nobody writes would stay in the tracking table.
-func Unregistered(ctx context.Context) context.Context {
-	return context.WithValue(ctx, unregisteredKey{}, true)
-}
-
 // doMulti sends commands in one round trip. registered is false if their keys needed a registration and did not get it.
 func doMulti(
 	ctx context.Context, redis rueidis.Client, commands ...rueidis.Completed,
 ) (results []rueidis.RedisResult, registered bool) {
 	if r, perKey := redis.(*registrar); perKey {
-		if ctx.Value(unregisteredKey{}) != nil {
+		if registrationOf(ctx) == NoKeys {
 			return redis.DoMulti(ctx, commands...), false
 		}
 		return r.read(ctx, commands)
@@ -95,11 +88,11 @@ func (r *registrar) read(
 }
 
 // usesMGET reports whether one command may read several keys.
-func (c *Client) usesMGET() bool {
+func (c *Client) usesMGET(ctx context.Context) bool {
 	if c.Router.Slotted() {
 		return false
 	}
-	if c.registrar == nil {
+	if c.registrar == nil || registrationOf(ctx) == NoKeys {
 		return true
 	}
 	connection := c.registrar.promptConnection()

@@ -94,10 +94,13 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 
 // write registers and sets the canary's key.
 func (c *canary) write(ctx context.Context) (direct bool, err error) {
-	sender := c.server.Send
-	err = sender.Register(ctx, c.key) // the heartbeat's deadline bounds it
-	if err != nil {
-		return false, err
+	set := func() (err error) {
+		direct, err = c.server.Send.Set(ctx, c.key, nil, canaryTTL+2*c.pool.Canary)
+		return err
 	}
-	return sender.Set(ctx, c.key, nil, canaryTTL+2*c.pool.Canary)
+	err = c.server.registerTestKey(ctx, c.key, set) // the heartbeat's deadline bounds the registration
+	if err == nil {
+		err = set()
+	}
+	return direct, err
 }

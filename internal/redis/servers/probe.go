@@ -81,6 +81,18 @@ func (s *Server) newTestKey(purpose string) string {
 	return keyslot.OwnedKey(s.pool.wantedPrefixes()[0]+"nearcache:"+purpose+":"+rand.Text(), s.mayOwn)
 }
 
+// registerTestKey registers a key under per-key tracking. It first tries to write the key, because only a write can end
+// the registration.
+func (s *Server) registerTestKey(ctx context.Context, key string, write func() error) error {
+	if !s.Capabilities().RegistersKeys {
+		return nil
+	}
+	if err := write(); err != nil {
+		return err
+	}
+	return s.Send.Register(ctx, key)
+}
+
 // mayOwn reports whether the server owns a slot, or its slots are unknown.
 func (s *Server) mayOwn(slot int) bool {
 	slots := s.slots()
@@ -137,9 +149,10 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 	}
 	write := t.probes.begin(ctx, key)
 	defer t.probes.end()
-	err := s.Send.Register(ctx, key)
+	writeKey := func() error { return p.Secrets.Redact(writeProbe(ctx, primary.Send.Redis, key)) }
+	err := s.registerTestKey(ctx, key, writeKey)
 	if err == nil {
-		err = p.Secrets.Redact(writeProbe(ctx, primary.Send.Redis, key))
+		err = writeKey()
 	}
 	switch {
 	case reply.IsError(err) && !reply.IsBusy(err):

@@ -163,7 +163,7 @@ func (s *Server) Process() Process {
 func (s *Server) AvoidsRole() bool { return s.pinned != nil && s.pinned.AvoidsRole() }
 
 // ShardFor returns the shard under which L1 may keep a reply about a key, or nil.
-// direct is send.Fetched.Direct.
+// direct is send.Value.Direct.
 //
 // The server must still own the key.
 // After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.

@@ -25,6 +25,7 @@ var scripts = map[string]script{
 	lua.Note:         {3, 0, note},
 	lua.SetTombstone: {1, 0, setTombstone},
 	lua.Probe:        {0, 0, probe},
+	lua.Unregister:   {0, 0, unregister},
 }
 
 func eval(c *connection, args []string) any {
@@ -162,4 +163,13 @@ func probe(c *connection, key string, _ []string) any {
 	}
 	c.server.remove(c.place(key))
 	return 1
+}
+
+// unregister is probe, even if the server is full.
+func unregister(c *connection, key string, _ []string) any {
+	if c.left(key) != absent {
+		return 0
+	}
+	c.server.set(c.place(key), "", 0)
+	return truth(c.server.remove(c.place(key)))
 }

@@ -39,6 +39,7 @@ func TestScriptsInMemory(t *testing.T) {
 		lua.Note:         func(string) []string { return []string{pick("*", "*&a"), ttl(), pick("1000", "5000")} },
 		lua.SetTombstone: func(string) []string { return []string{ttl()} },
 		lua.Probe:        func(string) []string { return nil },
+		lua.Unregister:   func(string) []string { return nil },
 	}
 	for _, script := range memoryredis.ScriptTexts() {
 		sha := fmt.Sprintf("%x", sha1.Sum([]byte(script)))
