@@ -193,7 +193,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	if config.FailSafe.MaxAge > 0 {
 		var keyTracking *failsafe.KeyTracking
 		if m.Node.Servers.Capabilities().RegistersKeys {
-			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go}
+			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go, Explain: m.Reject}
 		}
 		m.lastGood = failsafe.New(m.Node.Local, failsafe.Config{
 			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,

@@ -34,7 +34,8 @@ type Explanation struct {
 	LastInvalidation *Invalidation
 
 	// LastRejection says why a fetched or loaded value of this key was last not stored, or is nil if none is known. A cache remembers
-	// a few hundred. A later value may have been stored.
+	// a few hundred. A later value may have been stored. With RequireKeyTracking, it also says why FailSafe has dropped
+	// or withheld the last good value.
 	LastRejection *Rejection
 
 	Refusals []Refusal // what the key's server currently refuses

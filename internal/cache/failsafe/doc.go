@@ -8,6 +8,7 @@
 // No push evicts the values that FailSafe keeps, so Delete writes two more keys. It sets and deletes a note, whose push makes every node drop its
 // last good value. It also sets a tombstone, which lasts as long as such a value can. A full Redis refuses SET, so a script then writes them beyond
 // maxmemory. One tombstone for the whole cache replaces those of its keys. A node that may have missed the push checks the tombstone before serving.
+// Writers log the TTLs of their tombstones, so that check also notices a tombstone that may have expired.
 // A BypassRedis read cannot check, so it gets no such value.
 // Per-key tracking pushes no note: see [KeyTracking].
 //

@@ -32,6 +32,7 @@ type Store struct {
 	view    *localcache.View[entry] // keyed by the twins of the cache's hashes
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
+	logged  sync.Map // the obstacles that the log has named
 
 	mu        sync.Mutex // makes the check of a token and the fill one step
 	drops     dropLog

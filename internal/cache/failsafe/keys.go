@@ -16,12 +16,15 @@ import (
 // KeyTracking configures a store under per-key tracking, where no note is pushed. The store relies on the push of the
 // item's own key instead. After that push, only the tombstone can rule out a deletion.
 //
-// The store registers no absent key, such as a note or an expired item. Redis removes a key from its tracking table
+// The store leaves no absent key registered, such as a note or an expired item. Redis removes a key from its tracking table
 // only when the key changes, so absent keys would fill the table.
 type KeyTracking struct {
 	Node   *node.Node
 	Prefix string
 	Spawn  func(ctx context.Context, do func(context.Context)) bool
+
+	// Explain records why a value is dropped or withheld.
+	Explain func(hash localcache.Key, reason string)
 }
 
 func (k *KeyTracking) owner(key string) *servers.Server { return k.Node.Servers.Of(k.Prefix, key) }
@@ -156,22 +159,35 @@ func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []it
 	k, began := s.config.KeyTracking, localcache.Now()
 	deletions := k.Node.Remote.Tombstones.LastDeletions(ctx, k.Prefix, keysOf(items))
 	counts := s.countLosses(ctx, items, deletions, began)
+	obstacles := make(map[localcache.Key]*obstacle)
+	defer s.report(ctx, obstacles) // without the lock, which pushes need
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, item := range items {
 		deleted := deletions[i].Until >= item.proof.tombstonesFrom
 		lapsed := item.proof.extend(k.owner(item.key))
-		unprovable := lapsed && counts[i].known() && item.proof.mayMissTombstone(counts[i], began)
+		var loss *obstacle
+		if deletions[i].Expired >= item.proof.until {
+			loss = shortTombstones
+		} else if lapsed && counts[i].known() {
+			loss = item.proof.tombstoneLoss(counts[i], began)
+		}
 		switch current, _, _ := s.view.PeekValue(item.hash.Twin()); {
 		case current != item.entry:
-		case deleted, unprovable:
+		case deleted:
 			s.view.Invalidate(item.hash.Twin(), localcache.Local)
+		case loss != nil:
+			s.view.Invalidate(item.hash.Twin(), localcache.Local)
+			obstacles[item.hash] = loss
 		case counts[i].known():
 			item.proof.until = max(item.proof.until, began)
 			item.proof.losses, item.proof.outlivedEpoch = counts[i], false
 			cleared = append(cleared, item)
 		case lapsed:
 			item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too
+			if ctx.Err() == nil {
+				obstacles[item.hash] = noAnswer
+			}
 		}
 	}
 	return cleared

@@ -69,23 +69,23 @@ type losses [2]*servers.LossCount
 
 func (l losses) known() bool { return l[0] != nil && l[1] != nil }
 
-// mayMissTombstone reports whether Redis may have lost the tombstone of an unnoticed deletion before a check.
-func (p *proof) mayMissTombstone(current losses, checked localcache.Instant) bool {
+// tombstoneLoss returns how Redis may have lost the tombstone of an unnoticed deletion before a check, or nil.
+func (p *proof) tombstoneLoss(current losses, checked localcache.Instant) *obstacle {
 	for i, now := range current {
 		before := p.losses[i]
-		evicted := now.Evicted > 0
+		evicted, why := now.Evicted > 0, evictions
 		switch {
 		case now.Run == "": // without INFO, nothing rules out a loss
-			evicted = true
+			evicted, why = true, noInfo
 		case before == nil:
 		case before.Run == now.Run:
 			evicted = now.Evicted != before.Evicted
 		case p.state != registered && !p.outlivedEpoch: // the former server has pushed no deletion
-			return true
+			return newServer
 		}
 		if evicted && checked > p.promptUntil {
-			return true
+			return why
 		}
 	}
-	return false
+	return nil
 }

@@ -73,7 +73,7 @@ func (p *Pushes) DeletedSince(ctx context.Context, prefix string, keys []string,
 	}
 	if len(unsure) > 0 {
 		for j, deletion := range p.tombstones.LastDeletions(ctx, prefix, lists.Pick(keys, unsure)) {
-			deleted[unsure[j]] = deletion.Until >= since[unsure[j]]
+			deleted[unsure[j]] = max(deletion.Until, deletion.Expired) >= since[unsure[j]]
 		}
 	}
 	return deleted

@@ -51,6 +51,9 @@ func (r *Rejections) note(k localcache.Key, reason string) {
 	r.put(k, Rejection{Reason: reason, At: time.Now()})
 }
 
+// Reject records for Explain why a feature does not keep or serve a value.
+func (p *Pipeline) Reject(k localcache.Key, reason string) { p.Rejections.note(k, reason) }
+
 // countPush counts a push, which has evicted an entry or has found none.
 func (c *Counts) countPush(evicted bool) {
 	c.Announced.Add(1)

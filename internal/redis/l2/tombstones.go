@@ -32,6 +32,7 @@ import (
 type Tombstones struct {
 	store      *Store
 	refusalLog ratelimit.Limit
+	logged     loggedTTLs
 }
 
 // The suffixes of companion keys.
@@ -88,6 +89,14 @@ type tombstoneBatch struct {
 	names  []string
 	values []Setting
 	goneOf map[int]string // the key of each gone tombstone, by its index
+	ttls   []ttlEntry     // of the gone tombstones, without duplicates
+}
+
+// noteGone records that the batch has a gone tombstone for a key of the cache with the given prefix.
+func (m *tombstoneBatch) noteGone(prefix string, ttl time.Duration) {
+	if entry := (ttlEntry{prefix, ttl}); !slices.Contains(m.ttls, entry) {
+		m.ttls = append(m.ttls, entry)
+	}
 }
 
 func (m *tombstoneBatch) add(name string, ttl time.Duration) {
@@ -102,10 +111,7 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []error) {
 	var again []string
 	var ttls map[string]time.Duration
-	set := func(redis rueidis.Client, i int) rueidis.Completed {
-		return redis.B().Set().Key(m.names[i]).Value(rueidis.BinaryString(m.values[i].Data)).Px(m.values[i].TTL).Build()
-	}
-	for i, result := range t.store.eachRepeated(ctx, "PIPELINE SET", m.names, set) {
+	for i, result := range t.setAndLog(ctx, m) {
 		err := result.Error()
 		if !reply.Is(err, reply.OutOfMemory) {
 			failures = append(failures, err)
@@ -123,6 +129,25 @@ func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []e
 	return append(failures, lists.Map(t.store.each(ctx, true, "PIPELINE EVAL", again, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Eval().Script(lua.SetTombstone).Numkeys(1).Key(again[i]).Arg(milliseconds(ttls[again[i]])).Build()
 	}), rueidis.RedisResult.Error)...)
+}
+
+// setAndLog sets a batch, and writes the TTL logs in the same round trip. It returns only the results of the batch,
+// because a user who may not run scripts must still be able to delete.
+func (t *Tombstones) setAndLog(ctx context.Context, m *tombstoneBatch) []rueidis.RedisResult {
+	entries, n := lists.Filter(m.ttls, t.mustLog), len(m.names)
+	keys := slices.Concat(m.names, lists.Map(entries, func(e ttlEntry) string { return ttlLogKey(e.prefix) }))
+	results := t.store.eachRepeated(ctx, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+		if i >= n {
+			return entries[i-n].command(redis)
+		}
+		return redis.B().Set().Key(m.names[i]).Value(rueidis.BinaryString(m.values[i].Data)).Px(m.values[i].TTL).Build()
+	})
+	for i, entry := range entries {
+		if !reply.IsNetworkError(results[n+i].Error()) {
+			t.logged.add(entry)
+		}
+	}
+	return results[:n]
 }
 
 func (t *Tombstones) addLag(m *tombstoneBatch, key string, lag time.Duration) {
@@ -190,6 +215,7 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 			note := tombstoneKey(key, NoteSuffix)
 			lists.Put(&m.goneOf, len(m.names), key)
 			m.add(tombstoneKey(key, GoneSuffix), ttl)
+			m.noteGone(t.store.Caches.PrefixOf(key), ttl)
 			m.add(note, noteTTL)
 			withNotes = append(withNotes, note)
 		}
@@ -210,21 +236,24 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 // A Deletion is what the gone tombstones say about a key.
 type Deletion struct {
 	Until   localcache.Instant // the latest instant at which the key may have been deleted
+	Expired localcache.Instant // the same for a deletion whose tombstone has expired: see ttl_log.go
 	Unknown bool               // a tombstone could not be read, so there may be a later deletion
 }
 
-// LastDeletions reads the gone tombstones of the keys under a prefix, and of the prefix itself.
+// LastDeletions reads the gone tombstones of the keys under a prefix, that of the prefix itself, and its TTL log.
 func (t *Tombstones) LastDeletions(ctx context.Context, prefix string, keys []string) []Deletion {
 	names := lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) })
 	names = append(names, prefix+GoneSuffix+EveryKey)
-	replies := t.store.FetchMany(ctx, names)
+	replies := t.store.FetchMany(ctx, append(names, ttlLogKey(prefix)))
+	replies, log := replies[:len(names)], replies[len(names)]
 	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
 		t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)
 	}
-	ofAll := t.deletionOf(replies[len(keys)])
+	ofAll, expired := t.deletionOf(replies[len(keys)]), lastExpired(log.Data)
+	unknown := ofAll.Unknown || log.Err != nil
 	return lists.Map(replies[:len(keys)], func(tombstone Reply) Deletion {
 		own := t.deletionOf(tombstone)
-		return Deletion{Until: max(own.Until, ofAll.Until), Unknown: own.Unknown || ofAll.Unknown}
+		return Deletion{Until: max(own.Until, ofAll.Until), Expired: expired, Unknown: own.Unknown || unknown}
 	})
 }
 
@@ -261,6 +290,7 @@ func (t *Tombstones) WriteForPrefixes(ctx context.Context, chosen func(prefix st
 	for _, cache := range t.store.Caches.Emptied(chosen) {
 		if cache.Gone > 0 {
 			m.add(cache.Prefix+GoneSuffix+EveryKey, cache.Gone)
+			m.noteGone(cache.Prefix, cache.Gone)
 		}
 		if cache.Gone > 0 || cache.Lag > 0 {
 			notes = append(notes, cache.Prefix+NoteSuffix+EveryKey)

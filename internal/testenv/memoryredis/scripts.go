@@ -4,6 +4,7 @@ import (
 	"crypto/fips140"
 	"crypto/sha1"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -26,6 +27,8 @@ var scripts = map[string]script{
 	lua.SetTombstone: {1, 0, setTombstone},
 	lua.Probe:        {0, 0, probe},
 	lua.Unregister:   {0, 0, unregister},
+
+	lua.LogTombstoneTTL: {3, 0, logTombstoneTTL},
 }
 
 func eval(c *connection, args []string) any {
@@ -172,4 +175,27 @@ func unregister(c *connection, key string, _ []string) any {
 	}
 	c.server.set(c.place(key), "", 0)
 	return truth(c.server.remove(c.place(key)))
+}
+
+var loggedTTL = regexp.MustCompile(`(\d+)=(\d+)`)
+
+// logTombstoneTTL adds the TTL args[0] at the time args[1], and keeps entries for args[2] seconds.
+func logTombstoneTTL(c *connection, key string, args []string) any {
+	now, _ := strconv.ParseInt(args[1], 10, 64)
+	life, _ := strconv.ParseInt(args[2], 10, 64)
+	held, _ := c.get(key)
+	others := ""
+	for _, entry := range loggedTTL.FindAllStringSubmatch(held, -1) {
+		ends, _ := strconv.ParseInt(entry[2], 10, 64)
+		if entry[1] == args[0] && ends >= now {
+			return 0
+		}
+		if entry[1] != args[0] && ends+life > now {
+			others += " " + entry[0]
+		}
+	}
+	full := c.server.full
+	c.server.full = false
+	defer func() { c.server.full = full }()
+	return store(c, key, args[0]+"="+strconv.FormatInt(now+600, 10)+others, args[2]+"000")
 }
