@@ -379,3 +379,29 @@ func TestDoctorAdvisesOnCertificates(t *testing.T) {
 		says(t, e.findings[len(e.findings)-1].Text, want)
 	}
 }
+
+func TestDoctorCountsTheReadersOfClosedConnections(t *testing.T) {
+	s, _ := start(t, redistest.Config{})
+	for range 20 {
+		reader, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{s.Addr()}, PipelineMultiplex: -1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		reader.DoCache(bounded(t), reader.B().Get().Key("a").Cache(), time.Minute)
+		reader.Close()
+	}
+	_, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "20 registrations (tracking_total_items)", "1.2 kB", "closed connections")
+}
+
+func TestDoctorSaysThatEvictionsLimitFailSafe(t *testing.T) {
+	s, _ := start(t, redistest.Config{Settings: []string{"maxmemory-policy allkeys-lru"}})
+	if _, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); strings.Contains(out, "FailSafe") {
+		t.Errorf("before any eviction:\n%s", out)
+	}
+	s.Do(t, "SET", "evicted", "v")
+	s.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	s.Do(t, "CONFIG", "SET", "maxmemory", "0")
+	_, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "FailSafe serves no expired item", "Raise maxmemory")
+}

@@ -122,12 +122,19 @@ func (s *server) clients() {
 // defaultTrackedKeys is the default of tracking-table-max-keys.
 const defaultTrackedKeys = 1_000_000
 
+// The memory of the tracking table. A key includes its first reader.
+const (
+	trackedKeyBytes    = 110
+	furtherReaderBytes = 60
+)
+
 // trackingTable checks the table of per-key tracking, if any client uses it.
 func (s *server) trackingTable() {
 	keys := s.number("tracking_total_keys")
 	if keys == 0 {
 		return
 	}
+	s.trackedReaders(keys)
 	limit, assumed := uint64(defaultTrackedKeys), " (the default: the user lacks CONFIG GET)"
 	setting, err := s.setting("tracking-table-max-keys")
 	if err == nil {
@@ -144,6 +151,31 @@ func (s *server) trackingTable() {
 			"CONFIG SET tracking-table-max-keys "+strconv.FormatUint(2*max(limit, keys), 10))
 	default:
 		s.say("table", fine, text)
+	}
+}
+
+// trackedReaders reports the registrations in the tracking table. They include those of closed connections.
+func (s *server) trackedReaders(keys uint64) {
+	items, clients := max(s.number("tracking_total_items"), keys), s.number("tracking_clients")
+	bytes := keys*trackedKeyBytes + (items-keys)*furtherReaderBytes
+	text := fmt.Sprintf("the tracking table has %s (tracking_total_items), which take about %s",
+		plural(items, "registration"), size(bytes))
+	if limit := s.number("maxmemory"); limit > 0 && bytes > limit/10 {
+		s.say("readers", note, text+", more than a tenth of maxmemory. "+untilChanged)
+	} else if items > 2*keys*max(clients, 1) {
+		s.say("readers", note, text+". Most belong to closed connections. "+untilChanged)
+	} else {
+		s.say("readers", fine, text)
+	}
+}
+
+const untilChanged = "A registration stays until its key changes or expires, so give long-lived keys a shorter TTL"
+
+// failSafe reports what evictions do to FailSafe.
+func (s *server) failSafe() {
+	if evicted := s.number("evicted_keys"); evicted > 0 {
+		s.say("failsafe", note, "the server has evicted "+plural(evicted, "key")+". While it evicts, FailSafe serves no "+
+			"expired item on nodes with RequireKeyTracking. Raise maxmemory, or use the default Options.Tracking")
 	}
 }
 
