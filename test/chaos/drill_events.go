@@ -22,6 +22,7 @@ type drillEvent struct {
 	topology string // empty: that of the run
 	harmless bool   // Redis answers throughout, so no typed call may fail
 	goRedis  bool   // only go-redis and Attach take part
+	atomic   bool   // slots move by atomic migration, which needs Redis 8.4 or Valkey 9
 
 	persistent, replicas, detectsFailures bool // of the servers
 
@@ -53,6 +54,8 @@ var drillEvents = append([]*drillEvent{
 	{name: "cluster-crash", topology: clustered, replicas: true, detectsFailures: true, do: clusterCrash},
 	{name: "resharding", topology: clustered, harmless: true, prepare: shareRedis, do: reshard},
 	{name: "scale-out", topology: clustered, harmless: true, do: scaleOut},
+	{name: "atomic-resharding", topology: clustered, harmless: true, atomic: true, do: reshard},
+	{name: "atomic-scale-out", topology: clustered, harmless: true, atomic: true, do: scaleOut},
 	{name: "scale-in", topology: clustered, prepare: addShard, do: scaleIn},
 	{name: "name-failover", topology: named, do: nameFailover},
 	{name: "name-crash", topology: named, do: nameCrash},

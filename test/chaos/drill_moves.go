@@ -157,6 +157,10 @@ func removeNode(ctx context.Context, d *drill) error {
 
 // moveKeys moves the slots of the buses and of some keys. to chooses the new owner of each.
 func moveKeys(ctx context.Context, d *drill, pace time.Duration, to func(from *redistest.Server) *redistest.Server) error {
+	migrate := d.cluster.MigrateSlot
+	if d.event.atomic {
+		migrate = d.cluster.MigrateSlotAtomically
+	}
 	for _, key := range append([]string{shardedChannel, streamsTag, loadedPrefix + d.keyName(0)}, lists.Map([]int{hotKeys, hotKeys + 1, 0, 1, 2}, d.storedKey)...) {
 		slot, err := d.cluster.Slot(ctx, key)
 		if err != nil {
@@ -167,7 +171,7 @@ func moveKeys(ctx context.Context, d *drill, pace time.Duration, to func(from *r
 			return err
 		}
 		time.Sleep(pace)
-		if err := d.cluster.MigrateSlot(ctx, slot, to(from)); err != nil {
+		if err := migrate(ctx, slot, to(from)); err != nil {
 			return fmt.Errorf("chaos: moving the slot of %q: %w", key, err)
 		}
 	}

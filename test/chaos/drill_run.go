@@ -20,6 +20,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // drillVariable makes the program do one drill, and holds its request. Each drill has a process of its own, so that a client that panics
@@ -145,6 +146,10 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		return nil, err
 	}
 	for _, e := range drillEvents {
+		if e.atomic && len(events) == 0 && !migratesAtomically() {
+			fmt.Printf("%s is left out: set %s to Redis 8.4 or Valkey 9\n", e.name, redistest.BinaryVariable)
+			continue
+		}
 		if (len(events) == 0 || slices.Contains(events, e.name)) && len(e.clientsOf(clients)) > 0 {
 			requests = append(requests, drillRequest{Event: e.name, Topology: topology, Clients: clients, Seed: seed, Untimed: o.untimed})
 		}
@@ -153,6 +158,12 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		return nil, errors.New("chaos: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, and overload events only loader and RequireKeyTracking")
 	}
 	return requests, nil
+}
+
+// migratesAtomically reports false for a server that cannot be found, which each drill then reports.
+func migratesAtomically() bool {
+	version, err := redistest.DefaultVersion(context.Background())
+	return err == nil && version.MigratesAtomically()
 }
 
 // run does the drills and prints what came of them. It reports whether every failure was expected.

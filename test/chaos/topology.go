@@ -514,8 +514,19 @@ func (d clusterDeployment) slots(ctx context.Context, f *topologyFleet, keys int
 	return nil
 }
 
+// atomicMigration falls back on ASK for a server that has nothing else. The summary then says so.
+func (d clusterDeployment) atomicMigration() topologyFault {
+	kind, migrate := "slots moved atomically", d.MigrateSlotAtomically
+	if !d.Nodes()[0].Version().MigratesAtomically() {
+		kind, migrate = "no atomic migration: moved by ASK", d.MigrateSlot
+	}
+	return topologyFault{kind, func(ctx context.Context, f *topologyFleet) error {
+		return d.slots(ctx, f, 10, func(slot int, _, to *redistest.Server) error { return migrate(ctx, slot, to) })
+	}}
+}
+
 func (d clusterDeployment) faults() []topologyFault {
-	return append(commonFaults(),
+	return append(append(commonFaults(), d.atomicMigration()),
 		topologyFault{"slots moved with their keys", func(ctx context.Context, f *topologyFleet) error {
 			return d.slots(ctx, f, 20, func(slot int, _, to *redistest.Server) error { return d.MigrateSlot(ctx, slot, to) })
 		}},

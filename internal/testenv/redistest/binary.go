@@ -83,6 +83,15 @@ func (v Version) AtLeast(major, minor int) bool {
 	return v.Major > major || v.Major == major && v.Minor >= minor
 }
 
+// DefaultVersion returns the version of the binary that [Binary] finds.
+func DefaultVersion(ctx context.Context) (Version, error) {
+	path, err := Binary("")
+	if err != nil {
+		return Version{}, err
+	}
+	return versionOf(ctx, path)
+}
+
 // versions remembers what a binary said: a test binary starts hundreds of servers from one file.
 var versions sync.Map // path → Version
 

@@ -364,6 +364,9 @@ func (s *Server) restart(ctx context.Context, empty bool) error {
 // Addr returns the server's TCP address, "127.0.0.1:port".
 func (s *Server) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
 
+// BusAddr returns the address of a cluster node's bus.
+func (s *Server) BusAddr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port+busPort)) }
+
 // Port returns the server's TCP port.
 func (s *Server) Port() int { return s.port }
 
