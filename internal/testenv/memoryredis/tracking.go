@@ -69,6 +69,16 @@ func (s *Server) LimitTrackedKeys(limit int) {
 	s.trimTracked()
 }
 
+// Registrations returns tracking_total_items: the readers of all keys, closed connections included.
+func (s *Server) Registrations() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, readers := range s.tracked {
+		n += len(readers)
+	}
+	return n
+}
+
 // The callers of the methods below hold s.mu.
 
 // register notes that a connection has read a key, whether the key exists or not.

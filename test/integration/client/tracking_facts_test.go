@@ -732,3 +732,27 @@ func TestFactTouchIsNotAnnounced(t *testing.T) {
 	}
 	link.settles(t)
 }
+
+func TestFact17PushInsideTheReplyToMGET(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "DEBUG", "SET-ACTIVE-EXPIRE", "0")
+	link := dialWire(t, server)
+	for _, command := range [][]string{{"HELLO", "3"}, {"CLIENT", "TRACKING", "ON"}} {
+		link.send(t, command...)
+		link.receive(t)
+	}
+	// The script registers the key after its write, and no key expires while a script runs.
+	link.send(t, "EVAL", "redis.call('SET', KEYS[1], 'v', 'PX', 1) return redis.call('EXISTS', KEYS[1])", "1", Prefix+"k")
+	link.receive(t)
+	AwaitPast(time.Now().Add(2 * time.Millisecond))
+	link.send(t, "MGET", Prefix+"k")
+	for {
+		if values, isReply := link.receive(t).([]any); isReply {
+			if _, inside := values[0].(push); inside == server.Version().AtLeast(7, 0) {
+				t.Errorf("%v replies %v", server.Version(), values)
+			}
+			return
+		}
+	}
+}

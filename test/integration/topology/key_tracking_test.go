@@ -60,6 +60,69 @@ func TestKeyTrackingInAnotherDatabase(t *testing.T) {
 	})
 }
 
+// Each read finds registered keys that have expired. Redis 6.2 would put their pushes inside the reply to MGET.
+func TestKeyTrackingWithItemsThatExpire(t *testing.T) {
+	t.Parallel()
+	const ttl = 100 * time.Millisecond
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "DEBUG", "SET-ACTIVE-EXPIRE", "0")
+	options := OptionsFor(server)
+	TrackKeys(&options)
+	node := Open(t, options)
+	echo := func(_ context.Context, key string) (string, error) { return key, nil }
+	cache := NewCache(t, node, nearcache.Config[string]{TTL: ttl, Load: echo})
+	keys := Numbered("k", 40)
+	page := func() {
+		values, err := cache.GetMany(Bounded(t), keys)
+		Check(t, err)
+		for _, key := range keys {
+			if values[key] != key {
+				t.Errorf("%q has the value %q", key, values[key])
+			}
+		}
+	}
+	singles := func() {
+		var readers sync.WaitGroup
+		for _, key := range keys {
+			readers.Go(func() {
+				if value, err := cache.Get(Bounded(t), key); err != nil || value != key {
+					t.Errorf("%q has the value %q, %v", key, value, err)
+				}
+			})
+		}
+		readers.Wait()
+	}
+	for _, read := range []func(){page, page, singles, singles, page} {
+		read() // it loads
+		read() // it registers the stored values
+		AwaitPast(time.Now().Add(ttl + time.Millisecond))
+	}
+	if usesMGET := Calls(t, server, "mget") > 0; usesMGET != server.Version().AtLeast(7, 0) {
+		t.Errorf("%v: the node has sent MGET: %v", server.Version(), usesMGET)
+	}
+	if link := node.Stats().Link; link.Reconnects > 0 {
+		t.Errorf("the tracking connection was lost: %+v", link)
+	}
+}
+
+func TestKeyTrackingLeavesNoAbsentKeyInRedis(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	options := OptionsFor(server)
+	TrackKeys(&options)
+	node := Open(t, options)
+	_, err := StringCache(t, node, nil).GetMany(Bounded(t), Numbered("absent", 100))
+	Check(t, err)
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1") // so that no lease is set
+	loading := NewCache(t, node, nearcache.Config[string]{Name: "loading", Prefix: Prefix + "loading:", Load: Always("v")})
+	_, err = loading.GetMany(Bounded(t), Numbered("unleased", 100))
+	Check(t, err)
+	CloseNode(t, node)
+	if keys := redistest.InfoField(Text(t, server, "INFO", "stats"), "tracking_total_keys"); keys != "0" {
+		t.Errorf("Redis still tracks %s keys", keys)
+	}
+}
+
 func TestKeyTrackingWithAFullTable(t *testing.T) {
 	t.Parallel()
 	n := StartNetwork(t, TrackKeys)

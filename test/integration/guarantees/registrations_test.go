@@ -1,0 +1,251 @@
+package guarantees_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+func openByKey(t *testing.T, address string) *nearcache.Client {
+	options := OptionsAt(address)
+	TrackKeys(&options)
+	return Open(t, options)
+}
+
+func wantRegistrations(t *testing.T, server *Memory, want int) {
+	t.Helper()
+	time.Sleep(maxStaleness)
+	if got := server.Server.Registrations(); got != want {
+		t.Errorf("Redis has %d registrations, want %d", got, want)
+	}
+}
+
+func notFound(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
+
+type stringConfig = nearcache.Config[string]
+
+// lookUp reads absent keys in each way.
+func lookUp(t *testing.T, cache *nearcache.Cache[string], options ...nearcache.ReadOption) {
+	_, _ = cache.GetMany(Bounded(t), Numbered("batch", 50), options...)
+	var readers sync.WaitGroup
+	for _, key := range Numbered("single", 50) {
+		for range 2 {
+			readers.Go(func() { _, _ = cache.Get(Bounded(t), key, options...) })
+		}
+		readers.Go(func() { cache.Explain(Bounded(t), "explained"+key) })
+	}
+	readers.Wait()
+}
+
+func TestKeyTrackingRegistersNoAbsentKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		config stringConfig
+		option nearcache.ReadOption
+	}{
+		"no loader":   {stringConfig{}, nearcache.Bypass(0)},
+		"NegativeTTL": {stringConfig{NegativeTTL: time.Hour}, nearcache.Bypass(0)},
+		"Fresh":       {stringConfig{}, nearcache.Fresh()},
+		"NoStore":     {stringConfig{Load: notFound}, nearcache.NoStore},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			cache := NewCache(t, openByKey(t, server.Addr()), c.config)
+			writes := Calls(t, server, "eval") + Calls(t, server, "set")
+			lookUp(t, cache, c.option)
+			wantRegistrations(t, server, 0)
+			if n := Calls(t, server, "eval") + Calls(t, server, "set") - writes; n > 0 {
+				t.Errorf("the lookups sent %d writes", n)
+			}
+		})
+	}
+}
+
+func TestKeyTrackingEndsRegistrationsWithoutALease(t *testing.T) {
+	slow := func(ctx context.Context, key string) (string, error) {
+		time.Sleep(maxStaleness / 10)
+		return notFound(ctx, key)
+	}
+	leave := func(t *testing.T, cache *nearcache.Cache[string]) {
+		ctx, cancel := context.WithTimeout(t.Context(), maxStaleness/20)
+		defer cancel()
+		_, _ = cache.GetMany(ctx, Numbered("k", 50))
+	}
+	for name, read := range map[string]func(*testing.T, *Memory, *nearcache.Client, *nearcache.Cache[string]){
+		"loads find nothing": func(t *testing.T, _ *Memory, _ *nearcache.Client, cache *nearcache.Cache[string]) {
+			lookUp(t, cache)
+		},
+		"Redis is full": func(t *testing.T, server *Memory, _ *nearcache.Client, cache *nearcache.Cache[string]) {
+			server.Server.SetFull(true)
+			lookUp(t, cache)
+		},
+		"the reader leaves": func(t *testing.T, _ *Memory, _ *nearcache.Client, cache *nearcache.Cache[string]) {
+			leave(t, cache)
+		},
+		"the node closes": func(t *testing.T, _ *Memory, node *nearcache.Client, cache *nearcache.Cache[string]) {
+			go leave(t, cache)
+			time.Sleep(maxStaleness / 100)
+			CloseNode(t, node)
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			node := openByKey(t, server.Addr())
+			read(t, server, node, NewCache(t, node, stringConfig{Load: slow, MaxConcurrentLoads: 1}))
+			time.Sleep(time.Minute)
+			wantRegistrations(t, server, 0)
+		})
+	}
+}
+
+func TestKeyTrackingRegistersNoAbsentKeyWithoutWrites(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		server.Server.Disable("SET", "EVAL", "EVALSHA")
+		options := OptionsFor(server)
+		options.Canary = maxStaleness
+		TrackKeys(&options)
+		cache := StringCache(t, Open(t, options), notFound)
+		_, _ = cache.Get(Bounded(t), "the first refused lease")
+		lookUp(t, cache)
+		wantRegistrations(t, server, 1)
+	})
+}
+
+func TestKeyTrackingEndsTheRegistrationOfAVanishedKey(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		proxy := StartProxy(t, server)
+		cache := StringCache(t, openByKey(t, proxy.Addr()), nil)
+		server.Do(t, "SET", Prefix+"k", "v")
+		proxy.Hold(LinkRequests)
+		answer := Reading(Bounded(t), cache, "k")
+		time.Sleep(time.Millisecond) // the first round trip finds the key
+		server.Do(t, "DEL", Prefix+"k")
+		proxy.Release(LinkRequests)
+		if err := Receive(t, "the read", answer).Err; !errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("the read returned %v", err)
+		}
+		wantRegistrations(t, server, 0)
+	})
+}
+
+func TestKeyTrackingRefillRegistersNoDeletedKey(t *testing.T) {
+	withKeyTracking(t, noFailSafe, func(t *testing.T, f keyFleet) {
+		f.warm(t)
+		f.proxy.RefuseLinks(true)
+		AwaitDown(t, f.node)
+		expire(t, f)
+		f.proxy.RefuseLinks(false)
+		AwaitReady(t, f.node)
+		wantRegistrations(t, f.server, 0)
+	})
+}
+
+func TestKeyTrackingReusesAnAbsenceWithinTheBound(t *testing.T) {
+	type step func(*testing.T, *nearcache.Client, *nearcache.Cache[string])
+	for name, end := range map[string]step{
+		"the bound": func(*testing.T, *nearcache.Client, *nearcache.Cache[string]) { time.Sleep(maxStaleness) },
+		"Fence":     func(t *testing.T, node *nearcache.Client, _ *nearcache.Cache[string]) { Fence(t, node) },
+		"a failed Fence": func(t *testing.T, node *nearcache.Client, _ *nearcache.Cache[string]) {
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			_ = node.Fence(ended)
+		},
+		"a read that has seen the value": func(t *testing.T, _ *nearcache.Client, cache *nearcache.Cache[string]) {
+			Want(t, cache, "k", "new", nearcache.Fresh(), nearcache.NoStore)
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			node := openByKey(t, server.Addr())
+			cache := NewCache(t, node, stringConfig{Codec: nearcache.String(), NegativeTTL: time.Hour})
+			for range 10 {
+				_, _ = cache.Get(Bounded(t), "k")
+			}
+			if n := StatsOf(node).LocalNegatives; n != 9 {
+				t.Errorf("L1 answered %d of 10 reads", n)
+			}
+			server.Do(t, "SET", Prefix+"k", "new")
+			end(t, node, cache)
+			Want(t, cache, "k", "new")
+		})
+	}
+}
+
+func TestKeyTrackingKeepsNoDerivedValueOfAnAbsence(t *testing.T) {
+	for name, negativeTTL := range map[string]time.Duration{"NegativeTTL": time.Hour, "no NegativeTTL": 0} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			node := openByKey(t, server.Addr())
+			cache := NewCache(t, node, stringConfig{Codec: nearcache.String(), NegativeTTL: negativeTTL})
+			compute := func(ctx context.Context, key string) (bool, error) {
+				_, err := cache.Get(ctx, key)
+				return err == nil, nil
+			}
+			exists, err := derived.New(node, derived.Config[string, bool]{Name: "exists", Compute: compute})
+			Check(t, err)
+			for _, want := range []bool{false, true} {
+				for range 3 {
+					if got, err := exists.Get(Bounded(t), "k"); err != nil || got != want {
+						t.Fatalf("got %v, %v; want %v", got, err, want)
+					}
+				}
+				server.Do(t, "SET", Prefix+"k", "new")
+				Fence(t, node)
+			}
+		})
+	}
+}
+
+// Each hour has one reader. The registrations of the earlier ones must end.
+func TestKeyTrackingForgetsDepartedReadersOfTags(t *testing.T) {
+	const generations = 2 // of the tenant, and of all items
+	options := func(address string) nearcache.Options {
+		o := OptionsAt(address)
+		o.MaxStaleness = Endless
+		TrackKeys(&o)
+		return o
+	}
+	open := func(t *testing.T, address string) (*nearcache.Client, *nearcache.Tagged[string]) {
+		node := Open(t, options(address))
+		return node, NewTagged(t, node, stringConfig{TTL: time.Second, Load: Always("v")})
+	}
+	RunVirtual(t, "deployments", func(t *testing.T) {
+		server := StartMemory(t)
+		for range 5 {
+			node, tagged := open(t, server.Addr())
+			WantTagged(t, tagged, "a/1", "v")
+			time.Sleep(time.Second)
+			WantTagged(t, tagged, "a/1", "v")
+			CloseNode(t, node)
+			time.Sleep(time.Hour)
+			wantRegistrations(t, server, generations)
+		}
+	})
+	RunVirtual(t, "reconnects without reads", func(t *testing.T) {
+		server := StartMemory(t)
+		proxy := StartProxy(t, server)
+		node, tagged := open(t, proxy.Addr())
+		WantTagged(t, tagged, "a/1", "v")
+		time.Sleep(time.Hour + time.Second)
+		(&Network{Proxy: proxy, Client: node}).Relink(t)
+		wantRegistrations(t, server, 0)
+	})
+	RunVirtual(t, "no renewal within the hour", func(t *testing.T) {
+		server := StartMemory(t)
+		for range 5 {
+			node, tagged := open(t, server.Addr())
+			WantTagged(t, tagged, "a/1", "v")
+			time.Sleep(time.Second)
+			CloseNode(t, node)
+			time.Sleep(10 * time.Minute)
+		}
+		wantRegistrations(t, server, 5*generations)
+	})
+}
