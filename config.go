@@ -166,6 +166,7 @@ type Config[V any] struct {
 
 	// NegativeTTL is how long Redis and L1 remember that the loader found nothing. Without a loader, it is how long L1 remembers that
 	// Redis holds nothing. A write of the key ends either. Default 0: not at all.
+	// With RequireKeyTracking and without a loader, L1 remembers it for at most Options.MaxStaleness.
 	NegativeTTL time.Duration
 
 	// LoadTimeout ends the context of a load. It is also how long readers without a deadline wait for a node that died during a load. Default 5 s.

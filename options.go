@@ -216,6 +216,7 @@ const (
 	// RequireKeyTracking is RequireTracking for a large fleet: Redis pushes a key only to the nodes that have read it.
 	// The guarantees and the stored formats are the same, so a fleet can switch one node at a time.
 	// Redis needs about 110 bytes for each key that was read, and the node refills L1 after every reconnect.
+	// A miss without a loader takes a second round trip if the key exists.
 	//
 	// Mirrors, drop-in clients, replicas and Config.SourceLag need RequireTracking.
 	RequireKeyTracking
