@@ -56,6 +56,8 @@ type Table[T any] struct {
 	// Ordered means that a later flight never finds an older value, because all values come from loads that run one at a time.
 	Ordered bool
 
+	RegistersKeys bool // see servers.Capabilities
+
 	stripes [stripes]stripe[T]
 	crowded atomic.Uint64 // a bit for each stripe that has exceeded keptFlights; kept outside it to avoid padding
 }
@@ -98,7 +100,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	old := s.flights[name]
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
-		if from.Capabilities().RegistersKeys {
+		if t.RegistersKeys {
 			fenced := min(from.LastFence(), watermark) // a fence that still runs has promised nothing
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}

@@ -156,6 +156,7 @@ func New(config Config) *Pipeline {
 	p := &Pipeline{View: view, touch: n.Touch, Config: config, sizes: heapsize.New(config.Codec.Type), lag: NewLagMarks(n.Local, config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.NoRedis
+	p.flights.RegistersKeys = n.Servers.Capabilities().RegistersKeys
 	p.watch = readonly.NewWatch[localcache.Key](config.Keys.Cache, n.OnModified)
 	p.spareReads = new(sync.Pool)
 	p.Init(n)
