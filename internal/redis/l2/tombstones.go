@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -107,11 +108,21 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 // write sets a batch, and returns the errors.
 //
 // A full Redis accepts deletions but no SET, so a script writes what it has refused. That exceeds maxmemory. To limit the excess, one
-// tombstone for a whole cache replaces the long-lived gone tombstones of its keys.
+// tombstone for a whole cache replaces the long-lived gone tombstones of its keys, and its entry in the TTL log.
 func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []error) {
 	var again []string
 	var ttls map[string]time.Duration
-	for i, result := range t.setAndLog(ctx, m) {
+	setAgain := func(name string, ttl time.Duration) {
+		if ttls[name] == 0 {
+			again = append(again, name)
+		}
+		lists.Put(&ttls, name, max(ttls[name], ttl))
+	}
+	results, unlogged := t.setAndLog(ctx, m)
+	for _, entry := range unlogged {
+		setAgain(entry.prefix+GoneSuffix+EveryKey, ttlLogLife)
+	}
+	for i, result := range results {
 		err := result.Error()
 		if !reply.Is(err, reply.OutOfMemory) {
 			failures = append(failures, err)
@@ -121,33 +132,35 @@ func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []e
 		if prefix := t.store.Caches.PrefixOf(m.goneOf[i]); prefix != "" {
 			name = prefix + GoneSuffix + EveryKey
 		}
-		if ttls[name] == 0 {
-			again = append(again, name)
-		}
-		lists.Put(&ttls, name, max(ttls[name], m.values[i].TTL))
+		setAgain(name, m.values[i].TTL)
 	}
 	return append(failures, lists.Map(t.store.each(ctx, true, "PIPELINE EVAL", again, func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Eval().Script(lua.SetTombstone).Numkeys(1).Key(again[i]).Arg(milliseconds(ttls[again[i]])).Build()
 	}), rueidis.RedisResult.Error)...)
 }
 
-// setAndLog sets a batch, and writes the TTL logs in the same round trip. It returns only the results of the batch,
-// because a user who may not run scripts must still be able to delete.
-func (t *Tombstones) setAndLog(ctx context.Context, m *tombstoneBatch) []rueidis.RedisResult {
+// setAndLog sets a batch, and writes the TTL logs in the same round trip. It returns the results of the batch, and the
+// entries that a full Redis has refused. A user who may not run scripts must still be able to delete.
+func (t *Tombstones) setAndLog(
+	ctx context.Context, m *tombstoneBatch,
+) (results []rueidis.RedisResult, unlogged []ttlEntry) {
 	entries, n := lists.Filter(m.ttls, t.mustLog), len(m.names)
 	keys := slices.Concat(m.names, lists.Map(entries, func(e ttlEntry) string { return ttlLogKey(e.prefix) }))
-	results := t.store.eachRepeated(ctx, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
+	results = t.store.eachRepeated(ctx, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		if i >= n {
 			return entries[i-n].command(redis)
 		}
 		return redis.B().Set().Key(m.names[i]).Value(rueidis.BinaryString(m.values[i].Data)).Px(m.values[i].TTL).Build()
 	})
 	for i, entry := range entries {
-		if !reply.IsNetworkError(results[n+i].Error()) {
+		switch err := results[n+i].Error(); {
+		case reply.Is(err, reply.OutOfMemory):
+			unlogged = append(unlogged, entry)
+		case err == nil || send.IsUnsupported(err):
 			t.logged.add(entry)
 		}
 	}
-	return results[:n]
+	return results[:n], unlogged
 }
 
 func (t *Tombstones) addLag(m *tombstoneBatch, key string, lag time.Duration) {

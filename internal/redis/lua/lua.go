@@ -70,7 +70,7 @@ redis.call('SET', KEYS[1], '')
 return redis.call('DEL', KEYS[1])`
 
 // LogTombstoneTTL notes that tombstones with a TTL of ARGV[1] are written until ten minutes after ARGV[2], the caller's
-// time in seconds. An entry is "TTL=time", and stays for ARGV[3] seconds. The script also writes in a full Redis.
+// time in seconds. An entry is "TTL=time", and stays for ARGV[3] seconds.
 const LogTombstoneTTL = `
 local now, others = tonumber(ARGV[2]), ''
 for ttl, ends in string.gmatch(redis.call('GET', KEYS[1]) or '', '(%d+)=(%d+)') do
@@ -80,6 +80,5 @@ for ttl, ends in string.gmatch(redis.call('GET', KEYS[1]) or '', '(%d+)=(%d+)') 
     others = others .. ' ' .. ttl .. '=' .. ends
   end
 end
-redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], ARGV[1] .. '=' .. string.format('%d', now + 600) .. others, 'EX', ARGV[3])
 return 1`

@@ -194,8 +194,5 @@ func logTombstoneTTL(c *connection, key string, args []string) any {
 			others += " " + entry[0]
 		}
 	}
-	full := c.server.full
-	c.server.full = false
-	defer func() { c.server.full = full }()
 	return store(c, key, args[0]+"="+strconv.FormatInt(now+600, 10)+others, args[2]+"000")
 }
