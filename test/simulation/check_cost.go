@@ -453,6 +453,24 @@ func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
 	})
 }
 
+// mayOutdateAbsence reports whether a read has found an absence without a registration, which may not last from one
+// time to another. It ends with the bound and with a fence, and a stricter read evicts it.
+func (h *history) mayOutdateAbsence(r *read, from, to time.Duration) bool {
+	if r.found || h.sourced() || !h.tracksKeys(r.node) {
+		return false
+	}
+	fetched := from
+	for _, earlier := range h.items[r.item].reads { // L1 may hold the absence since an earlier read
+		if earlier.node == r.node && earlier.overlaps(from-h.options.MaxStaleness, from) {
+			fetched = min(fetched, earlier.began.at)
+		}
+	}
+	return to+h.margin() >= fetched+h.options.MaxStaleness || slices.ContainsFunc(h.calls, func(c *call) bool {
+		strict := c.do == fence || c.do == request || c.mayBeStrict() || c.ofLoader() || c.bypassed != 0
+		return c.node == r.node && strict && c.overlaps(fetched, to)
+	})
+}
+
 // lostElection reports whether a read may have tried to refresh its item, while another node was just ahead.
 // Under RequestScoped the reader waits for that attempt, which can end before the winner's load begins.
 func (h *history) lostElection(r *read) bool {
@@ -513,6 +531,9 @@ func checkHit(h *history, r *read) string {
 		}
 	} else if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.expiry(r.value)-fetch.began.at))
+	}
+	if h.mayOutdateAbsence(r, fetch.began.at, r.ended.at) {
+		return ""
 	}
 	if busy || r.ended.at > from+ttl || h.lostElection(r) || h.leftRefresh(r) {
 		return ""

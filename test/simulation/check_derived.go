@@ -208,6 +208,9 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 	if !r.found {
 		ttl = min(ttl, h.config.NegativeTTL)
 	}
+	if h.mayOutdateAbsence(r, from, until) {
+		return false
+	}
 	for _, c := range h.calls { // L1 may hold the inputs since earlier reads
 		if c.node == r.node && c.cache == r.cache && c.ended.at > first.began.at-ttl {
 			from = min(from, c.began.at)

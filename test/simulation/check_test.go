@@ -728,11 +728,27 @@ var nearMisses = []struct {
 			h.commands[0] = append(h.commands[0], slices.Repeat([]sent{{moment: h.commands[0][during].moment, tombstoneOf: "b:1"}}, 20)...)
 		},
 	}},
+	{"an unregistered absence within the bound", "L1 answers repeated reads", cacheReader, mutant{unregisteredAbsence, slowRead(2)}},
+	{"an unregistered absence within the bound", "derived values settle", derivedReader, mutant{
+		unregisteredAbsence,
+		func(h *history, reads []*read) {
+			for _, r := range reads[2:5] {
+				again := *h.computationsOf(reads[1].call)[1]
+				again.caller, again.span = r.call, r.span
+				h.computations = append(h.computations, &again)
+			}
+		},
+	}},
 	{"a garbled value that was replaced", "errors of writes and fences have a cause", cacheReader,
 		failingUpdate("cannot decode", step{do: garble}, step{do: set})},
 	{"a garbled value, and a cache without a version", "errors of writes and fences have a cause", cacheReader,
 		failingUpdate("another Config.Version", step{do: garble})},
 }
+
+// unregisteredAbsence reads an absent item once, and later several times within the bound.
+var unregisteredAbsence = scenario{options: []string{"RequireKeyTracking", "no loader", "NegativeTTL"}, steps: []step{
+	{do: remove}, {after: 7000 * ms, do: getItem}, {after: 4000 * ms, do: getItem, repeat: 3, every: 120 * ms},
+}}
 
 var afterFullTable = scenario{options: []string{"RequireKeyTracking"}, steps: []step{
 	{do: fillTable, lasts: 50 * ms}, {after: 70 * ms, do: getItem, repeat: 3, every: 100 * ms},

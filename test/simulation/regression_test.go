@@ -60,6 +60,15 @@ var regressions = map[string]scenario{
 			{do: getMany, keys: 3, repeat: 2, every: 60 * ms},
 		},
 	},
+	"an unregistered absence ends with the bound and with a fence": {
+		options: []string{"RequireKeyTracking", "no loader", "NegativeTTL", "derived"},
+		steps: []step{
+			{after: 20 * ms, do: getItem, key: 1, level: 1, repeat: 20, every: 100 * ms},
+			{after: 2100 * ms, do: getItem, key: 1, level: 1},
+			{after: 50 * ms, do: set, node: 1, key: 1},
+			{after: 50 * ms, do: getItem, key: 1, level: 1, bound: afterFence},
+		},
+	},
 	"a full tracking table drops no last good value": {options: []string{"RequireKeyTracking", "FailSafe"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: fillTable, lasts: 50 * ms},
 		{after: 2500 * ms, do: failSource, lasts: 300 * ms}, {do: get},

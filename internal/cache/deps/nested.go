@@ -35,6 +35,9 @@ func (s *Set) Include(child *Set) {
 		}
 		s.deadline, s.err = min(s.deadline, child.deadline), child.err
 		s.mirrored, s.dropIn = s.mirrored || child.mirrored, s.dropIn || child.dropIn
+		if child.unpushed {
+			s.noteUnpushed(child.absentAt)
+		}
 		if end := child.End(); end != nil { // after dependOn, which skips a set that has ended
 			s.refuse(end)
 		}

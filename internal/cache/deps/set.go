@@ -67,6 +67,7 @@ type Set struct {
 	first    [1]source   // backs sources for one server, so that a hit reads one cache line of the set
 	mirrored bool        // an input comes from a mirror
 	dropIn   bool        // an input comes from a drop-in client
+	unpushed bool        // an input is an absence whose end Redis will not push
 	written  atomic.Bool // an input has changed, whatever has ended the set
 
 	index    *Index
@@ -76,6 +77,7 @@ type Set struct {
 	links    []*link
 	nested   []*edge
 	deadline localcache.Instant
+	absentAt localcache.Instant // with unpushed: when the oldest such absence was fetched
 	err      error
 
 	// Guarded by Index.graph.
@@ -228,6 +230,18 @@ func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	})
 }
 
+// NoteUnpushed records an input that was absent at an instant, and whose creation Redis will not push.
+// The set then covers only readers whose bound and last fence precede that instant.
+func (s *Set) NoteUnpushed(absentAt localcache.Instant) {
+	s.record(func() { s.noteUnpushed(absentAt) })
+}
+
+func (s *Set) noteUnpushed(absentAt localcache.Instant) {
+	if !s.unpushed || absentAt < s.absentAt {
+		s.unpushed, s.absentAt = true, absentAt
+	}
+}
+
 // ExpireAt records when an input expires.
 func (s *Set) ExpireAt(deadline localcache.Instant) {
 	s.record(func() { s.deadline = min(s.deadline, deadline) })
@@ -288,6 +302,9 @@ func (s *Set) Covers(notBefore localcache.Instant) bool {
 	for _, from := range s.sources {
 		// The watermark comes first: a write that it covers has already ended the epoch or the set.
 		if from.shard.AsOf() < notBefore || from.shard.Epoch() != from.epoch {
+			return false
+		}
+		if s.unpushed && s.absentAt <= max(notBefore, from.primary.LastFence()) {
 			return false
 		}
 	}

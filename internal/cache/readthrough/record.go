@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -29,6 +30,9 @@ func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	switch held, info, _ := p.View.PeekValue(l.Hash); {
 	case held != l.Found:
 		set.Changed(full)
+	case held.Unstored && held.Missing:
+		set.Confirm(full, info.Epoch, info.Deadline)
+		set.NoteUnpushed(held.at)
 	case held.Unstored:
 		set.Refuse(full, notStored)
 	default:
@@ -79,9 +83,13 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, s *slot) {
 		set.Confirm(full, j.from.Shard.Epoch(), deadline)
 	case j.outcome.err == nil || j.outcome.absent: // a batch may still be writing the TTL into this reply
 		set.Refuse(full, notStored)
-	case reply != nil && reply.AbsenceTracked() && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
+	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
 		// Redis pushes any write of the item, so the absence needs no Config.NegativeTTL. A bus does not announce another node's load.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
+		if reply.Unregistered {
+			set.ExpireAt(reply.Fetched.Add(p.staleness))
+			set.NoteUnpushed(reply.Fetched)
+		}
 	default:
 		set.Refuse(full, notStored)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -178,26 +179,45 @@ func TestKeyTrackingReusesAnAbsenceWithinTheBound(t *testing.T) {
 	}
 }
 
-func TestKeyTrackingKeepsNoDerivedValueOfAnAbsence(t *testing.T) {
-	for name, negativeTTL := range map[string]time.Duration{"NegativeTTL": time.Hour, "no NegativeTTL": 0} {
+func TestKeyTrackingReusesAValueOfAnAbsenceWithinTheBound(t *testing.T) {
+	for name, c := range map[string]struct {
+		negativeTTL time.Duration
+		end         func(testing.TB, *nearcache.Client)
+		options     []nearcache.ReadOption
+	}{
+		"Fence":              {end: Fence},
+		"Fence, NegativeTTL": {end: Fence, negativeTTL: time.Hour},
+		"the bound":          {end: func(testing.TB, *nearcache.Client) { time.Sleep(maxStaleness) }},
+		"Fresh":              {end: func(testing.TB, *nearcache.Client) {}, options: []nearcache.ReadOption{nearcache.Fresh()}},
+	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
 			node := openByKey(t, server.Addr())
-			cache := NewCache(t, node, stringConfig{Codec: nearcache.String(), NegativeTTL: negativeTTL})
-			compute := func(ctx context.Context, key string) (bool, error) {
-				_, err := cache.Get(ctx, key)
+			cache := NewCache(t, node, stringConfig{Codec: nearcache.String(), NegativeTTL: c.negativeTTL})
+			var computations atomic.Int32
+			var exists *derived.Cache[bool, bool]
+			compute := func(ctx context.Context, outer bool) (bool, error) {
+				computations.Add(1)
+				if outer {
+					return exists.Get(ctx, false)
+				}
+				_, err := cache.Get(ctx, "k")
 				return err == nil, nil
 			}
-			exists, err := derived.New(node, derived.Config[string, bool]{Name: "exists", Compute: compute})
+			exists, err := derived.New(node, derived.Config[bool, bool]{Name: "exists", Compute: compute})
 			Check(t, err)
-			for _, want := range []bool{false, true} {
-				for range 3 {
-					if got, err := exists.Get(Bounded(t), "k"); err != nil || got != want {
-						t.Fatalf("got %v, %v; want %v", got, err, want)
-					}
-				}
-				server.Do(t, "SET", Prefix+"k", "new")
-				Fence(t, node)
+			_, _ = cache.Get(Bounded(t), "k") // with NegativeTTL, the computation then has a hit
+			for range 5 {
+				_, err := exists.Get(Bounded(t), true)
+				Check(t, err)
+			}
+			if n := computations.Load(); n != 2 {
+				t.Errorf("%d computations of two values", n)
+			}
+			server.Do(t, "SET", Prefix+"k", "new")
+			c.end(t, node)
+			if got, err := exists.Get(Bounded(t), true, c.options...); err != nil || !got {
+				t.Errorf("got %v, %v after the key was created", got, err)
 			}
 		})
 	}
