@@ -16,10 +16,11 @@ import (
 
 // registering returns the context for a fetch. needsPush means that the flights may wait for a lease.
 func (r *read) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
+	leases := r.plan.lease == toFill && r.plan.loads() && !r.plan.noMarkers
 	switch {
 	case !r.Node.Servers.Capabilities().RegistersKeys, r.Flags()&Untracked != 0:
 		return ctx
-	case r.plan.lease == toFill && r.plan.loads() && !slices.ContainsFunc(flights, r.skipsLease):
+	case leases && !slices.ContainsFunc(flights, r.skipsLease):
 		return send.Registering(ctx, send.AllKeys)
 	case r.plan.fillsL1 || needsPush:
 		return send.Registering(ctx, send.ExistingKeys)

@@ -53,6 +53,7 @@ func TestKeyTrackingRegistersNoAbsentKey(t *testing.T) {
 		"NegativeTTL": {stringConfig{NegativeTTL: time.Hour}, nearcache.Bypass(0)},
 		"Fresh":       {stringConfig{}, nearcache.Fresh()},
 		"NoStore":     {stringConfig{Load: notFound}, nearcache.NoStore},
+		"NoMarkers":   {stringConfig{Load: notFound, NoMarkers: true}, nearcache.Bypass(0)},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
