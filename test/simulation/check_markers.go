@@ -86,11 +86,12 @@ func (h *history) mayRepeatUnmarked(first, second *load) bool {
 }
 
 // loadsBesideUnmarked reports whether an input of a series of computations had a further load beside one without a lease.
-// The commands of that load change the input once more.
+// The commands of that load change the input once more, and L1 keeps the result that Redis refused for MaxStaleness.
 func (h *history) loadsBesideUnmarked(series []*computation) bool {
 	first, last := series[0], series[len(series)-1]
+	since := first.began.at - h.options.MaxStaleness - h.margin()
 	return h.config.NoMarkers && slices.ContainsFunc(first.input.reads, func(r *read) bool {
-		loads := lists.Filter(h.items[r.item].loads, func(l *load) bool { return l.overlaps(first.began.at-h.margin(), last.began.at) })
+		loads := lists.Filter(h.items[r.item].loads, func(l *load) bool { return l.overlaps(since, last.began.at) })
 		return len(loads) > 1 && slices.ContainsFunc(loads, func(l *load) bool { return h.unmarked(l.node) })
 	})
 }

@@ -739,6 +739,18 @@ var nearMisses = []struct {
 			}
 		},
 	}},
+	{"well after two loads without markers", "derived values settle", derivedReader, mutant{
+		scenario{options: []string{"NoMarkers", "TTL 1m"}, steps: []step{
+			{do: getItem, node: everyNode}, {after: 7000 * ms, do: getItem, repeat: 3, every: 100 * ms},
+		}},
+		func(h *history, reads []*read) {
+			for _, r := range reads[len(reads)-5:] {
+				again := *h.computationsOf(r.call)[0]
+				again.caller, again.span = r.call, r.span
+				h.computations = append(h.computations, &again)
+			}
+		},
+	}},
 	{"a garbled value that was replaced", "errors of writes and fences have a cause", cacheReader,
 		failingUpdate("cannot decode", step{do: garble}, step{do: set})},
 	{"a garbled value, and a cache without a version", "errors of writes and fences have a cause", cacheReader,

@@ -60,6 +60,10 @@ var regressions = map[string]scenario{
 			{do: getMany, keys: 3, repeat: 2, every: 60 * ms},
 		},
 	},
+	"a derived value reads a load that has lost the race to store": {
+		options: []string{"RequireBus", "NoMarkers", "derived"},
+		steps:   []step{{do: getItem, level: 2, side: 1}, {do: getItem, node: everyNode, level: 2, side: 1}},
+	},
 	"an unregistered absence ends with the bound and with a fence": {
 		options: []string{"RequireKeyTracking", "no loader", "NegativeTTL", "derived"},
 		steps: []step{
