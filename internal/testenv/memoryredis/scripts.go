@@ -184,15 +184,15 @@ func logTombstoneTTL(c *connection, key string, args []string) any {
 	now, _ := strconv.ParseInt(args[1], 10, 64)
 	life, _ := strconv.ParseInt(args[2], 10, 64)
 	held, _ := c.get(key)
-	others := ""
+	entries := []string{args[0] + "=" + strconv.FormatInt(now+600, 10)}
 	for _, entry := range loggedTTL.FindAllStringSubmatch(held, -1) {
 		ends, _ := strconv.ParseInt(entry[2], 10, 64)
 		if entry[1] == args[0] && ends >= now {
 			return 0
 		}
 		if entry[1] != args[0] && ends+life > now {
-			others += " " + entry[0]
+			entries = append(entries, entry[0])
 		}
 	}
-	return store(c, key, args[0]+"="+strconv.FormatInt(now+600, 10)+others, args[2]+"000")
+	return store(c, key, strings.Join(entries, " "), args[2]+"000")
 }
