@@ -101,12 +101,12 @@ func (e *twoErrors) As(target any) bool   { return errors.As(e.err, target) || e
 // identifiesAbsence reports whether Config.NotFound can be recognized, and is no failure that the library reports itself.
 func identifiesAbsence(own error) (identifies bool) {
 	failures := []error{context.Canceled, context.DeadlineExceeded, ErrClosed, ErrDisconnected, ErrUnavailable}
-	usercode.Run(func() {
+	ending := usercode.Run(func() {
 		_ = own.Error() // it panics for most nil pointers
 		isFailure := slices.ContainsFunc(failures, func(failure error) bool { return errors.Is(own, failure) })
 		identifies = errors.Is(own, own) && !isFailure //nolint:gocritic // a value that cannot be compared matches nothing
 	})
-	return identifies
+	return ending == nil && identifies
 }
 
 // splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a value.
