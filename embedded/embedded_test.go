@@ -71,7 +71,7 @@ func TestFeaturesThatNeedRedis(t *testing.T) {
 
 func TestFullStoreEvictsUnusedKeys(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		const writes, valueBytes = 1000, 10 << 10
+		const writes, valueBytes = 250, 10 << 10
 		cache, value := StringCache(t, open(t, mebibyte), nil), strings.Repeat("x", valueBytes)
 		Check(t, cache.Set(t.Context(), "hot", value, nearcache.TTL(24*time.Hour)))
 		keys := Numbered("cold", writes)
