@@ -117,12 +117,17 @@ func (c *typed) inL1() error {
 
 // stored returns the Redis keys of the items, without tags and tombstones.
 func (c *typed) stored() (keys []string) {
-	for _, key := range c.redis("SCAN", "0").([]any)[1].([]any) {
-		if key := key.(string); !strings.HasPrefix(key, Prefix+"tag:") && !strings.Contains(key, "\x00nearcache") {
-			keys = append(keys, key)
+	for cursor := "0"; ; {
+		page := c.redis("SCAN", cursor).([]any)
+		for _, key := range page[1].([]any) {
+			if key := key.(string); !strings.HasPrefix(key, Prefix+"tag:") && !strings.Contains(key, "\x00nearcache") {
+				keys = append(keys, key)
+			}
+		}
+		if cursor = page[0].(string); cursor == "0" {
+			return keys
 		}
 	}
-	return keys
 }
 
 func (c *typed) holds(n int) func() error {
