@@ -1,0 +1,138 @@
+//go:build full
+
+package goredis_test
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/goredis"
+)
+
+// A programClient makes the calls of a generated program. A failed call ends the test.
+type programClient struct {
+	read              func(name string, args ...string) // a cacheable command
+	readEach          func(keys []string)               // a pipeline of GETs
+	send              func(name, key string, args ...string)
+	publishAndReceive func()
+	close             func()
+}
+
+// dropInOptions make heartbeats too rare to occur in a program.
+func (m *meter) dropInOptions() nearcache.Options {
+	return nearcache.Options{
+		Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: slow,
+		MeterProvider: fenceProvider{meter: m},
+	}
+}
+
+func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bool) *programClient {
+	rdb := redis.NewUniversalClient(&redis.UniversalOptions{
+		Addrs: s.addresses(), ReadTimeout: slow,
+		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) { return m.dial(ctx, address) },
+	})
+	closeNear := func(context.Context) error { return nil }
+	if dropIn {
+		near, err := goredis.AttachWithOptions(t.Context(), rdb, m.dropInOptions())
+		check(t, err)
+		closeNear = near.Close
+	}
+	subscription := rdb.Subscribe(ctx, "news")
+	_, err := subscription.Receive(ctx)
+	check(t, err)
+	return &programClient{
+		read: func(name string, args ...string) {
+			var cmd redis.Cmder
+			switch name {
+			case "GET":
+				cmd = rdb.Get(ctx, args[0])
+			case "EXISTS":
+				cmd = rdb.Exists(ctx, args[0])
+			case "MGET":
+				cmd = rdb.MGet(ctx, args...)
+			case "HGETALL":
+				cmd = rdb.HGetAll(ctx, args[0])
+			case "HGET":
+				cmd = rdb.HGet(ctx, args[0], args[1])
+			}
+			check(t, cmd.Err(), redis.Nil)
+		},
+		readEach: func(keys []string) {
+			pipe := rdb.Pipeline()
+			for _, key := range keys {
+				pipe.Get(ctx, key)
+			}
+			_, err := pipe.Exec(ctx)
+			check(t, err, redis.Nil)
+		},
+		send: func(name, key string, args ...string) {
+			parts := []any{name, key}
+			for _, arg := range args {
+				parts = append(parts, arg)
+			}
+			check(t, rdb.Do(ctx, parts...).Err(), redis.Nil)
+		},
+		publishAndReceive: func() {
+			check(t, rdb.Publish(ctx, "news", "hello").Err())
+			_, err := subscription.ReceiveMessage(ctx)
+			check(t, err)
+		},
+		close: func() {
+			check(t, subscription.Close())
+			check(t, closeNear(ctx))
+			check(t, rdb.Close())
+		},
+	}
+}
+
+func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bool) *programClient {
+	options := m.dropInOptions()
+	options.Redis = rueidis.ClientOption{
+		InitAddress: s.addresses(), DisableCache: !dropIn,
+		DialCtxFn: func(ctx context.Context, address string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+			return m.dial(ctx, address)
+		},
+	}
+	connect := func() (rueidis.Client, error) { return rueidis.NewClient(options.Redis) }
+	if dropIn {
+		connect = func() (rueidis.Client, error) { return nearcache.NewRueidisWithOptions(options) }
+	}
+	c, err := connect()
+	check(t, err)
+	subscriber, release := c.Dedicate()
+	messages := make(chan struct{}, 1)
+	subscriber.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: func(rueidis.PubSubMessage) { messages <- struct{}{} }})
+	check(t, subscriber.Do(ctx, c.B().Subscribe().Channel("news").Build()).Error())
+	send := func(command rueidis.Completed) { check(t, c.Do(ctx, command).Error(), rueidis.Nil) }
+	return &programClient{
+		read: func(name string, args ...string) {
+			command := rueidis.Cacheable(c.B().Arbitrary(name).Keys(args[0]).Args(args[1:]...).ReadOnly())
+			check(t, c.DoCache(ctx, command, time.Hour).Error(), rueidis.Nil)
+		},
+		readEach: func(keys []string) {
+			var commands []rueidis.CacheableTTL
+			for _, key := range keys {
+				commands = append(commands, rueidis.CT(c.B().Get().Key(key).Cache(), time.Hour))
+			}
+			for _, result := range c.DoMultiCache(ctx, commands...) {
+				check(t, result.Error(), rueidis.Nil)
+			}
+		},
+		send: func(name, key string, args ...string) { send(c.B().Arbitrary(name).Keys(key).Args(args...).Build()) },
+		publishAndReceive: func() {
+			send(c.B().Publish().Channel("news").Message("hello").Build())
+			<-messages
+		},
+		close: func() {
+			release()
+			c.Close()
+		},
+	}
+}

@@ -1,0 +1,148 @@
+//go:build full
+
+package goredis_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/metric/noop"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// A site is one server, or the primaries of a cluster.
+type site struct {
+	servers []*redistest.Server
+	admin   redis.UniversalClient
+}
+
+func newSite(t *testing.T, servers ...*redistest.Server) site {
+	s := site{servers: servers}
+	s.admin = redis.NewUniversalClient(&redis.UniversalOptions{Addrs: s.addresses(), ReadTimeout: slow})
+	t.Cleanup(func() { check(t, s.admin.Close()) })
+	return s
+}
+
+func (s site) addresses() []string { return lists.Map(s.servers, (*redistest.Server).Addr) }
+
+// commands returns how many commands the servers have executed, with those of scripts and without rueidis's PINGs.
+func (s site) commands(t *testing.T) (total int64) {
+	for _, server := range s.servers {
+		reply := server.Do(t, "INFO", "commandstats")
+		stats, err := reply.ToString()
+		check(t, err)
+		for line := range strings.Lines(stats) {
+			name, rest, isCommand := strings.Cut(line, ":calls=")
+			if isCommand && name != "cmdstat_ping" {
+				var calls int64
+				_, err := fmt.Sscanf(rest, "%d", &calls)
+				check(t, err)
+				total += calls
+			}
+		}
+	}
+	return total
+}
+
+type programCost struct{ roundTrips, commands int64 }
+
+// measure runs a program on a new client, and returns its cost after the warm-up. A plain client needs none.
+func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
+	const warmUp, measurement = 1, 2
+	open := s.openGoRedis
+	if p.rueidis {
+		open = s.openRueidis
+	}
+	m := new(meter)
+	c := open(context.WithValue(t.Context(), callerKey{}, true), t, m, dropIn)
+	defer c.close()
+	if dropIn {
+		p.run(c, warmUp)
+	}
+	commands, roundTrips := s.commands(t), m.roundTrips.Load()
+	p.run(c, measurement)
+	return programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands}
+}
+
+// A meter counts the round trips that a program waits for. Those are all on its data connections, and two for each fence
+// that runs with the program's context.
+type meter struct{ roundTrips atomic.Int64 }
+
+// callerKey marks the program's context.
+type callerKey struct{}
+
+func (m *meter) dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return &meteredConn{Conn: conn, meter: m}, nil
+}
+
+type meteredConn struct {
+	net.Conn
+	meter           *meter
+	tracks, waiting atomic.Bool
+}
+
+func (c *meteredConn) Write(data []byte) (int, error) {
+	if bytes.Contains(data, []byte("\r\nBCAST\r\n")) {
+		c.tracks.Store(true)
+	}
+	isPing := string(data) == "*1\r\n$4\r\nPING\r\n"
+	waited := c.waiting.Swap(true)
+	if !waited && !isPing && !c.tracks.Load() {
+		c.meter.roundTrips.Add(1)
+	}
+	return c.Conn.Write(data)
+}
+
+func (c *meteredConn) Read(buffer []byte) (int, error) {
+	n, err := c.Conn.Read(buffer)
+	c.waiting.Store(false)
+	return n, err
+}
+
+// A fenceProvider stands in for the histogram of fences, which gets the context of each.
+type fenceProvider struct {
+	noop.MeterProvider
+	meter *meter
+}
+
+func (p fenceProvider) Meter(string, ...metric.MeterOption) metric.Meter {
+	return fenceMeter{meter: p.meter}
+}
+
+type fenceMeter struct {
+	noop.Meter
+	meter *meter
+}
+
+func (m fenceMeter) Float64Histogram(name string, _ ...metric.Float64HistogramOption) (metric.Float64Histogram, error) {
+	if strings.Contains(name, "fence") {
+		return fenceHistogram{meter: m.meter}, nil
+	}
+	return noop.Float64Histogram{}, nil
+}
+
+type fenceHistogram struct {
+	noop.Float64Histogram
+	meter *meter
+}
+
+func (fenceHistogram) Enabled(context.Context) bool { return true }
+
+func (h fenceHistogram) Record(ctx context.Context, _ float64, _ ...metric.RecordOption) {
+	if ctx.Value(callerKey{}) != nil {
+		h.meter.roundTrips.Add(2)
+	}
+}
