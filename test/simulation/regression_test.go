@@ -485,6 +485,10 @@ var regressions = map[string]scenario{
 			{do: getItem}, {do: getItem}, {do: getMany, keys: 3, bypass: nearcache.BypassL1}, {do: getItem, deadline: 100 * ms},
 		},
 	},
+	"FailSafe has a value whose store is held up": {options: []string{"latency 2ms", "FailSafe"}, steps: []step{
+		{do: getItem, deadline: 100 * ms}, {after: 60 * ms, do: freeze, lasts: 1500 * ms},
+		{after: 60 * ms, do: getItem}, {do: getItem, deadline: 100 * ms},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

@@ -34,7 +34,11 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		if mayKeep && a.err == nil {
 			r.examine(a.flight, a.value)
 		}
-		a.Data.status.set(progress{state: storing, marker: a.marker, result: r.earlyResult(a), validAt: validAt})
+		early := r.earlyResult(a)
+		if early != nil {
+			r.rememberLoaded(a, began)
+		}
+		a.Data.status.set(progress{state: storing, marker: a.marker, result: early, validAt: validAt})
 	}
 	r.registerLonger(ctx, attempts)
 	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
@@ -74,11 +78,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		r.Node.Invalidate(replacement.Key, localcache.Local)
 	}
 	for _, a := range attempts {
-		// RetryAfter must not fail other attempts for this one.
-		ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is())
-		if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
-			r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
-		}
+		r.rememberLoaded(a, began)
 		if r.plan.lease == toFill && !errors.Is(a.err, errs.ErrLoadCycle) {
 			shared := &a.claim.Result
 			shared.outcome, shared.validAt, shared.leaseless = a.outcome, validAt, a.refusal != nil
@@ -90,6 +90,15 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		}
 		r.loads.Release(a.claim)
 		r.end(a.flight, a.outcome)
+	}
+}
+
+// rememberLoaded tells fail-safe about the result of a load. A second call adds whether Redis has stored it.
+func (r *read) rememberLoaded(a *attempt, began localcache.Instant) {
+	// RetryAfter must not fail other attempts for this one.
+	ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is())
+	if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
+		r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 	}
 }
 
