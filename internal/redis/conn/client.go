@@ -15,7 +15,7 @@ import (
 // A Client is a rueidis.Client for the current server of its Pinned.
 // It retries a command that no server has executed, until its retry timeout or the caller's context ends.
 // Calls that take a connection for themselves (Dedicated, streams, subscriptions, blocking commands) are not retried.
-// If the server is replaced, they fail within Options.Timeout.
+// If the server is proven to be replaced, they fail within Options.Timeout.
 type Client struct {
 	pinned       *Pinned
 	retryTimeout time.Duration
@@ -29,6 +29,7 @@ func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 	p := &Pinned{options: Options{Timeout: retryTimeout}}
 	p.client = Client{pinned: p, retryTimeout: retryTimeout}
 	p.current.Store(&generation{redis: redis})
+	p.tenure.Store(newTenure())
 	return &p.client
 }
 
@@ -36,7 +37,8 @@ func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 func (c *Client) Replace(redis rueidis.Client) {
 	ping := redis.B().Ping().Build()
 	cluster := redis.Mode() == rueidis.ClientModeCluster
-	c.pinned.replace(&generation{redis: redis, cluster: cluster, keyless: ping.Slot()})
+	before := c.pinned.current.Swap(&generation{redis: redis, cluster: cluster, keyless: ping.Slot()})
+	c.pinned.retire(before, c.pinned.endTenure())
 }
 
 // B returns a command builder.
@@ -49,7 +51,11 @@ func FailAll(err error, n int) []rueidis.RedisResult {
 
 // send sends commands once, on the current generation. demoted is true if the server refused one of them with READONLY.
 func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replies []rueidis.RedisResult, demoted bool) {
-	gen := c.pinned.acquire()
+	acquire := c.pinned.acquire
+	if slices.ContainsFunc(commands, isPubSub) {
+		acquire = c.pinned.acquireSubscriptions
+	}
+	gen := acquire()
 	switch err := gen.checkSlots(commands...); {
 	case err != nil:
 		replies = FailAll(err, len(commands))
@@ -112,17 +118,17 @@ func (c *Client) Dedicated(fn func(rueidis.DedicatedClient) error) error {
 	return gen.redis.Dedicated(fn)
 }
 
-// Dedicate returns a dedicated connection.
+// Dedicate returns a dedicated connection. It counts as a call until it is released or closed.
 func (c *Client) Dedicate() (rueidis.DedicatedClient, func()) {
 	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.Dedicate()
+	redis, release := gen.redis.Dedicate()
+	return untilReleased(redis, release, gen.release)
 }
 
 // Receive subscribes. It returns an error when the server is replaced.
 // rueidis.ErrClosing means that the client was closed.
 func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	gen := c.pinned.acquire()
+	gen := c.pinned.acquireSubscriptions()
 	defer gen.release()
 	err := gen.redis.Receive(ctx, subscribe, fn)
 	if errors.Is(err, rueidis.ErrClosing) && gen.isRetired.Load() {

@@ -27,18 +27,25 @@ type generation struct {
 	idle      background.Signal // signaled when the last call of a retired generation ends
 }
 
-func (p *Pinned) newGeneration(server ID) (*generation, error) {
-	gen := &generation{server: server, fresh: true, idle: background.NewSignal()}
+func (p *Pinned) newGeneration(server ID) (gen *generation, err error) {
+	gen, err = p.connect(func(ctx context.Context) (*conn, error) { return p.dial(ctx, gen) })
+	if gen != nil {
+		gen.server, gen.fresh = server, true
+	}
+	return gen, err
+}
+
+// connect returns a generation whose connections come from dial. It dials none yet.
+func (p *Pinned) connect(dial func(context.Context) (*conn, error)) (*generation, error) {
 	option := p.options.Redis
 	option.AlwaysPipelining = false // exclusive connections are faster without it; for shared ones, see callContext
 	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) {
-		return p.dial(ctx, gen)
+		return dial(ctx)
 	})
 	if redis == nil {
 		return nil, err
 	}
-	gen.redis = redis
-	return gen, nil
+	return &generation{redis: redis, idle: background.NewSignal()}, nil
 }
 
 // pinTo sets the generation's server. The caller holds Pinned.mu.
@@ -66,18 +73,24 @@ func (gen *generation) release() {
 	}
 }
 
-// drain waits up to timeout for the calls in flight, and then closes the connections. The generation must be retired.
-func (gen *generation) drain(timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	for gen.calls.Load() > 0 {
-		if background.Wait(ctx, gen.idle) != nil {
-			break
-		}
+// drain closes the connections of a retired generation once they are no longer in use. They stay for as long as their
+// tenure lasts, and for at most timeout after its end.
+func (gen *generation) drain(t *tenure, timeout time.Duration) {
+	for gen.isBusy() && t.ended.Err() == nil {
+		_ = background.Wait(t.ended, gen.idle)
 	}
-	gen.abort()
-	gen.redis.Close()
+	if t.ended.Err() != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		defer cancel()
+		for gen.isBusy() && ctx.Err() == nil {
+			_ = background.Wait(ctx, gen.idle)
+		}
+		gen.abort()
+	}
+	gen.redis.Close() // a stream keeps its connection until it has been read
 }
+
+func (gen *generation) isBusy() bool { return gen.calls.Load() > 0 }
 
 // abort closes the connections, even if they are in use.
 func (gen *generation) abort() {

@@ -16,8 +16,8 @@ type Options struct {
 	// Redis configures the connections to Redis.InitAddress[0]. It should come from BoundDials.
 	Redis rueidis.ClientOption
 
-	// Timeout bounds three things: the retries of a command that no server has executed, the commands in flight on a
-	// replaced server, and the time for which a server is trusted without a tracking connection.
+	// Timeout bounds the retries of a command that no server has executed, and the commands in flight on a replaced
+	// server.
 	Timeout time.Duration
 
 	// Doubt receives evidence against a live tracking connection: its server has refused a write, or the address now
@@ -51,6 +51,7 @@ type Pinned struct {
 	client   Client
 	failFast Client
 	current  atomic.Pointer[generation]
+	tenure   atomic.Pointer[tenure]
 	retired  sync.WaitGroup
 
 	avoidsRole atomic.Bool // ROLE is refused or unsafe, so the role comes from HELLO
@@ -59,7 +60,6 @@ type Pinned struct {
 	mu           sync.Mutex
 	dialed       ID          // the server that the tracking connection reached last
 	live         atomic.Bool // the tracking connection is live; set under mu
-	primaryAt    time.Time   // when the current generation's server was last known to be a primary
 	failure      dialFailure
 	ignoreRunIDs bool        // see disableRunIDs
 	closed       atomic.Bool // set under mu
@@ -81,6 +81,7 @@ func New(options Options) (*Pinned, error) {
 		return nil, err
 	}
 	p.current.Store(first)
+	p.tenure.Store(newTenure())
 	return p, nil
 }
 
@@ -119,29 +120,45 @@ func (p *Pinned) RunID() string {
 	return p.current.Load().server.Run
 }
 
+// moveOn is rotate after a proof that the pinned server is not the primary. It also ends the running calls and the
+// subscriptions. The caller holds mu.
+func (p *Pinned) moveOn(server ID) {
+	if !p.closed.Load() && p.hasAddress() {
+		p.rotate(server, p.endTenure())
+	}
+}
+
 // rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches.
-// The caller holds mu.
-func (p *Pinned) rotate(server ID) {
+// The current one belongs to t. The caller holds mu.
+func (p *Pinned) rotate(server ID, t *tenure) {
 	before := p.current.Load()
 	unchanged := before.fresh && server == before.server
-	if p.closed.Load() || !p.hasAddress() || unchanged {
+	if p.closed.Load() || unchanged {
 		return
 	}
 	next, err := p.newGeneration(server)
 	if err != nil {
 		return // cannot happen: New has accepted the same options
 	}
-	p.replace(next)
+	p.retire(p.current.Swap(next), t)
 	if p.options.Moved != nil {
 		p.options.Moved()
 	}
 }
 
-// replace sends new commands to the next generation, and drains the current one in the background.
-func (p *Pinned) replace(next *generation) {
-	before := p.current.Swap(next)
-	before.retire()
-	p.retired.Go(func() { before.drain(p.options.Timeout) })
+// endTenure gives the subscriptions, and the calls on retired generations, Timeout to finish. It returns their tenure.
+func (p *Pinned) endTenure() (ended *tenure) {
+	ended = p.tenure.Swap(newTenure())
+	if subscriptions := ended.close(); subscriptions != nil {
+		p.retire(subscriptions, ended)
+	}
+	return ended
+}
+
+// retire drains a generation in the background.
+func (p *Pinned) retire(gen *generation, t *tenure) {
+	gen.retire()
+	p.retired.Go(func() { gen.drain(t, p.options.Timeout) })
 }
 
 // onReadOnly handles a write that the server of a generation has refused.
@@ -150,7 +167,7 @@ func (p *Pinned) onReadOnly(gen *generation, refusal error) {
 	demoted := p.current.Load() == gen && !p.options.Replica
 	live := p.live.Load()
 	if demoted {
-		p.rotate(ID{})
+		p.moveOn(ID{})
 	}
 	p.mu.Unlock()
 	if demoted && live {
@@ -176,6 +193,9 @@ func (p *Pinned) Close() {
 	closed := p.closed.Swap(true)
 	p.mu.Unlock()
 	if !closed {
+		if subscriptions := p.tenure.Load().close(); subscriptions != nil {
+			p.retired.Go(subscriptions.redis.Close)
+		}
 		p.redis().Close()
 	}
 	p.retired.Wait()
@@ -189,7 +209,10 @@ func (p *Pinned) CloseWithin(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, closeGrace)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
+	stop := context.AfterFunc(ctx, func() {
+		p.current.Load().abort()
+		p.tenure.Load().abort()
+	})
 	defer stop()
 	p.Close()
 }

@@ -136,9 +136,9 @@ func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
 	demoted := server.Replica && server.Same(gen.server)
 	switch {
 	case demoted:
-		p.rotate(ID{})
+		p.moveOn(ID{})
 	case !server.Replica && !live: // no tracking connection vouches for the pinned server
-		p.rotate(server)
+		p.moveOn(server)
 	}
 	p.mu.Unlock()
 

@@ -356,6 +356,34 @@ func TestWhatWaitsOnADemotedServerEnds(t *testing.T) {
 	}
 }
 
+// Without run IDs, a new tracking connection proves nothing about the previous server.
+func TestWhatWaitsOutlastsANewLinkWithoutARunID(t *testing.T) {
+	server := redistest.Start(t, redistest.Config{Users: []string{"default on nopass ~* &* +@all -info"}})
+	g := newGuard(t, server.Addr(), func(o *Options) { o.Timeout = time.Nanosecond }) // no call would get time to finish
+	link(t, g)
+	c := g.Client()
+	received, popped := make(chan error, 1), make(chan error, 1)
+	go func() {
+		received <- c.Receive(t.Context(), c.B().Subscribe().Channel("c").Build(), func(rueidis.PubSubMessage) {})
+	}()
+	go func() { popped <- c.Do(t.Context(), c.B().Blpop().Key("l").Timeout(0).Build()).Error() }()
+	testutil.Eventually(t, "both calls wait", func() bool {
+		clients := text(t, server, "CLIENT", "LIST")
+		return strings.Contains(clients, " sub=1 ") && strings.Contains(clients, "cmd=blpop")
+	})
+	g.Lost(false)
+	link(t, g)
+	if err := set(t.Context(), c, "k"); err != nil {
+		t.Fatal(err)
+	}
+	server.Do(t, "RPUSH", "l", "job")
+	unsubscribed := c.Do(t.Context(), c.B().Unsubscribe().Channel("c").Build()).Error()
+	if err := errors.Join(unsubscribed, <-popped, <-received); err != nil {
+		t.Error(err)
+	}
+	g.retired.Wait() // the previous connections close once they are idle
+}
+
 // Identify may not INFO learns the role only. So each new link has new connections made.
 func TestWithoutARunIDEachLinkHasConnectionsOfItsOwn(t *testing.T) {
 	one, two := redistest.Start(t, redistest.Config{Users: []string{"default on nopass ~* +@all -info"}}), redistest.Start(t, redistest.Config{Users: []string{"default on nopass ~* +@all -info"}})

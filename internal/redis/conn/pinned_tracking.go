@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"time"
 
 	"github.com/redis/rueidis"
 )
@@ -51,10 +50,6 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	defer p.mu.Unlock()
 	if err != nil {
 		p.dialed = ID{}
-		trustExpired := !p.live.Load() && time.Since(p.primaryAt) > p.options.Timeout
-		if c == nil && trustExpired {
-			p.rotate(ID{}) // the state of the pinned server is unknown
-		}
 		return
 	}
 	if p.ignoreRunIDs {
@@ -62,12 +57,9 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	}
 	p.dialed = c.server
 	p.avoidUnsafeRole(c.server)
-	switch {
-	case !p.dialed.Same(p.current.Load().server): // Live moves the connections
-	case p.dialed.Replica && !p.options.Replica: // the pinned server was demoted
-		p.rotate(ID{})
-	default:
-		p.primaryAt = time.Now()
+	demoted := p.dialed.Same(p.current.Load().server) && p.dialed.Replica && !p.options.Replica
+	if demoted { // after any other change, Live moves the connections
+		p.moveOn(ID{})
 	}
 }
 
@@ -81,12 +73,14 @@ func (p *Pinned) Live() {
 	defer p.mu.Unlock()
 	server := ID{Run: p.dialed.Run}
 	p.live.Store(true)
-	p.primaryAt = time.Now()
 	p.failure.endBackoff()
-	if current := p.current.Load(); current.fresh {
+	switch current := p.current.Load(); {
+	case current.fresh:
 		current.pinTo(server)
-	} else if !server.Same(current.server) {
-		p.rotate(server)
+	case server.Run == "" || current.server.Run == "": // it may be the same server
+		p.rotate(server, p.tenure.Load())
+	case !server.Same(current.server):
+		p.moveOn(server)
 	}
 }
 
@@ -99,9 +93,8 @@ func (p *Pinned) Lost(demoted bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.live.Store(false)
-	p.primaryAt = time.Now()
 	if demoted {
-		p.rotate(ID{})
+		p.moveOn(ID{})
 	}
 }
 
@@ -114,6 +107,5 @@ func (p *Pinned) Vouch(run string) bool {
 		return false
 	}
 	p.live.Store(true)
-	p.primaryAt = time.Now()
 	return true
 }

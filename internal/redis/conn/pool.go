@@ -197,7 +197,12 @@ func (p *pool) dial() {
 func (p *pool) dedicate() (rueidis.DedicatedClient, func()) {
 	p.enter()
 	redis, release := p.take()
-	d := &dedicated{redis, sync.OnceFunc(p.leave)}
+	return untilReleased(redis, release, p.leave)
+}
+
+// untilReleased wraps the results of Dedicate. It calls leave once, when the connection is released or closed.
+func untilReleased(redis rueidis.DedicatedClient, release, leave func()) (rueidis.DedicatedClient, func()) {
+	d := &dedicated{redis, sync.OnceFunc(leave)}
 	return d, func() {
 		release()
 		d.leave()

@@ -49,7 +49,6 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 
 // retryable reports whether the commands may be retried if no server has executed them.
 func (c *Client) retryable(commands []rueidis.Completed) bool {
-	isPubSub := func(command rueidis.Completed) bool { return command.NoReply() || command.IsUnsub() }
 	return !c.pinned.options.Fixed && !slices.ContainsFunc(commands, isPubSub)
 }
 
