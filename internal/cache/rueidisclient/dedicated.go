@@ -17,12 +17,15 @@ type dedicatedClient struct {
 	replies     *dropin.Cache
 	retries     retry.Policy
 	transaction dropin.Transaction
+	hooks       messageHooks
 }
 
 func (p *passThrough) wrapDedicated(redis rueidis.DedicatedClient) *dedicatedClient {
 	retries := p.retries
 	retries.Dedicated = true
-	return &dedicatedClient{DedicatedClient: redis, parent: p, replies: p.replies, retries: retries}
+	d := &dedicatedClient{DedicatedClient: redis, parent: p, replies: p.replies, retries: retries}
+	d.hooks.inbox = newInbox(p.replies)
+	return d
 }
 
 func (d *dedicatedClient) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
@@ -54,12 +57,25 @@ func (d *dedicatedClient) doMultiOnce(ctx context.Context, commands ...rueidis.C
 func (d *dedicatedClient) Receive(
 	ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage),
 ) error {
-	return d.retries.Receive(ctx, d.DedicatedClient, subscribe, d.parent.synchronized(fn))
+	return d.parent.receive(ctx, fn, func(ctx context.Context, put messageHandler) error {
+		return d.retries.Receive(ctx, d.DedicatedClient, subscribe, put)
+	})
 }
 
 func (d *dedicatedClient) SetPubSubHooks(hooks rueidis.PubSubHooks) <-chan error {
-	hooks.OnMessage = d.parent.synchronized(hooks.OnMessage)
-	return d.DedicatedClient.SetPubSubHooks(hooks)
+	return d.hooks.set(d.DedicatedClient, hooks)
+}
+
+// endHooks precedes the release of the connection. No hook runs afterwards.
+func (d *dedicatedClient) endHooks() {
+	d.hooks.stop()
+	d.hooks.inbox.flush()
+}
+
+// Close does not wait for a running hook, which may be its caller.
+func (d *dedicatedClient) Close() {
+	d.hooks.stop()
+	d.DedicatedClient.Close()
 }
 
 func (d *dedicatedClient) effectsOf(commands ...rueidis.Completed) (all dropin.Effects) {

@@ -72,21 +72,11 @@ func (p *passThrough) DoMultiCache(ctx context.Context, multi ...rueidis.Cacheab
 	return p.DoMulti(ctx, commands...)
 }
 
-// Receive passes messages to fn. A message synchronizes unless its channel is exempt, since it may announce a write.
+// Receive passes messages to fn.
 func (p *passThrough) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	return p.retries.Receive(ctx, p.Client, subscribe, p.synchronized(fn))
-}
-
-func (p *passThrough) synchronized(fn func(rueidis.PubSubMessage)) func(rueidis.PubSubMessage) {
-	if fn == nil {
-		return nil
-	}
-	return func(message rueidis.PubSubMessage) {
-		if !lists.UnderOneOf(message.Channel, p.replies.Exempt()) {
-			p.replies.Synchronize()
-		}
-		fn(message)
-	}
+	return p.receive(ctx, fn, func(ctx context.Context, put messageHandler) error {
+		return p.retries.Receive(ctx, p.Client, subscribe, put)
+	})
 }
 
 // DoStream sends a command whose reply goes to a writer.
@@ -112,14 +102,20 @@ func (p *passThrough) DoMultiStream(ctx context.Context, commands ...rueidis.Com
 // Dedicated calls fn with a dedicated connection.
 func (p *passThrough) Dedicated(fn func(rueidis.DedicatedClient) error) error {
 	return p.Client.Dedicated(func(dedicated rueidis.DedicatedClient) error {
-		return fn(p.wrapDedicated(dedicated))
+		d := p.wrapDedicated(dedicated)
+		defer d.endHooks()
+		return fn(d)
 	})
 }
 
 // Dedicate returns a dedicated connection, and the function that releases it.
 func (p *passThrough) Dedicate() (rueidis.DedicatedClient, func()) {
-	dedicated, cancel := p.Client.Dedicate()
-	return p.wrapDedicated(dedicated), cancel
+	dedicated, release := p.Client.Dedicate()
+	d := p.wrapDedicated(dedicated)
+	return d, func() {
+		d.endHooks()
+		release()
+	}
 }
 
 // Nodes returns a client for each server.
