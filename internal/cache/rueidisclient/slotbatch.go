@@ -17,6 +17,10 @@ import (
 // they assume a cluster, and split the command into a pipeline: a slot batch. Outside a cluster, this file makes a
 // slot batch atomic again. A program's own pipeline of that form gets the same replies as without the merge.
 
+// maxDeletions limits a slot batch of deletions. Redis serves nobody else during its transaction, and a longer pipeline
+// is more likely a clean-up job than a call of MDel.
+const maxDeletions = 10_000
+
 // sendPipeline is one attempt of DoMulti.
 func (p *passThrough) sendPipeline(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
 	b := p.B() // before Mode: a client that has started without Redis can become a cluster client
@@ -50,7 +54,7 @@ func isSlotBatch(commands []rueidis.Completed) bool {
 		}
 		keys := parts[1:]
 		switch name := parts[0]; {
-		case (name == "DEL" || name == "UNLINK") && len(keys) == 1:
+		case (name == "DEL" || name == "UNLINK") && len(keys) == 1 && len(commands) <= maxDeletions:
 			continue
 		case name == "JSON.MGET" && len(keys) > 1:
 			keys = keys[:len(keys)-1] // without the path

@@ -57,6 +57,9 @@ func TestRueidisHelpersAreAtomicOnOneServer(t *testing.T) {
 	}
 	wantSent(1, "EXEC", func() { Check(t, rueidis.MUnlink(client, ctx, keys)["test:held"]) })
 
+	wantSent(1, "EXEC", func() { rueidis.MUnlink(client, ctx, Numbered("old:", 10_000)) })
+	wantSent(0, "EXEC", func() { rueidis.MUnlink(client, ctx, Numbered("old:", 10_001)) })
+
 	// The program's own chunks stay apart.
 	wantSent(2, "MGET", func() { client.DoMulti(ctx, b.Mget().Key("a", "b").Build(), b.Mget().Key("c", "d").Build()) })
 	wantSent(2, "MGET", func() { client.DoMulti(ctx, b.Mget().Key("{a}1").Build(), b.Mget().Key("{a}2").Build()) })
