@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads programs chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -67,6 +67,11 @@ loads: ## generated services with slow, limited and batched sources, compared wi
 	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
 		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
 		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside)"
+
+programs: ## generated programs on the drop-in clients, compared with clients without a cache: SEEDS (default 200), SEED (the first seed; alone, the only one)
+	@scripts/install redis-server
+	@GOFLAGS="$$(scripts/goflags)" go test -C goredis -vet=off -tags full -count=1 -v -timeout 0 -run '^TestGeneratedPrograms$$' \
+		-program $(or $(SEED),1) -programs $(or $(SEEDS),$(if $(SEED),1,200))
 
 chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas, bus), OPTION (RequireKeyTracking)
 	@scripts/install redis-server postgres

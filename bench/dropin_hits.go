@@ -48,7 +48,7 @@ func seedStrings(size int) func(context.Context, redis.Pipeliner, string) {
 
 var hitWorkloads = []hitWorkload{
 	{
-		name: "the top 100 after a visitor's rank", items: 2000, requests: 2000, read: "zrange", leastHits: 0.8,
+		name: "the top 100 after a visitor's rank", items: 2000, requests: 2000, read: "zrange",
 		seed: func(ctx context.Context, pipe redis.Pipeliner, item string) {
 			pipe.ZIncrBy(ctx, hitsKey, float64(len(item)), item)
 		},
@@ -58,7 +58,7 @@ var hitWorkloads = []hitWorkload{
 		},
 	},
 	{
-		name: "Zipf HGET on one unchanged hash", items: 10_000, requests: 20_000, read: "hget", leastHits: 0.6,
+		name: "Zipf HGET on one unchanged hash", items: 10_000, requests: 20_000, read: "hget",
 		seed:    func(ctx context.Context, pipe redis.Pipeliner, item string) { pipe.HSet(ctx, hitsKey, item, "on") },
 		request: func(ctx context.Context, v *visitor) error { return v.rdb.HGet(ctx, hitsKey, v.popularItem()).Err() },
 	},

@@ -10,11 +10,11 @@ import (
 )
 
 // Fresh makes reads with the returned context see every write that had been acknowledged when they began.
-// Unchanged values still come from L1.
+// They go to Redis, because confirming a cached reply would take longer.
 func Fresh(ctx context.Context) context.Context { return MaxStaleness(ctx, 0) }
 
 // MaxStaleness makes reads with the returned context return nothing that had been overwritten for longer than bound
-// when they began. A negative bound means [Fresh].
+// when they began. If L1 cannot prove that, they go to Redis. A negative bound means [Fresh].
 func MaxStaleness(ctx context.Context, bound time.Duration) context.Context {
 	bound = max(bound, 0)
 	return withCall(adapter.WithBound(ctx, bound), callInfo{options: readOptions{bound: bound}})

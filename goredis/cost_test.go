@@ -65,9 +65,9 @@ var once = map[string]func(b bubble, i int){
 	},
 }
 
-// A flood of single reads costs no commands. Once they repeat, the second read fills and the third hits.
+// A flood of single reads costs no commands. Once they repeat, they are filled as the budget recovers.
 func TestRepliesThatAreReadOnce(t *testing.T) {
-	const flood, reads = 600, 200
+	const flood, reads, passesToRecover = 600, 200, 30
 	for name, read := range once {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(b bubble) {
@@ -83,10 +83,12 @@ func TestRepliesThatAreReadOnce(t *testing.T) {
 				if sent := pass(flood, flood+reads); sent > reads*105/100 {
 					b.Errorf("%d commands became %d", reads, sent)
 				}
-				pass(flood, flood+reads)
-				check(b, b.near.Client().Fence(b.Context()))
+				for range passesToRecover {
+					pass(flood, flood+reads)
+					check(b, b.near.Client().Fence(b.Context()))
+				}
 				if sent := pass(flood, flood+reads); sent > reads/50 {
-					b.Errorf("the third pass sent %d commands", sent)
+					b.Errorf("the last pass sent %d commands", sent)
 				}
 			})
 		})

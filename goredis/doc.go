@@ -35,10 +35,10 @@
 //
 // A miss that fills L1 adds PTTL and INFO server to its round trip, and for hashes and sets a question about the expiry
 // of fields. Other misses add nothing. Keys that are invalidated before they are hit are no longer filled, until they
-// are read repeatedly.
+// are read repeatedly. Over time, Redis runs at most an eighth more commands than without L1.
 //
 // For ten minutes after the last fill, the client also sends INFO server at each heartbeat, on each new connection, and
-// for a hit with [Fresh]. That shows where it is connected. A client of NewFailoverClient always does once the program
+// for a hit with a short [MaxStaleness]. That shows where it is connected. A client of NewFailoverClient always does once the program
 // has its nearcache client, so that typed caches follow too. Other hooks do not see these commands, but a limiter does.
 //
 // After a failover behind one address, go-redis may still have connections to the demoted server. So reads under the

@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -81,11 +82,12 @@ func TestUnidentifiedNodeSaysLittleAboutFields(t *testing.T) {
 	hook, err := goredis.NewHook(near.Client())
 	check(t, err)
 	hidden.AddHook(hook)
+	bounded := goredis.MaxStaleness(ctx, time.Minute) // no brief reply answers it
 	for i, c := range []struct {
 		rdb  *redis.ClusterClient
 		ctx  context.Context
 		want int64
-	}{{hidden, ctx, 1}, {hidden, ctx, 0}, {known, goredis.Fresh(ctx), 1}, {known, goredis.Fresh(ctx), 0}} {
+	}{{hidden, ctx, 1}, {hidden, ctx, 0}, {known, bounded, 1}, {known, bounded, 0}} {
 		untilHit(t, near, func() { check(t, c.rdb.SIsMember(c.ctx, fmt.Sprint("test:{s}", i), "a").Err()) })
 		if got := asked.Swap(0); min(got, 1) != c.want {
 			t.Errorf("read %d asked %d times, want %d", i, got, c.want)

@@ -5,20 +5,24 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
-// largeValue is worth a fence.
+// largeValue would be cheaper to confirm than to fetch, if a fence took no time.
 var largeValue = strings.Repeat("x", 64<<10)
+
+const nearbyLatency = 50 * time.Microsecond // in each direction
 
 // nearby is inBubble with a fast network, and with "test:k" cached with a value.
 func nearby(t *testing.T, value string, test func(bubble)) {
 	inBubble(t, func(b bubble) {
-		b.route.SetLatency(50 * time.Microsecond)
+		b.route.SetLatency(nearbyLatency)
 		b.outside("SET", "test:k", value)
 		check(b, b.near.Client().Fence(b.Context()))
 		untilHit(b, b.near, func() { b.want(b.Context(), value) })
@@ -29,30 +33,32 @@ func nearby(t *testing.T, value string, test func(bubble)) {
 // readPart stands for the read of one field or member of "test:k".
 func (b bubble) readPart(n int) { check(b, b.rdb.GetRange(b.Context(), "test:k", 0, int64(n)).Err()) }
 
-func TestHotReplyBesideRareReads(t *testing.T) {
-	const pages = 200
-	for name, c := range map[string]struct {
-		value               string
-		leastHits, mostHits int
-	}{
-		"a large reply waits for a fence": {largeValue, pages, pages},
-		"a small reply asks Redis":        {"small", 0, pages / 10},
+// L1 holds the large value, but may not serve it without a fence.
+func TestNoReadWaitsForAFence(t *testing.T) {
+	for name, read := range map[string]func(b bubble, i int) error{
+		"after another reply of its key": func(b bubble, _ int) error { return b.rdb.Get(b.Context(), "test:k").Err() },
+		"in an MGET with a new key": func(b bubble, i int) error {
+			return b.rdb.MGet(b.Context(), "test:k", fmt.Sprint("test:", i)).Err()
+		},
+		"Fresh": func(b bubble, _ int) error { return b.rdb.Get(goredis.Fresh(b.Context()), "test:k").Err() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			nearby(t, c.value, func(b bubble) {
-				before := hits(b.near)
-				for i := range pages {
+			nearby(t, largeValue, func(b bubble) {
+				time.Sleep(maxStaleness) // the server check opens its connection
+				for i := range 50 {
 					b.readPart(i)
-					b.want(b.Context(), c.value)
-				}
-				if n := int(hits(b.near) - before); n < c.leastHits || n > c.mostHits {
-					b.Errorf("%d of %d reads were hits", n, pages)
+					began := time.Now()
+					check(b, read(b, i))
+					if took := time.Since(began); took > 2*nearbyLatency {
+						b.Fatalf("read %d took %v", i, took)
+					}
 				}
 			})
 		})
 	}
 }
 
+// Each new part holds back the others, until a background fence has ended.
 func TestPopularPartsOfOneKey(t *testing.T) {
 	nearby(t, "small", func(b bubble) {
 		const reads = 2000
@@ -61,19 +67,19 @@ func TestPopularPartsOfOneKey(t *testing.T) {
 		for range reads {
 			b.readPart(int(zipf.Uint64()))
 		}
-		if n := hits(b.near) - before; n < reads*75/100 {
+		if n := hits(b.near) - before; n < reads/3 {
 			b.Errorf("%d of %d reads were hits", n, reads)
 		}
 	})
 }
 
-// lateInvalidations keep a write from L1 until a fence ends, or for longer than a read waits.
+// lateInvalidations keep a write from L1 until a fence ends, or for good.
 var lateInvalidations = map[string]func(*memoryredis.Route){
 	"delayed": func(r *memoryredis.Route) { r.DelayLinks(time.Millisecond) },
 	"frozen":  func(r *memoryredis.Route) { r.Freeze(memoryredis.Links) },
 }
 
-func TestReadThatWaitsStaysInOrder(t *testing.T) {
+func TestLargeReplyStaysInOrder(t *testing.T) {
 	for name, delay := range lateInvalidations {
 		t.Run(name, func(t *testing.T) {
 			nearby(t, largeValue, func(b bubble) {
@@ -96,30 +102,7 @@ func (b bubble) wantMGet(keys []string, want ...any) {
 	}
 }
 
-func TestMGetFetchesOnlyMissingKeysIfThatPays(t *testing.T) {
-	keys := []string{"test:none", "test:k", "test:second", "test:k"}
-	for value, want := range map[string][]string{largeValue: {"test:none", "test:second"}, "small": keys} {
-		nearby(t, value, func(b bubble) {
-			b.outside("SET", "test:second", "2")
-			var mu sync.Mutex
-			var fetched []string
-			b.route.Observe(func(command []string) {
-				mu.Lock()
-				defer mu.Unlock()
-				if strings.EqualFold(command[0], "mget") {
-					fetched = append(fetched, command[1:]...)
-				}
-			})
-			before := hits(b.near)
-			b.wantMGet(keys, nil, value, "2", value)
-			if n := int(hits(b.near) - before); !slices.Equal(fetched, want) || n != len(keys)-len(want) {
-				b.Errorf("fetched %q with %d hits, want %q", fetched, n, want)
-			}
-		})
-	}
-}
-
-func TestPartialMGetAnswersFromOneMoment(t *testing.T) {
+func TestMGetOfALargeValueAnswersFromOneMoment(t *testing.T) {
 	for name, delay := range lateInvalidations {
 		t.Run(name, func(t *testing.T) {
 			nearby(t, largeValue, func(b bubble) {
@@ -161,16 +144,56 @@ func TestMGetsThatNeverHitStopFilling(t *testing.T) {
 	})
 }
 
-func TestLatePushesCostOneShortWait(t *testing.T) {
-	nearby(t, largeValue, func(b bubble) {
-		b.route.Freeze(memoryredis.Links)
-		began := time.Now()
-		for i := range 5 {
-			b.readPart(i)
-			b.want(b.Context(), largeValue)
+// The hits would pay for the fills of the MGETs, but those fills would still be wasted.
+func TestMGetsThatNeverHitDoNotSpendWhatHitsSave(t *testing.T) {
+	nearby(t, "small", func(b bubble) {
+		const requests, hitsPerRequest = 500, 20
+		zipf := rand.NewZipf(rand.New(rand.NewPCG(1, 2)), 1.01, 1, 100_000)
+		pass := func() {
+			keys := make([]string, 20)
+			for range requests {
+				for i := range keys {
+					keys[i] = fmt.Sprint("test:", zipf.Uint64())
+				}
+				check(b, b.rdb.MGet(b.Context(), keys...).Err())
+				for range hitsPerRequest {
+					b.want(b.Context(), "small")
+				}
+			}
 		}
-		if took := time.Since(began); took > 25*time.Millisecond {
-			b.Errorf("the reads took %v", took)
+		pass()
+		if sent := b.commands(pass); sent > requests*13/10 {
+			b.Errorf("%d MGETs became %d commands", requests, sent)
 		}
 	})
+}
+
+// These workloads begin without hits, so the budget delays their fills. That must end.
+func TestColdStartsOutlastTheBudget(t *testing.T) {
+	const keys = 2000
+	all := make([]string, keys)
+	for i := range all {
+		all[i] = fmt.Sprint("test:", i)
+	}
+	for name, pass := range map[string]func(b bubble){
+		"each key in turn": func(b bubble) {
+			for _, key := range all {
+				check(b, b.rdb.Get(b.Context(), key).Err(), redis.Nil)
+			}
+		},
+		"one MGET of all": func(b bubble) { check(b, b.rdb.MGet(b.Context(), all...).Err()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			nearby(t, "small", func(b bubble) {
+				for range 5 {
+					pass(b)
+				}
+				before := hits(b.near)
+				pass(b)
+				if n := hits(b.near) - before; n != keys {
+					b.Errorf("%d of %d reads in the sixth pass were hits", n, keys)
+				}
+			})
+		})
+	}
 }

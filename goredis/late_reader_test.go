@@ -39,7 +39,7 @@ func (r lateReader) holdOld() {
 	for _, client := range r.near.Clients() {
 		check(r, client.Fence(r.Context()))
 	}
-	untilHit(r, r.near, func() { check(r, r.rdb.Get(goredis.Fresh(r.Context()), "test:k").Err()) })
+	untilHit(r, r.near, func() { check(r, r.rdb.Get(r.Context(), "test:k").Err()) })
 	r.faults.Stall(nearcachetest.Links, nearcachetest.ToClient)
 }
 

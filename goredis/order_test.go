@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -89,49 +90,56 @@ func TestUnorderedPrefixes(t *testing.T) {
 	})
 }
 
-// Locks without reads spend the credit for fences. A later workload with one read for each lock must get it back, although the fence of that read is too late for it.
-func TestFencesResume(t *testing.T) {
-	inBubble(t, func(b bubble) {
-		ctx := b.Context()
-		hitsOf := func(requests, reads int) int {
+// Each request takes a lock, and then reads with pauses in which a fence can end.
+func TestFencesFollowTheReadsAfterALock(t *testing.T) {
+	const requests, pause = 20, time.Millisecond
+	for reads, want := range map[int]struct{ hits, fences int }{0: {0, 0}, 1: {0, 0}, 2: {0, 1}, 10: {8, 1}} {
+		nearby(t, "small", func(b bubble) {
+			keys := []string{"test:k"}
+			for i := 1; i < reads; i++ {
+				keys = append(keys, fmt.Sprint("test:", i))
+			}
+			check(b, b.rdb.MGet(b.Context(), keys...).Err())
+			check(b, b.near.Client().Fence(b.Context())) // no heartbeat is due during the requests
+			var heartbeats atomic.Int64
+			b.route.Observe(func(command []string) {
+				if command[0] == "ROLE" {
+					heartbeats.Add(1)
+				}
+			})
 			before := hits(b.near)
 			for range requests {
-				b.rdb.SetNX(ctx, "lock", "v", time.Hour)
-				time.Sleep(10 * time.Millisecond)
-				for range reads {
-					b.want(ctx, "old")
+				b.rdb.SetNX(b.Context(), "lock", "v", time.Hour)
+				for _, key := range keys[:reads] {
+					check(b, b.rdb.Get(b.Context(), key).Err(), redis.Nil)
+					time.Sleep(pause)
 				}
 			}
-			return int(hits(b.near) - before)
-		}
-		hitsOf(20, 0)
-		hitsOf(512, 1)
-		if n := hitsOf(20, 1); n != 20 {
-			b.Errorf("%d of 20 reads were hits", n)
-		}
-	})
-}
-
-// The fence does not wait for a read. One hit pays for the next fence, and a lock during a fence gets its own.
-func TestALockCostsAFence(t *testing.T) {
-	for locks := 1; locks <= 2; locks++ {
-		inBubble(t, func(b bubble) {
-			const requests = 50
-			ctx, before := b.Context(), hits(b.near)
-			for range requests {
-				for range locks {
-					b.rdb.SetNX(ctx, "lock", "v", time.Hour)
-				}
-				time.Sleep(10 * time.Millisecond)
-				for i := range locks {
-					b.rdb.GetRange(ctx, "test:k", 0, int64(i))
-				}
-			}
-			if n := int(hits(b.near) - before); n != (requests-1)*locks {
-				b.Errorf("%d of %d reads were hits", n, requests*locks)
+			gotHits, fences := int(hits(b.near)-before), int(heartbeats.Load()/2)
+			if gotHits != want.hits*requests || fences != want.fences*requests {
+				b.Errorf("%d reads after each of %d locks had %d hits and %d fences", reads, requests, gotHits, fences)
 			}
 		})
 	}
+}
+
+// Two reads after each lock start a fence, which comes too late for both.
+func TestBudgetLimitsFencesWithoutHits(t *testing.T) {
+	nearby(t, "small", func(b bubble) {
+		const requests = 1000
+		check(b, b.rdb.Get(b.Context(), "test:second").Err(), redis.Nil)
+		pass := func() {
+			for range requests {
+				b.rdb.SetNX(b.Context(), "lock", "v", time.Hour)
+				b.want(b.Context(), "small")
+				check(b, b.rdb.Get(b.Context(), "test:second").Err(), redis.Nil)
+			}
+		}
+		pass()
+		if sent := b.commands(pass); sent > 3*requests*115/100 {
+			b.Errorf("%d commands became %d", 3*requests, sent)
+		}
+	})
 }
 
 // No fence can end between the lock and the read.

@@ -25,7 +25,7 @@ type programClient struct {
 	close             func()
 }
 
-// dropInOptions make heartbeats too rare to occur in a program.
+// dropInOptions make heartbeats as rare as they can be. The few that remain count against the drop-in client.
 func (m *meter) dropInOptions() nearcache.Options {
 	return nearcache.Options{
 		Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: slow,

@@ -52,7 +52,7 @@ func (c *chain) processAny(ctx context.Context, call *callInfo, cmd redis.Cmder)
 		defer func() { end(err) }()
 	}
 	if c.identity.isVerified() && !options.fromRedis {
-		answered, err := c.lookup(ctx, cmd, &q, !c.isAutoPipeline())
+		answered, err := c.lookup(ctx, cmd, &q)
 		if answered {
 			return err
 		}
@@ -105,8 +105,8 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	return firstError(cmds)
 }
 
-// lookup answers a command from L1, if it can. The error is the command's. alone means outside any pipeline.
-func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query, alone bool) (answered bool, err error) {
+// lookup answers a command from L1, if it can. The error is the command's.
+func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (answered bool, err error) {
 	var value any
 	if get, key, isGet := keyOfGet(cmd); isGet {
 		if !adapter.UnderOneOf(key, c.prefixes) {
@@ -123,7 +123,7 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query, a
 		case parts == nil:
 			return false, nil
 		case parts[0] == "mget":
-			return c.lookupMGet(ctx, cmd.(*redis.SliceCmd), parts, q, alone)
+			return c.lookupMGet(ctx, cmd.(*redis.SliceCmd), parts, q)
 		}
 		value, err = c.cache.Lookup(ctx, parts, q)
 	}
@@ -132,6 +132,21 @@ func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query, a
 	}
 	answered = codecOf(cmd).load(cmd, value)
 	return answered, cmd.Err()
+}
+
+// lookupMGet is lookup for MGET.
+func (c *chain) lookupMGet(
+	ctx context.Context, cmd *redis.SliceCmd, parts []string, q *adapter.Query,
+) (answered bool, _ error) {
+	if !c.cache.Caches(parts) {
+		return false, nil
+	}
+	values, err := c.cache.LookupMany(ctx, parts[1:], q)
+	if values == nil {
+		return errors.Is(err, nearcache.ErrDisconnected), err
+	}
+	cmd.SetVal(values)
+	return true, nil
 }
 
 // lookupAll answers the reads of a pipeline that none of its earlier commands can affect. It returns the commands
@@ -150,7 +165,7 @@ func (c *chain) lookupAll(ctx context.Context, ofCall readOptions, cmds []redis.
 			if options != ofCall {
 				q = stricter.of(ctx, c.witness, options.bound)
 			}
-			answered, err := c.lookup(ctx, cmd, q, false)
+			answered, err := c.lookup(ctx, cmd, q)
 			if answered {
 				cmd.SetErr(err)
 				continue
@@ -184,7 +199,7 @@ func namesAny(cmd redis.Cmder, keys map[string]bool) bool {
 	return false
 }
 
-// queries are those of one pipeline. Reads with the same bound share a query, and so its fence.
+// queries are those of one pipeline. Reads with the same bound share a query, and so its server check.
 type queries map[time.Duration]*adapter.Query
 
 func (all *queries) of(ctx context.Context, witness adapter.Witness, bound time.Duration) *adapter.Query {

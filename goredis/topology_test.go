@@ -90,7 +90,8 @@ func TestClusterNodesAreLeftToTheClient(t *testing.T) {
 	if seen.commands.Load() == 0 {
 		t.Error("the hook of the nodes saw no command")
 	}
-	untilHit(t, near, func() { check(t, rdb.Get(goredis.Fresh(ctx), "test:k").Err()) }) // which needs an identified node
+	bounded := goredis.MaxStaleness(ctx, time.Minute) // which needs an identified node
+	untilHit(t, near, func() { check(t, rdb.Get(bounded, "test:k").Err()) })
 
 	hidden := redis.NewClusterClient(&redis.ClusterOptions{Addrs: cluster.Addresses()[:1], ReadTimeout: slow})
 	defer hidden.Close()

@@ -1,26 +1,17 @@
 package adapter
 
-import (
-	"context"
+import "context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-)
+// A Partial is never returned. Earlier versions of the module goredis name it.
+type Partial struct{ _ struct{} }
 
-// A Partial is an MGET for which L1 holds most values. The caller sends an MGET of the missing keys like any other miss,
-// and then calls Complete.
-type Partial struct{ partial *dropin.Partial }
-
-// LookupPartial continues after LookupMany has returned nothing. ok is false if the whole MGET is cheaper.
-func (c Cache) LookupPartial(ctx context.Context, keys []string, q *Query) (_ Partial, ok bool) {
-	partial := c.client.LookupPartialValues(ctx, keys, &q.query)
-	return Partial{partial}, partial != nil
+// LookupPartial reports false: an MGET that L1 cannot answer goes to Redis as a whole.
+func (Cache) LookupPartial(context.Context, []string, *Query) (_ Partial, ok bool) {
+	return Partial{}, false
 }
 
-// Missing returns the keys that L1 lacks.
-func (p Partial) Missing() []string { return p.partial.Missing }
+// Missing returns nil.
+func (Partial) Missing() []string { return nil }
 
-// Complete takes the values of the missing keys, waits for a fence, and returns the values of all keys.
-// It returns nil if they may not be from one moment. The caller then sends the whole MGET.
-func (p Partial) Complete(ctx context.Context, q *Query, fetched []any) []any {
-	return p.partial.CompleteValues(ctx, &q.query, fetched)
-}
+// Complete returns nil.
+func (Partial) Complete(context.Context, *Query, []any) []any { return nil }

@@ -74,16 +74,6 @@ func (r *CachedReply) element() any {
 	return nil
 }
 
-// LookupPartialValues is LookupPartial for MGET.
-func (c *Cache) LookupPartialValues(ctx context.Context, keys []string, q *Query) *Partial {
-	return c.LookupPartial(ctx, getOfAnyKey, keys, q)
-}
-
-// CompleteValues is Complete for the values of MGET.
-func (p *Partial) CompleteValues(ctx context.Context, q *Query, fetched []any) []any {
-	return Complete(ctx, p, q, fetched, (*CachedReply).element)
-}
-
 // Declines reports whether L1 neither holds a key nor wants the reply to its GET. It has then counted the miss, which
 // needs no BeginCommand.
 func (c *Cache) Declines(key string) bool {
@@ -91,24 +81,30 @@ func (c *Cache) Declines(key string) bool {
 	if e, _ := c.peek(k); e != nil || !c.Tracks(key) {
 		return false
 	}
-	admitted := c.admission.admit(k, getOfAnyKey[0], true)
-	if admitted {
+	if c.admission.wants(k, getOfAnyKey[0]) && c.hasBudget() {
 		return false
 	}
+	c.admission.countRead(k, getOfAnyKey[0], false)
 	c.counts.misses.Add(1)
 	return true
 }
 
 // BeginCommand starts the misses of a command that Caches accepts, one for each key. L1 keeps the replies for at most
 // ttl.
-func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Duration) []*Miss {
+func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Duration) (misses []*Miss) {
 	if parts[0] == "mget" {
 		c.BeforeBriefly(ctx, &Effects{read: parts[1:]})
-		return c.BeginMany(getOfAnyKey, parts[1:], ttl)
+		misses = c.BeginMany(getOfAnyKey, parts[1:], ttl)
+	} else {
+		c.BeforeBriefly(ctx, &Effects{read: parts[1:2]})
+		c.CountMiss(parts)
+		misses = []*Miss{c.Begin(parts, 1, parts[1], ttl)}
 	}
-	c.BeforeBriefly(ctx, &Effects{read: parts[1:2]})
-	c.CountMiss(parts)
-	return []*Miss{c.Begin(parts, 1, parts[1], ttl)}
+	fills := slices.ContainsFunc(misses, func(m *Miss) bool { return m.Fills })
+	if fills && !c.servers.Slotted() {
+		c.budget.spend(1) // the client identifies its server
+	}
+	return misses
 }
 
 // DeliverAll takes the replies to the misses of one command. reply returns nil if Redis has returned an error.

@@ -74,6 +74,17 @@ func (h *history) markRepeated(scan *scanDetector) {
 	}
 }
 
+// noteRepetition takes a miss. A repeated key of an MGET promises no hit by itself, so the detector does not count it.
+func (h *history) noteRepetition(scan *scanDetector, inMGet bool) {
+	switch {
+	case h.reads == 0:
+	case inMGet:
+		h.repeated = true
+	default:
+		h.markRepeated(scan)
+	}
+}
+
 // setVersion forgets the reads before an invalidation. A reply that is always invalidated during its backoff would never
 // be filled again. So the backoff is reset now and then, if the reply is read more than once between writes.
 func (h *history) setVersion(version uint8) {
@@ -136,25 +147,27 @@ func (a *admission) lock(k localcache.Key, command string) *history {
 	return h
 }
 
-// admit reports whether a miss should fill. It counts only the other misses, so a miss that fills may ask twice.
-func (a *admission) admit(k localcache.Key, command string, mayFill bool) bool {
+// wants reports whether the next miss of a reply should fill.
+func (a *admission) wants(k localcache.Key, command string) bool {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
-	if h.reads > 0 {
-		h.markRepeated(&a.scan)
-	}
-	partOfScan := !h.repeated && a.scan.scanning()
-	fills := mayFill && !partOfScan && !h.backsOff()
-	if !fills {
-		h.countRead()
-	}
-	return fills
+	partOfScan := h.reads == 0 && !h.repeated && a.scan.scanning()
+	return !partOfScan && !h.backsOff()
+}
+
+// countRead records a miss that does not fill.
+func (a *admission) countRead(k localcache.Key, command string, inMGet bool) {
+	h := a.lock(k, command)
+	defer a.mu.Unlock()
+	h.noteRepetition(&a.scan, inMGet)
+	h.countRead()
 }
 
 // countFill records that Redis has answered a miss that fills. L1 must not serve the reply yet.
-func (a *admission) countFill(k localcache.Key, command string) {
+func (a *admission) countFill(k localcache.Key, command string, inMGet bool) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
+	h.noteRepetition(&a.scan, inMGet)
 	h.countFill()
 }
 
@@ -164,18 +177,6 @@ func (a *admission) markUseful(k localcache.Key, command string) {
 	defer a.mu.Unlock()
 	h.endBackoff()
 	h.markRepeated(&a.scan)
-}
-
-// noteKeyList records the keys of an MGET, and reports whether an earlier MGET had the same keys in any order.
-func (a *admission) noteKeyList(keys []string) (repeated bool) {
-	var hash uint64
-	for _, key := range keys {
-		hash += maphash.String(tableSeed, key)
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	_, repeated = a.use(hash, 1)
-	return repeated
 }
 
 // invalidated forgets the earlier reads of all replies about a key.

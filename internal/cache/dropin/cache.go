@@ -46,7 +46,7 @@ type Cache struct {
 	clock        clock
 	misses       missTable
 	barrierStats barrierStats
-	mgetFills    mgetBudget
+	budget       budget
 	fences       fences
 	serverChecks serverChecks
 	wrapFence    atomic.Pointer[func(context.Context, Fence) error] // see WrapFence
@@ -78,7 +78,6 @@ func New(config Config) *Cache {
 	}
 	c.admission.allocate(config.Servers.Local, config.MaxBytes)
 	c.fences.open()
-	c.mgetFills.open()
 	return c
 }
 

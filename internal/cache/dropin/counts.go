@@ -70,15 +70,14 @@ func (c *Cache) Counts() Counts {
 
 // barrierStats compare the hits with the reads that barriers have sent to Redis, over the recent barriers.
 type barrierStats struct {
-	barriers  atomic.Uint64
-	fewCached atomic.Bool // L1 held the reply to under a tenth of the reads
+	barriers atomic.Uint64
 
 	mu       sync.Mutex
 	last     readTotals // at the last comparison
 	reported bool
 }
 
-type readTotals struct{ hits, misses, behindBarrier int64 }
+type readTotals struct{ hits, behindBarrier int64 }
 
 // barriersPerComparison is large, so that one burst of reads does not decide a comparison.
 const barriersPerComparison = 128
@@ -90,9 +89,8 @@ func (b *barrierStats) count() (due bool) { return b.barriers.Add(1)%barriersPer
 func (b *barrierStats) compare(now readTotals) (warns bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	hits, misses, lost := now.hits-b.last.hits, now.misses-b.last.misses, now.behindBarrier-b.last.behindBarrier
+	hits, lost := now.hits-b.last.hits, now.behindBarrier-b.last.behindBarrier
 	b.last = now
-	b.fewCached.Store(hits+lost < (hits+misses)/10)
 	warns = !b.reported && lost > max(hits, barriersPerComparison/2)
 	b.reported = b.reported || warns
 	return warns
@@ -104,8 +102,7 @@ func (c *Cache) countBarrier() {
 	if !due {
 		return
 	}
-	n := c.Counts()
-	warns := c.barrierStats.compare(readTotals{int64(n.Hits), int64(n.Misses), int64(c.counts.behindBarrier.Load())})
+	warns := c.barrierStats.compare(readTotals{int64(c.Counts().Hits), int64(c.counts.behindBarrier.Load())})
 	if warns {
 		c.Logger().WarnContext(usercode.Advice(context.Background()),
 			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message "+

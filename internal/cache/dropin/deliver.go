@@ -44,7 +44,7 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	if !m.Fills {
 		return 0, nil
 	}
-	c.admission.countFill(m.hash, m.command)
+	c.admission.countFill(m.hash, m.command, m.element)
 	return c.fill(m, reply, a)
 }
 

@@ -17,8 +17,7 @@ type entry struct {
 
 	// The usual hit reads only adjacent fields, from order.latest to the content of the first reply.
 	order     keyOrder
-	lastTouch uint32 // see touch.Reporter
-	waits     waitBudget
+	lastTouch uint32      // see touch.Reporter
 	first     CachedReply // most keys are read by one command
 }
 

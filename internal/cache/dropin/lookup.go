@@ -55,7 +55,7 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 		}
 	}
 	found := candidate{key: key, hash: k}
-	err := c.lookAgain(ctx, &found, q, value, result)
+	err := c.lookAgain(&found, q, value, result)
 	if found.entry == nil {
 		return nil, err
 	}
@@ -68,20 +68,17 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 
 // A candidate is an entry within the bound of a read, or one that ServeStale allows. The view has counted it as a hit.
 type candidate struct {
-	entry   *entry
-	reply   *CachedReply // to the read's command
-	key     string
-	hash    localcache.Key
-	stale   bool
-	ttlOnly bool // the read wants the key's TTL instead of the reply
+	entry *entry
+	reply *CachedReply // to the read's command
+	key   string
+	hash  localcache.Key
+	stale bool
 }
 
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
 // lookAgain continues after View.Get, as readpolicy.Reader says. It sets the entry of found, unless Redis must answer.
-func (c *Cache) lookAgain(
-	ctx context.Context, found *candidate, q *Query, value **entry, result localcache.Result,
-) error {
+func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result localcache.Result) error {
 	if result == localcache.Hit {
 		found.entry = *value
 		return nil
@@ -96,11 +93,10 @@ func (c *Cache) lookAgain(
 	policy := q.Query
 	policy.Bounded = q.Bounded && q.acceptsStale == nil
 	value, result, asOf, err := c.reader.LookAgain(s, found.hash, policy, value, result, func() error {
-		if !q.Bounded && c.reader.OnDisconnect == readpolicy.AskRedis { // waiting would add a timeout if the server hangs
-			c.fences.afterMiss(s, stamp(q.NotBefore))
-			return errNotAwaited
+		if q.NotBefore < q.Began { // a later Fresh read would need a fence of its own
+			c.holdBack(s, stamp(q.NotBefore))
 		}
-		return q.fence(ctx, s)
+		return errNotAwaited
 	})
 	if result != localcache.Hit {
 		return err
@@ -125,15 +121,14 @@ func (c *Cache) lookupIn(ctx context.Context, found candidate, parts []string, a
 	return c.serve(&found)
 }
 
-// mayServe applies all rules to a candidate whose reply has last arrived at a stamp. Observations during a wait are
-// concurrent with the read, so they do not raise the watermark that it needs.
+// mayServe applies all rules to a candidate whose reply has last arrived at a stamp.
 func (c *Cache) mayServe(ctx context.Context, found candidate, arrived stamp, q *Query) bool {
 	if !c.allows(ctx, found.reply, q) {
 		return false
 	}
 	e, reply := found.entry, found.reply
 	needed := e.order.neededWatermark(arrived, c.clock.barrier.Load())
-	return reply.confirmed.get() >= needed || c.catchUp(ctx, q, needed, found)
+	return reply.confirmed.get() >= needed || c.catchUp(needed, found)
 }
 
 // allows applies the rules that do not depend on order.

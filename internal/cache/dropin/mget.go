@@ -42,7 +42,7 @@ func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) (
 		value, result := c.view.Get(k, q.Began, q.NotBefore)
 		found := &candidates[i]
 		found.key, found.hash = key, k
-		err := c.lookAgain(ctx, found, q, value, result)
+		err := c.lookAgain(found, q, value, result)
 		if found.entry == nil {
 			c.refuse(candidates[:i])
 			return nil, err
@@ -53,11 +53,11 @@ func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) (
 			return nil, nil
 		}
 	}
-	if !c.fromOneMoment(ctx, candidates, q) {
+	if !c.fromOneMoment(candidates) {
 		c.refuse(candidates)
 		return nil, nil
 	}
-	c.mgetFills.countHit(candidates)
+	c.budget.surplusHits.Add(int64(len(keys) - 1))
 	replies := make([]*CachedReply, len(candidates))
 	for i := range candidates {
 		replies[i] = c.serve(&candidates[i])
@@ -69,7 +69,7 @@ func (c *Cache) refuse(candidates []candidate) { c.counts.refused.Add(uint64(len
 
 // fromOneMoment reports whether replies are in order, and were all true at the same time. That holds if they have
 // arrived together, or if L1 holds them all at a watermark after the last change.
-func (c *Cache) fromOneMoment(ctx context.Context, candidates []candidate, q *Query) bool {
+func (c *Cache) fromOneMoment(candidates []candidate) bool {
 	first := candidates[0].reply
 	arrived, confirmed := first.arrived.Load(), first.confirmed.get()
 	together := arrived != 0 // overtaken replies have no arrival
@@ -80,52 +80,23 @@ func (c *Cache) fromOneMoment(ctx context.Context, candidates []candidate, q *Qu
 		needed = max(needed, e.order.changed.get())
 		confirmed = min(confirmed, reply.confirmed.get())
 	}
-	return together || confirmed >= needed || c.catchUp(ctx, q, needed, candidates...)
+	return together || confirmed >= needed || c.catchUp(needed, candidates...)
 }
 
 // BeginMany starts a miss for each key of an MGET. each is the command for one key.
+//
+// Each fill adds a PTTL, and the MGET hits only if L1 holds every key. So it fills all the keys that L1 lacks, or none.
 func (c *Cache) BeginMany(each, keys []string, ttl time.Duration) []*Miss {
 	c.counts.misses.Add(uint64(len(keys)))
-	repeated := c.admission.noteKeyList(keys)
-	mayFill := repeated || c.mgetFills.has(1)
-	misses, fills := make([]*Miss, len(keys)), 0
+	c.budget.surplusMisses.Add(int64(len(keys) - 1))
+	misses := make([]*Miss, len(keys))
 	for i, key := range keys {
 		misses[i] = c.newMiss(each, 1, key, ttl, true)
-		c.start(misses[i], each, mayFill)
-		if misses[i].Fills {
-			fills++
-		}
 	}
-	if !repeated {
-		c.mgetFills.countMiss(fills)
+	staysMissing := func(m *Miss) bool { return !c.holds(m) && !c.admission.wants(m.hash, m.command) }
+	mayFill := !slices.ContainsFunc(misses, staysMissing) && c.hasBudget()
+	for _, m := range misses {
+		c.start(m, each, func() bool { return mayFill })
 	}
 	return misses
-}
-
-// An mgetBudget limits the fills of MGETs with a new list of keys. Each fill adds a PTTL, but an MGET of small values
-// hits only if L1 holds every key. With a long tail of keys, that may never happen.
-type mgetBudget struct{ budget }
-
-const (
-	commandPrice  = 8 // so MGETs that never hit send 1/8 more commands
-	maxMGetBudget = 1024 * commandPrice
-)
-
-func (b *mgetBudget) open() { b.add(maxMGetBudget, maxMGetBudget) }
-
-// countHit records an MGET that L1 has served with these replies. It counts as one command, or more if they are large.
-func (b *mgetBudget) countHit(served []candidate) {
-	if !b.has(maxMGetBudget) {
-		commands := 1 + transferCost(served)/roundTripCost
-		b.add(int32(min(commands*commandPrice, maxMGetBudget)), maxMGetBudget)
-	}
-}
-
-// countMiss records an MGET that goes to Redis with a number of fills.
-func (b *mgetBudget) countMiss(fills int) {
-	b.add(1, maxMGetBudget)
-	if fills > 0 {
-		commands := fills + 1 // go-redis also identifies the server
-		b.spend(int32(commands) * commandPrice)
-	}
 }

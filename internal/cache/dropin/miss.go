@@ -6,6 +6,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -67,7 +68,7 @@ func (r *Reply) absent() bool {
 // Begin starts a miss of the key at parts[at], and decides whether it fills. L1 keeps the reply for at most ttl.
 func (c *Cache) Begin(parts []string, at int, key string, ttl time.Duration) *Miss {
 	m := c.newMiss(parts, at, key, ttl, false)
-	c.start(m, parts, true)
+	c.start(m, parts, c.hasBudget)
 	return m
 }
 
@@ -86,29 +87,44 @@ func (c *Cache) newMiss(parts []string, at int, key string, ttl time.Duration, e
 	}
 }
 
-// start adds a new miss to the running ones, and decides whether it fills.
-func (c *Cache) start(m *Miss, parts []string, mayFill bool) {
+// start adds a new miss to the running ones, and decides whether it fills. A fill needs admission, and then mayFill.
+func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	stripe := c.misses.lock(m.hash)
 	defer stripe.Unlock()
 	m.join(stripe, c.clock.last.Load())
 	if !c.canFill(m) {
 		return
 	}
-	admitted := c.admission.admit(m.hash, m.command, mayFill)
-	if admitted {
-		m.becomeFiller()
-		m.askAboutFields(&c.fieldSupport, parts)
+	if !c.admission.wants(m.hash, m.command) || !mayFill() {
+		c.admission.countRead(m.hash, m.command, m.element)
+		return
 	}
+	m.becomeFiller()
+	m.askAboutFields(&c.fieldSupport, parts)
+	c.budget.spend(m.extraCommands())
 }
 
 // canFill reports whether L1 could store the reply to a miss, and neither has nor expects it.
 func (c *Cache) canFill(m *Miss) bool {
 	tracked := m.token.Live() && !m.Server.Degraded()
-	if !tracked || m.ttlUnit != 0 || c.storesNothing.Load() || m.running.fills(m.command) {
-		return false
-	}
+	return tracked && m.ttlUnit == 0 && !c.storesNothing.Load() && !m.running.fills(m.command) && !c.holds(m)
+}
+
+// holds reports whether L1 has the reply to a miss, although it may not serve it yet.
+func (c *Cache) holds(m *Miss) bool {
 	e, live := c.peek(m.hash)
-	return !live || e.unexpired(m.command, m.began) == nil
+	return live && e.unexpired(m.command, m.began) != nil
+}
+
+// extraCommands returns the most commands that a fill makes Redis run, beside the read itself.
+func (m *Miss) extraCommands() int {
+	commands := 1 + len(m.Questions) // with PTTL
+	for _, q := range m.Questions {
+		if q.Parts[0] == scriptCommand {
+			commands += lua.ShortestFieldTTLCommands
+		}
+	}
+	return commands
 }
 
 // End ends a miss, with or without a reply. Further calls do nothing.

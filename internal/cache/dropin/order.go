@@ -1,7 +1,6 @@
 package dropin
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 
@@ -41,12 +40,10 @@ func (c *clock) stamp() stamp {
 }
 
 // raiseBarrier sets the barrier to a new stamp. A caller that gets a later stamp sees this barrier.
-func (c *clock) raiseBarrier() stamp {
+func (c *clock) raiseBarrier() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	barrier := c.next()
-	c.barrier.Store(barrier)
-	return barrier
+	c.barrier.Store(c.next())
 }
 
 // next needs mu.
@@ -131,7 +128,7 @@ func (c *Cache) Synchronize() {
 	if c.config.Unordered {
 		return
 	}
-	c.fences.afterBarrier(c.servers.All(), c.clock.raiseBarrier())
+	c.clock.raiseBarrier()
 	c.countBarrier()
 }
 
@@ -171,28 +168,21 @@ func (c *Cache) confirm(s *servers.Server, needed stamp, candidates ...candidate
 	return true
 }
 
-// catchUp is confirm for a read of keys of one server. If the watermark is too old, the read waits for a fence where
-// that pays. Otherwise Redis answers it, and a background fence helps later reads.
-func (c *Cache) catchUp(ctx context.Context, q *Query, needed stamp, candidates ...candidate) bool {
+// catchUp is confirm for a read of keys of one server. If the watermark is too old, Redis answers the read, and a
+// background fence may help later ones.
+func (c *Cache) catchUp(needed stamp, candidates ...candidate) bool {
 	first := candidates[0]
 	s := c.servers.Of("", first.key)
 	if c.confirm(s, needed, candidates...) {
-		c.fences.countHit(s, c.fencesPerHit())
-		first.entry.waits.countHit()
 		return true
 	}
 	if !s.Shard.Live() { // ServeStale gives up the order while the tracking connection is down
 		return c.reader.OnDisconnect == readpolicy.ServeStale
 	}
 	barrier := c.clock.barrier.Load()
-	behindBarrier := stamp(s.Shard.AsOf()) < barrier
-	if !behindBarrier && c.mayWait(q, s) && decideToWait(s, candidates) {
-		c.awaitWatermark(ctx, q, s, needed)
-		return c.confirm(s, needed, candidates...)
-	}
-	if behindBarrier && first.reply.arrived.Load() < barrier {
+	if stamp(s.Shard.AsOf()) < barrier && first.reply.arrived.Load() < barrier {
 		c.counts.behindBarrier.Add(1)
 	}
-	c.fences.afterMiss(s, needed)
+	c.holdBack(s, needed)
 	return false
 }

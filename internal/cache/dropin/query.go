@@ -9,7 +9,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -18,13 +17,9 @@ type Query struct {
 	readpolicy.Query
 	Inputs       *deps.Set      // of the Compute that makes the call, or nil
 	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
-	fenceErr     error          // why a fence of this call failed; its other reads do not wait again
 
 	ServerCheck *ServerCheck // nil for a client on the node's own connections
-	round       *round       // the check that this call has asked for
-	checked     checkResult  // of that round
-
-	waited bool // see Cache.awaitWatermark
+	checked     checkResult  // of the check that this call has asked for
 }
 
 // A checkResult says how a call's wait for a server check has ended.
@@ -68,37 +63,18 @@ func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call 
 	return q
 }
 
-// fence waits for a fence of s, unless an earlier fence of the call has failed.
-func (q *Query) fence(ctx context.Context, s *servers.Server) error {
-	if q.fenceErr == nil {
-		q.requestCheck() // runs at the same time
-		q.fenceErr = s.FenceBriefly(ctx)
-	}
-	return q.fenceErr
-}
-
-func (q *Query) noteWait() { q.waited = true }
-
 // lacksCheck reports whether the client has not reached the tracked server within the bound.
 func (q *Query) lacksCheck() bool {
 	return q.ServerCheck != nil && q.ServerCheck.confirmedAt() < q.NotBefore
 }
 
-// requestCheck asks for the server check that a read with its own bound needs.
-func (q *Query) requestCheck() {
-	if q.Bounded && q.round == nil && q.checked == checkNotAwaited && q.lacksCheck() {
-		q.round = q.ServerCheck.request()
-	}
-}
-
 // awaitCheck reports whether the server check of the call has passed. A call waits for it once.
 func (q *Query) awaitCheck(ctx context.Context, timeout time.Duration) bool {
 	if q.checked == checkNotAwaited {
-		q.requestCheck()
 		ctx, cancel := background.WithTimeout(ctx, timeout)
 		defer cancel()
 		q.checked = checkFailed
-		if q.round.passes(ctx) {
+		if q.ServerCheck.request().passes(ctx) {
 			q.checked = checkPassed
 		}
 	}

@@ -11,6 +11,9 @@ import (
 // Uncached is why a derived value is not kept after a command that L1 does not answer.
 const Uncached = "Compute sent a command that L1 does not cache through a drop-in client"
 
+// commandsPerInput pays for the usual fill of an input. The hits of derived values save commands, but are not counted.
+const commandsPerInput = 2
+
 // A Recording holds the commands of one call that a Compute makes.
 type Recording struct {
 	cache *Cache
@@ -36,9 +39,7 @@ func (r *Recording) Add(parts []string) {
 		each, keys = getOfAnyKey, parts[1:]
 	}
 	at := 1
-	if len(keys) > 0 {
-		c.admission.noteKeyList(keys) // so that the MGET fills at once
-	} else {
+	if len(keys) == 0 {
 		at = cmdinfo.KeyAt(parts)
 		if at == 0 {
 			r.set.Refuse("", Uncached)
@@ -51,6 +52,7 @@ func (r *Recording) Add(parts []string) {
 		c.admission.markUseful(c.view.Key(key), commandOf(each, at))
 		r.reads = append(r.reads, recordedRead{key, each, at})
 	}
+	c.budget.grant(commandsPerInput * len(keys))
 }
 
 // End takes the deadlines of the inputs from their replies in L1. A reply there is the one that the call has returned,

@@ -77,7 +77,6 @@ func (r *Reply) ttl(unit time.Duration) (ttl time.Duration, ok bool) {
 func (c *Cache) lookupTTL(ctx context.Context, found candidate, unit time.Duration, q *Query) *CachedReply {
 	e := found.entry
 	found.reply = &e.first // a watermark that confirms one reply confirms the whole entry
-	found.ttlOnly = true
 	if !c.mayServe(ctx, found, e.expiry.arrived.Load(), q) {
 		return nil
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
-	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -43,7 +42,6 @@ type Client struct {
 	servers  *servers.Pool
 	replies  *dropin.Cache
 	flights  inflight.Table[flightResult]
-	itemSize send.ItemSize // of the replies
 }
 
 // New fails if the options ask for invalidations that the node cannot deliver.

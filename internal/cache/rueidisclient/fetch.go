@@ -114,39 +114,19 @@ func (r *Client) askOwners(ctx context.Context, all []remoteRead) {
 	}
 	keys := lists.Map(all, func(read remoteRead) string { return read.key() })
 	pendingErr := r.replies.SendPending(ctx, keys)
-	_ = servers.Split(keys, r.servers.Owners(keys), func(s *servers.Server, unsent []int, _ []string) error {
-		failure := pendingErr
-		for len(unsent) > 0 && failure == nil {
-			unsent, failure = r.sendBatch(ctx, s, all, unsent)
+	_ = servers.Split(keys, r.servers.Owners(keys), func(s *servers.Server, some []int, _ []string) error {
+		if pendingErr != nil {
+			for _, i := range some {
+				all[i].result = rueidis.NewErrorResult(pendingErr)
+			}
+			return nil
 		}
-		for _, i := range unsent {
-			all[i].result = rueidis.NewErrorResult(failure)
+		direct := r.send(ctx, s, all, some)
+		for _, i := range some {
+			all[i].shard = s.ShardFor(all[i].key(), direct)
 		}
 		return nil
 	})
-}
-
-// sendBatch sends as many of some reads as fit into one round trip. It returns the others, and any network error.
-func (r *Client) sendBatch(
-	ctx context.Context, s *servers.Server, all []remoteRead, some []int,
-) (unsent []int, failure error) {
-	sizer := &s.Send.Batches
-	count := min(len(some), sizer.Keys(&r.itemSize))
-	began := localcache.Now()
-	direct := r.send(ctx, s, all, some[:count])
-	bytes := int64(count) * send.KeyBytes
-	for _, i := range some[:count] {
-		read := &all[i]
-		read.shard = s.ShardFor(read.key(), direct)
-		if message, err := read.result.ToMessage(); err == nil {
-			bytes += int64(message.CacheSize())
-		}
-		failure = cmp.Or(failure, read.result.NonRedisError())
-	}
-	if failure == nil {
-		sizer.Record(&r.itemSize, count, bytes, began)
-	}
-	return some[count:], failure
 }
 
 // fetch sends reads to Redis, sets their results and finishes them.

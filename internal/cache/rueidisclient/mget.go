@@ -3,7 +3,6 @@ package rueidisclient
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -38,10 +37,6 @@ func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, tt
 		}
 		if replies != nil {
 			return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, cachedElement), true), nil)
-		}
-		result, answered := r.mgetPartly(ctx, parts[0], each, keys, ttl, &q)
-		if answered {
-			return result
 		}
 		misses = r.replies.BeginMany(each, keys, ttl)
 	} else {
@@ -112,22 +107,4 @@ func (r *Client) mgetAcrossSlots(ctx context.Context, each, keys []string, ttl t
 		hit = hit && result.IsCacheHit()
 	}
 	return rueidis.NewResult(rueidismsg.Array(values, hit), nil)
-}
-
-// mgetPartly answers an MGET from L1 and from an MGET of the missing keys, where that pays: see dropin.Partial.
-func (r *Client) mgetPartly(
-	ctx context.Context, name string, each, keys []string, ttl time.Duration, q *dropin.Query,
-) (_ rueidis.RedisResult, answered bool) {
-	partial := r.replies.LookupPartial(ctx, each, keys, q)
-	if partial == nil {
-		return rueidis.RedisResult{}, false
-	}
-	shorter := slices.Concat([]string{name}, partial.Missing, each[2:])
-	result := r.mget(ctx, shorter, partial.Missing, r.replies.BeginMany(each, partial.Missing, ttl), q)
-	fetched, err := result.ToArray()
-	if err != nil {
-		return result, true
-	}
-	values := dropin.Complete(ctx, partial, q, fetched, cachedElement)
-	return rueidis.NewResult(rueidismsg.Array(values, false), nil), values != nil
 }

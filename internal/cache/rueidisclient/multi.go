@@ -61,8 +61,8 @@ func (r *Client) abandon(b *batch) {
 	}
 }
 
-// DoMultiCache answers commands from L1, and sends the others together, in as few round trips as their size allows. A
-// command with several keys takes its own round trip.
+// DoMultiCache answers commands from L1, and sends the others in one round trip. A command with several keys, which
+// rueidis refuses here, takes its own round trip.
 func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	if len(multi) == 0 {
 		return nil

@@ -16,3 +16,6 @@ for _, ttl in ipairs(redis.call('HPTTL', KEYS[1], 'FIELDS', count, unpack(fields
 	if ttl >= 0 and (shortest < 0 or ttl < shortest) then shortest = ttl end
 end
 return shortest`
+
+// ShortestFieldTTLCommands is the most commands that ShortestFieldTTL calls.
+const ShortestFieldTTLCommands = 4

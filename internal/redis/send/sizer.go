@@ -55,12 +55,6 @@ func (s *Sizer) Keys(size *ItemSize) int {
 	return int(min(max(s.limit()/each, 1), MaxBatchKeys))
 }
 
-// Record learns from a round trip that has just ended.
-func (s *Sizer) Record(size *ItemSize, items int, bytes int64, began localcache.Instant) {
-	s.adapt(bytes, localcache.Now().Sub(began))
-	size.record(bytes, items)
-}
-
 // Run sends n items, one batch after the other, each with its own timeout.
 //
 // send makes the round trip for the items [first, last), or for fewer, and returns their number and bytes.
@@ -77,7 +71,8 @@ func (s *Sizer) Run(
 		expectedBytes := int64(last-first) * max(size.bytes.Load(), KeyBytes)
 		sent, bytes, err := send(first, last, expectedBytes > exclusiveBytes)
 		if !reply.IsNetworkError(err) {
-			s.Record(size, sent, bytes, began)
+			s.adapt(bytes, localcache.Now().Sub(began))
+			size.record(bytes, sent)
 			first += sent
 			failures = 0
 			continue

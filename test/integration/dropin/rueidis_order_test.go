@@ -147,7 +147,7 @@ func TestRueidisHitsAfterAScript(t *testing.T) {
 		reads, leastHits, mostHits, log int
 	}{
 		"one read":   {nil, 1, 0, 0, 1},
-		"many reads": {nil, 10, 7, 9, 0},
+		"many reads": {nil, 10, 6, 8, 0},
 		"exempt":     {[]string{"rate:"}, 1, 1, 1, 0},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
