@@ -32,9 +32,8 @@ type attachment struct {
 	identity     identity
 	role         roleCheck
 
-	bottom   atomic.Pointer[redis.ProcessPipelineHook] // sends a pipeline below all hooks
-	timedOut atomic.Bool                               // see noteOutcome
-	warned   sync.Once
+	bottom atomic.Pointer[redis.ProcessPipelineHook] // sends a pipeline below all hooks
+	warned sync.Once
 }
 
 func newAttachment(cache adapter.Cache, closed *atomic.Bool, to target, history *connectionHistory) *attachment {
@@ -83,16 +82,6 @@ func (a *attachment) sendCheck(ctx context.Context, batch []redis.Cmder) error {
 // needsRole reports whether a replica must not answer commands. A replica in a cluster redirects readers by itself.
 func (a *attachment) needsRole(q *adapter.Query, e *adapter.Effects) bool {
 	return !a.identity.isCluster() && a.role.isNeeded(q, e)
-}
-
-// noteOutcome makes single reads go without questions from a timeout until the next reply.
-//
-// If go-redis cannot open a connection for a pipeline, it tries its main pool too. So on a hung server, the questions
-// would cost a read a second timeout for each attempt.
-func (a *attachment) noteOutcome(err error) {
-	if timedOut := isTimeout(err); timedOut != a.timedOut.Load() {
-		a.timedOut.Store(timedOut)
-	}
 }
 
 // warn logs the first reason why the client gets no hits.

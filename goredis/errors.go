@@ -2,7 +2,6 @@ package goredis
 
 import (
 	"errors"
-	"net"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -13,11 +12,6 @@ func isFailure(err error) bool { return err != nil && !errors.Is(err, redis.Nil)
 func gotNoReply(cmd redis.Cmder) bool {
 	err := cmd.Err()
 	return err != nil && !isReply(err)
-}
-
-func isTimeout(err error) bool {
-	failure, ok := errors.AsType[net.Error](err)
-	return ok && failure.Timeout()
 }
 
 // isReply reports whether an error is a reply of Redis, such as redis.Nil.

@@ -1,7 +1,6 @@
 package goredis
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -31,9 +30,8 @@ type exchange struct {
 	oneRead  [1]missedRead // reads and batch of a single command, which spares two allocations
 	oneBatch [3]redis.Cmder
 
-	abort        context.CancelFunc // nil unless mayAbort
-	handshakeErr error              // see noteHandshake
-	redirected   atomic.Bool        // see noteRedirection
+	abort      context.CancelFunc // nil unless noteRedirection may end the pipeline
+	redirected atomic.Bool        // see noteRedirection
 
 	mu     sync.Mutex
 	sentTo map[redis.Cmder]*redis.Client // in a cluster: the last node that got a command
@@ -98,12 +96,15 @@ func (x *exchange) roundTrip(callerCtx context.Context, cmds []redis.Cmder, effe
 	hasQuestions := x.asksRole || len(x.batch) > len(cmds)
 	becamePipeline := x.alone && hasQuestions
 	ctx := callerCtx
-	if becamePipeline && x.mayAbort() {
+	if becamePipeline && x.nodes != nil && x.nodes.followsRedirections() {
 		ctx, x.abort = context.WithCancel(ctx)
 		defer x.abort()
 	}
 	if x.abort != nil || len(x.reads) > 0 && x.hasChainsBelow() {
 		ctx = x.addTo(ctx)
+	}
+	if becamePipeline && x.hook.internals.knowsPipelinePool {
+		ctx = mainPoolContext{ctx}
 	}
 	switch {
 	case x.asksRole:
@@ -115,13 +116,9 @@ func (x *exchange) roundTrip(callerCtx context.Context, cmds []redis.Cmder, effe
 	default:
 		err = x.nextPipeline(ctx, cmds)
 	}
-	if becamePipeline {
-		if x.redirected.Load() || refusesPipeline(err) {
-			cmds[0].SetErr(nil)
-			err = x.next(x.addTo(callerCtx), cmds[0])
-		}
-		err = cmp.Or(x.handshakeErr, err)
-		x.noteOutcome(err)
+	if becamePipeline && (x.redirected.Load() || refusesPipeline(err)) {
+		cmds[0].SetErr(nil)
+		err = x.next(x.addTo(callerCtx), cmds[0])
 	}
 	if x.alone {
 		cmds[0].SetErr(err)
@@ -145,23 +142,6 @@ func (x *exchange) sendBatch(ctx context.Context) error {
 		return x.nextPipeline(ctx, retryable(x.batch))
 	}
 	return x.nextPipeline(ctx, x.batch)
-}
-
-// mayAbort reports whether noteRedirection or noteHandshake may have to end the pipeline of a single read.
-func (x *exchange) mayAbort() bool {
-	if x.nodes != nil {
-		return x.nodes.followsRedirections()
-	}
-	return x.single != nil && x.single.Options().MaxRetries <= 0
-}
-
-// noteHandshake ends the exchange of a client without retries once a new connection has timed out.
-// go-redis would try its main pool next, and wait a second time.
-func (x *exchange) noteHandshake(err error) {
-	if x.abort != nil && x.single != nil && isTimeout(err) {
-		x.handshakeErr = err
-		x.abort()
-	}
 }
 
 // noteRedirection ends the pipeline of a single read that a node has redirected, so that the read is sent alone.

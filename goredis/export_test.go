@@ -11,7 +11,7 @@ func imitate[T any](t *testing.T, name *T, changed T) {
 		*name = value
 		layouts.Store(nil)
 		getOffset = checkedGetOffset()
-		firstSelfTest.Store(nil)
+		selfTested = selfTest()
 	}
 	known := *name
 	set(changed)
@@ -25,13 +25,11 @@ func ForgetAutoPipelines(t *testing.T) { imitate(t, &autoPipelineTypes, nil) }
 func MistakeFullDuplex(t *testing.T)   { imitate(t, &autoPipelineTypes, []string{"("}) }
 func ForgetContexts(t *testing.T)      { imitate(t, &contextField, "renamed") }
 func ForgetSubscriptions(t *testing.T) { imitate(t, &subscriptionType, "(*Renamed).") }
+func ForgetPipelinePool(t *testing.T)  { imitate(t, &pipelinePoolEntry, "Renamed") }
 func ForgetSlotMap(t *testing.T)       { imitate(t, &slotMapPath, []string{"renamed"}) }
 
 // FailedChecks runs the self-test.
-func FailedChecks() []string {
-	_, consequences := selfTest()
-	return consequences
-}
+func FailedChecks() []string { return selfTest().consequences }
 
 // OwnContext is the function that reads the unexported field.
 var OwnContext = ownContext

@@ -107,6 +107,7 @@ func afterAMove(t *testing.T, test func(move)) {
 				rdb, options := dialing(t, target.Load)
 				m.rdb, m.near = rdb, attachWithOptions(t, rdb, options)
 				untilHit(t, m.near, func() { m.want(t.Context(), "old") })
+				time.Sleep(maxStaleness) // the server check opens its connection
 				target.Store(m.next)
 				test(m)
 			})
@@ -154,8 +155,9 @@ func TestClientThatStaysKeepsItsHits(t *testing.T) {
 		before := hits(m.near)
 		m.want(m.Context(), "old")
 		m.want(goredis.Fresh(m.Context()), "old")
+		m.want(m.Context(), "old")
 		if got := hits(m.near) - before; got != 2 {
-			m.Errorf("%d hits, want 2", got)
+			m.Errorf("%d hits beside the Fresh read, want 2", got)
 		}
 	})
 }

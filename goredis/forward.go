@@ -32,9 +32,7 @@ func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder,
 	x := call.exchange
 	switch {
 	case x != nil && c.hasOwnConnection(): // go-redis opens a connection for the exchange
-		err := c.observe(ctx, cmds, send)
-		x.noteHandshake(err)
-		return err
+		return c.observe(ctx, cmds, send)
 	case x != nil && x.cache == c.cache: // the exchange reports the effects
 		if c.node != nil {
 			clearJSONErrors(cmds) // of an earlier attempt

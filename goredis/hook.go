@@ -29,9 +29,8 @@ type hook struct {
 }
 
 func newHook(cache adapter.Cache, closed *atomic.Bool, to target) *hook {
-	tested := selfTested()
-	tested.warn(cache.Logger())
-	h := &hook{internals: tested.internals}
+	selfTested.warn(cache.Logger())
+	h := &hook{internals: selfTested.internals}
 	attach := func() *attachment { return newAttachment(cache, closed, to, &h.history) }
 	h.attachment = attach()
 	if to == (target{}) {

@@ -22,7 +22,7 @@ const (
 func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) error {
 	effects := c.effectsOf([]redis.Cmder{cmd})
 	reads := effects.ReadsCachedKeys()
-	serverUncertain := !c.identity.isVerified() || c.timedOut.Load() || c.needsRole(q, &effects)
+	serverUncertain := !c.identity.isVerified() || c.needsRole(q, &effects)
 	needsExchange := serverUncertain || reads && !c.declines(cmd)
 	if needsExchange {
 		return c.send(ctx, q, []redis.Cmder{cmd}, effects, asCommand)
@@ -47,15 +47,6 @@ func (c *chain) declines(cmd redis.Cmder) bool {
 // send sends the commands that L1 has not answered, and fills L1 with their replies.
 func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, e adapter.Effects, shape callShape) error {
 	alone := shape == asCommand
-	skipsQuestions := alone && c.timedOut.Load() && e.ReadsValues() && e.Plain() && !q.Bounded()
-	if skipsQuestions {
-		err := c.observe(ctx, cmds, func(ctx context.Context) error { return c.next(ctx, cmds[0]) })
-		c.noteOutcome(err)
-		mayBeFromReplica := !c.timedOut.Load() && c.identity.isVerified() && c.needsRole(q, &e)
-		if !mayBeFromReplica {
-			return err
-		}
-	}
 	verified := c.identity.isVerified()
 	fitsPipeline := !alone || e.Plain() // a blocking command would lose its timeout
 	asksRole := verified && fitsPipeline && c.needsRole(q, &e) && !slices.ContainsFunc(cmds, redis.Cmder.NoRetry)

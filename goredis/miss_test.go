@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -80,6 +81,41 @@ func TestHungServerCostsOneTimeout(t *testing.T) {
 			time.Sleep(maxStaleness - timeout) // the entry of test:k is now too old, and the connection not yet given up
 		}
 	})
+}
+
+// A new connection hangs, as it does without DNS. The client's one connection is idle.
+func TestMissWaitsForNoDial(t *testing.T) {
+	for name, ctxOf := range map[string]func(context.Context) context.Context{
+		"a fill": func(ctx context.Context) context.Context { return ctx },
+		"Fresh":  goredis.Fresh,
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(b bubble) {
+				var hangs atomic.Bool
+				options := b.options()
+				dial := options.Dialer
+				options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+					if hangs.Load() {
+						<-ctx.Done()
+						return nil, ctx.Err()
+					}
+					return dial(ctx, network, address)
+				}
+				rdb, near := attached(b, options)
+				check(b, rdb.Ping(b.Context()).Err())
+				hangs.Store(true)
+				began := time.Now()
+				check(b, rdb.Get(ctxOf(b.Context()), "test:k").Err())
+				if took := time.Since(began); took > 5*time.Millisecond {
+					b.Errorf("the miss took %v", took)
+				}
+				check(b, rdb.Get(b.Context(), "test:k").Err())
+				if hits(near) != 1 {
+					b.Error("the miss has not filled L1")
+				}
+			})
+		})
+	}
 }
 
 type breaker struct{ err error }

@@ -20,8 +20,12 @@ import (
 //	where a command keeps its context             the reads of all pipelines go to Redis
 //	which functions dial for a subscription       all connections are scanned for messages
 //	where a cluster client keeps its slot map     Attach makes the client create its nodes
+//	which method tries the pipeline pool          fills use that pool, and may wait for its dials
 
-const goRedisPackage = "github.com/redis/go-redis/v9."
+const (
+	goRedisPackage = "github.com/redis/go-redis/v9."
+	poolMethods    = "github.com/redis/go-redis/v9/internal/pool.(*ConnPool)."
+)
 
 // Names in go-redis. Tests change them to imitate another version.
 var (
@@ -29,6 +33,7 @@ var (
 	autoPipelineTypes = []string{"(*AutoPipeliner).", "(*apShard)."}
 	contextField      = "ctx"
 	subscriptionType  = "(*PubSub)."
+	pipelinePoolEntry = "TryGet"
 	slotMapPath       = []string{"state", "state"}
 )
 
@@ -41,6 +46,7 @@ type internals struct {
 	singlePipeline     string // the function that sends the pipelines of a *redis.Client
 	knowsAutoPipelines bool
 	knowsSubscriptions bool
+	knowsPipelinePool  bool
 }
 
 // A purpose says why go-redis builds a chain. Only the call stack shows it.
@@ -95,6 +101,19 @@ func (in *internals) mayDialSubscription() bool {
 
 // dialsSubscription is the part of mayDialSubscription that the self-test checks.
 func dialsSubscription() bool { return hasReceiver(goRedisCallers(maxCallers), subscriptionType) }
+
+// triesPipelinePool must be called directly by a method of mainPoolContext.
+func triesPipelinePool() bool {
+	const ownFrames = 3    // runtime.Callers, this function, and the context's method
+	var callers [3]uintptr // waitTurn, getConn and TryGet
+	for _, caller := range callers[:runtime.Callers(ownFrames, callers[:])] {
+		method, inPool := strings.CutPrefix(runtime.FuncForPC(caller-1).Name(), poolMethods)
+		if inPool && method == pipelinePoolEntry {
+			return true
+		}
+	}
+	return false
+}
 
 // callerOfHook must be called directly by a method of redis.Hook.
 func callerOfHook() string { return goRedisCallers(1)[0] }

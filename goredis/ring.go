@@ -49,7 +49,7 @@ type ring struct {
 
 func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *ring {
 	r := &ring{rdb: rdb, options: options, closed: closed, members: make(map[*redis.Client]*member)}
-	r.internals = selfTested().internals
+	r.internals = selfTested.internals
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.cached.Store(new([]*memberCache))
 	return r

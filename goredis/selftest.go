@@ -3,6 +3,7 @@ package goredis
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -26,17 +27,11 @@ type selfTestResult struct {
 	warned       atomic.Bool
 }
 
-// firstSelfTest is no sync.Once, whose mutex could stop the clock of a synctest bubble.
-var firstSelfTest atomic.Pointer[selfTestResult]
+// selfTested is the result for this process.
+var selfTested *selfTestResult
 
-// selfTested runs the self-test, unless it has a result.
-func selfTested() *selfTestResult {
-	if firstSelfTest.Load() == nil {
-		found, consequences := selfTest()
-		firstSelfTest.CompareAndSwap(nil, &selfTestResult{internals: found, consequences: consequences})
-	}
-	return firstSelfTest.Load()
-}
+// go-redis reports all its clients to one global recorder of metrics. So the self-test runs before the program sets one.
+func init() { selfTested = selfTest() }
 
 // warn logs the failed checks, once.
 func (r *selfTestResult) warn(logger *slog.Logger) {
@@ -48,18 +43,19 @@ func (r *selfTestResult) warn(logger *slog.Logger) {
 	}
 }
 
-// selfTest returns the internals that have passed their checks, and the consequences of the other checks.
-func selfTest() (found *internals, consequences []string) {
+func selfTest() *selfTestResult {
 	t := newTestClient()
 	defer t.rdb.Close()
 	if !t.checkChains() || !t.checkDialHook() {
-		return new(internals), []string{"all reads go to Redis"}
+		return &selfTestResult{internals: new(internals), consequences: []string{"all reads go to Redis"}}
 	}
-	found = &internals{
+	var consequences []string
+	found := &internals{
 		chainBuilder:       t.assumed.chainBuilder,
 		singlePipeline:     t.assumed.singlePipeline,
 		knowsAutoPipelines: t.checkAutoPipelines(),
 		knowsSubscriptions: t.subscriptionKnown.Load(),
+		knowsPipelinePool:  checkPipelinePool(),
 	}
 	if !found.knowsAutoPipelines {
 		consequences = append(consequences, "the reads of an AutoPipeliner go to Redis")
@@ -73,7 +69,10 @@ func selfTest() (found *internals, consequences []string) {
 	if !knowsSlotMap() {
 		consequences = append(consequences, "OnNewNode of a cluster client must be called before Attach")
 	}
-	return found, consequences
+	if !found.knowsPipelinePool {
+		consequences = append(consequences, "a miss may wait for a new connection of the pipeline pool")
+	}
+	return &selfTestResult{internals: found, consequences: consequences}
 }
 
 // A testClient is a go-redis client and its only hook, which records the chains that commands pass.
@@ -106,14 +105,17 @@ const (
 )
 
 func newTestClient() *testClient {
+	t := &testClient{rdb: newNilClient(), assumed: internals{knowsAutoPipelines: true}}
+	t.rdb.AddHook(t)
+	return t
+}
+
+func newNilClient() *redis.Client {
 	const patience = time.Minute // a pause of the process must not fail a check
-	t := &testClient{assumed: internals{knowsAutoPipelines: true}}
-	t.rdb = redis.NewClient(&redis.Options{
+	return redis.NewClient(&redis.Options{
 		Addr: "127.0.0.1:0", Dialer: dialNilServer, Protocol: 2, DisableIdentity: true,
 		DialTimeout: patience, ReadTimeout: patience,
 	})
-	t.rdb.AddHook(t)
-	return t
 }
 
 // dialNilServer returns an in-memory connection that answers each command with nil.
@@ -171,6 +173,15 @@ func (t *testClient) checkAutoPipelines() bool {
 	}
 	fullDuplex := &redis.AutoPipelineOptions{FullDuplex: true, FullDuplexWindow: 1, MaxConcurrentBatches: 1}
 	return passes(nil, forAutoPipeline) && passes(fullDuplex, forOtherCall)
+}
+
+// checkPipelinePool reports whether a pipeline with a mainPoolContext is answered on the main pool.
+func checkPipelinePool() bool {
+	rdb := newNilClient()
+	defer rdb.Close()
+	ctx := mainPoolContext{context.Background()}
+	_, err := rdb.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Get(ctx, "key").Err() })
+	return errors.Is(err, redis.Nil) && rdb.PoolStats().TotalConns == 1
 }
 
 func (t *testClient) pass(c testChain) {

@@ -38,6 +38,7 @@ func TestUnknownVersion(t *testing.T) {
 		"contexts":      {goredis.ForgetContexts, "old", "new", "new"},
 		"AutoPipeliner": {goredis.ForgetAutoPipelines, "old", "old", "new"},
 		"subscriptions": {goredis.ForgetSubscriptions, "old", "old", "old"},
+		"pipeline pool": {goredis.ForgetPipelinePool, "old", "old", "old"},
 		"slot map":      {goredis.ForgetSlotMap, "old", "old", "old"},
 		"FullDuplex":    {goredis.MistakeFullDuplex, "old", "old", "new"},
 	} {
