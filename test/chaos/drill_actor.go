@@ -33,12 +33,16 @@ const (
 	startCall callKind = iota
 	readCall
 	writeCall
+	popCall
+	listenCall // a subscription, which lasts until it fails
 	closeCall
 	unusualCall // hurried, large or part of a burst: it may fail, but must keep its deadline
 	callKinds
 )
 
-func (k callKind) String() string { return [...]string{"start", "read", "write", "Close", "call"}[k] }
+func (k callKind) String() string {
+	return [...]string{"start", "read", "write", "blocking pop", "subscription", "Close", "call"}[k]
+}
 
 // The traffic is light, so that several drills can run side by side.
 const (
@@ -137,6 +141,7 @@ func (a *actor) call(ctx context.Context, kind callKind, deadline time.Duration,
 			t.failure = err.Error()
 		}
 		a.streak = streak{since: time.Now(), broken: fmt.Sprintf("a %v fails: %v", kind, err)}
+	case kind == popCall || kind == listenCall: // they are slow on purpose
 	case kind == startCall || net > nearcache.DefaultRemoteTimeout && !a.drill.untimed:
 		a.streak = streak{since: time.Now(), broken: fmt.Sprintf("a %v takes %v", kind, took.Round(time.Millisecond))}
 	case kind == writeCall:
@@ -203,6 +208,13 @@ func (a *actor) resume(ctx context.Context) {
 			_ = a.call(ctx, writeCall, a.deadline(), func(ctx context.Context) error { return s.put(ctx, a.drill.keyName(turn%8), "small") })
 		}
 	})
+	waits := a.phase != starting // a drop-in client may start while its plain client cannot, and so makes no call
+	if waits && s.pop != nil {
+		repeat(readPace, func(ctx context.Context, _ int) { _ = a.call(ctx, popCall, a.deadline(), s.pop) })
+	}
+	if waits && s.listen != nil {
+		repeat(writePace, func(ctx context.Context, _ int) { a.listen(ctx, s) })
+	}
 	if a.client.probed {
 		repeat(probePace, func(context.Context, int) { a.unrouted.Store(!s.serving()) })
 	}

@@ -66,6 +66,8 @@ type subject struct {
 	sweep func(context.Context) error                        // invalidates a part of that prefix
 	close func(context.Context) error
 
+	pop, listen func(context.Context) error // see drill_waits.go
+
 	hits    func() uint64 // counts the reads that L1 has answered; without it, the age of an item tells
 	health  func() error
 	serving func() bool
@@ -184,12 +186,18 @@ func openDerived(ctx context.Context, a *actor) (*subject, error) {
 	})
 }
 
+func (a *actor) dropInOptions(option rueidis.ClientOption) nearcache.Options {
+	return nearcache.Options{
+		Redis: option, Prefixes: []string{storedPrefix, a.ownPrefix}, UnorderedPrefixes: []string{waitPrefix},
+	}
+}
+
 // openRueidis opens rueidis or its drop-in. Both run the same code afterwards.
 func openRueidis(_ context.Context, a *actor) (*subject, error) {
 	connect := rueidis.NewClient
 	if a.client.dropIn {
 		connect = func(o rueidis.ClientOption) (rueidis.Client, error) {
-			return nearcache.NewRueidis(o, storedPrefix, a.ownPrefix)
+			return nearcache.NewRueidisWithOptions(a.dropInOptions(o))
 		}
 	}
 	c, err := connect(a.tap.rueidisOption())
@@ -213,6 +221,7 @@ func openRueidis(_ context.Context, a *actor) (*subject, error) {
 		},
 		close: func(context.Context) error { c.Close(); return nil },
 	}
+	addRueidisWaits(s, c, a.client.dropIn && a.drill.event.replacesPrimary())
 	if client, ok := nearcache.FromRueidis(c); ok {
 		s.health = func() error { return healthOf(client) }
 	}
@@ -242,8 +251,9 @@ func openGoRedis(ctx context.Context, a *actor) (_ *subject, err error) {
 		close: func(context.Context) error { return rdb.Close() },
 	}
 	s.ring, _ = rdb.(*redis.Ring)
+	addGoRedisWaits(s, rdb)
 	if a.client.dropIn {
-		near, err := goredis.Attach(ctx, rdb, storedPrefix, a.ownPrefix)
+		near, err := goredis.AttachWithOptions(ctx, rdb, a.dropInOptions(rueidis.ClientOption{}))
 		if err != nil {
 			return s, err
 		}

@@ -23,6 +23,7 @@ type drillEvent struct {
 	harmless bool   // Redis answers throughout, so no typed call may fail
 	goRedis  bool   // only go-redis and Attach take part
 	atomic   bool   // slots move by atomic migration, which needs Redis 8.4 or Valkey 9
+	dropIns  bool   // only the drop-in clients and their plain clients take part
 
 	persistent, replicas, detectsFailures bool // of the servers
 
@@ -43,6 +44,8 @@ const outage = 2500 * time.Millisecond
 // drillEvents begins with the slow ones, so that a run does not end with one of them alone.
 var drillEvents = append([]*drillEvent{
 	{name: "burst", topology: single, prepare: prepareBurst, do: burst},
+	{name: "long-stall", dropIns: true, do: stall},
+	{name: "long-stall-without-info", topology: single, dropIns: true, rights: "+@all -info", do: stall},
 	{name: "ring-changes", topology: ringed, goRedis: true, do: changeRing},
 	{name: "cluster-node-removed", topology: clustered, replicas: true, do: removeNode},
 	{name: "sentinel-failover", topology: watched, do: sentinelFailover},
@@ -95,6 +98,9 @@ func (e *drillEvent) clientsOf(names []string) []*drillClient {
 		if e.overload != nil && c.name != typedSide && c.name != keyTracking {
 			return false
 		}
+		if e.dropIns && c.typed() {
+			return false
+		}
 		return (len(names) == 0 || slices.Contains(names, c.name)) && (!e.goRedis || c.name == plainGoRedis || c.plain == plainGoRedis)
 	})
 	return lists.Filter(drillClients, func(c *drillClient) bool {
@@ -123,6 +129,19 @@ func serverFault(kind string, refusal reply.Class) func(context.Context, *drill)
 		d.hold(ctx, outage)
 		return errors.Join(err, heal(ctx))
 	}
+}
+
+// stall stops the primary for longer than a tracking connection takes to fail twice. rueidis outlasts that.
+func stall(ctx context.Context, d *drill) error {
+	primary, err := d.primary(ctx)
+	if err != nil {
+		return err
+	}
+	if err := primary.Pause(); err != nil {
+		return err
+	}
+	d.hold(ctx, 8*time.Second)
+	return primary.Resume()
 }
 
 func awaitRefusal(ctx context.Context, server *redistest.Server, refusal reply.Class) error {

@@ -151,7 +151,10 @@ func (o *outcome) find(c check, format string, args ...any) {
 	o.Findings = append(o.Findings, finding{c, fmt.Sprintf(format, args...)})
 }
 
-var lateChecks = [callKinds]check{startCall: lateStart, readCall: lateCall, writeCall: lateCall, closeCall: lateClose, unusualCall: lateCall}
+var lateChecks = [callKinds]check{
+	startCall: lateStart, readCall: lateCall, writeCall: lateCall, popCall: lateCall, closeCall: lateClose,
+	unusualCall: lateCall,
+}
 
 func (o *outcome) judgeCalls(harmless bool) {
 	for kind := range callKinds {
@@ -185,7 +188,7 @@ func (o *outcome) compareCalls(plains []*outcome) {
 			}
 			o.find(c, "%d of %d %vs fail, and none of %s: %s", t.failed, t.calls, kind, o.client.plain, t.failure)
 		}
-		if t.slowest > slowest+dropInDelay {
+		if kind != listenCall && t.slowest > slowest+dropInDelay {
 			o.find(lateChecks[kind], "a %v takes %v, and with %s %v", kind, t.slowest.Round(time.Millisecond), o.client.plain, slowest.Round(time.Millisecond))
 		}
 	}
