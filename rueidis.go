@@ -32,8 +32,8 @@ const rueidisName = "rueidis"
 //   - Reads of one key never go back in time, whether they use DoCache or Do. After a lock, a pop, a stream read, a
 //     script, a transaction or a Pub/Sub message, reads see every write that preceded it: see
 //     Options.UnorderedPrefixes.
-//   - While fills are not hit, L1 stores a reply only after repeated reads. Replies to the earlier misses have no
-//     CacheTTL.
+//   - While fills are not hit, L1 stores fewer replies, and only after repeated reads. Replies to the other misses have
+//     no CacheTTL.
 //   - The ttl argument and the key's remaining TTL limit how long a reply is served. IsCacheHit, CacheTTL, CachePTTL
 //     and CachePXAT work as in rueidis. Cacheable.ToStaticTTL has no effect. A missing key is cached like any reply.
 //     The only cached error is WRONGTYPE.
@@ -63,8 +63,9 @@ const rueidisName = "rueidis"
 // The helpers of rueidis, such as MSetNX, MDel and MGetCache, give this client a pipeline where they would send one
 // command. docs/migrating.md lists the differences.
 //
-// Receive, blocking commands, Dedicated, streams and Nodes are rueidis's own. Close also closes this client, and later
-// calls fail with rueidis.ErrClosing.
+// Blocking commands, subscriptions, Dedicated, streams and Nodes work as in rueidis, and outlast a stall of Redis. A
+// message handler may read through the client. Close also closes this client, and later calls fail with
+// rueidis.ErrClosing.
 //
 // The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus or RequireKeyTracking.
 // Rueidis also fails if the client has a cache named "rueidis".
