@@ -380,8 +380,8 @@ func TestDropInStartsBesideAFrozenPrimary(t *testing.T) {
 	})
 }
 
-// A lock on one primary orders the reads of all, and fences all of them before any read asks for that.
-func TestDropInLockFencesEveryPrimary(t *testing.T) {
+// A lock on one primary orders the reads of all. Each primary is fenced once it has held back three reads.
+func TestDropInLockOrdersEveryPrimary(t *testing.T) {
 	t.Parallel()
 	faults, meters := nearcachetest.NewFaults(t), NewHistograms()
 	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, func(o *nearcache.Options) {
@@ -415,8 +415,15 @@ func TestDropInLockFencesEveryPrimary(t *testing.T) {
 
 	fences := func() int { return len(meters.Of("nearcache.tracking.fence.duration")) }
 	before := fences()
-	claim("lock")
-	Eventually(t, "every primary is fenced", func() bool { return fences() == before+len(keys) })
+	Eventually(t, "the reads start fences", func() bool { // a heartbeat may release the reads first
+		claim("lock")
+		for _, key := range slices.Repeat(keys, 3) { // two replies of a key hold each other back
+			Check(t, client.DoCache(Bounded(t), client.B().Strlen().Key(Prefix+key).Cache(), time.Hour).Error())
+			Check(t, client.DoCache(Bounded(t), client.B().Get().Key(Prefix+key).Cache(), time.Hour).Error())
+		}
+		return fences() >= before+len(keys)
+	})
+	Fence(t, n.Client)
 	readAll("after the fences", "old", true)
 
 	faults.Stall(nearcachetest.Links, nearcachetest.ToClient)
@@ -425,5 +432,5 @@ func TestDropInLockFencesEveryPrimary(t *testing.T) {
 	claim("rate:1")
 	readAll("after an exempt command", "old", true)
 	claim("lock")
-	readAll("during the fences", "new", false)
+	readAll("after a lock", "new", false)
 }
