@@ -51,7 +51,7 @@ var (
 	// answers and before this node reads the key again. You need not repeat it unless the process ends first: Client.Close reports what is left.
 	// If the queue is full and an invalidation of the call is lost, the error says so and does not match ErrPending.
 	//
-	// With RequireBus it may also mean that the bus has not accepted a write's announcement. Redis may then hold the write, so do not repeat an Update.
+	// With RequireBus, or without Redis, it may also mean that the bus has not accepted a write's announcement. Redis may then hold the write, so do not repeat an Update.
 	ErrPending = errs.ErrPending
 
 	// ErrLoadCycle is returned by a read inside a loader that would wait for that same loader. That happens when a loader reads

@@ -86,6 +86,7 @@ type Options struct {
 	//
 	// Unless Tracking is RequireBus, a change is seen when its message arrives, and nothing bounds that delay. A read with
 	// Fresh or MaxStaleness then goes to the loader. The loader's own reads of other caches may miss a change until its message arrives.
+	// While the broker is known to be down, writes return ErrPending, and a load is reused for MaxStaleness.
 	Bus *broadcast.Bus
 
 	// MaxStaleness bounds reads from L1. A read never returns a value that had been overwritten for longer than this when it began.

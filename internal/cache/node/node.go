@@ -209,7 +209,7 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	n.Peers = peers.New(link)
 	if link.Source {
 		n.Servers.UseBus(n.Peers)
-		n.Remote.UseBus(n.Peers, link.Bounded)
+		n.Remote.UseBus(n.Peers)
 	} else {
 		n.Remote.HelpNodes(n.help, n.Peers.HelpLater, n.Peers.AnnounceEverything)
 	}

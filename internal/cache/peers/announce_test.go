@@ -42,10 +42,10 @@ func TestAnnouncementsFitTheTransport(t *testing.T) {
 		keys[i] = fmt.Sprint(i, strings.Repeat("k", 100))
 	}
 	link := Link{Config: Config{Bus: publisher, Topic: "topic"}}
-	if err := link.Announce(t.Context(), keys, 0); err != nil {
+	if err := link.Announce(t.Context(), keys, time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	if err := link.Announce(t.Context(), []string{strings.Repeat("k", 2000)}, 0); err != nil {
+	if err := link.Announce(t.Context(), []string{strings.Repeat("k", 2000)}, time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	r.Await(t, time.Minute, "everything to be forgotten", func() bool {
@@ -83,7 +83,7 @@ func TestWritesDoNotWaitForAnAbsentBroker(t *testing.T) {
 		announce := func(link *Link) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer cancel()
-			return link.Announce(ctx, []string{"key"}, 0)
+			return link.Announce(ctx, []string{"key"}, time.Minute)
 		}
 		helping := &Link{Config: Config{Bus: bus, Topic: "topic"}}
 		if err := announce(helping); !errors.Is(err, context.DeadlineExceeded) {

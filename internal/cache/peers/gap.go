@@ -72,6 +72,9 @@ func (l *Link) closed() {
 	l.stopStaleLimit()
 }
 
+// BusClosed reports whether the bus was closed before its client.
+func (l *Link) BusClosed() bool { return errors.Is(l.Status().LastError, broadcast.ErrClosed) }
+
 // forget drops all that rests on messages. Without Redis that includes fail-safe's values: no deletion marker could void them later.
 func (l *Link) forget() {
 	if l.Source {

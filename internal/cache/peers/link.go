@@ -171,15 +171,12 @@ func (l *Link) Announce(ctx context.Context, keys []string, timeout time.Duratio
 	return l.announce(ctx, keys, l.publishWithin(timeout))
 }
 
-// publishWithin returns publish with a timeout, unless that is 0. Each message has its own, because many keys take
+// publishWithin returns publish with a timeout. Each message has its own, because many keys take
 // many round trips on a healthy broker.
 func (l *Link) publishWithin(timeout time.Duration) sender {
 	return func(ctx context.Context, kind string, payload []byte) error {
-		if timeout > 0 {
-			var cancel context.CancelFunc
-			ctx, cancel = background.WithTimeout(ctx, timeout)
-			defer cancel()
-		}
+		ctx, cancel := background.WithTimeout(ctx, timeout)
+		defer cancel()
 		return l.publish(ctx, kind, payload)
 	}
 }

@@ -65,12 +65,12 @@ func (r *read) keptUntil(a *attempt) localcache.Instant {
 		return 0
 	case r.plan.second:
 		var until localcache.Instant
-		a.Data.first.whileAtLease(func() { until = localcache.Now().Add(r.staleness) })
+		a.Data.first.whileAtLease(func() { until = localcache.Now().Add(r.Node.MaxStaleness) })
 		return until
 	case a.refusal == nil, a.unmarked(), r.plan.remembers:
 		return localcache.Never
 	case errors.Is(a.refusal, errLeased):
 		return 0
 	}
-	return localcache.Now().Add(r.staleness) // see keepUnstored
+	return localcache.Now().Add(r.Node.MaxStaleness) // see keepUnstored
 }

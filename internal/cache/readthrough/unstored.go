@@ -20,13 +20,14 @@ import (
 // errBusDown is the refusal of a load without Redis, while the bus does not vouch for L1.
 var errBusDown = errors.New("the bus is down")
 
-// refuseWhileSuspended treats a broker's outage as one of Redis, for a client that has only a bus with a bound.
+// refuseWhileSuspended treats a broker's outage as one of Redis, for a client that has only a bus.
+// A closed bus is no outage: it ends the use of L1.
 func (r *read) refuseWhileSuspended(attempts []*attempt) {
-	if r.plan.lease != toFill || r.Node.Unbounded {
+	if r.plan.lease != toFill {
 		return
 	}
 	for _, a := range attempts {
-		if !a.Data.from.Shard.Live() {
+		if !a.Data.from.Shard.Live() && !r.Node.Peers.BusClosed() {
 			a.refusal = errBusDown
 			a.Data.replaces = false // beginUnstored evicts the older entry
 		}
@@ -52,7 +53,7 @@ func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	}
 }
 
-// keepUnstored keeps the result for as long as it satisfies a read without options.
+// keepUnstored keeps the result for at most MaxStaleness, also on a client without a bound.
 func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) (kept bool) {
 	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
 	if a.absent {
@@ -64,7 +65,7 @@ func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Ins
 	if !a.unmarked() {
 		r.noteUnstored(a.Key, a.refusal)
 	}
-	ttl = min(ttl, r.staleness, cmp.Or(r.Node.DegradedTTL, ttl))
+	ttl = min(ttl, r.Node.MaxStaleness, cmp.Or(r.Node.DegradedTTL, ttl))
 	if ttl <= 0 || r.lag.Within(a.Key, began) {
 		return false
 	}

@@ -88,25 +88,21 @@ func (r *Store) withNotes(keys []string, gone time.Duration) []string {
 
 // Nodes are the other nodes on the bus.
 type Nodes interface {
-	Announce(ctx context.Context, keys []string, timeout time.Duration) error // for each message; 0 means none
+	Announce(ctx context.Context, keys []string, timeout time.Duration) error // for each message
 	AnnounceEverything(ctx context.Context) error
 	Away() error // why the broker is known to be unavailable, or nil
 }
 
 // onBus is the Announcer of a client whose source of invalidations is a bus.
 type onBus struct {
-	store   *Store
-	nodes   Nodes
-	timeout time.Duration // of each message; 0 leaves it to the bus
+	store *Store
+	nodes Nodes
 }
 
 // UseBus makes all writes end with an announcement. It must precede them.
-// If bounded, a write waits for the broker as it does for Redis. Otherwise it waits as long as the bus tries.
-func (r *Store) UseBus(nodes Nodes, bounded bool) {
+// A write waits for the broker as it does for Redis: each message gets RemoteTimeout.
+func (r *Store) UseBus(nodes Nodes) {
 	bus := onBus{store: r, nodes: nodes}
-	if bounded {
-		bus.timeout = r.RemoteTimeout
-	}
 	r.Announcer, r.Unannounced.send = bus, bus.publishPending
 }
 
@@ -114,7 +110,8 @@ func (b onBus) Announce(ctx context.Context, keys []string) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	return b.publish(func() error { return b.nodes.Announce(ctx, keys, b.timeout) }, func() { b.announceLater(keys...) })
+	send := func() error { return b.nodes.Announce(ctx, keys, b.store.RemoteTimeout) }
+	return b.publish(send, func() { b.announceLater(keys...) })
 }
 
 func (b onBus) AnnounceDeleted(ctx context.Context, keys []string, gone time.Duration) error {
@@ -122,18 +119,15 @@ func (b onBus) AnnounceDeleted(ctx context.Context, keys []string, gone time.Dur
 }
 
 func (b onBus) AnnounceEverything(ctx context.Context) error {
-	return b.publish(func() error { return b.flushNodes(ctx, b.timeout) }, func() {
+	return b.publish(func() error { return b.flushNodes(ctx, b.store.RemoteTimeout) }, func() {
 		b.store.Unannounced.BeginPrefix("")
 		b.store.Unannounced.DeliverLater()
 	})
 }
 
 func (b onBus) flushNodes(ctx context.Context, timeout time.Duration) error {
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = background.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
+	ctx, cancel := background.WithTimeout(ctx, timeout)
+	defer cancel()
 	return b.nodes.AnnounceEverything(ctx)
 }
 
@@ -149,10 +143,10 @@ func (b onBus) announceLater(keys ...string) {
 	b.store.Unannounced.enqueue(pendingKey{remaining: 1}, keys...)
 }
 
-// publish calls send, and queue if that fails. With a timeout, it does not wait for a broker that is away once an
+// publish calls send, and queue if that fails. It does not wait for a broker that is away once an
 // announcement has failed. Until then the outage may be a short reconnect.
 func (b onBus) publish(send func() error, queue func()) (err error) {
-	if b.timeout > 0 && b.store.Unannounced.Waiting.Load() > 0 {
+	if b.store.Unannounced.Waiting.Load() > 0 {
 		err = b.nodes.Away()
 	}
 	if err == nil {

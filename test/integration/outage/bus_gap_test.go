@@ -133,6 +133,7 @@ func TestWithoutRedisServeStaleEndsAtItsLimit(t *testing.T) {
 			}
 			link.report(broadcast.Gap{Reason: broadcast.Resumed})
 		}
+		time.Sleep(nearcache.DefaultMaxStaleness) // a load of the outage is reused for that long
 		if loads := f.loadsForAll(cache); loads != 1 {
 			t.Errorf("%d loads after catching up, want only the item that was read past the limit", loads)
 		}

@@ -154,7 +154,7 @@ func TestWithoutRedisWhatIsNotUnderstoodMayBeAnything(t *testing.T) {
 	})
 }
 
-// While the link is down nothing may be held, whatever is announced.
+// While the link is down nothing may be held beyond MaxStaleness, whatever is announced.
 func TestWithoutRedisNoAnnouncementBringsBackALinkThatIsDown(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		for _, policy := range []nearcache.DisconnectPolicy{nearcache.BypassLocal, nearcache.ServeStale} {
@@ -177,6 +177,7 @@ func TestWithoutRedisNoAnnouncementBringsBackALinkThatIsDown(t *testing.T) {
 				loads := node.Loads.Load()
 				for range 2 {
 					node.Reads(t, "k", "value")
+					time.Sleep(nearcache.DefaultMaxStaleness)
 				}
 				if n := node.Loads.Load() - loads; n != 2 {
 					t.Errorf("policy %v: after %q two reads on a link that is down made %d loads", policy, kind, n)
