@@ -14,9 +14,10 @@ import (
 
 // wantsCluster reports whether a scenario gets three brokers. They take long to start.
 func wantsCluster(t testing.TB) bool {
-	if path.Base(t.Name()) != "OneOfThreeStops" {
-		return false
-	}
+	return path.Base(t.Name()) == "OneOfThreeStops" && clustersEnabled(t)
+}
+
+func clustersEnabled(t testing.TB) bool {
 	if os.Getenv("NEARCACHE_RABBITMQ_CLUSTER") == "" {
 		t.Log("make test-rabbitmq runs this scenario")
 		return false
@@ -26,10 +27,10 @@ func wantsCluster(t testing.TB) bool {
 
 // cluster is three brokers. Every other node begins at the one that stops, and so has its queue there.
 type cluster struct {
-	make             func(rabbitmq.Options) (broadcast.Transport, error)
-	survivor, victim *rabbittest.Server
-	balancer         *broadcasttest.Proxy // leads to the victim while that runs
-	nodes            int
+	make                    func(rabbitmq.Options) (broadcast.Transport, error)
+	first, survivor, victim *rabbittest.Server
+	balancer                *broadcasttest.Proxy // leads to the victim while that runs
+	nodes                   int
 }
 
 func startCluster(t testing.TB, make_ func(rabbitmq.Options) (broadcast.Transport, error)) *cluster {
@@ -40,7 +41,7 @@ func startCluster(t testing.TB, make_ func(rabbitmq.Options) (broadcast.Transpor
 		return server
 	}
 	first := started(rabbittest.Run(t.Context()))
-	c := &cluster{make: make_, survivor: started(first.RunPeer(t.Context())), victim: started(first.RunPeer(t.Context()))}
+	c := &cluster{make: make_, first: first, survivor: started(first.RunPeer(t.Context())), victim: started(first.RunPeer(t.Context()))}
 	if members, err := first.Eval("length(rabbit_nodes:list_members())"); members != "3" {
 		t.Fatalf("the cluster has %s brokers: %v", members, err)
 	}

@@ -21,9 +21,12 @@
 // With fanout, each topic is a durable exchange, which costs the broker little, and each node has one durable queue. An exclusive
 // queue would vanish with the connection.
 //
-// From RabbitMQ 4 that is a quorum queue, so one broker of three may stop. Nodes of older releases share the exchanges,
-// but have classic queues. While the broker of such a queue is down, RabbitMQ 4 refuses every message of its topics.
+// From RabbitMQ 4 that is a quorum queue, so one broker of three may stop. [FanoutOptions.ClassicQueues] is cheaper on a
+// single broker. While the broker of a classic queue is down, RabbitMQ 4 refuses every message of its topics.
 // On RabbitMQ 3 all queues are classic, and a node loses messages while the broker of its queue is down.
+//
+// A policy with "overflow: reject-publish" makes a full quorum queue refuse every message of its topics. A publisher
+// then deletes that queue and repeats the message. If the queue's node is alive, it gets [broadcast.Trimmed].
 //
 // With streams, each topic is replicated and stored once for all nodes. Choose streams if losing a broker must not lose messages,
 // and for many nodes with few topics: a node needs one consumer per topic.
@@ -46,7 +49,8 @@
 //
 // Names begin with a prefix, "nearcache.bus.": exchanges "topic.NAME", queues "node.HOST.RANDOM",
 // streams and the exchanges before them "stream.NAME". A node that fences also has an exchange with the name of its queue,
-// which the broker deletes with the queue. Names of topics are shown as they are where they consist of letters, digits and "-_.:".
+// which the broker deletes with the queue. Publishers find a full queue through the exchange "node.roster".
+// Names of topics are shown as they are where they consist of letters, digits and "-_.:".
 // A user needs configure, write and read permission on "nearcache\.bus\..*".
 // RabbitMQ 3.10 and later; streams need the feature flag stream_queue, which every new broker has.
 package rabbitmq

@@ -3,6 +3,7 @@ package rabbitmq
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -24,6 +25,7 @@ type fanout struct {
 	publisher *publisher
 	changed   background.Signal     // tells the session that there is something to bind, unbind or check
 	inbox     atomic.Pointer[inbox] // of the current queue
+	eviction  eviction
 
 	mu        sync.RWMutex
 	listeners map[string]*fanoutListener // by exchange
@@ -31,13 +33,13 @@ type fanout struct {
 	start     sync.Once
 
 	// Of the goroutine of run only.
-	queue   string
-	created bool            // it has been declared before
-	quorum  bool            // it is a quorum queue
-	bound   map[string]bool // exchanges that it is known to be bound to
+	queue  string          // its name; empty if the node has none
+	quorum bool            // it is a quorum queue
+	bound  map[string]bool // exchanges that it is known to be bound to
 	// last is the ID of the latest delivery, which stays unacknowledged at the head of the queue. A queue drops its oldest messages
 	// first, so nothing is lost if the next session gets it again. Until then missing holds the ID.
 	last, missing string
+	abandoned     []string // queues whose declaration has an unknown outcome
 }
 
 // fanoutListener is one topic.
@@ -75,13 +77,12 @@ func NewFanout(options FanoutOptions) (broadcast.Transport, error) {
 		client: newClient(options.Options), options: options, changed: background.NewSignal(),
 		listeners: make(map[string]*fanoutListener), bound: make(map[string]bool),
 	}
-	t.queue = t.newQueueName()
 	t.publisher = newPublisher(t.client, t, rand.Text())
 	return t, nil
 }
 
 func (t *fanout) newQueueName() string {
-	return t.options.Prefix + nodeName + encode(t.options.Node, maxNode) + "." + rand.Text()
+	return t.options.Prefix + nodeName + encode(t.options.Node, maxNode) + "." + rand.Text()[:randomLength]
 }
 
 // Capabilities implements [broadcast.Transport].
@@ -115,9 +116,13 @@ func (t *fanout) listener(exchange string) *fanoutListener {
 	return t.listeners[exchange]
 }
 
-// Send implements [broadcast.Transport].
+// Send implements [broadcast.Transport]. A refusal by another node's queue is no failure of the broker, so Send evicts
+// that queue and repeats the frame once.
 func (t *fanout) Send(ctx context.Context, frame broadcast.Frame) error {
 	number, err := t.publisher.send(ctx, frame)
+	if errors.Is(err, errNoAck) && t.awaitEviction(ctx) == nil {
+		number, err = t.publisher.send(ctx, frame)
+	}
 	if err != nil {
 		return err
 	}

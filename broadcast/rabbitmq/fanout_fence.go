@@ -20,7 +20,7 @@ var (
 )
 
 // inbox is an exchange that leads only to this node's queue. It has the queue's name, so it needs no further permission, unlike the
-// default exchange. The broker deletes it with the queue. Each new queue gets a new inbox value, even under the same name.
+// default exchange. The broker deletes it with the queue.
 type inbox struct{ name string }
 
 // declare creates the exchange and binds the queue to it.

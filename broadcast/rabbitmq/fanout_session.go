@@ -27,8 +27,8 @@ type session struct {
 	channel *amqp.Channel
 
 	waiting   int      // how many messages of those that were in the queue at the start are still to come
-	uncounted bool     // that number is unknown
-	end       *endMark // takes its place, until it arrives
+	uncounted bool     // that number is unknown, and the delivery may not even have begun
+	end       *endMark // ends that state
 	again     bool     // a binding has failed and must be tried again
 }
 
@@ -55,37 +55,52 @@ func (t *fanout) serve(up func()) error {
 	return s.deliver(deliveries)
 }
 
-// claimQueue makes sure that the queue is there.
+// claimQueue makes sure that the node has a queue, and that publishers can evict it.
 func (s *session) claimQueue() error {
-	if s.created {
-		err := s.conn.do(func(channel *amqp.Channel) error {
-			_, err := channel.QueueDeclarePassive(s.queue, true, false, false, false, nil)
-			return err
-		})
+	if s.queue != "" {
+		_, err := s.inspect()
 		switch {
 		case hasCode(err, amqp.NotFound):
 			clear(s.bound) // it was deleted, and what was in it is lost
-			s.created = false
+			s.queue = ""
 		case err != nil:
 			return err
 		}
 	}
-	if !s.created {
-		s.quorum = s.conn.needsQuorum()
-		err := s.conn.do(func(channel *amqp.Channel) error {
-			_, err := channel.QueueDeclare(s.queue, true, false, false, false, s.options.queueArguments(s.quorum))
-			return err
-		})
-		if hasCode(err, amqp.NotFound) {
-			// It is on a node of the cluster that is away, and no other can make it anew. Another queue can be made.
-			s.queue = s.newQueueName()
-		}
-		if err != nil {
+	if s.queue == "" {
+		if err := s.declareQueue(); err != nil {
 			return fmt.Errorf("rabbitmq: declare the queue of the node: %w", rejection(err))
 		}
-		s.created = true
-		s.inbox.Store(&inbox{name: s.queue})
 	}
+	if !s.quorum {
+		return nil // no policy overrides the drop-head of a classic queue
+	}
+	if err := s.enroll(); err != nil {
+		return fmt.Errorf("rabbitmq: bind the queue of the node to %s: %w", s.roster(), rejection(err))
+	}
+	return nil
+}
+
+// declareQueue makes a queue with a new name. An earlier name may belong to a queue that will never work: a declaration
+// that timed out can leave a record without processes. Such a queue never expires, so it is deleted.
+func (s *session) declareQueue() error {
+	name, quorum := s.newQueueName(), !s.options.ClassicQueues && s.conn.needsQuorum()
+	err := s.conn.do(func(channel *amqp.Channel) error {
+		_, err := channel.QueueDeclare(name, true, false, false, false, s.options.queueArguments(quorum))
+		return err
+	})
+	if err != nil {
+		if s.conn.IsClosed() { // a plain refusal closes only the channel
+			s.abandoned = append(s.abandoned, name)
+		}
+		return err
+	}
+	s.queue, s.quorum = name, quorum
+	s.inbox.Store(&inbox{name: name})
+	for _, old := range s.abandoned {
+		s.running.Go(func() { _ = s.deleteQueue(old) }) // it has no bindings, so it harms nobody if it stays
+	}
+	s.abandoned = nil
 	return nil
 }
 
@@ -168,7 +183,7 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 				return s.ended(closes)
 			}
 			quiet.Reset(markTimeout)
-			if d.Exchange == s.queue {
+			if d.Type == markType {
 				s.takeMark(d)
 			} else {
 				s.take(d)
@@ -188,9 +203,7 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 				s.again = false
 				s.changed.Give()
 			}
-			for _, l := range s.all() {
-				l.verify()
-			}
+			s.verifyEchoes()
 			rebind.Reset(rebindDelay)
 		case <-quiet.C:
 			if s.waiting > 0 { // messages may leave the queue by a limit
@@ -209,6 +222,17 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			_, _ = s.channel.QueueDelete(s.queue, false, false, false) // if that fails it expires
 			return broadcast.ErrClosed
 		}
+	}
+}
+
+// verifyEchoes finds the bindings that are lost. A missing echo proves nothing while the queue may still deliver to an
+// earlier connection, and binding again would close the gap of a node that receives nothing.
+func (s *session) verifyEchoes() {
+	if s.uncounted {
+		return
+	}
+	for _, l := range s.all() {
+		l.verify()
 	}
 }
 
@@ -237,11 +261,11 @@ func (s *session) take(d amqp.Delivery) {
 	l.Frame(d.Body)
 }
 
-// takeMark handles the mark of a fence. A mark does not survive a restart of the broker, so it cannot serve as the latest delivery.
+// takeMark handles the mark of a fence, an end mark or a probe. A mark does not survive a restart of the broker, so it cannot serve as the latest delivery.
 func (s *session) takeMark(d amqp.Delivery) {
 	if s.end != nil && s.end.id == d.MessageId {
 		s.end.stop()
-		s.end = nil
+		s.end, s.uncounted = nil, false
 		s.caughtUp()
 	}
 	if l := s.listener(d.RoutingKey); l != nil {
@@ -298,7 +322,7 @@ func (s *session) reconcile() error {
 			if err != nil {
 				return err
 			}
-			if queue.Messages == 0 && s.end == nil {
+			if queue.Messages == 0 && !s.uncounted {
 				l.await(number)
 			}
 		}

@@ -16,6 +16,8 @@ const (
 	maxPrefix  = 60
 	maxEncoded = 180
 	maxNode    = 100
+
+	randomLength = 13 // characters of 5 bits at the end of a queue's name
 )
 
 // encode maps a name of any bytes to one of at most limit plain characters, one to one: a different name gives a different

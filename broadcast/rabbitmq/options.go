@@ -45,9 +45,15 @@ type FanoutOptions struct {
 	// s; at most 49 days, which is RabbitMQ's limit.
 	Expires time.Duration
 
-	// MaxBytes is how much may wait in a node's queue while it is cut off. Beyond that the broker drops the oldest, and
-	// the node finds holes in the sequences. Default 64 MiB; at least 1 MiB.
+	// MaxBytes is how much may wait in a node's queue while it is cut off. Beyond that the broker drops the oldest
+	// messages. Under a policy with "overflow: reject-publish", a publisher deletes the full queue instead. Either way
+	// the node gets a gap. Default 64 MiB; at least 1 MiB.
 	MaxBytes int64
+
+	// ClassicQueues gives the node a classic queue on RabbitMQ 4 too, which costs the broker less CPU and fewer disk
+	// writes. Set it only for a single broker: a cluster refuses all messages while the broker of a classic queue is down.
+	// Nodes with both kinds of queue can share a bus. Default false: a quorum queue on RabbitMQ 4 and later.
+	ClassicQueues bool
 }
 
 // StreamsOptions configure [NewStreams].

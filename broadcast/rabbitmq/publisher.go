@@ -23,7 +23,7 @@ import (
 
 var (
 	errLost  = errors.New("rabbitmq: the connection was lost")
-	errNoAck = errors.New("rabbitmq: the broker could not store the message")
+	errNoAck = errors.New("rabbitmq: the broker could not store the message: a queue is full or unavailable")
 )
 
 // publisher sends frames over a connection of its own. The broker holds up a connection that publishes too fast, and must not
@@ -35,6 +35,7 @@ type publisher struct {
 	number    atomic.Uint64
 	limit     plumbing.SizeLimit // the largest message that the broker takes; 0 until it has refused one
 	wary      atomic.Bool        // the broker has closed a channel for a missing permission
+	stalls    atomic.Int32       // links in a row that were dropped without an answer: see dropIfStalled
 }
 
 // target is where a transport's frames go.
@@ -55,6 +56,7 @@ type publication struct {
 	data    []byte
 	mark    string // the message's ID, if it is a mark
 	inbox   *inbox // where the mark of a fence goes instead of the topic's exchange
+	probe   *probe // where a probe goes instead
 	number  uint64
 	nowhere bool // the broker has put it in no queue
 	outcome chan error
@@ -67,6 +69,7 @@ type link struct {
 	channel   *amqp.Channel
 	requests  chan *publication
 	blocked   atomic.Pointer[string] // why the broker takes no messages at the moment
+	silence   silence
 
 	inbox *inbox // the one that was declared last; of the goroutine of write only
 
@@ -136,6 +139,7 @@ func (p *publisher) deliver(request *publication) (uint64, error) {
 	case <-l.lost:
 		return 0, l.cause
 	case <-ctx.Done():
+		l.dropIfStalled()
 		return 0, background.Cause(ctx)
 	}
 	select {
@@ -147,6 +151,7 @@ func (p *publisher) deliver(request *publication) (uint64, error) {
 		}
 		return 0, l.cause
 	case <-ctx.Done():
+		l.dropIfStalled()
 		return 0, background.Cause(ctx)
 	}
 }
@@ -194,7 +199,9 @@ func (l *link) publish(request *publication) {
 	if request.ctx.Err() != nil {
 		return // nobody waits any more, and what is tried again must not come twice for that
 	}
+	l.silence.ask()
 	if err := l.prepare(request); err != nil {
+		l.silence.answer()
 		request.outcome <- err
 		return
 	}
@@ -213,6 +220,9 @@ func (l *link) publish(request *publication) {
 	if request.inbox != nil {
 		exchange, key, message.DeliveryMode = request.inbox.name, exchange, amqp.Transient // the broker need not write it to disk
 	}
+	if request.probe != nil {
+		exchange, message.Headers, message.DeliveryMode = request.probe.roster, request.probe.suffixes, amqp.Transient
+	}
 	// Mandatory: a frame that reaches no queue is confirmed like any other, but returned first.
 	const mandatory, immediate = true, false
 	_, err := l.channel.PublishWithDeferredConfirm(exchange, key, mandatory, immediate, message)
@@ -226,6 +236,9 @@ func (l *link) publish(request *publication) {
 func (l *link) prepare(request *publication) error {
 	if request.inbox != nil {
 		return l.prepareInbox(request.inbox)
+	}
+	if request.probe != nil {
+		return nil // the search has declared the roster
 	}
 	topic := request.topic
 	l.mu.Lock()
@@ -319,6 +332,8 @@ func (l *link) returned(r amqp.Return) {
 }
 
 func (l *link) confirmed(c amqp.Confirmation) {
+	l.silence.answer()
+	l.publisher.stalls.Store(0)
 	l.mu.Lock()
 	request := l.pending[c.DeliveryTag]
 	delete(l.pending, c.DeliveryTag)
@@ -329,7 +344,7 @@ func (l *link) confirmed(c amqp.Confirmation) {
 		request.outcome <- errNoAck
 	case request.nowhere && request.inbox != nil:
 		request.outcome <- errNoQueue
-	case request.nowhere:
+	case request.nowhere && request.probe == nil:
 		err := l.publisher.target.unrouted(request.topic, request.number)
 		if err != nil {
 			l.mu.Lock()

@@ -151,7 +151,8 @@ func (s *Server) start(ctx context.Context) error {
 
 // environment keeps the broker away from everything that belongs to the machine's own one.
 func (s *Server) environment() []string {
-	environment := os.Environ()
+	// Busy waiting would take the processors from the other brokers of a cluster.
+	environment := append(os.Environ(), "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+sbwt none +sbwtdcpu none +sbwtdio none")
 	for name, value := range map[string]string{
 		"HOME":                          s.path("home"),
 		"ERL_EPMD_ADDRESS":              "127.0.0.1",
