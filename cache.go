@@ -181,7 +181,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
 	if role.items != nil {
 		m.feed.itemPrefix = strings.TrimSuffix(m.Keys.Prefix, itemsPrefix)
-		m.entry.ItemKey = m.feed.itemKey
+		m.entry.ItemKey, m.entry.Translate = m.feed.itemKey, role.items.index.Translate
 	}
 	m.Events, m.Registry = &m.feed, role.registry
 	if config.RequestScoped {

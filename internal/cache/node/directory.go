@@ -54,6 +54,9 @@ type Cache struct {
 	// ItemKey turns a Redis key into the key that operators know. It is nil if they are the same.
 	ItemKey func(full string) string
 
+	// Translate is tags.Index.Translate for the items of a Tagged cache, and otherwise nil.
+	Translate func(full string) (isItem bool)
+
 	Reported Reported
 }
 

@@ -98,6 +98,7 @@ type Node struct {
 
 	avoidablePushes atomic.Int64 // pushed keys that no mirror needs: see WatchPushCost
 
+	opened atomic.Bool // Open has succeeded
 	closed atomic.Bool
 	done   chan struct{} // closed when Close returns
 }
@@ -149,6 +150,7 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 	if !n.NoRedis {
 		n.Background.Start(func(ctx context.Context) { n.Touch.Run(ctx, n.Servers) })
 	}
+	n.opened.Store(true)
 	return n, nil
 }
 

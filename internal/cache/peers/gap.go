@@ -27,6 +27,9 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 		}
 		return
 	}
+	if gap.MustFlush() && l.writerWithoutRedis.isRecent() {
+		l.News.TranslateEverything() // Redis may lack the writes that were lost
+	}
 	switch {
 	case !gap.MustFlush():
 	case l.NoRedis || !l.Source:

@@ -53,6 +53,12 @@ type News interface {
 	ForgetAll(why servers.FlushReason) // flushes L1
 	Adopt(bypasses map[string]Bypass)  // applies the settings that are newer than the known ones
 	Bypasses() map[string]Bypass       // returns the known settings, by cache name
+
+	// Translate precedes Announced if only one of the two nodes has Redis: see mixed.go. A node with Redis deletes the
+	// item there. A node without Redis maps the Redis key of a tagged item to its own.
+	Translate(key string)
+	// TranslateEverything is Translate for all keys. It precedes a flush of L1.
+	TranslateEverything()
 }
 
 // A Link connects a node to the others over a bus. There are two kinds:
@@ -70,6 +76,8 @@ type Link struct {
 
 	question, answer throttle // about the bypasses
 	writers          writers  // of the subscription's goroutine
+
+	writerWithoutRedis, unknownWriter sighting // see mixed.go
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
@@ -125,14 +133,23 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 	if m.Version != announcementVersion {
 		return false
 	}
+	translates := l.translates(kindOf(m))
 	switch m.Type {
 	case announcementKeys:
+		l.noteWrite(m)
 		keys, err := decodeKeys(m.Payload)
 		for _, key := range keys {
+			if translates {
+				l.News.Translate(key)
+			}
 			l.News.Announced(key)
 		}
 		return err == nil
 	case announcementEverything:
+		l.noteWrite(m)
+		if translates {
+			l.News.TranslateEverything()
+		}
 		l.News.ForgetAll(servers.FlushManual)
 	case announcementBypass:
 		var settings map[string]Bypass
@@ -182,7 +199,7 @@ func (l *Link) publishWithin(timeout time.Duration) sender {
 }
 
 func (l *Link) announce(ctx context.Context, keys []string, send sender) error {
-	limit := min(announcementBytes, l.Bus.MaxPayload(l.Topic))
+	limit := min(announcementBytes, l.Bus.MaxPayload(l.Topic)-redisHeaderBytes)
 	for len(keys) > 0 {
 		payload := []byte(nil)
 		n := 0
@@ -223,15 +240,17 @@ func (l *Link) enqueue(ctx context.Context, kind string, payload []byte) error {
 // tellSiblings hands a message to the other links on this bus, and returns it.
 func (l *Link) tellSiblings(kind string, payload []byte) broadcast.Message {
 	m := broadcast.Message{Topic: l.Topic, Type: kind, Version: announcementVersion, Payload: payload}
+	m.Headers = map[string]string{redisHeader: string(l.ownKind())}
 	for _, sibling := range siblings.of(l) {
 		sibling.hear(m)
 	}
 	return m
 }
 
-// Away returns an error while the broker is known to be unavailable.
+// Away returns an error while the broker is known to accept no messages. A subscription that is down does not show
+// that: a cluster may take a minute to resume it.
 func (l *Link) Away() error {
-	if l.Bus.Live(l.Topic) {
+	if l.Bus.SendError(l.Topic) == nil {
 		return nil
 	}
 	return fmt.Errorf("%w: the broker is unavailable", broadcast.ErrUndelivered)

@@ -2,9 +2,11 @@ package tags
 
 import (
 	"context"
+	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -42,6 +44,28 @@ func (x *Index) announceGenerations(ctx context.Context, byName map[string]Gener
 		lists.Put(&x.announced, g, true)
 	}
 	return nil
+}
+
+// Translate invalidates an item that the other kind of node has announced, and reports whether the key names an item.
+// A node with Redis announces the item's location, and a node without Redis announces the item's own tag.
+func (x *Index) Translate(full string) (isItem bool) {
+	if x.Redis == nil {
+		location, isItem := strings.CutPrefix(full, x.Items.Prefix)
+		if isItem && len(location) > LocationBytes {
+			x.Node.Invalidate(x.TagKeys.Full(ownName(KeyOf(location))), localcache.Broadcast)
+		}
+		return isItem
+	}
+	key, isItem := strings.CutPrefix(full, x.TagKeys.Full(ownName("")))
+	if isItem {
+		// A key without valid tags has no item, also if the tags function panics.
+		_ = usercode.Run(func() {
+			if _, err := x.namesOf(key); err == nil {
+				x.queueDeletion(key)
+			}
+		})
+	}
+	return isItem
 }
 
 // localOptions returns the options for the generations of a client without Redis. Only a message ends those, so only a bound applies.

@@ -103,12 +103,17 @@ func (x *Index) deleteLater(change Change, key string, cause error) error {
 	if change != Delete && !x.HasLoader() || errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
 		return cause
 	}
+	return errs.Unaccepted(cause, x.queueDeletion(key))
+}
+
+// queueDeletion queues the deletion of an item, and evicts it on this node. It reports false if the deletion is lost.
+func (x *Index) queueDeletion(key string) (queued bool) {
 	x.changes.Add(1) // readers may be sharing a throwaway location
 	key = strings.Clone(key)
 	find := func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) }
-	queued := x.Redis.QueueLookup(x.itemName(key), find)
+	queued = x.Redis.QueueLookup(x.itemName(key), find)
 	x.evictGenerations(key)
-	return errs.Unaccepted(cause, queued)
+	return queued
 }
 
 // findForDeletion deletes an item's other locations and returns the Redis key of its own. It bypasses L1, because the client may be closing.

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// This file applies the writes of the other kind of node, in a fleet of which only a part has Redis: see peers.News.
+// A read delivers the pending deletion of its key first, so a queued deletion takes effect on this node at once.
+
+// Translate implements peers.News.
+func (l *listener) Translate(key string) {
+	if !l.beginTranslation() {
+		return
+	}
+	defer l.Work.End()
+	for c := range l.Caches.typed {
+		if c.Translate != nil && c.Translate(key) {
+			return
+		}
+	}
+	isItem := lists.UnderOneOf(key, l.Prefixes) && !strings.Contains(key, l2.ReservedPrefix)
+	if isItem && !l.NoRedis {
+		l.Remote.QueueInvalidation(key)
+	}
+}
+
+// TranslateEverything implements peers.News. It spares the caches whose items no loader would restore.
+func (l *listener) TranslateEverything() {
+	if l.NoRedis || !l.beginTranslation() {
+		return
+	}
+	defer l.Work.End()
+	for c := range l.Caches.typed {
+		if c.Supply.MaySweep() {
+			l.Remote.QueueSweep(c.Prefix, l.Caches.prefixesUnder(c.Prefix))
+		}
+	}
+}
+
+// beginTranslation is Node.Begin for a message handler. The node subscribes before it has servers, and ignores the
+// messages until then like those from before its start.
+func (l *listener) beginTranslation() bool { return l.opened.Load() && (*Node)(l).Begin() }

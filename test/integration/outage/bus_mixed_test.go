@@ -1,0 +1,142 @@
+package outage_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+const mixedFleetMessage = "nearcache: the fleet is mixed"
+
+func withoutRedis(o *nearcache.Options) { o.Redis = rueidis.ClientOption{} }
+
+// inMixedFleets runs a test with a node that has no Redis, and one that has Redis under each policy.
+func inMixedFleets(t *testing.T, name string, test func(t *testing.T, f *boundedFleet, old, upgraded fleetNode)) {
+	for _, policy := range []nearcache.TrackingPolicy{nearcache.RequireBus, nearcache.Degrade} {
+		RunVirtual(t, name+"/"+policy.String(), func(t *testing.T) {
+			f := newBoundedFleet(StartRedis(t))
+			test(t, f, f.open(t, withoutRedis), f.open(t, func(o *nearcache.Options) { o.Tracking = policy }))
+		})
+	}
+}
+
+func TestWriteOfANodeWithoutRedisReachesRedis(t *testing.T) {
+	t.Parallel()
+	type cache = *nearcache.Cache[string]
+	for name, write := range map[string]func(context.Context, fleetNode, cache) error{
+		"Delete":     func(ctx context.Context, _ fleetNode, c cache) error { return c.Delete(ctx, "k") },
+		"Set":        func(ctx context.Context, _ fleetNode, c cache) error { return c.Set(ctx, "k", "new") },
+		"Invalidate": func(ctx context.Context, n fleetNode, _ cache) error { return n.Invalidate(ctx, Prefix+"k") },
+		"Forget":     func(ctx context.Context, n fleetNode, _ cache) error { return n.Forget(ctx, Prefix+"k") },
+		"prefix":     func(ctx context.Context, n fleetNode, _ cache) error { return n.InvalidatePrefix(ctx, Prefix) },
+		"Flush":      func(ctx context.Context, n fleetNode, _ cache) error { return n.Flush(ctx) },
+	} {
+		inMixedFleets(t, name, func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+			writes, reads := StringCache(t, old.Client, f.source.Load), StringCache(t, upgraded.Client, f.source.Load)
+			Warm(t, reads, "k", "old")
+			f.source.Set("k", "new")
+			Check(t, write(t.Context(), old, writes))
+			synctest.Wait()
+			Want(t, reads, "k", "new", nearcache.Fresh())
+			Mentions(t, errors.New(upgraded.Health().Reason), "a node without Redis")
+		})
+	}
+}
+
+func TestTaggedWritesCrossAMixedFleet(t *testing.T) {
+	t.Parallel()
+	type cache = *nearcache.Tagged[string]
+	for name, write := range map[string]func(context.Context, cache) error{
+		"Delete":        func(ctx context.Context, c cache) error { return c.Delete(ctx, "a/k") },
+		"InvalidateTag": func(ctx context.Context, c cache) error { return c.InvalidateTag(ctx, "tenant:a") },
+		"Clear": func(ctx context.Context, c cache) error {
+			_, err := c.Clear(ctx, nearcache.BulkOptions{})
+			return err
+		},
+	} {
+		inMixedFleets(t, name, func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+			caches := []cache{f.tagged(t, old), f.tagged(t, upgraded)}
+			value := "old"
+			for _, writer := range []int{0, 1, 0, 1} {
+				for _, c := range caches {
+					WantTagged(t, c, "a/k", value)
+				}
+				time.Sleep(time.Second) // until no deletion or announcement is pending
+				WantTagged(t, caches[1-writer], "a/k", value)
+				value += "+"
+				f.source.Set("a/k", value)
+				Check(t, write(t.Context(), caches[writer]))
+				synctest.Wait()
+				WantTagged(t, caches[1-writer], "a/k", value, nearcache.Fresh())
+			}
+		})
+	}
+}
+
+func TestLostWriteOfANodeWithoutRedisReachesRedis(t *testing.T) {
+	t.Parallel()
+	inMixedFleets(t, "gap", func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+		reads := StringCache(t, upgraded.Client, f.source.Load)
+		Check(t, old.Invalidate(t.Context(), Prefix+"other"))
+		Warm(t, reads, "k", "old")
+		f.source.Set("k", "new")
+		upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
+		time.Sleep(Bound)
+		Want(t, reads, "k", "new")
+	})
+}
+
+func TestNodeWithoutRedisDeletesNothingElse(t *testing.T) {
+	t.Parallel()
+	inMixedFleets(t, "spared", func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+		Check(t, StringCache(t, upgraded.Client, nil).Set(t.Context(), "k", "the only copy"))
+		SetAll(t, f.redis, []string{"another service"}, func(int) string { return "its value" })
+		Check(t, old.Invalidate(t.Context(), "another service"))
+		Check(t, old.Flush(t.Context()))
+		time.Sleep(time.Second)
+		for _, key := range []string{Prefix + "k", "another service"} {
+			if _, ok := Stored(t, f.redis, key); !ok {
+				t.Errorf("Redis has lost %q", key)
+			}
+		}
+	})
+}
+
+// An older release sends the same message with and without Redis.
+func TestWriteOfAnUnknownKindIsReported(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		var log Logbook
+		f := newBoundedFleet(StartRedis(t))
+		writer, reader, writes, reads := f.pair(t, func(o *nearcache.Options) { o.Logger = log.Logger() })
+		Check(t, writes.Set(t.Context(), "k", "set"))
+		Want(t, reads, "k", "set", nearcache.Fresh())
+		if reason := reader.Health().Reason; reason != "" {
+			t.Errorf("a fleet with Redis reports %q", reason)
+		}
+
+		key := Prefix + "k"
+		for range 3 {
+			Check(t, writer.bus.Publish(t.Context(), broadcast.Message{
+				Topic: nearcache.BusTopic, Type: "keys", Version: 1, Payload: append([]byte{byte(len(key))}, key...),
+			}))
+		}
+		Want(t, reads, "k", "set", nearcache.Fresh())
+		health := reader.Health()
+		Mentions(t, errors.New(health.Reason), "mixed", "older release", "docs/transports.md")
+		if logged := log.Messages(t)[mixedFleetMessage]; logged != 1 || !health.Ready {
+			t.Errorf("logged %d times, want once; ready: %t", logged, health.Ready)
+		}
+		time.Sleep(10 * time.Minute)
+		if reason := reader.Health().Reason; reason != "" {
+			t.Errorf("ten minutes after the last such write, the node reports %q", reason)
+		}
+	})
+}
