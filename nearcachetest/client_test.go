@@ -102,7 +102,9 @@ func TestNodesInABubble(t *testing.T) {
 		synctest.Wait()
 		source.set("newest", nil)
 		b.reads(t, "newest", 3)
-		b.reads(t, "newest", 4) // nothing is kept that nobody would invalidate
+		b.reads(t, "newest", 3)
+		time.Sleep(nearcache.DefaultMaxStaleness) // nobody would invalidate the load, so it is kept no longer
+		b.reads(t, "newest", 4)
 		network.Connect()
 		synctest.Wait()
 		b.reads(t, "newest", 5)
