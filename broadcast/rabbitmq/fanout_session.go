@@ -72,8 +72,10 @@ func (s *session) claimQueue() error {
 			return fmt.Errorf("rabbitmq: declare the queue of the node: %w", rejection(err))
 		}
 	}
-	if !s.quorum {
-		return nil // no policy overrides the drop-head of a classic queue
+	// No policy overrides the drop-head of a classic queue. A queue with topics is enrolled already, and resuming it must
+	// not wait for the cluster's metadata store.
+	if !s.quorum || len(s.bound) > 0 {
+		return nil
 	}
 	if err := s.enroll(); err != nil {
 		return fmt.Errorf("rabbitmq: bind the queue of the node to %s: %w", s.roster(), rejection(err))

@@ -108,7 +108,7 @@ func (f fleet) outlastFullQueues(limit string, meanwhile func()) {
 	for n := range 60 {
 		text := "frame " + strconv.Itoa(n)
 		testutil.Check(t, writer.send(t.Context(), text))
-		for string(<-live.frames) != text { //nolint:revive // a refused frame comes twice
+		for string(<-live.frames) != text { // a refused frame comes twice
 		}
 	}
 	if len(live.gaps) > 0 {
