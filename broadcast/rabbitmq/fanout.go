@@ -39,7 +39,7 @@ type fanout struct {
 	// last is the ID of the latest delivery, which stays unacknowledged at the head of the queue. A queue drops its oldest messages
 	// first, so nothing is lost if the next session gets it again. Until then missing holds the ID.
 	last, missing string
-	abandoned     []string // queues whose declaration has an unknown outcome
+	abandoned     []string // earlier queues that may still exist
 }
 
 // fanoutListener is one topic.

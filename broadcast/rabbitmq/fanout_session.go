@@ -45,6 +45,9 @@ func (t *fanout) serve(up func()) error {
 	}
 	// Consuming comes first, because a topic is live once it is bound. What is bound anew is told so before deliver begins.
 	deliveries, err := s.consume()
+	if hasCode(err, amqp.InternalError) {
+		s.abandonQueue()
+	}
 	if err != nil {
 		return err
 	}
@@ -100,10 +103,18 @@ func (s *session) declareQueue() error {
 	s.queue, s.quorum = name, quorum
 	s.inbox.Store(&inbox{name: name})
 	for _, old := range s.abandoned {
-		s.running.Go(func() { _ = s.deleteQueue(old) }) // it has no bindings, so it harms nobody if it stays
+		s.running.Go(func() { _ = s.deleteQueue(old) }) // after a failure it is like the queue of a killed node
 	}
 	s.abandoned = nil
 	return nil
+}
+
+// abandonQueue gives up a queue that the broker has but cannot serve. For example, a queue never elects a leader if its
+// broker has crashed just after the declaration. The next session makes a new queue, and reports the loss.
+func (s *session) abandonQueue() {
+	s.abandoned = append(s.abandoned, s.queue)
+	s.queue = ""
+	clear(s.bound)
 }
 
 // inspect returns the state of the queue. Its count of messages omits those that are on their way to a consumer.

@@ -86,6 +86,7 @@ func TestFaultBindingDeletion(t *testing.T) {
 func TestFaultBrokerCrash(t *testing.T) {
 	outcome := fanoutFault(t, "broker-crash", func(f broadcasttest.Fault) {
 		eval(f, "case mnesia:system_info(is_running) of yes -> mnesia:sync_log(); _ -> ok end") // the queues were declared a moment ago, and the test is about their messages
+		eval(f, "lists:foreach(fun dets:sync/1, dets:all())")                                   // RabbitMQ 4 saves the registry of quorum queues in intervals
 		broker().Crash()
 		if err := broker().Restart(context.Background()); err != nil {
 			f.Fatal(err)

@@ -67,6 +67,16 @@ func (f fleet) eval(expression string) string {
 	return answer
 }
 
+func (f fleet) hasQuorumQueues() bool {
+	return !strings.HasPrefix(f.eval("rabbit_misc:version()"), `"3.`)
+}
+
+func (f fleet) needQuorumQueues() {
+	if !f.hasQuorumQueues() {
+		f.t.Skip("RabbitMQ 3 has classic queues: make test-rabbitmq runs this test")
+	}
+}
+
 // rejectBeyond makes the fleet's queues refuse messages beyond a limit.
 func (f fleet) rejectBeyond(limit string) {
 	f.t.Helper()
@@ -156,7 +166,7 @@ func TestClassicQueues(t *testing.T) {
 	f := newFleet(t, broker())
 	classic, usual := f.listener(rabbitmq.FanoutOptions{ClassicQueues: true}), f.listener(rabbitmq.FanoutOptions{})
 	want := "[rabbit_classic_queue,rabbit_quorum_queue]"
-	if strings.HasPrefix(f.eval("rabbit_misc:version()"), `"3.`) {
+	if !f.hasQuorumQueues() {
 		want = "[rabbit_classic_queue,rabbit_classic_queue]"
 	}
 	if got := f.queueTypes(); got != want {
@@ -199,9 +209,7 @@ func TestStalledChannelIsReplaced(t *testing.T) {
 // A quorum queue delivers nothing while it lists an earlier connection as its consumer, as on a frozen broker.
 func TestGapStaysOpenBehindAnEarlierConsumer(t *testing.T) {
 	f := newFleet(t, broker())
-	if strings.HasPrefix(f.eval("rabbit_misc:version()"), `"3.`) {
-		t.Skip("RabbitMQ 3 has classic queues: make test-rabbitmq runs this test")
-	}
+	f.needQuorumQueues()
 	m := f.listener(rabbitmq.FanoutOptions{})
 	administer(t, func(channel *amqp.Channel) error {
 		taken, err := channel.Consume(rabbitmq.QueueOf(m.Fencer), "", false, false, false, false, nil)
@@ -223,6 +231,30 @@ func TestGapStaysOpenBehindAnEarlierConsumer(t *testing.T) {
 	})
 	if gap := <-m.gaps; gap.Open {
 		t.Errorf("got the gap %v, want a closed one", gap)
+	}
+}
+
+// A queue without its process is replaced by its node, or evicted by a publisher while the node is away.
+func TestQueueWithoutAProcess(t *testing.T) {
+	for name, publishes := range map[string]bool{"replaced": false, "evicted": true} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, broker())
+			f.needQuorumQueues()
+			m := f.listener(rabbitmq.FanoutOptions{})
+			heal := m.proxy.Refuse()
+			<-m.gaps
+			queue := `element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"` + rabbitmq.QueueOf(m.Fencer) + `">>)))`
+			eval(t, "ra:stop_server(quorum_queues, amqqueue:get_pid("+queue+"))")
+			if publishes {
+				testutil.Check(t, f.node(rabbitmq.FanoutOptions{}).send(t.Context(), "frame"))
+			}
+			heal()
+			if gap := <-m.gaps; gap.Reason != broadcast.Trimmed {
+				t.Errorf("got the gap %v, want %v", gap, broadcast.Trimmed)
+			}
+			testutil.Check(t, m.Fence(t.Context(), fleetTopic))
+			testutil.Eventually(t, "the old queue to be deleted", func() bool { return f.queueTypes() == "[rabbit_quorum_queue]" })
+		})
 	}
 }
 
