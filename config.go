@@ -51,6 +51,8 @@ type Config[V any] struct {
 	//
 	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that wraps KeyErrors,
 	// applies to all other keys without a value. If it joins ErrNotFound with a failure, those keys fail and are not cached as absent.
+	// That needs a call with several keys. With one key, as in Load, a joined error counts as the reason for the absence.
+	// So if the source has failed, return that failure without ErrNotFound.
 	// If LoadMany returns ErrNotFound after one of its own reads has found no item, it is called again for each half of the keys.
 	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
 	// also logged. Leases, timeout, context and panics are as for Load.

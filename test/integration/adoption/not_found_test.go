@@ -197,6 +197,19 @@ func TestNotFoundBesideFailure(t *testing.T) {
 	})
 }
 
+// A joined error explains the absence of one key, but lists the results of several keys.
+func TestJoinedNotFoundDependsOnBatchSize(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		joined := errors.Join(errNoRows, errors.New("another error"))
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
+			NotFound: errNoRows,
+			LoadMany: func(context.Context, []string) (map[string]string, error) { return nil, joined },
+		})
+		wantAbsence(t, "one key", errOf(cache.Get(t.Context(), "1")))
+		wantFailure(t, "two keys", errOf(cache.GetMany(t.Context(), []string{"2", "3"})))
+	})
+}
+
 // A LoadMany passes on the error of one input. That says nothing about the other keys of its batch.
 func TestNotFoundOfNestedRead(t *testing.T) {
 	for name, innerNotFound := range map[string]error{"an absence": errNoRows, "a failure of the inner cache": nil} {
