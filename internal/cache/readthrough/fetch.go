@@ -100,7 +100,7 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		j := &flights[0].Data
 		r.flights.Fetch(flights[0], func() string {
 			j.reply = remote.FetchFor(asking, j.from, r.Keys.Full(j.key))
-			j.noteRegistration()
+			j.noteRegistration(ctx)
 			return j.reply.Content()
 		})
 		return true
@@ -109,14 +109,14 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 	replies := remote.FetchManyFrom(asking, keys, from, &r.itemSize, &r.timeouts)
 	for i, f := range flights {
 		f.Data.reply = replies[i]
-		f.Data.noteRegistration()
+		f.Data.noteRegistration(ctx)
 	}
 	if r.plan.foreground && !r.plan.loads() {
 		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
 		err := remote.RefuseOtherTypes(ctx, keys, replies)
 		for i, f := range flights {
 			f.Data.reply = replies[i]
-			f.Data.noteRegistration()
+			f.Data.noteRegistration(ctx)
 			if err != nil {
 				f.Data.reply.Shard = nil // so that no absence is stored
 			}

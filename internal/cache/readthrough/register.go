@@ -34,11 +34,11 @@ func (r *read) skipsLease(f *flight) bool {
 	return backsOff || f.Data.from.Send.Refusals.Refuses(send.Writes)
 }
 
-// noteRegistration records whether a flight's latest fetch has left an absent key registered.
-func (j *job) noteRegistration() {
+// noteRegistration records whether a flight's latest fetch may have left an absent key registered.
+func (j *job) noteRegistration(ctx context.Context) {
 	switch {
 	case !j.from.Capabilities().RegistersKeys:
-	case j.reply.AbsenceTracked():
+	case j.reply.MayLeaveRegistration(ctx):
 		j.registeredAbsent.Store(true)
 	case j.reply.State == l2.Held, j.reply.State == l2.Negative, j.reply.State == l2.Leased:
 		j.registeredAbsent.Store(false)

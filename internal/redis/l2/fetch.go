@@ -89,8 +89,10 @@ type Reply struct {
 	Unregistered bool
 }
 
-// AbsenceTracked reports whether the key holds no string, and its server would push the key's creation.
-func (r *Reply) AbsenceTracked() bool { return r.State == Missing && r.Shard != nil && !r.Unregistered }
+// MayLeaveRegistration reports whether the fetch, which had the given context, may have registered an absent key.
+func (r *Reply) MayLeaveRegistration(ctx context.Context) bool {
+	return r.State == Missing && !r.Unregistered && send.MayRegister(ctx)
+}
 
 // Content returns the value or the absence marker that the key holds, or "".
 func (r *Reply) Content() string {

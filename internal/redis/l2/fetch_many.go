@@ -125,7 +125,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 			replies[n] = classify(message, unknownKey, began)
 			replies[n].Shard = s.ShardFor(key, direct[n])
 		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // MGET returns nil for both
-			if direct[n] {
+			if send.MayRegister(ctx) {
 				r.Registrations.End(key)
 			}
 		default:

@@ -67,8 +67,9 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 	}); l.held || err != nil {
 		return l.held, 0, err
 	}
-	other := l.store.Fetch(send.Registering(ctx, send.AllKeys), l.Key) // the waiter needs the lock's push
-	if other.AbsenceTracked() {
+	registering := send.Registering(ctx, send.AllKeys) // the waiter needs the lock's push
+	other := l.store.Fetch(registering, l.Key)
+	if other.MayLeaveRegistration(registering) {
 		l.store.Registrations.End(l.Key)
 	}
 	switch {

@@ -37,10 +37,10 @@ func (g *Registrations) Add(ctx context.Context, keys []string) (epochs []uint64
 		results, direct := s.Send.Each(ctx, s.Send.ValueReader(), "PIPELINE PTTL", len(part), build)
 		for n, i := range indexes {
 			switch pttl, err := results[n].AsInt64(); {
-			case err != nil || !direct[n]:
+			case err != nil:
 			case pttl == AbsentKey:
 				g.End(part[n])
-			case s.ShardFor(part[n], true) != nil:
+			case direct[n] && s.ShardFor(part[n], true) != nil:
 				epochs[i] = epoch
 			}
 		}

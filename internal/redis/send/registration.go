@@ -32,6 +32,10 @@ func registrationOf(ctx context.Context) Registration {
 	return keys
 }
 
+// MayRegister reports whether a read with the context may register keys. A reply from a data connection does not rule
+// that out: the tracking connection may have sent the same read, and answered late.
+func MayRegister(ctx context.Context) bool { return registrationOf(ctx) != NoKeys }
+
 // screens reports whether a read must call screen first.
 func (c *Client) screens(ctx context.Context) bool {
 	return c.registrar != nil && registrationOf(ctx) == ExistingKeys

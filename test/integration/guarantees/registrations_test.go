@@ -3,6 +3,7 @@ package guarantees_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -102,6 +103,41 @@ func TestKeyTrackingEndsRegistrationsWithoutALease(t *testing.T) {
 			time.Sleep(time.Minute)
 			wantRegistrations(t, server, 0)
 		})
+	}
+}
+
+// Redis has registered the keys, but the readers leave before the tracking connection says so.
+func TestKeyTrackingEndsRegistrationsWithoutTheirReply(t *testing.T) {
+	blocked := func(ctx context.Context, _ string) (string, error) {
+		<-ctx.Done()
+		return "", ctx.Err()
+	}
+	for name, held := range map[string][]Flow{
+		"a data connection answers": {LinkReplies},
+		"no connection answers":     {LinkReplies, DataReplies},
+	} {
+		for _, keys := range []int{1, 50} {
+			RunVirtual(t, fmt.Sprint(name, "/", keys), func(t *testing.T) {
+				server := StartMemory(t)
+				proxy := StartProxy(t, server)
+				config := stringConfig{Load: blocked, MaxConcurrentLoads: 1, RequestScoped: true}
+				cache := NewCache(t, openByKey(t, proxy.Addr()), config)
+				Reading(Bounded(t), cache, "takes the only slot")
+				time.Sleep(time.Millisecond)
+				proxy.Hold(held...)
+				ctx, cancel := context.WithTimeout(t.Context(), maxStaleness/20)
+				defer cancel()
+				if keys == 1 {
+					_, _ = cache.Get(ctx, "k")
+				} else {
+					_, _ = cache.GetMany(ctx, Numbered("k", keys))
+				}
+				time.Sleep(time.Millisecond)
+				proxy.Release(held...)
+				time.Sleep(time.Minute)
+				wantRegistrations(t, server, 0)
+			})
+		}
 	}
 }
 
