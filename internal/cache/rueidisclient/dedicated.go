@@ -72,10 +72,10 @@ func (d *dedicatedClient) endHooks() {
 	d.hooks.inbox.flush()
 }
 
-// Close does not wait for a running hook, which may be its caller.
+// Close returns after the hooks have handled the messages that arrived before it, as in rueidis.
 func (d *dedicatedClient) Close() {
-	d.hooks.stop()
 	d.DedicatedClient.Close()
+	d.hooks.inbox.flush()
 }
 
 func (d *dedicatedClient) effectsOf(commands ...rueidis.Completed) (all dropin.Effects) {

@@ -79,11 +79,11 @@ func (in *inbox) next(handled int) (batch []rueidis.PubSubMessage) {
 	return batch
 }
 
-// flush waits until the messages that have arrived so far are handled.
+// flush waits until the messages that have arrived so far are handled, or the inbox is closed.
 func (in *inbox) flush() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for received := in.received; in.handled < received; {
+	for received := in.received; in.handled < received && !in.closed; {
 		in.changed.Wait()
 	}
 }

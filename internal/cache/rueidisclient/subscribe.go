@@ -23,7 +23,7 @@ func (p *passThrough) receive(
 	go func() {
 		defer close(ended)
 		defer func() { panicked = recover() }()
-		err = subscription(subscribed, func(message rueidis.PubSubMessage) {
+		err = subscription(flushingContext{subscribed, in}, func(message rueidis.PubSubMessage) {
 			if wasIdle := in.put(message); wasIdle {
 				arrived.Give()
 			}
@@ -50,6 +50,25 @@ func (p *passThrough) receive(
 		panic(panicked)
 	}
 	return err
+}
+
+// A flushingContext holds back the hook of rueidis.WithOnReceiveReturnHook until the handler has finished.
+type flushingContext struct {
+	context.Context
+	inbox *inbox
+}
+
+// Value recognizes the hook by its type, because rueidis does not export its key.
+func (c flushingContext) Value(key any) any {
+	value := c.Context.Value(key)
+	hook, isHook := value.(func(error, rueidis.CommandClient) error)
+	if !isHook || hook == nil {
+		return value
+	}
+	return func(err error, client rueidis.CommandClient) error {
+		c.inbox.flush()
+		return hook(err, client)
+	}
 }
 
 // messageHooks pass the messages of a dedicated connection to its current PubSubHooks through an inbox.

@@ -166,7 +166,7 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	tried := c.mayTryShared(ctx)
 	if tried {
 		results := c.Client.DoMulti(c.withPurpose(ctx, useShared), commands...)
-		if !unconnected(results) {
+		if !mayNeedDial(results) {
 			return results
 		}
 	}

@@ -88,3 +88,9 @@ func unconnected(results []rueidis.RedisResult) bool {
 	}
 	return true
 }
+
+// mayNeedDial is unconnected, and also true for a pipeline of Pub/Sub and other commands that rueidis has refused.
+// Without a connection, rueidis takes the server for one without RESP3. The real answer comes after a dial.
+func mayNeedDial(results []rueidis.RedisResult) bool {
+	return unconnected(results) || errors.Is(results[0].NonRedisError(), rueidis.ErrRESP2PubSubMixed)
+}

@@ -35,7 +35,7 @@ func (c *connector) sendShared(ctx context.Context, n int, missing bool, send se
 	background.Go(func() {
 		if !dialsAtOnce {
 			results := send(c.withPurpose(ctx, useShared))
-			if !unconnected(results) {
+			if !mayNeedDial(results) {
 				done <- results
 				return
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -201,5 +202,69 @@ func TestRueidisHooksKeepTheirOrder(t *testing.T) {
 	}
 	if want := slices.Concat([]string{"subscribe"}, burst, []string{"subscribe"}, burst); !slices.Equal(events, want) {
 		t.Errorf("got %d events, want %d in order", len(events), len(want))
+	}
+}
+
+// rueidis refuses such a pipeline, as if the server were too old, for as long as it has no connection.
+func TestRueidisFirstSubscriptionSharesAPipeline(t *testing.T) {
+	t.Parallel()
+	_, client := chatClient(t)
+	results := client.DoMulti(t.Context(),
+		client.B().Subscribe().Channel("chat").Build(),
+		client.B().Publish().Channel("chat").Message("hi").Build())
+	Check(t, results[0].Error())
+	if receivers, err := results[1].AsInt64(); receivers != 1 {
+		t.Errorf("the message has %d receivers: %v", receivers, err)
+	}
+}
+
+// A slowHandler counts messages. Each takes a round trip, so most of a burst is still waiting when the test goes on.
+type slowHandler struct {
+	t       *testing.T
+	client  rueidis.Client
+	handled atomic.Int32
+}
+
+func (h *slowHandler) handle(rueidis.PubSubMessage) {
+	_ = h.client.Do(h.t.Context(), h.client.B().Ping().Build())
+	h.handled.Add(1)
+}
+
+func TestRueidisReturnHookFollowsTheLastMessage(t *testing.T) {
+	t.Parallel()
+	const burst = 500
+	server := redistest.Start(t, redistest.Config{})
+	options := OptionsFor(server)
+	options.Redis.DisableRetry = true // or the hook's error would renew the subscription
+	_, client := Wrapped(t, options)
+	handler, subscribed := &slowHandler{t: t, client: client}, make(chan struct{}, 2)
+	ctx := rueidis.WithOnSubscriptionHook(t.Context(), func(rueidis.PubSubSubscription) { subscribed <- struct{}{} })
+	ctx = rueidis.WithOnReceiveReturnHook(ctx, func(error, rueidis.CommandClient) error {
+		return fmt.Errorf("%d handled", handler.handled.Load())
+	})
+	ended := make(chan error, 1)
+	go func() { ended <- client.Receive(ctx, client.B().Subscribe().Channel("chat").Build(), handler.handle) }()
+	await(t, subscribed)
+	publishBurst(t, server, burst)
+	Check(t, client.Do(t.Context(), client.B().Unsubscribe().Channel("chat").Build()).Error())
+	if err := await(t, ended); fmt.Sprint(err) != fmt.Sprintf("%d handled", burst) {
+		t.Errorf("the hook has returned: %v", err)
+	}
+}
+
+func TestRueidisDedicatedCloseFollowsTheLastMessage(t *testing.T) {
+	t.Parallel()
+	const burst = 500
+	server, client := chatClient(t)
+	handler := &slowHandler{t: t, client: client}
+	dedicated, release := client.Dedicate()
+	defer release()
+	dedicated.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: handler.handle})
+	Check(t, dedicated.Do(t.Context(), client.B().Subscribe().Channel("chat").Build()).Error())
+	publishBurst(t, server, burst)
+	Check(t, dedicated.Do(t.Context(), client.B().Ping().Build()).Error())
+	dedicated.Close()
+	if handled := handler.handled.Load(); handled != burst {
+		t.Errorf("Close has returned after %d of %d messages", handled, burst)
 	}
 }
