@@ -133,7 +133,8 @@ func (c *Client) Forget(ctx context.Context, keys ...string) error {
 // items changed, for example after an import. After it returns, with or without an error, no read on this node gets a value that
 // was fetched or loaded before.
 //
-// Redis keeps its items. To invalidate those on all nodes, delete them in Redis.
+// Redis keeps its items. To invalidate those on all nodes, delete them in Redis. The exception is a client without Redis
+// on a bus with nodes that have Redis: those delete all items of their caches that have a loader.
 //
 // The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also wraps [ErrPending],
 // and this node keeps trying.
