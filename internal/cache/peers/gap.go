@@ -27,8 +27,8 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 		}
 		return
 	}
-	if gap.MustFlush() && l.writerWithoutRedis.isRecent() {
-		l.News.TranslateEverything() // Redis may lack the writes that were lost
+	if gap.MustFlush() {
+		l.translateLoss()
 	}
 	switch {
 	case !gap.MustFlush():

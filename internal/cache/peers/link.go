@@ -77,7 +77,7 @@ type Link struct {
 	question, answer throttle // about the bypasses
 	writers          writers  // of the subscription's goroutine
 
-	writerWithoutRedis, unknownWriter sighting // see mixed.go
+	writerWithoutRedis, unknownWriter, untranslatedLoss sighting // see mixed.go
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
@@ -157,8 +157,9 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 			return false
 		}
 		l.News.Adopt(settings)
+		l.noteAnswer(kindOf(m))
 	case announcementAskBypass:
-		l.answerBypasses()
+		l.answerBypasses(kindOf(m))
 	default:
 		return false
 	}

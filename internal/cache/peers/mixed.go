@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // While a fleet gains or loses Redis, some of its nodes have Redis and others have none. A write of a node without
@@ -56,13 +57,13 @@ const (
 		"see \"Adding Redis to a fleet\" in docs/transports.md"
 )
 
-// A sighting remembers the last write of one kind of sender.
+// A sighting remembers the last event of one kind, for mixedFor.
 type sighting struct {
 	mu    sync.Mutex
 	until time.Time
 }
 
-// renew records a write, and reports whether it is the first one within mixedFor.
+// renew records an event, and reports whether it is the first one within mixedFor.
 func (s *sighting) renew() (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,6 +77,33 @@ func (s *sighting) isRecent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Now().Before(s.until)
+}
+
+// take is isRecent, and forgets the sighting.
+func (s *sighting) take() (recent bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	recent = time.Now().Before(s.until)
+	s.until = time.Time{}
+	return recent
+}
+
+// translateLoss handles lost messages, whose writes Redis may lack. If no writer without Redis is known, the answers to
+// the question that follows each loss decide: every node without Redis gives one.
+func (l *Link) translateLoss() {
+	if l.writerWithoutRedis.isRecent() {
+		l.News.TranslateEverything()
+	} else if !l.NoRedis {
+		l.untranslatedLoss.renew()
+	}
+}
+
+// noteAnswer takes an answer about bypasses.
+func (l *Link) noteAnswer(sender senderKind) {
+	if sender == withoutRedis && l.untranslatedLoss.take() {
+		l.News.TranslateEverything()
+		l.News.ForgetAll(servers.FlushGap)
+	}
 }
 
 // noteWrite reports a write that may not have reached this node's Redis.

@@ -92,6 +92,30 @@ func TestLostWriteOfANodeWithoutRedisReachesRedis(t *testing.T) {
 		time.Sleep(Bound)
 		Want(t, reads, "k", "new")
 	})
+	inMixedFleets(t, "the first write", func(t *testing.T, f *boundedFleet, _, upgraded fleetNode) {
+		reads := StringCache(t, upgraded.Client, f.source.Load)
+		Warm(t, reads, "k", "old")
+		f.source.Set("k", "new")
+		upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
+		time.Sleep(time.Second)
+		Want(t, reads, "k", "new")
+	})
+}
+
+// The fleet had no node without Redis when the messages were lost.
+func TestLossInAFleetWithRedisDeletesNothing(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newBoundedFleet(StartRedis(t))
+		_, reader, _, reads := f.pair(t, func(*nearcache.Options) {})
+		Warm(t, reads, "k", "old")
+		reader.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
+		time.Sleep(time.Second)
+		f.open(t, withoutRedis)
+		time.Sleep(time.Second)
+		if _, ok := Stored(t, f.redis, Prefix+"k"); !ok {
+			t.Error("Redis has lost the item")
+		}
+	})
 }
 
 func TestNodeWithoutRedisDeletesNothingElse(t *testing.T) {
