@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,11 +37,9 @@ var subscribers = map[string]func(*testing.T, rueidis.Client, func(rueidis.PubSu
 func receiveChat(t *testing.T, c rueidis.CoreClient, handle func(rueidis.PubSubMessage)) <-chan error {
 	subscribed, ended := make(chan struct{}, 8), make(chan error, 1)
 	ctx := rueidis.WithOnSubscriptionHook(t.Context(), func(rueidis.PubSubSubscription) { subscribed <- struct{}{} })
-	go func() {
-		defer close(ended)
-		ended <- c.Receive(ctx, c.B().Subscribe().Channel("chat").Build(), handle)
-	}()
-	t.Cleanup(func() { <-ended })
+	var receiving sync.WaitGroup
+	receiving.Go(func() { ended <- c.Receive(ctx, c.B().Subscribe().Channel("chat").Build(), handle) })
+	t.Cleanup(receiving.Wait)
 	await(t, subscribed)
 	return ended
 }
