@@ -256,14 +256,19 @@ type Deletion struct {
 // LastDeletions reads the gone tombstones of the keys under a prefix, that of the prefix itself, and its TTL log.
 func (t *Tombstones) LastDeletions(ctx context.Context, prefix string, keys []string) []Deletion {
 	names := lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) })
-	names = append(names, prefix+GoneSuffix+EveryKey)
-	replies := t.store.FetchMany(ctx, append(names, ttlLogKey(prefix)))
-	replies, log := replies[:len(names)], replies[len(names)]
-	if slices.ContainsFunc(replies, func(tombstone Reply) bool { return tombstone.State == Held }) {
-		t.store.FetchTTLs(ctx, names, t.store.Servers.Owners(names), replies)
+	names = append(names, prefix+GoneSuffix+EveryKey, ttlLogKey(prefix))
+	replies := t.store.FetchMany(ctx, names)
+	held := t.store.Servers.Owners(names)
+	for i, reply := range replies {
+		if reply.State != Held {
+			held[i] = nil
+		}
 	}
-	ofAll, expired := t.deletionOf(replies[len(keys)]), lastExpired(log.Data)
-	unknown := ofAll.Unknown || log.Err != nil
+	t.store.FetchTTLs(ctx, names, held, replies)
+
+	ofAll, log := t.deletionOf(replies[len(keys)]), replies[len(keys)+1]
+	expired := lastExpired(log)
+	unknown := ofAll.Unknown || log.Err != nil || log.TTLErr != nil
 	return lists.Map(replies[:len(keys)], func(tombstone Reply) Deletion {
 		own := t.deletionOf(tombstone)
 		return Deletion{Until: max(own.Until, ofAll.Until), Expired: expired, Unknown: own.Unknown || unknown}

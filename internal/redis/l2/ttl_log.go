@@ -23,8 +23,6 @@ const (
 
 	// ttlLogRenewal is how soon a writer restores an entry that Redis has lost.
 	ttlLogRenewal = time.Second
-
-	maxClockSkew = time.Hour
 )
 
 // ttlLogKey returns the name of a cache's TTL log. It shares the slot of the cache's tombstone: see GoneOwners.
@@ -39,9 +37,9 @@ type ttlEntry struct {
 }
 
 func (e ttlEntry) command(redis rueidis.Client) rueidis.Completed {
-	now, life := strconv.FormatInt(time.Now().Unix(), 10), strconv.Itoa(int(ttlLogLife.Seconds()))
+	life := strconv.Itoa(int(ttlLogLife.Minutes()))
 	script := redis.B().Eval().Script(lua.LogTombstoneTTL)
-	return script.Numkeys(1).Key(ttlLogKey(e.prefix)).Arg(milliseconds(e.ttl), now, life).Build()
+	return script.Numkeys(1).Key(ttlLogKey(e.prefix)).Arg(milliseconds(e.ttl), life).Build()
 }
 
 // loggedTTLs remembers when this node has last written each entry, so that most deletions need not.
@@ -72,13 +70,14 @@ func (t *Tombstones) mustLog(e ttlEntry) bool {
 }
 
 // lastExpired returns the latest instant of a deletion whose tombstone may have expired, according to a TTL log.
-func lastExpired(log []byte) localcache.Instant {
+// A log that is rewritten between the reads of its value and its TTL only gives a later instant.
+func lastExpired(log Reply) localcache.Instant {
 	latest, now := localcache.Instant(math.MinInt64), localcache.Now()
-	for entry := range strings.FieldsSeq(string(log)) {
+	for entry := range strings.FieldsSeq(string(log.Data)) {
 		ttlText, endText, _ := strings.Cut(entry, "=")
 		ttl, _ := strconv.ParseInt(ttlText, 10, 64)
 		end, _ := strconv.ParseInt(endText, 10, 64)
-		unusedFor := time.Since(time.Unix(end, 0).Add(maxClockSkew))
+		unusedFor := time.Duration(end)*time.Minute - log.TTL
 		latest = max(latest, now.Add(-max(TTL(ttl), unusedFor)))
 	}
 	return latest

@@ -69,16 +69,18 @@ redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], '')
 return redis.call('DEL', KEYS[1])`
 
-// LogTombstoneTTL notes that tombstones with a TTL of ARGV[1] are written until ten minutes after ARGV[2], the caller's
-// time in seconds. An entry is "TTL=time", and stays for ARGV[3] seconds.
+// LogTombstoneTTL notes that tombstones with a TTL of ARGV[1] are written for ten more minutes, unless five are left.
+// The log's own TTL, which starts at ARGV[2] minutes, is its clock. An entry "TTL=N" ends when that has fallen to N
+// minutes. Rounding only makes an entry end later.
 const LogTombstoneTTL = `
-local now, others = tonumber(ARGV[2]), ''
+local life, left, others = tonumber(ARGV[2]), math.ceil(redis.call('PTTL', KEYS[1]) / 60000), ''
 for ttl, ends in string.gmatch(redis.call('GET', KEYS[1]) or '', '(%d+)=(%d+)') do
+  local unused = ends - left
   if ttl == ARGV[1] then
-    if tonumber(ends) >= now then return 0 end
-  elseif ends + ARGV[3] > now then
-    others = others .. ' ' .. ttl .. '=' .. ends
+    if unused < -5 then return 0 end
+  elseif unused < life then
+    others = others .. ' ' .. ttl .. '=' .. string.format('%d', life + unused)
   end
 end
-redis.call('SET', KEYS[1], ARGV[1] .. '=' .. string.format('%d', now + 600) .. others, 'EX', ARGV[3])
+redis.call('SET', KEYS[1], ARGV[1] .. '=' .. string.format('%d', life - 10) .. others, 'EX', life * 60)
 return 1`

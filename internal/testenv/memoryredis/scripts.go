@@ -4,6 +4,7 @@ import (
 	"crypto/fips140"
 	"crypto/sha1"
 	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -28,7 +29,7 @@ var scripts = map[string]script{
 	lua.Probe:        {0, 0, probe},
 	lua.Unregister:   {0, 0, unregister},
 
-	lua.LogTombstoneTTL: {3, 0, logTombstoneTTL},
+	lua.LogTombstoneTTL: {2, 0, logTombstoneTTL},
 }
 
 func eval(c *connection, args []string) any {
@@ -179,20 +180,21 @@ func unregister(c *connection, key string, _ []string) any {
 
 var loggedTTL = regexp.MustCompile(`(\d+)=(\d+)`)
 
-// logTombstoneTTL adds the TTL args[0] at the time args[1], and keeps entries for args[2] seconds.
+// logTombstoneTTL adds the TTL args[0], and keeps entries for args[1] minutes.
 func logTombstoneTTL(c *connection, key string, args []string) any {
-	now, _ := strconv.ParseInt(args[1], 10, 64)
-	life, _ := strconv.ParseInt(args[2], 10, 64)
+	life, _ := strconv.Atoi(args[1])
+	left := int(math.Ceil(float64(c.left(key)) / 60000))
 	held, _ := c.get(key)
-	entries := []string{args[0] + "=" + strconv.FormatInt(now+600, 10)}
+	entries := []string{args[0] + "=" + strconv.Itoa(life-10)}
 	for _, entry := range loggedTTL.FindAllStringSubmatch(held, -1) {
-		ends, _ := strconv.ParseInt(entry[2], 10, 64)
-		if entry[1] == args[0] && ends >= now {
+		ends, _ := strconv.Atoi(entry[2])
+		unused := ends - left
+		if entry[1] == args[0] && unused < -5 {
 			return 0
 		}
-		if entry[1] != args[0] && ends+life > now {
-			entries = append(entries, entry[0])
+		if entry[1] != args[0] && unused < life {
+			entries = append(entries, entry[1]+"="+strconv.Itoa(life+unused))
 		}
 	}
-	return store(c, key, strings.Join(entries, " "), args[2]+"000")
+	return store(c, key, strings.Join(entries, " "), strconv.Itoa(life*60000))
 }

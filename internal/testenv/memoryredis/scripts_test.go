@@ -25,7 +25,7 @@ func TestScriptsInMemory(t *testing.T) {
 	pick := func(from ...string) string { return from[rng.IntN(len(from))] }
 	lease := l2.NewLease("")
 	value := func() string {
-		return pick("", "value", "*=1100 *&a=6100", "*&a=900 * =7 ", "20=1100 300=6100", l2.AbsentMarker, lease, lease, lease[:len(l2.ReservedPrefix+"lease\x00")], l2.NewWriteMarker(""), l2.ReservedPrefix)
+		return pick("", "value", "*=1100 *&a=6100", "*&a=900 * =7 ", "20=2 300=40", l2.AbsentMarker, lease, lease, lease[:len(l2.ReservedPrefix+"lease\x00")], l2.NewWriteMarker(""), l2.ReservedPrefix)
 	}
 	ttl := func() string { return pick("200000", "900000") }
 	arguments := map[string]func(held string) []string{
@@ -41,7 +41,7 @@ func TestScriptsInMemory(t *testing.T) {
 		lua.Probe:        func(string) []string { return nil },
 		lua.Unregister:   func(string) []string { return nil },
 
-		lua.LogTombstoneTTL: func(string) []string { return []string{pick("20", "300"), pick("1000", "5000"), "900"} },
+		lua.LogTombstoneTTL: func(string) []string { return []string{pick("20", "300"), pick("15", "900")} },
 	}
 	for _, script := range memoryredis.ScriptTexts() {
 		sha := fmt.Sprintf("%x", sha1.Sum([]byte(script)))

@@ -167,10 +167,25 @@ func TestFailSafeRevivesNothingAfterAShortTombstone(t *testing.T) {
 	}
 }
 
+func TestKeyTrackingSeesShortTombstonesThatResume(t *testing.T) {
+	for _, pause := range []time.Duration{4 * time.Minute, 10 * time.Minute, time.Hour} {
+		RunVirtual(t, pause.String(), func(t *testing.T) {
+			p := newFailSafePair(t, nearcache.RequireKeyTracking, time.Second)
+			Check(t, p.writer.Delete(Bounded(t), "other"))
+			time.Sleep(pause)
+			p.read(t)
+			time.Sleep(longer) // the item expires
+			Check(t, p.writer.Delete(Bounded(t), "k"))
+			time.Sleep(longer)
+			p.wantAnswer(t, false)
+		})
+	}
+}
+
 func TestKeyTrackingFailSafeAnswersBesideOtherDeletions(t *testing.T) {
 	for name, c := range map[string]struct{ writerMaxAge, pause time.Duration }{
-		"tombstones that last":           {days, 0},
-		"short tombstones of an old day": {time.Second, 2 * time.Hour},
+		"tombstones that last":                {days, 0},
+		"short tombstones of an earlier time": {time.Second, 11 * time.Minute},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			p := newFailSafePair(t, nearcache.RequireKeyTracking, c.writerMaxAge)
