@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/broadcast/rabbitmq
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229142124-66789b8a846a
+	github.com/go-nearcache/nearcache v0.0.0-20261229143849-92ab1a0243dd
 	github.com/rabbitmq/amqp091-go v1.16.0
 	go.uber.org/goleak v1.3.0
 )

@@ -7,8 +7,8 @@ replace github.com/go-nearcache/nearcache => ../..
 replace github.com/go-nearcache/nearcache/goredis => ../../goredis
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229142124-66789b8a846a
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20261229142124-66789b8a846a
+	github.com/go-nearcache/nearcache v0.0.0-20261229143849-92ab1a0243dd
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20261229143849-92ab1a0243dd
 	github.com/redis/go-redis/v9 v9.23.0
 	go.uber.org/goleak v1.3.0
 )
