@@ -122,17 +122,26 @@ func TestRueidis(t *testing.T) {
 			sets := lists.Map(r.keys, func(key string) rueidis.Completed { return client.B().Set().Key(Prefix + key).Value(key).Build() })
 			return errors.Join(lists.Map(client.DoMulti(ctx, sets...), rueidis.RedisResult.Error)...)
 		})
-		r.step("DoMultiCache of misses", read(multi, n, 0), func() error {
-			_, err := multi() // most of so many new keys fill L1 at their second read
-			return err
-		})
+		// warm repeats a read until it only hits. The budget spreads the fills of so many new keys over several reads.
+		warm := func(get func() ([]rueidis.RedisMessage, error)) func() error {
+			return func() (err error) {
+				for range 8 {
+					if err = read(get, n, n)(); err == nil {
+						break
+					}
+					r.settle()
+				}
+				return err
+			}
+		}
+		r.step("DoMultiCache of misses", read(multi, n, 0), warm(multi))
 		r.step("DoMultiCache of hits", read(multi, n, n))
 		values := make(map[string]string)
 		for i, key := range full {
 			values[key] = r.keys[i]
 		}
 		r.step("MSET", func() error { return rueidis.MSet(client, ctx, values)[full[0]] })
-		r.step("MGET of misses", read(mget, n, 0))
+		r.step("MGET of misses", read(mget, n, 0), warm(mget))
 		r.step("MGET of hits", read(mget, n, n))
 		r.step("DEL", func() error { return client.Do(ctx, client.B().Del().Key(full...).Build()).Error() }, read(mget, 0, 0))
 	})
