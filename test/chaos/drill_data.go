@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
@@ -57,9 +58,8 @@ type outsider struct {
 	gate    sync.Mutex              // held around each write
 	clients []redis.UniversalClient // one, except in a ring: each of its servers has every key, so none is lost when the ring changes
 
-	announces bool // a client has RequireBus
-	bus       *broadcast.Bus
-	announcer *nearcache.Client // has the bus and no Redis; nil until it is needed
+	announces bool           // a client has RequireBus
+	bus       *broadcast.Bus // nil until it is needed
 }
 
 // connect replaces the clients. The caller holds the gate, or nobody writes yet.
@@ -95,13 +95,10 @@ func (w *outsider) close() {
 	w.clients = nil
 	ctx, cancel := context.WithTimeout(context.Background(), closeDeadline)
 	defer cancel()
-	if w.announcer != nil {
-		_ = w.announcer.Close(ctx)
-	}
 	if w.bus != nil {
 		_ = w.bus.Close(ctx)
 	}
-	w.announcer, w.bus = nil, nil
+	w.bus = nil
 }
 
 // announce tells the clients with RequireBus of a write, as another program must.
@@ -111,12 +108,12 @@ func (w *outsider) announce(ctx context.Context, key int) (err error) {
 			return err
 		}
 	}
-	if w.announcer == nil {
-		if w.announcer, err = nearcache.Open(ctx, nearcache.Options{Bus: w.bus}); err != nil {
-			return err
-		}
-	}
-	return w.announcer.Invalidate(ctx, w.site.storedKey(key))
+	name := w.site.storedKey(key)
+	return w.bus.Publish(ctx, broadcast.Message{
+		Topic: nearcache.BusTopic, Type: "keys", Version: 1,
+		Headers: map[string]string{"nearcache-redis": "yes"},
+		Payload: append(binary.AppendUvarint(nil, uint64(len(name))), name...),
+	})
 }
 
 // stock writes every key that exists.
