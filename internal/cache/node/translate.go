@@ -3,7 +3,6 @@ package node
 import (
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
@@ -21,10 +20,20 @@ func (l *listener) Translate(key string) {
 			return
 		}
 	}
-	isItem := lists.UnderOneOf(key, l.Prefixes) && !strings.Contains(key, l2.ReservedPrefix)
-	if isItem && !l.NoRedis {
+	if !l.NoRedis && l.isLoaded(key) {
 		l.Remote.QueueInvalidation(key)
 	}
+}
+
+// isLoaded reports whether a key is an item of a cache with a loader. Redis may hold the only copy of any other key,
+// which a program has set before it announced that through a client without Redis.
+func (l *listener) isLoaded(key string) bool {
+	for c := range l.Caches.Holders(key) {
+		if c.Typed != nil {
+			return c.Supply.HasLoader() && !strings.Contains(key, l2.ReservedPrefix)
+		}
+	}
+	return false
 }
 
 // TranslateEverything implements peers.News. It spares the caches whose items no loader would restore.

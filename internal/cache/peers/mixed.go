@@ -51,7 +51,7 @@ func (l *Link) translates(sender senderKind) bool {
 const mixedFor = 10 * time.Minute
 
 const (
-	reasonWithoutRedis = "a node without Redis writes, and this node deletes those keys in Redis: " +
+	reasonWithoutRedis = "a node without Redis writes, and this node deletes those keys in Redis if their cache has a loader: " +
 		"give all nodes the same Options.Redis"
 	reasonUnknown = "an older release or another program writes, and Redis keeps the old values if that writer has no Redis: " +
 		"see \"Adding Redis to a fleet\" in docs/transports.md"

@@ -123,13 +123,26 @@ func TestNodeWithoutRedisDeletesNothingElse(t *testing.T) {
 	inMixedFleets(t, "spared", func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
 		Check(t, StringCache(t, upgraded.Client, nil).Set(t.Context(), "k", "the only copy"))
 		SetAll(t, f.redis, []string{"another service"}, func(int) string { return "its value" })
-		Check(t, old.Invalidate(t.Context(), "another service"))
+		Check(t, old.Invalidate(t.Context(), "another service", Prefix+"k"))
 		Check(t, old.Flush(t.Context()))
 		time.Sleep(time.Second)
 		for _, key := range []string{Prefix + "k", "another service"} {
 			if _, ok := Stored(t, f.redis, key); !ok {
 				t.Errorf("Redis has lost %q", key)
 			}
+		}
+	})
+}
+
+// A program has set the key in Redis, and announces that through a client without Redis.
+func TestAnnouncementKeepsAKeyThatNoCacheLoads(t *testing.T) {
+	t.Parallel()
+	inMixedFleets(t, "no cache", func(t *testing.T, f *boundedFleet, announcer, _ fleetNode) {
+		SetAll(t, f.redis, []string{Prefix + "k"}, func(int) string { return "the only copy" })
+		Check(t, announcer.Invalidate(t.Context(), Prefix+"k"))
+		time.Sleep(time.Second)
+		if _, ok := Stored(t, f.redis, Prefix+"k"); !ok {
+			t.Error("Redis has lost the key")
 		}
 	})
 }
