@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// costOfTelling is what it costs the server to tell one client of one change. docs/operations.md plans with the same figure.
+// costOfTelling is what it costs the server to tell one client of one change. docs/fleets.md plans with the same figure.
 const costOfTelling = 2 * time.Microsecond
 
 // mostRows is how many prefixes people are shown.

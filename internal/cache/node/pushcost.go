@@ -11,7 +11,7 @@ import (
 
 const (
 	// pushesPerHit is safely above the break-even point, where Redis uses as much CPU time as without any L1.
-	// See "Planning a fleet" in docs/operations.md.
+	// See "Planning a fleet" in docs/fleets.md.
 	pushesPerHit = 2
 
 	// minCostlyPushes is the least number of pushes in a costly minute. Fewer take under a thousandth of a core.
