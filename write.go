@@ -102,7 +102,7 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 //
 // With Config.Store, a lock in Redis makes the updates of one key run one at a time in the fleet. Update waits for it until ctx ends.
 // Invalidations, other writes and failures do not end the lock, but a Store that outlasts Config.LoadTimeout does. Set and Delete do
-// not wait for the lock. See docs/guarantees.md for all limits.
+// not wait for the lock. See docs/limits.md for all limits.
 //
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
 func (c *Cache[V]) Update(ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption) (V, error) {

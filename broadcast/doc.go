@@ -4,7 +4,7 @@
 // # Guarantees
 //
 // Delivery. A message that is published after [Bus.Subscribe] returns is delivered to the handler once, or reported to it as a [Gap].
-// A transport with replay loses nothing over a lost connection. docs/guarantees.md lists the losses that a broker makes undetectable.
+// A transport with replay loses nothing over a lost connection. docs/limits.md lists the losses that a broker makes undetectable.
 //
 // Order. Messages of one origin (one bus) and topic arrive in the order of publishing. On a transport without order the bus waits up to
 // Options.ReorderWindow for late ones. A gap arrives at the position of the loss. Different origins or topics have no order.

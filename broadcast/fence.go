@@ -22,7 +22,7 @@ const slowFence = 10 * time.Second
 
 // Fence returns nil once the handler has finished with every message that any node's Publish had acknowledged before the call, or with
 // a gap in its place. That gap is closed, so the handler has seen [Gap.MustFlush]. Messages from before Subscribe returned do not count,
-// nor do the undetectable losses in docs/guarantees.md.
+// nor do the undetectable losses in docs/limits.md.
 //
 // Concurrent calls on a topic share their round trips to the broker. Other nodes receive nothing.
 //

@@ -17,7 +17,7 @@ import (
 // With any other Harness, a transport must have a fence exactly if it is a broadcast.Fencer.
 type FenceDeclarer interface{ HasFence() bool }
 
-// FenceExcluder is a Harness with faults that a fence cannot see: the undetectable losses of docs/guarantees.md, and a deposed leader
+// FenceExcluder is a Harness with faults that a fence cannot see: the undetectable losses of docs/limits.md, and a deposed leader
 // that still answers. fault is the name in the accounting line. Under such a fault, the suite fences only when messages flow again.
 type FenceExcluder interface{ ExcludesFence(fault string) bool }
 
