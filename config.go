@@ -171,7 +171,8 @@ type Config[V any] struct {
 	// With RequireKeyTracking and without a loader, L1 remembers it for at most Options.MaxStaleness.
 	NegativeTTL time.Duration
 
-	// LoadTimeout ends the context of a load. It is also how long readers without a deadline wait for a node that died during a load. Default 5 s.
+	// LoadTimeout ends the context of a load. Default 5 s. If a node dies during a load, readers without a deadline
+	// wait for LoadTimeout plus Options.RemoteTimeout.
 	//
 	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its readers get an error that
 	// wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded again. While 1000 abandoned calls of a cache are

@@ -30,6 +30,7 @@
 //   - [NewTagged] invalidates groups of items, such as all of one tenant, with one call.
 //   - [Fresh] and [MaxStaleness] set the staleness bound of one read.
 //   - [Client.Rueidis] and package goredis serve the commands of an existing Redis client from L1.
+//   - Package session lets a user read their own writes on every node.
 //   - Options.Bus keeps caches coherent by messages, without Redis.
 //   - Package embedded replaces Redis for a service that runs as one process.
 //   - Config.NoMarkers and Config.NotFound let a service replace its own cache code: see docs/cache-aside.md.
@@ -51,11 +52,10 @@
 //
 // That is the default mode. [RequireKeyTracking] keeps the guarantees with fewer pushes, for large fleets.
 // [RequireBus] keeps the guarantees without tracking, for writes through this library.
-// [Degrade], [ServeStale], Config.FailSafe, Config.NoMarkers, Options.Bus alone and the drop-in clients weaken some of them. The main
-// exclusions are a change of the source without an invalidation, writes that Redis loses in a failover, SWAPDB, and the time for which
-// the machine is suspended.
+// [Degrade], [ServeStale], Config.FailSafe, Config.NoMarkers and Options.Bus alone weaken some of them.
 //
-// docs/guarantees.md has all seven guarantees, their modes and their exclusions. docs/coherence.md proves them.
+// docs/guarantees.md has all seven guarantees, and lists their main exclusions, such as a commit without an
+// invalidation. docs/limits.md has the rare ones, and docs/coherence.md has the proofs.
 //
 // # Markers in Redis
 //
@@ -64,7 +64,8 @@
 //
 // # Concurrency
 //
-// All methods of Client and Cache may be called from any goroutine. A loader runs on its own goroutine. Close leaves none behind.
+// All methods of Client and Cache may be called from any goroutine. A loader runs on its own goroutine.
+// [Client.Close] ends the client's goroutines, with the exceptions that it lists.
 //
 // # Callbacks
 //

@@ -89,13 +89,15 @@ type Options struct {
 	// While the broker is known to be down, writes return ErrPending, and a load is reused for MaxStaleness.
 	Bus *broadcast.Bus
 
-	// MaxStaleness bounds reads from L1. A read never returns a value that had been overwritten for longer than this when it began.
+	// MaxStaleness is how long after a key has changed in Redis a read may still return its old value. The bound counts
+	// to the start of the read, and also holds on a dead connection.
 	// Default 1 s; from 5 ms to 10 minutes. The heartbeat interval is a quarter of it, or an eighth if replicas are
 	// read or followed, but at most 1 s.
 	MaxStaleness time.Duration
 
-	// MaxBytes is the budget of L1 for all caches of the client: values, keys and bookkeeping. Default 64 MiB; from 1 MiB.
-	// Each cache takes about 4 KB of it, and New does not refuse caches that exceed the budget by themselves.
+	// MaxBytes is the budget of L1 for all caches of the client: values, keys and bookkeeping. Default 64 MiB;
+	// from 1 MiB to 1 TiB. Each cache takes about 4 KB of it, and New does not refuse caches that exceed the budget by
+	// themselves.
 	MaxBytes int64
 
 	// RemoteTimeout bounds one round trip to Redis. After it, a read goes on to the loader. A read with a deadline also
@@ -198,14 +200,15 @@ const (
 
 func (p DisconnectPolicy) String() string { return nameOf(p, "BypassLocal", "ServeStale", "FailReads") }
 
-// A TrackingPolicy says what a client does if the server sends no invalidations. The server may be too old, a proxy may be in the way,
-// or the ACL may forbid tracking.
+// A TrackingPolicy chooses where a client's invalidations come from, and what the client does if it gets none.
 type TrackingPolicy int
 
 const (
-	// RequireTracking fails Open with an error that says why. It is the default. If tracking is lost later, Options.OnDisconnect applies.
+	// RequireTracking lets Redis push every change under Options.Prefixes. It is the default. If the server, a proxy or
+	// the ACL prevents that, Open fails with the reason. If tracking is lost later, Options.OnDisconnect applies.
 	RequireTracking TrackingPolicy = iota
-	// Degrade continues in the best available Mode, reports it, and returns to ModeTracking as soon as possible.
+	// Degrade is RequireTracking while Redis pushes. Otherwise the client continues in the best available Mode,
+	// reports it, and returns to ModeTracking as soon as possible.
 	Degrade
 	// RequireBus takes invalidations from Options.Bus instead of Redis, which is optional then. MaxStaleness, Fresh, Fence and OnDisconnect
 	// apply to the bus, and cover every write that has returned nil on a node with this setting. A write that the broker has not accepted
@@ -244,8 +247,9 @@ type Verify struct {
 	// SampleRate is the share of hits that is compared, from 0 to 1. Default 0: none.
 	SampleRate float64
 
-	// MaxPerSecond limits the client's comparisons, each of which costs three small round trips. Further samples are skipped.
-	// The later reads of a request would then seldom be checked, so choose a SampleRate that stays below the limit.
+	// MaxPerSecond limits the client's comparisons, each of which costs three small round trips. It spaces them evenly,
+	// and skips the samples in between. Too many samples therefore favor the first read of each request, and hide
+	// faults in the later ones. So choose a SampleRate that stays below the limit.
 	// Default 10; from 1 to 1000.
 	MaxPerSecond int
 

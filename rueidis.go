@@ -61,7 +61,7 @@ const rueidisName = "rueidis"
 //   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first reached.
 //
 // The helpers of rueidis, such as MSetNX, MDel and MGetCache, give this client a pipeline where they would send one
-// command. docs/migrating.md lists the differences.
+// command. docs/migrating.md and docs/limits.md list the differences.
 //
 // Blocking commands, subscriptions, Dedicated, streams and Nodes work as in rueidis, and outlast a stall of Redis. A
 // message handler may read through the client. Close also closes this client, and later calls fail with

@@ -99,7 +99,7 @@ func TestRueidisMergedPipelinesKeepTheirReplies(t *testing.T) {
 	}
 }
 
-// The calls of these helpers equal a program's own pipelines, so each key gets its own reply. docs/migrating.md lists
+// The calls of these helpers equal a program's own pipelines, so each key gets its own reply. docs/limits.md lists
 // both differences from rueidis, with the remedies that this test uses.
 func TestRueidisHelpersThatAnswerForEachKey(t *testing.T) {
 	t.Parallel()

@@ -187,7 +187,7 @@ func TestRequireBusDerivedValues(t *testing.T) {
 	})
 }
 
-// docs/guarantees.md describes this message.
+// docs/transports.md describes this message.
 func TestRequireBusHearsAnotherProgram(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		f := newBoundedFleet(StartRedis(t))
