@@ -48,8 +48,20 @@ func (n *node) openMirror(ctx context.Context) (err error) {
 const slowWatch = 15 * time.Millisecond
 
 func (n *node) getMirrored(ctx context.Context, key int, options ...nearcache.ReadOption) (part, error) {
-	value, err := n.mirror.Get(ctx, keyNames[key], options...)
-	return partOf(key, value, err)
+	got, err := n.mirror.GetItem(ctx, keyNames[key], options...)
+	if n.mustReadAgain(got) {
+		return part{}, errServedStale
+	}
+	return partOf(key, got.Value, err)
+}
+
+var errServedStale = fmt.Errorf("%w: the mirror has answered under its StaleLimit", nearcache.ErrUnavailable)
+
+// mustReadAgain reports whether an audit has got an answer that StaleLimit allows even after a fence.
+// The audit cuts all connections, and the scan that follows may outlast a read. Outside an audit, the oracle judges
+// such an answer by StaleLimit.
+func (n *node) mustReadAgain(got mirror.Item[*item]) bool {
+	return n.calm.Load() && got.Stale && got.Age <= n.StaleLimit
 }
 
 // listMirror returns the state of every mirrored key. A key that All leaves out is absent.
@@ -61,6 +73,9 @@ func (n *node) listMirror(ctx context.Context, options ...nearcache.ReadOption) 
 	for listed, err := range n.mirror.All(ctx, options...) {
 		if err != nil {
 			return nil, err
+		}
+		if n.mustReadAgain(listed) {
+			return nil, errServedStale
 		}
 		key, err := keyOf(mirrored, listed.Key)
 		if err != nil {
