@@ -224,6 +224,36 @@ var nearMisses = []struct {
 		scenario{[]string{"NoMarkers"}, []step{{do: getItem}, {after: 5 * ms, do: invalidate, node: 1}, {after: 5 * ms, do: getItem, bound: fresh}}},
 		returnFirst(1),
 	}},
+	{"NoMarkers, and a value to store", "a loaded value is not withheld", cacheReader, mutant{
+		repeated(60*ms, "NoMarkers"), func(h *history, reads []*read) { reads[0].ended.at = h.loads[0].ended.at },
+	}},
+	{"a lease to release, beside NoMarkers", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{[]string{"NoMarkers beside markers", "MaxValueBytes"}, []step{{do: get, node: 1, key: largeKey}}},
+		func(h *history, _ []*read) { h.items[item{key: largeKey}].reads[0].ended.at = h.loads[0].ended.at },
+	}},
+	{"NoMarkers, and a fetch after another node's store", "one load per key", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: get, node: 1}, {after: 100 * ms, do: get}}}, loadAgain(1),
+	}},
+	{"NoMarkers, and a fetch after its node's store", "one load per key", cacheReader, mutant{
+		repeated(100*ms, "NoMarkers"), loadAgain(1),
+	}},
+	{"NoMarkers, and a read that can join its node's load", "a live node's load is not repeated", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: get}, {after: 10 * ms, do: get}}}, loadBeside(1, 0),
+	}},
+	{"two loads with leases, beside NoMarkers", "one load per key", cacheReader, mutant{
+		scenario{[]string{"NoMarkers beside markers"}, []step{{do: get, node: 1}, {after: 45 * ms, do: get, node: 1}}},
+		loadAgain(1),
+	}},
+	{"NoMarkers, and a single load", "derived values settle", derivedReader, mutant{
+		repeated(100*ms, "NoMarkers"), computeAgain,
+	}},
+	{"two loads with leases, beside NoMarkers", "derived values settle", derivedReader, mutant{
+		scenario{[]string{"NoMarkers beside markers"}, []step{{do: getItem, node: 1, repeat: 3, every: 100 * ms}}},
+		func(h *history, reads []*read) {
+			h.items[item{}].loads = append(h.items[item{}].loads, new(*h.loads[0]))
+			computeAgain(h, reads)
+		},
+	}},
 	{"a reader with more than half its time left", "a live node's load is not repeated", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, node: everyNode, deadline: 200 * ms}}},
 		func(h *history, _ []*read) {
