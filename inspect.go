@@ -398,7 +398,8 @@ func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string)
 			return
 		}
 	}
-	http.Error(w, fmt.Sprintf("no typed cache has a prefix of the key %q: keys of mirrors and drop-in clients cannot be explained", full), http.StatusNotFound)
+	const advice = "add the cache's prefix to the key, or give the parameter cache"
+	http.Error(w, fmt.Sprintf("no typed cache has a prefix of the key %q: %s", full, advice), http.StatusNotFound)
 }
 
 func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values) {

@@ -5,7 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -115,6 +117,8 @@ func (c *call) explainTable(key string, answers []answer[explanation]) {
 		columns[i][0], columns[i][1] = a.node.name, "no answer"
 		if a.err == nil {
 			copy(columns[i][1:], factsOf(a))
+		} else if missingCache(a.err) != "" {
+			columns[i][1] = "no such cache"
 		}
 	}
 	fmt.Fprintln(c.out, c.out.paint(bold, clean(key)))
@@ -183,11 +187,28 @@ func life(d time.Duration) string {
 	return brief(d).String()
 }
 
+// missingCache describes a node's answer that none of its typed caches matches the question. It returns "" for other
+// errors. A wrong path is a 404 too, so only the handler's words tell them apart.
+func missingCache(err error) string {
+	status, ok := errors.AsType[*statusError](err)
+	switch {
+	case !ok || status.code != http.StatusNotFound:
+		return ""
+	case strings.HasPrefix(status.page, "no typed cache has a prefix"):
+		return "has no typed cache for this key: add the cache's prefix to the key, or name the cache with -cache"
+	case strings.HasPrefix(status.page, "no typed cache is named"), strings.Contains(status.page, "holds derived values"):
+		return "cannot explain the key: " + status.page
+	}
+	return ""
+}
+
 // troublesOf says what is wrong with the nodes.
 func troublesOf(answers []answer[explanation]) []string {
 	troubles := []string{} // in JSON, none are an empty list
 	for _, a := range answers {
 		switch e := a.body; {
+		case missingCache(a.err) != "":
+			troubles = append(troubles, a.node.name+" "+missingCache(a.err))
 		case a.err != nil:
 			troubles = append(troubles, a.node.name+" does not answer: "+a.err.Error())
 		case e.Link.Mode == "tracking" && !e.Link.Live:

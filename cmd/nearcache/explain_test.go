@@ -50,6 +50,23 @@ func TestExplain(t *testing.T) {
 	}
 }
 
+// A node that has no cache for a key has answered, and the usual reason is a missing prefix.
+func TestExplainWithoutAMatchingCache(t *testing.T) {
+	t.Parallel()
+	s, _ := start(t, redistest.Config{})
+	f := startFleet(t, s, 1)
+	for arguments, want := range map[string]string{
+		"42":               "has no typed cache for this key: add the cache's prefix to the key, or name the cache with -cache",
+		"42 -cache people": `cannot explain the key: no typed cache is named "people"`,
+	} {
+		code, out, _ := called(t, bounded(t), wide, strings.Fields("explain "+arguments+" -nodes "+f.nodes)...)
+		says(t, out, want, "no such cache")
+		if code != exitProblem || strings.Contains(out, "answer") {
+			t.Errorf("explain %s: exit code %d:\n%s", arguments, code, out)
+		}
+	}
+}
+
 // One node was told of a change five seconds ago, and another serves what it has held for longer.
 func TestExplainFindsAMissedAnnouncement(t *testing.T) {
 	now := time.Now()

@@ -112,6 +112,16 @@ func askNodes[T any](ctx context.Context, c *call, nodes []node, question url.Va
 
 var errNoHandler = errors.New("nearcache.InspectHandler is not mounted there: correct the path")
 
+// A statusError is a response other than 200.
+type statusError struct {
+	code int
+	page string
+}
+
+func (e *statusError) Error() string {
+	return fmt.Sprintf("%d %s: %s", e.code, http.StatusText(e.code), e.page)
+}
+
 func (n node) ask(ctx context.Context, authorization string, question url.Values, into any) (date time.Time, err error) {
 	address := *n.url
 	query := address.Query()
@@ -139,7 +149,7 @@ func (n node) ask(ctx context.Context, authorization string, question url.Values
 		return date, err
 	case response.StatusCode != http.StatusOK:
 		page := n.secrets(authorization).Hide(strings.TrimSpace(string(body)))
-		return date, fmt.Errorf("%d %s: %s", response.StatusCode, http.StatusText(response.StatusCode), shorten(page, 200))
+		return date, &statusError{response.StatusCode, shorten(page, 200)}
 	case json.Unmarshal(body, into) != nil:
 		return date, errNoHandler
 	}

@@ -309,7 +309,7 @@ func (c *call) show(s *survey) {
 			rows = append(rows, []string{cmp.Or(clean(string(w.Prefix)), "(none)"), perSecond(w.Rate), percent(w.Share), percent(cost)})
 		}
 		c.out.table(rows)
-		c.out.wrap(0, fmt.Sprintf("CPU is the server's cost of sending the invalidations to %s.", plural(audience, "client")))
+		c.out.wrap(0, fmt.Sprintf("CPU is what a prefix would cost the server if %s tracked it.", plural(audience, "client")))
 	}
 	if len(s.Caches) > 0 {
 		rows := table{{"cache", "hits/s", "pushes/s", "writes", "evicts", "nodes", "unaffected"}}

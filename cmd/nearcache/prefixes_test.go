@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
-// Six of ten changes are of visits, three of carts and one of a user.
+// Six of ten changes are of visits, three of carts and one of a user. No node of startFleet tracks the carts.
 func writeMostlyVisits(t *testing.T, s *redistest.Server) {
 	t.Helper()
 	keys := []string{"user:7", "cart:1", "cart:2", "cart:3"}
@@ -48,7 +48,7 @@ prefix   changes/s  share   CPU
 visits:        283   60 %  <1 %
 cart:          141   30 %  <1 %
 user:           47   10 %  <1 %
-CPU is the server's cost of sending the invalidations to 2 clients.
+CPU is what a prefix would cost the server if 2 clients tracked it.
 
 Choose: Prefixes: []string{"cart:", "user:"}
 Leave out "visits:", unless it is read far more often than written: it causes 60 % of the invalidations.
@@ -69,7 +69,7 @@ func TestPrefixesChargesOnlyBroadcastClients(t *testing.T) {
 	defer perKey.Close()
 	writeMostlyVisits(t, s)
 	_, out, _ := called(t, bounded(t), wide, "prefixes", "redis://"+s.Addr(), "-for", look)
-	says(t, out, "3 tracking clients", "the 1 with per-key tracking", "invalidations to 2 clients")
+	says(t, out, "3 tracking clients", "the 1 with per-key tracking", "if 2 clients tracked it")
 }
 
 func TestPrefixesThatAFleetNeeds(t *testing.T) {
