@@ -19,7 +19,7 @@ import (
 // prefix is what Redis announces to the nodes. The program has it to itself.
 const prefix = "nearcache-live:"
 
-// bound is Options.MaxStaleness. It is longer than the default, so that a person can see it being kept.
+// bound is Options.MaxStaleness. It is twice the default, so that a person can watch it. The page's legend says so.
 const bound = 2 * time.Second
 
 // timeout bounds each request. It is long because a demo may share a busy machine with its Redis.

@@ -380,7 +380,7 @@ func TestScreenshots(t *testing.T) {
 	}
 	url := startProgram(t, "-writes", "700ms")
 	for _, scheme := range []string{"light", "dark"} {
-		b := openPage(t, url, scheme, 1280, 985)
+		b := openPage(t, url, scheme, 1280, 1040)
 		b.full()
 		b.click("#cut-C")
 		b.await("the node reads from Redis", `document.querySelector("#node-C .age").classList.contains("bypassed") && `+text("#node-C .recent")+` === "0 %"`)

@@ -148,7 +148,7 @@ function drawNode(state, frozen) {
 /** staleness is how stale a node's reads can be, and what answers them. The watermark counts only while L1 serves. */
 function staleness({ live, ageMs }, frozen) {
   if (live && ageMs <= boundMs) {
-    return { ageMs, bypassed: false, note: "staleness, at most" };
+    return { ageMs, bypassed: false, note: "since L1 was confirmed" };
   }
   if (frozen) { // a node reuses each load for as long as the bound allows
     return { ageMs: boundMs, bypassed: true, note: "at most, from the loader" };
@@ -175,9 +175,9 @@ function drawAge(node, state, frozen) {
   line.setAttribute("y1", y(boundMs));
   line.setAttribute("y2", y(boundMs));
   const label = $(".bound-label", element);
-  set(label, `bound ${duration(boundMs)}`);
+  set(label, `this demo's bound: ${duration(boundMs)}`);
   label.style.top = `${y(boundMs) * 2}%`;
-  set($("title", element), `Node ${state.name}: the staleness of its reads, within the bound of ${duration(boundMs)}`);
+  set($("title", element), `Node ${state.name}: the worst-case staleness of its reads, within the bound of ${duration(boundMs)}`);
 }
 
 function flash(cell) {
