@@ -69,33 +69,27 @@ func (cells buildCells) verdicts() (rows []row) {
 	return rows
 }
 
+// editVerdicts requires that an edit costs no more than with sturdyc. The target is three times rueidisaside's cost.
 func (cells buildCells) editVerdicts(own *buildCell, edited string, seconds func(*buildCell) float64) (rows []row) {
-	limits := []struct {
-		peer  sampleservice.Library
-		ratio float64
-		kind  string
-	}{
-		{sampleservice.Sturdyc, 1, "required"},
-		{sampleservice.Aside, 3, "target"},
+	against := func(peer *buildCell) (what string, cost float64, note string) {
+		what = fmt.Sprintf("%d types: CPU after an edit of %s, against %s", manyTypes, edited, peer.service.Library.Name)
+		return what, seconds(own) / seconds(peer), fmt.Sprintf(" (%.1f s to %.1f s)", seconds(own), seconds(peer))
 	}
-	for _, l := range limits {
-		peer := cells.find(l.peer, manyTypes)
-		if peer == nil {
-			continue
-		}
-		what := fmt.Sprintf("%d types: CPU after an edit of %s, against %s (%s)",
-			manyTypes, edited, l.peer.Name, l.kind)
-		note := fmt.Sprintf(" (%.1f s to %.1f s)", seconds(own), seconds(peer))
-		rows = append(rows, atMost(what, seconds(own)/seconds(peer), l.ratio, note))
+	if peer := cells.find(sampleservice.Sturdyc, manyTypes); peer != nil {
+		what, cost, note := against(peer)
+		rows = append(rows, row{what: what, figure: fmt.Sprintf("%.2f×%s", cost, note)}, requiredAtMost(cost, 1))
+	}
+	if peer := cells.find(sampleservice.Aside, manyTypes); peer != nil {
+		what, cost, note := against(peer)
+		rows = append(rows, atMost(what, cost, 3, note))
 	}
 	return rows
 }
 
-func megabyteVerdicts(what, format string, figure, required, target float64) []row {
-	result := fmt.Sprintf(format, figure)
+func megabyteVerdicts(what, format string, figure, limit, target float64) []row {
 	return []row{
-		{what + " (required)", result, fmt.Sprintf("≤ %g MB", required), figure <= required},
-		{what + " (target)", result, fmt.Sprintf("≤ %g MB", target), figure <= target},
+		{what, fmt.Sprintf(format, figure), fmt.Sprintf("≤ %g MB", target), figure <= target},
+		required(fmt.Sprintf("≤ %g MB", limit), figure <= limit),
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -10,8 +9,6 @@ import (
 
 // deletions compares the deletion of an item with the DEL that it sends, for callers whose context cannot end and for others, who may leave before the
 // deletion has ended. Each key is there, and is deleted once.
-//
-// The target is 1.05 times what a deletion cost at commit 579bca4 in the same measurement.
 func deletions(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	data, err := bare(server)
 	if err != nil {
@@ -45,7 +42,7 @@ func deletions(ctx context.Context, server *redistest.Server, rounds int) ([]row
 	}, func(i int) { remove(endless, ids[n+i]) }, func(i int) { remove(ending, ids[2*n+i]) })
 	del, near, apart := percentile(times[0], 0.5), percentile(times[1], 0.5), percentile(times[2], 0.5)
 	return []row{
-		atMost("Delete, p50 against a bare DEL", ratio(near, del), 1.1, fmt.Sprintf(" (%v to %v)", near, del)),
-		atMost("the same, with a context that can end", ratio(apart, del), 1.1, fmt.Sprintf(" (%v to %v)", apart, del)),
+		atMost("Delete, p50 against a bare DEL", ratio(near, del), 1.1, timed(near, del)),
+		atMost("the same, with a context that can end", ratio(apart, del), 1.1, timed(apart, del)),
 	}, nil
 }

@@ -15,6 +15,9 @@ import (
 const hotKeys = 1024
 
 // derivedHits compares hits of derived values with plain hits, and plain hits while a Compute runs with those while none does.
+//
+// A derived hit also checks its input set, which is another cache line. It never visits the inputs.
+// While a Compute runs, every hit searches its context, because only that tells whether the hit is an input.
 func derivedHits(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	client, cache, ids, err := openHot(ctx, server)
 	if err != nil {
@@ -64,8 +67,10 @@ func derivedHits(ctx context.Context, server *redistest.Server, rounds int) ([]r
 		{what: "a plain hit", figure: thousandths(times["plain"])},
 		{what: "a derived hit with 1 input", figure: thousandths(times["one"])},
 		atMost("plain hit while a Compute runs, against a plain hit", ratio(times["computing"], times["plain"]), 1.05, raced(times["computing"], times["plain"])),
-		atMost("derived hit with 1 input, against a plain hit", ratio(times["one"], times["plain"]), 1.2, raced(times["one"], times["plain"])+" (required: 2×)"),
-		atMost("derived hit with 100 inputs, against a plain hit", ratio(times["hundred"], times["plain"]), 1.2, raced(times["hundred"], times["plain"])+" (required: 2×)"),
+		atMost("derived hit with 1 input, against a plain hit", ratio(times["one"], times["plain"]), 1.2, raced(times["one"], times["plain"])),
+		requiredAtMost(ratio(times["one"], times["plain"]), 2),
+		atMost("derived hit with 100 inputs, against a plain hit", ratio(times["hundred"], times["plain"]), 1.2, raced(times["hundred"], times["plain"])),
+		requiredAtMost(ratio(times["hundred"], times["plain"]), 2),
 		{"allocations of a derived hit", fmt.Sprintf("%.2f", objects), "0", objects < 0.01},
 	}, nil
 }

@@ -80,6 +80,7 @@ func dropIns(ctx context.Context, server *redistest.Server, rounds int) (rows []
 		rows = append(rows,
 			atMost(w.name+": Redis commands, against plain go-redis", float64(sent[1])/float64(sent[0]), 1.1, ""),
 			atMost("  time, against the floor: plain go-redis while a connection discards the invalidations", ratio(times["attached"], times["floor"]), 1.05, ""),
+			requiredAtMost(ratio(times["attached"], times["floor"]), 1.2),
 			untargeted("  throughput, against plain go-redis", ratio(times["plain"], times["attached"])))
 	}
 	share, err := hashShare(ctx, attached, near)

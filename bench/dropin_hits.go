@@ -143,22 +143,21 @@ func hitShares(ctx context.Context, server *redistest.Server, admin *redis.Clien
 func (w hitWorkload) rows(attached, own, plain hitResult) []row {
 	percent := func(share float64) string { return fmt.Sprintf("%.1f %%", 100*share) }
 	latency := func(r hitResult) string { return fmt.Sprintf("%d (%d)", r.mean.Microseconds(), r.p99.Microseconds()) }
-	target := ""
+	rows := []row{{what: w.name + ": share from L1 alone", figure: percent(attached.hits)}}
 	if w.leastHits > 0 {
-		target = "≥ " + percent(w.leastHits)
+		rows = append(rows, required("≥ "+percent(w.leastHits), attached.hits >= w.leastHits))
 	}
 	commands := untargeted("  Redis commands, against plain go-redis", attached.commands/plain.commands)
 	if w.mostCommands > 0 {
 		commands = atMost(commands.what, attached.commands/plain.commands, w.mostCommands, "")
 	}
 	latencies := latency(attached) + ", " + latency(own) + ", " + latency(plain)
-	return []row{
-		{w.name + ": share from L1 alone", percent(attached.hits), target, attached.hits >= w.leastHits},
-		{"  with the cache of go-redis " + redis.Version(), percent(own.hits), "", true},
+	return append(rows,
+		row{"  with the cache of go-redis " + redis.Version(), percent(own.hits), "", true},
 		commands,
 		untargeted("  bytes from Redis, against plain go-redis", attached.bytes/plain.bytes),
-		{"  µs per request, mean (p99): attached, go-redis's cache, plain", latencies, "", true},
-	}
+		row{"  µs per request, mean (p99): attached, go-redis's cache, plain", latencies, "", true},
+	)
 }
 
 // reset gives the workload's keys their first values.

@@ -182,7 +182,8 @@ func (s sketchedCache) ProcessPipelineHook(next redis.ProcessPipelineHook) redis
 	}
 }
 
-// nearFloor is the target of a time, as a multiple of its floor.
+// nearFloor is the target of a time, as a multiple of its floor: the measured minimum cost of any client-side cache.
+// A hit adds the lookup.
 const nearFloor = 1.15
 
 // againstFloor returns the rows of a time against its floor, and against that of a sketchedCache.
@@ -289,7 +290,7 @@ func (b *goRedisBench) maps(ctx context.Context, rounds int) ([]row, error) {
 	}, nil
 }
 
-// pipelines reads 100 keys together, of which 10 are never held.
+// pipelines reads 100 keys together, of which 10 are never held. Beyond the floor, those 10 fill L1.
 func (b *goRedisBench) pipelines(ctx context.Context, rounds int) (rows []row, err error) {
 	large := make([]string, pipelineHeld)
 	for i := range large {
@@ -381,6 +382,7 @@ func (b *goRedisBench) serverTime(ctx context.Context, do func()) (time.Duration
 }
 
 // misses times the first read of keys, which fills nothing after so many, and the second, which fills L1.
+// A hook cannot see the connection, so each fill also sends INFO server, to prove which server replied.
 func (b *goRedisBench) misses(ctx context.Context, rounds int) ([]row, error) {
 	data, err := bare(b.server)
 	if err != nil {

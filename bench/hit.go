@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// hits compares a read that is served from memory.
+// hits compares a read that is served from memory. Every hit must read the clock, to check the bound.
 func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	const n = 1024 // a power of two, so that picking a key costs nothing to speak of
 	data, err := bare(server)

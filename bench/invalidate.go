@@ -117,7 +117,7 @@ func invalidations(ctx context.Context, server *redistest.Server, rounds int) ([
 	}
 	push, evict := percentile(pushTimes, 0.5), percentile(evictTimes, 0.5)
 	return []row{
-		atMost("write to evict, p50 against the bare push", ratio(evict, push), 1.2, fmt.Sprintf(" (%v to %v)", evict, push)),
+		atMost("write to evict, p50 against the bare push", ratio(evict, push), 1.2, timed(evict, push)),
 		{"keys written by MSETs of 500 and forgotten a second, half of them held", fmt.Sprintf("%.0f, the last %v after its write", rate, behind.Round(time.Millisecond)), "≥ 500000", rate >= 500_000},
 		atLeast("the same, against a link that only hears of them", rate/median(possible[1:]), 0.9, fmt.Sprintf(" (to %.0f a second)", median(possible[1:]))),
 	}, nil

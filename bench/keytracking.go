@@ -10,6 +10,7 @@ import (
 )
 
 // keyTracking compares a hit and a miss under RequireKeyTracking with those under BCAST.
+// The miss shares the tracking connection, so other goroutines write and read it.
 func keyTracking(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	defer server.Command(ctx, "FLUSHALL")
 	byKey := nearcache.Options{Tracking: nearcache.RequireKeyTracking}
@@ -22,8 +23,8 @@ func keyTracking(ctx context.Context, server *redistest.Server, rounds int) ([]r
 		return nil, err
 	}
 	own, bcast := times[0], times[1]
-	miss := atMost("miss with RequireKeyTracking, p50 against BCAST", ratio(own, bcast), 1.3, timed(own, bcast))
-	return []row{hit, miss}, nil
+	miss := atMost("miss with RequireKeyTracking, p50 against BCAST", ratio(own, bcast), 1, timed(own, bcast))
+	return []row{hit, miss, requiredAtMost(ratio(own, bcast), 1.3)}, nil
 }
 
 // missTimes opens a node for each of the options, and returns its median time of n misses that Redis serves.

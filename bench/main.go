@@ -118,6 +118,7 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 	fmt.Printf("%s\n\n", setup)
 
 	missed := 0
+	var failed []string
 	for _, s := range chosen {
 		began := time.Now()
 		r, err := s.run(ctx, server, rounds)
@@ -125,8 +126,12 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 		took := time.Since(began).Seconds()
-		fmt.Printf("%s (%.0f s)\n%s", s.name, took, r.format(table.text))
-		missed += r.missed()
+		fmt.Printf("%s (%.0f s)\n%s", s.name, took, r.text())
+		targets, requirements := r.shortfalls()
+		missed += targets
+		for _, figure := range requirements {
+			failed = append(failed, s.name+": "+figure)
+		}
 		if write {
 			if err := r.save(s.name, fmt.Sprintf("Measured on %s in %.0f s: %s.", began.Format(time.DateOnly), took, setup)); err != nil {
 				return err
@@ -135,6 +140,12 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 	}
 	if missed > 0 {
 		fmt.Printf("%d figures miss their targets\n", missed)
+	}
+	for _, figure := range failed {
+		fmt.Println(failedVerdict, figure)
+	}
+	if write {
+		return updateManual()
 	}
 	return nil
 }

@@ -51,6 +51,7 @@ func heap() int64 {
 }
 
 // smallEntries compares values of 30 bytes in L1 with as many in a bare ristretto cache: the heap, and a cycle of the garbage collector.
+// The cycle is longer because both the index and ristretto point to each entry.
 func smallEntries(context.Context, *redistest.Server, int) ([]row, error) {
 	const n = 1_000_000
 	measure := func(open func() (fill func(key, value string), items func() int, end func())) (each float64, cycle time.Duration) {

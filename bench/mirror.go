@@ -34,12 +34,12 @@ func mirrors(ctx context.Context, _ *redistest.Server, rounds int) ([]row, error
 	if err != nil {
 		return nil, err
 	}
-	start := func(what string, near, bare time.Duration) row {
-		return atMost(what, ratio(near, bare), 1.3, fmt.Sprintf(" (%v to %v; required: 3×)", near.Round(time.Millisecond), bare.Round(time.Millisecond)))
+	start := func(what string, near, bare time.Duration) {
+		rows = append(rows, atMost(what, ratio(near, bare), 1.3, timed(near, bare)), requiredAtMost(ratio(near, bare), 3))
 	}
+	start("start with 100,000 keys, against SCAN, MGET, PTTL and decoding", small, smallBare)
+	start("the same with 1,000,000 keys", large, largeBare)
 	return append(rows,
-		start("start with 100,000 keys, against SCAN, MGET, PTTL and decoding", small, smallBare),
-		start("the same with 1,000,000 keys", large, largeBare),
 		row{what: "time per key, 1,000,000 keys against 100,000", figure: fmt.Sprintf("%.2f× (bare: %.2f×)", ratio(large, 10*small), ratio(largeBare, 10*smallBare))},
 	), nil
 }
@@ -48,6 +48,7 @@ func openMirror(ctx context.Context, client *nearcache.Client) (*mirror.Mirror[*
 	return mirror.New(ctx, client, mirror.Config[*product]{Name: "mirror", Prefix: prefix, MaxBytes: 2 << 30})
 }
 
+// mirrorReads compares reads of a mirror with a plain hit. Both must read the clock and hash the key.
 func mirrorReads(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	client, cache, ids, err := openHot(ctx, server)
 	if err != nil {
@@ -78,8 +79,10 @@ func mirrorReads(ctx context.Context, server *redistest.Server, rounds int) ([]r
 	}, 1, rounds)
 	return []row{
 		{what: "a plain hit", figure: thousandths(times["plain"])},
-		atMost("mirror hit, against a plain hit", ratio(times["hit"], times["plain"]), 0.8, raced(times["hit"], times["plain"])+" (required: 1.2×)"),
-		atMost("mirror absence with errors.Is, against a plain hit", ratio(times["absence"], times["plain"]), 0.8, raced(times["absence"], times["plain"])+" (required: 1.2×)"),
+		atMost("mirror hit, against a plain hit", ratio(times["hit"], times["plain"]), 0.8, raced(times["hit"], times["plain"])),
+		requiredAtMost(ratio(times["hit"], times["plain"]), 1.2),
+		atMost("mirror absence with errors.Is, against a plain hit", ratio(times["absence"], times["plain"]), 0.8, raced(times["absence"], times["plain"])),
+		requiredAtMost(ratio(times["absence"], times["plain"]), 1.2),
 	}, nil
 }
 

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // misses compares a read that Redis serves with the two commands that it sends. Every key is read once by a node that starts cold.
+// A miss adds request coalescing and the allocation of the entry.
 func misses(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	const n = 1 << 17
 	data, err := bare(server)
@@ -82,6 +84,7 @@ func misses(ctx context.Context, server *redistest.Server, rounds int) ([]row, e
 }
 
 // getMany compares a read of 100 items, 10 of which are missing, with an MGET of those 10.
+// The lookups and the result map alone give a floor near the target, or above it.
 func getMany(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	const n, hot, cold = 1 << 16, 90, 10
 	data, err := bare(server)
@@ -151,7 +154,7 @@ func getMany(ctx context.Context, server *redistest.Server, rounds int) ([]row, 
 	missed := float64(after.LocalMisses) / float64(rounds*500)
 	return []row{
 		atMost("GetMany of 100 with 10 missing, p50 against an MGET of the 10", ratio(near, plain), 1.2,
-			fmt.Sprintf(" (%v to %v; %.1f missed)", near, plain, missed)),
+			fmt.Sprintf(" (%v to %v; %.1f missed)", measure.Round(near), measure.Round(plain), missed)),
 		floor(ratio(floorTime, plain), "the MGET, the look-up of the 90 others, and the map"),
 	}, nil
 }

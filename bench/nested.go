@@ -32,8 +32,8 @@ func nestedValues(ctx context.Context, server *redistest.Server, rounds int) ([]
 	if err != nil {
 		return nil, err
 	}
-	rows := []row{graph}
-	for _, input := range []struct {
+	rows := graph
+	for i, input := range []struct {
 		name string
 		read func(context.Context, int) (int, error)
 	}{
@@ -48,16 +48,19 @@ func nestedValues(ctx context.Context, server *redistest.Server, rounds int) ([]
 			return nil, err
 		}
 		size := row{what: "heap of a value that reads " + input.name, figure: fmt.Sprint(bytes, " B")}
-		if len(rows) == 1 {
-			size.target, size.met = "≤ 500 B (required: 1 KB)", bytes <= 500
+		if i == 0 {
+			size.target, size.met = "≤ 500 B", bytes <= 500
+			rows = append(rows, size, required("≤ 1 KB", bytes <= 1000))
+		} else {
+			rows = append(rows, size)
 		}
-		rows = append(rows, size, row{"invalidating an input of 100,000 such values", took.Round(10 * time.Microsecond).String(), "≤ 10ms", took <= 10*time.Millisecond})
+		rows = append(rows, row{"invalidating an input of 100,000 such values", took.Round(10 * time.Microsecond).String(), "≤ 10ms", took <= 10*time.Millisecond})
 	}
 	return rows, nil
 }
 
 // unkeptGraph counts the computations for one read of 25 roles. Each inherits from the three roles of the next level.
-func unkeptGraph(ctx context.Context, client *nearcache.Client, cache *nearcache.Cache[*product]) (row, error) {
+func unkeptGraph(ctx context.Context, client *nearcache.Client, cache *nearcache.Cache[*product]) ([]row, error) {
 	const levels, n = 8, 25
 	var roles *derived.Cache[int, int]
 	roles, err := derived.New(client, derived.Config[int, int]{Name: "roles", Timeout: time.Minute, Compute: func(ctx context.Context, role int) (int, error) {
@@ -68,14 +71,18 @@ func unkeptGraph(ctx context.Context, client *nearcache.Client, cache *nearcache
 		return role, err
 	}})
 	if err != nil {
-		return row{}, err
+		return nil, err
 	}
 	_, err = roles.Get(ctx, 0)
 	stats := roles.Stats()
 	if err == nil && stats.NotKept != stats.Computations {
 		err = errors.New("a role was kept")
 	}
-	return atMost("computations for one read of n values that are not kept, against n", float64(stats.Computations)/n, 1, " (required: 2×)"), err
+	each := float64(stats.Computations) / n
+	return []row{
+		atMost("computations for one read of n values that are not kept, against n", each, 1, ""),
+		requiredAtMost(each, 2),
+	}, err
 }
 
 // dependents makes 100,000 values that all depend on the first product. It returns the heap of one, and the median time that the

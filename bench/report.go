@@ -1,19 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
-	"os"
 	"strings"
 	"text/tabwriter"
-
-	"github.com/go-nearcache/nearcache/internal/testenv/measure"
-)
-
-// The files that -write changes, relative to the directory bench.
-const (
-	resultsFile = "RESULTS.md"
-	readmeFile  = "../README.md"
 )
 
 // A report is the result of one suite.
@@ -24,7 +14,6 @@ type report struct {
 
 	chart     string // an SVG, or ""
 	chartFile string
-	headline  table // for the README, or nil
 }
 
 // A row is a figure and its target. Leading spaces in what make it a detail of the row above.
@@ -38,7 +27,20 @@ type row struct {
 // A table is lines of cells. The first line is the heading.
 type table [][]string
 
-const missedVerdict = "MISSED"
+// requiredName marks a row that has no figure of its own, but a limit that the figure above it must keep.
+const requiredName = "  required"
+
+// required returns the row of such a limit. A target may be missed, but a requirement must hold.
+func required(limit string, met bool) row { return row{what: requiredName, target: limit, met: met} }
+
+func requiredAtMost(ratio, limit float64) row {
+	return required(fmt.Sprintf("≤ %.2f×", limit), ratio <= limit)
+}
+
+const (
+	missedVerdict = "missed"
+	failedVerdict = "FAILED"
+)
 
 func (r row) verdict() string {
 	switch {
@@ -46,25 +48,49 @@ func (r row) verdict() string {
 		return ""
 	case r.met:
 		return "met"
+	case r.what == requiredName:
+		return failedVerdict
 	}
 	return missedVerdict
 }
 
-func (r report) missed() (n int) {
-	for _, row := range r.rows {
-		if row.verdict() == missedVerdict {
-			n++
+// shortfalls counts the missed targets, and describes the figures that fail a requirement.
+func (r report) shortfalls() (missed int, failed []string) {
+	for i, row := range r.rows {
+		switch row.verdict() {
+		case missedVerdict:
+			missed++
+		case failedVerdict:
+			above := r.rows[i-1]
+			what := strings.TrimSpace(above.what)
+			failed = append(failed, fmt.Sprintf("%s: %s, required %s", what, above.figure, row.target))
 		}
 	}
-	return n
+	return missed, failed
 }
 
-// format returns the rows and then the details, each followed by an empty line.
-func (r report) format(layout func(table) string) string {
+// text returns the report for contributors, with targets and requirements.
+func (r report) text() string {
 	rows := table{{"measurement", "result", "target", ""}}
 	for _, row := range r.rows {
 		rows = append(rows, []string{row.what, row.figure, row.target, row.verdict()})
 	}
+	return r.format(rows, table.text)
+}
+
+// markdown returns the report for users, with only the figures.
+func (r report) markdown() string {
+	rows := table{{"measurement", "result"}}
+	for _, row := range r.rows {
+		if row.what != requiredName {
+			rows = append(rows, []string{row.what, row.figure})
+		}
+	}
+	return r.format(rows, table.markdown)
+}
+
+// format returns the rows and then the details, each followed by an empty line.
+func (r report) format(rows table, layout func(table) string) string {
 	parts := []string{layout(rows)}
 	if r.intro != "" {
 		parts = append(parts, r.intro+"\n")
@@ -98,38 +124,4 @@ func (t table) markdown() string {
 		}
 	}
 	return text.String()
-}
-
-const resultsIntro = `# Benchmark results
-
-` + "`make bench`" + ` writes this page, so do not edit it. Client and server share one machine. × is a ratio of times unless the row says otherwise, and
-"a to b" gives both sides of a ratio. [README.md](README.md) describes the workloads and what limits each figure.
-`
-
-// save writes the chart and the headline, and replaces the suite's section of the results page.
-func (r report) save(name, setup string) error {
-	old, err := os.ReadFile(resultsFile)
-	if err != nil {
-		return err
-	}
-	sections := make(map[string]string)
-	for section := range strings.SplitSeq(string(old), "\n## ") {
-		title, body, _ := strings.Cut(section, "\n")
-		sections[title] = strings.TrimSpace(body)
-	}
-	sections[name] = strings.TrimSpace(setup + "\n\n" + r.format(table.markdown))
-	page := []string{resultsIntro}
-	for _, s := range suites {
-		page = append(page, fmt.Sprintf("## %s\n\n%s\n", s.name, cmp.Or(sections[s.name], "Not measured yet.")))
-	}
-	if r.chart != "" {
-		if err := os.WriteFile(r.chartFile, []byte(r.chart), 0o644); err != nil {
-			return err
-		}
-	}
-	err = os.WriteFile(resultsFile, []byte(strings.Join(page, "\n")), 0o644)
-	if err != nil || r.headline == nil {
-		return err
-	}
-	return measure.Insert(readmeFile, "make bench, "+name, r.headline.markdown())
 }

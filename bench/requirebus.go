@@ -81,7 +81,7 @@ func hitAgainstDefault(
 	return atMost(what, ratio(times["other"], times["default"]), 1.05, raced(times["other"], times["default"])), nil
 }
 
-// busWrites runs the workload of writes.go.
+// busWrites runs the workload of writes.go. Each write is also a message that every node reads.
 func busWrites(ctx context.Context, server *redistest.Server, rounds int) (row, error) {
 	const target = 0.8
 	net := new(network)

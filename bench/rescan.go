@@ -136,10 +136,11 @@ func rescansOfOneServer(ctx context.Context, rounds int) ([]row, error) {
 		nears, walks = append(nears, near), append(walks, walk)
 	}
 	near, walk := percentile(nears, 0.5), percentile(walks, 0.5)
-	note := fmt.Sprintf(" (%v to %v; required: 0.5×)", near.Round(time.Millisecond), walk.Round(time.Millisecond))
+	note := fmt.Sprintf(" (%v to %v)", near.Round(time.Millisecond), walk.Round(time.Millisecond))
 	return []row{
 		reconnect.row("after a reconnect"), flush.row("after a flush of another database"),
 		atMost("time until Get is local after a reconnect, against a scan in steps of 500 keys", ratio(near, walk), 0.2, note),
+		requiredAtMost(ratio(near, walk), 0.5),
 	}, nil
 }
 

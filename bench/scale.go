@@ -85,6 +85,7 @@ type scaleCell struct {
 }
 
 // scale measures what a fixed rate of requests costs Redis, as the fleet grows.
+// Redis's CPU time follows its round trips and pushes, not its commands, so cheaper scripts gain little.
 func scale(_ context.Context, _ *redistest.Server, rounds int) (report, error) {
 	chosen, err := chooseCells(*cellsFlag)
 	if err != nil {
@@ -113,7 +114,6 @@ func scale(_ context.Context, _ *redistest.Server, rounds int) (report, error) {
 	}
 	byTraffic := slices.Collect(slices.Chunk(groups, len(chosen.sizes)))
 	r.chartFile, r.chart = "../docs/fleet-cost.svg", drawScaleChart(byTraffic)
-	r.headline = scaleHeadline(byTraffic[1])
 	return r, nil
 }
 

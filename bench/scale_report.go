@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -57,26 +58,32 @@ func scaleReport(traffics []traffic, groups []scaleGroup) (r report) {
 	return r
 }
 
-// scaleLimits are what key tracking must reach on workloads A and B. README.md has the stricter targets.
+// scaleLimits are the targets and requirements of key tracking.
+//
+// It makes the same round trips as rueidisaside for a miss and a load, and adds the heartbeats that bound staleness.
+// Against plain cache-aside, a deletion costs a push and a fetch for each node that held the key.
 var scaleLimits = []struct {
-	what      string
-	figure    func(usage) float64
-	peer      string
-	workloads string
-	byNodes   map[int]float64
+	what             string
+	figure           func(usage) float64
+	peer             string
+	workloads        string
+	nodes            []int
+	target, required float64
 }{
-	{"socket writes", socketWrites, asideID, "AB", map[int]float64{30: 1.3, 100: 1.3}},
-	{"CPU", redisCPU, asideID, "AB", map[int]float64{30: 1.35, 100: 1.35}},
-	{"CPU", redisCPU, plainID, "B", map[int]float64{30: 0.7, 100: 1}},
+	{"socket writes", socketWrites, asideID, "AB", []int{30, 100}, 1, 1.3},
+	{"CPU", redisCPU, asideID, "AB", []int{30, 100}, 0.8, 1.35},
+	{"CPU", redisCPU, plainID, "B", []int{30}, 0.35, 0.7},
+	{"CPU", redisCPU, plainID, "B", []int{100}, 0.5, 1},
 }
 
 func (g scaleGroup) verdicts() (rows []row) {
 	for _, l := range scaleLimits {
-		own, peer, limit := g.cell(keysID), g.cell(l.peer), l.byNodes[g.nodes]
-		applies := limit > 0 && strings.Contains(l.workloads, g.traffic.name)
+		own, peer := g.cell(keysID), g.cell(l.peer)
+		applies := slices.Contains(l.nodes, g.nodes) && strings.Contains(l.workloads, g.traffic.name)
 		if applies && own != nil && peer != nil {
 			what := fmt.Sprintf("%v: Redis's %s with key tracking, against %s", g, l.what, peer.name)
-			rows = append(rows, atMost(what, own.against(peer, l.figure), limit, ""))
+			cost := own.against(peer, l.figure)
+			rows = append(rows, atMost(what, cost, l.target, ""), requiredAtMost(cost, l.required))
 		}
 	}
 	return rows
@@ -124,28 +131,14 @@ func (g scaleGroup) commandTable() table {
 	return t
 }
 
-// scaleHeadline returns the README's table, from the groups of one workload.
-func scaleHeadline(groups []scaleGroup) table {
-	t := table{{"Redis's CPU, against " + plainName}}
-	for _, c := range groups[0].cached() {
-		t = append(t, []string{c.name})
-	}
-	for _, g := range groups {
-		t[0] = append(t[0], fmt.Sprintf("%d nodes", g.nodes))
-		for i, c := range g.cached() {
-			t[i+1] = append(t[i+1], fmt.Sprintf("%.2f×", g.againstPlain(c)))
-		}
-	}
-	return t
-}
-
 // drawScaleChart returns an SVG with a row of panels for each workload, and a column for each fleet size.
 // All panels have the same scale.
 func drawScaleChart(byTraffic [][]scaleGroup) string {
 	const (
 		title                  = "Redis's CPU time by fleet size. 1× is plain cache-aside, and less is better."
 		width, margin          = 800, 12
-		left, column, barWidth = 180, 205, 150
+		left, column, barWidth = 180, 205, 140
+		labelWidth             = 45 // labels stand before the bars, where the 1× line cannot cross them
 	)
 	most := 1.0
 	for _, groups := range byTraffic {
@@ -169,11 +162,12 @@ func drawScaleChart(byTraffic [][]scaleGroup) string {
 		for i, g := range groups {
 			x := float64(left + i*column)
 			chart.Text(x, y+svg.Line, svg.Plain, fmt.Sprintf("%d nodes", g.nodes))
-			chart.Gridline(x+barWidth/most, baseline(0), baseline(len(bars)-1), "1×")
 			for bar, c := range g.cached() {
 				cost := g.againstPlain(c)
-				chart.Bar(x, baseline(bar), barWidth*cost/most, c.color, fmt.Sprintf("%.2f×", cost))
+				chart.Text(x, baseline(bar), svg.Plain, fmt.Sprintf("%.2f×", cost))
+				chart.Bar(x+labelWidth, baseline(bar), barWidth*cost/most, c.color, "")
 			}
+			chart.Gridline(x+labelWidth+barWidth/most, baseline(0), baseline(len(bars)-1), "1×")
 		}
 		y = baseline(len(bars))
 	}

@@ -35,7 +35,7 @@ var scaleStrategies = []scaleStrategy{
 	{keysID, "nearcache, key tracking", svg.Green, format[string].openKeyTracking},
 	{asideID, asideName, svg.Gray, format[string].openCountingAside},
 	{plainID, plainName, svg.Gray, format[string].openPlain},
-	{"goredis", "go-redis's cache", svg.Gray, format[string].openGoRedis},
+	{"goredis", "go-redis's built-in cache", svg.Gray, format[string].openGoRedis},
 }
 
 func (f format[V]) openKeyTracking(ctx context.Context, d deployment) (serviceNode, error) {

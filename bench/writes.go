@@ -27,6 +27,9 @@ const (
 )
 
 // A scenario is one table of the workload, with the throughput that nearcache must reach against other strategies.
+//
+// Each commit costs a deletion, a lease, a store and a read on each node. Readers of a busy key also wait for its one
+// load, whereas plain cache-aside loads in parallel, and keeps stale values.
 type scenario struct {
 	delay   time.Duration // added to each round trip
 	writes  float64       // the share of commits among the operations
@@ -323,7 +326,9 @@ func writeWorkload(ctx context.Context, server *redistest.Server, rounds int, va
 				return r, err
 			}
 			if reload = strconv.Itoa(trips); i == 0 {
-				r.rows = append(r.rows, row{"round trips from an invalidation to the next L1 hit, on the loading node", reload, "≤ 3", trips <= 3})
+				// A push does not say whose write it announces, so only a read can fill L1.
+				const what = "round trips from an invalidation to the next L1 hit, on the loading node"
+				r.rows = append(r.rows, row{what, reload, "≤ 2", trips <= 2}, required("≤ 3", trips <= 3))
 			}
 		}
 		reloads = append(reloads, []string{v.name, reload, v.staleness})

@@ -53,10 +53,12 @@ func (c *Chart) Text(x, y float64, style Style, text string) {
 	fmt.Fprintf(&c.body, `<text x="%.0f" y="%.0f" class="%s">%s</text>`+"\n", x, y, style, html.EscapeString(text))
 }
 
-// Bar draws a horizontal bar, followed by its label.
+// Bar draws a horizontal bar, followed by its label if it has one.
 func (c *Chart) Bar(x, y, length float64, color Color, label string) {
 	c.rectangle(x, y-11, length, 13, color)
-	c.Text(x+length+6, y, Plain, label)
+	if label != "" {
+		c.Text(x+length+6, y, Plain, label)
+	}
 }
 
 // Gridline marks a value of the scale for the bars from the baseline first to last. Its label is below them.

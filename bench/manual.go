@@ -1,0 +1,170 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+)
+
+// excerpts are the places where the manual quotes the results page, so that nobody copies a figure by hand.
+var excerpts = []struct {
+	file, name string
+	text       func(*quoter) string
+}{
+	{"../README.md", "stale reads", (*quoter).staleReads},
+	{"../README.md", "speed", (*quoter).speed},
+	{"../README.md", "build", (*quoter).build},
+	{"../docs/performance.md", "figures", (*quoter).figures},
+	{"../docs/fleets.md", "scale", (*quoter).scale},
+}
+
+// updateManual rewrites all excerpts from the results page, whichever suites have just run.
+func updateManual() error {
+	r, err := readResults()
+	if err != nil {
+		return err
+	}
+	for _, e := range excerpts {
+		q := &quoter{results: r}
+		text := e.text(q)
+		if q.err != nil {
+			return fmt.Errorf("%s: %w", e.file, q.err)
+		}
+		if err := measure.Insert(e.file, "make bench, "+e.name, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A quoter looks up figures, and collects the errors.
+type quoter struct {
+	results results
+	err     error
+}
+
+func (q *quoter) cell(suite, tableName, rowName, column string) string {
+	text, err := q.results.cell(suite, tableName, rowName, column)
+	q.err = errors.Join(q.err, err)
+	return text
+}
+
+func (q *quoter) result(suite, measurement string) string {
+	return q.cell(suite, "measurement", measurement, "result")
+}
+
+// number returns the number with which a figure begins.
+func (q *quoter) number(figure string) float64 {
+	first, _, _ := strings.Cut(figure, " ")
+	n, err := strconv.ParseFloat(strings.ReplaceAll(first, ",", ""), 64)
+	q.err = errors.Join(q.err, err)
+	return n
+}
+
+var (
+	quotedStrategies = []string{"nearcache", asideName, plainName, "jetcache-go", "go-redis/cache"}
+	quotedScenarios  = []string{"0.1 % writes", "1 % writes", "10 % writes"}
+)
+
+func (q *quoter) staleReads() string {
+	last := quotedScenarios[len(quotedScenarios)-1]
+	t := table{slices.Concat([]string{"stale reads"}, quotedScenarios, []string{"the stalest, at " + last})}
+	for _, name := range quotedStrategies {
+		cells := []string{name}
+		for _, s := range quotedScenarios {
+			cells = append(cells, q.cell("writes", s, name, "stale reads"))
+		}
+		t = append(t, append(cells, q.cell("writes", last, name, "stalest")))
+	}
+	return t.markdown()
+}
+
+func (q *quoter) speed() string {
+	rate := func(suite, scenario, name string) string {
+		thousands := math.Round(q.number(q.cell(suite, scenario, name, "reads/s")) / 1000)
+		return measure.Grouped(1000 * thousands)
+	}
+	first := quotedScenarios[0]
+	t := table{slices.Concat([]string{"reads per second"}, quotedScenarios, []string{"strings, " + first})}
+	for _, name := range quotedStrategies {
+		cells := []string{name}
+		for _, s := range quotedScenarios {
+			cells = append(cells, rate("writes", s, name))
+		}
+		t = append(t, append(cells, rate("strings", first, name)))
+	}
+	hits := []float64{
+		q.number(q.result("hit", "nearcache")),
+		q.number(q.result("features", "a hit with nothing set")),
+		q.number(q.result("derived", "a plain hit")),
+		q.number(q.result("mirror", "a plain hit")),
+		q.number(q.result("telemetry", "no SDK")),
+	}
+	const hit = "\nA hit allocates nothing, and takes %.0f to %.0f ns, depending on the benchmark suite.\n"
+	return t.markdown() + fmt.Sprintf(hit, slices.Min(hits), slices.Max(hits))
+}
+
+// build quotes the services with one cached type, whose rows come first.
+func (q *quoter) build() string {
+	both := func(column string) string {
+		own := q.cell(buildSuite, "contender", "nearcache.Cache", column)
+		return fmt.Sprintf("%s (%s with %s)", own, q.cell(buildSuite, "contender", asideName, column), asideName)
+	}
+	const format = "A small HTTP service with one cached type has a binary of %s.\n" +
+		"Rebuilding it after an edit takes a CPU time of %s.\n"
+	return fmt.Sprintf(format, both("binary"), both("edit of the handler"))
+}
+
+// quotedFigures are the rows of the table in docs/performance.md.
+var quotedFigures = []struct{ label, suite, measurement string }{
+	{"a hit, against otter with a TTL", "hit", "hit, against otter's GetIfPresent with TTL"},
+	{"what one tag adds to a hit", "features", "an item of a Tagged, with one tag"},
+	{"a `Get` hit of the go-redis drop-in", "goredis", "Get: attached"},
+	{"the same with go-redis's built-in cache", "goredis", "Get: own cache"},
+	{"a miss that Redis serves, p50, against `GET` and `PTTL`", "miss", "miss, p50 against a bare GET and PTTL"},
+	{
+		"`GetMany` of 100 keys with 10 misses, p50, against an `MGET` of the 10", "getmany",
+		"GetMany of 100 with 10 missing, p50 against an MGET of the 10",
+	},
+	{"`Delete`, p50, against `DEL`", "delete", "Delete, p50 against a bare DEL"},
+	{
+		"from a write to its eviction, p50, against the push alone", "invalidate",
+		"write to evict, p50 against the bare push",
+	},
+	{"Redis's writes with 10 nodes, against none", "trackers", "10 trackers of the written prefix"},
+	{"Redis's writes with 100 unrelated prefixes, against none", "trackers", "1 tracker of 100 other prefixes"},
+	{"heap of a full L1 with values of 32 B, against `MaxBytes`", "memory", "heap against MaxBytes, values of 32 B"},
+	{"the same with values of 1 KiB", "memory", "heap against MaxBytes, values of 1024 B"},
+	{"heap of 2,000 empty caches", "caches", "memory of 2,000 empty caches"},
+}
+
+func (q *quoter) figures() string {
+	t := table{{"measurement", "result", "suite"}}
+	for _, f := range quotedFigures {
+		link := fmt.Sprintf("[%s](../bench/%s#%[1]s)", f.suite, resultsFile)
+		t = append(t, []string{f.label, q.result(f.suite, f.measurement), link})
+	}
+	return t.markdown()
+}
+
+// scale quotes workload B.
+func (q *quoter) scale() string {
+	sizes := []string{"3 nodes", "30 nodes", "100 nodes"}
+	t := table{append([]string{"Redis's CPU, against " + plainName}, sizes...)}
+	for _, s := range scaleStrategies {
+		if s.id == plainID {
+			continue
+		}
+		cells := []string{s.name}
+		for _, size := range sizes {
+			cells = append(cells, q.cell("scale", "B, "+size, s.name, "ratio"))
+		}
+		t = append(t, cells)
+	}
+	return t.markdown()
+}
