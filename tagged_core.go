@@ -130,13 +130,29 @@ func (t *tagged) reader(options []ReadOption, hasLoader bool) tags.Reader {
 	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.items.reads.Loads()}
 }
 
+// unwrittenOption lets a read skip the fetch of items under a generation that it has just created.
+type unwrittenOption struct{}
+
+func (unwrittenOption) apply(o readthrough.Options) readthrough.Options {
+	o.Flags |= readthrough.Unwritten
+	return o
+}
+
+// optionsAt returns the options with which to read the item at a place.
+func optionsAt(place *tags.Place, options []ReadOption) []ReadOption {
+	if place.Unwritten {
+		return append(slices.Clip(options), unwrittenOption{})
+	}
+	return options
+}
+
 func (t *tagged) get(ctx context.Context, key string, options []ReadOption) (erased.Value, error) {
 	options = t.pinBypass(options)
-	location, err := t.index.Locate(ctx, key, t.reader(options, false))
+	place, err := t.index.LocateItem(ctx, key, t.reader(options, false))
 	if err != nil {
 		return erased.Value{}, err
 	}
-	hit, value, err := t.items.get(ctx, location, options)
+	hit, value, err := t.items.get(ctx, place.Location, optionsAt(&place, options))
 	if hit != nil {
 		return t.items.reads.Values.Of(hit), nil
 	}
@@ -148,20 +164,21 @@ func (t *tagged) getFunc(ctx context.Context, key string, load readthrough.Loade
 		t.items.member.entry.Supply.NoteGetFunc()
 	}
 	options = t.pinBypass(options)
-	location, err := t.index.Locate(ctx, key, t.reader(options, load != nil))
+	place, err := t.index.LocateItem(ctx, key, t.reader(options, load != nil))
 	if err != nil {
 		return readthrough.Result{Err: err}
 	}
-	return t.items.getItem(ctx, location, load, options)
+	return t.items.getItem(ctx, place.Location, load, optionsAt(&place, options))
 }
 
 func (t *tagged) getItem(ctx context.Context, key string, options []ReadOption) readthrough.Result {
 	options = t.pinBypass(options)
-	location, tag, err := t.index.LocateItem(ctx, key, t.reader(options, false))
+	place, err := t.index.LocateItem(ctx, key, t.reader(options, false))
 	if err != nil {
 		return readthrough.Result{Err: err}
 	}
-	item := t.items.getItem(ctx, location, nil, options)
+	item := t.items.getItem(ctx, place.Location, nil, optionsAt(&place, options))
+	tag := place.Stale
 	tagIsStaler := tag.Reason != nil && tag.Age >= item.Age
 	if tagIsStaler && errs.Failure(item.Err) == nil {
 		item.Stale, item.Age, item.Reason = true, tag.Age, tag.Reason
@@ -174,7 +191,10 @@ func (t *tagged) locateMany(
 	ctx context.Context, keys []string, options []ReadOption,
 ) (located []string, _ readthrough.Options, unlocated keyErrors) {
 	reader := t.reader(t.pinBypass(options), false)
-	locations, failures := t.index.LocateMany(ctx, keys, reader)
+	locations, failures, unwritten := t.index.LocateMany(ctx, keys, reader)
+	if unwritten {
+		reader.Options.Flags |= readthrough.Unwritten
+	}
 	located = locations[:0]
 	for i, err := range failures {
 		unlocated.add(keys[i], err)
@@ -189,7 +209,7 @@ func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOp
 	var failed error
 	err := t.items.warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
-			locations, failures := t.index.LocateMany(ctx, batch, tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}})
+			locations, failures, _ := t.index.LocateMany(ctx, batch, tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}})
 			for i, location := range locations {
 				if failed = failures[i]; failed != nil || !yield(location) {
 					return

@@ -41,6 +41,7 @@ type job struct {
 	reply    l2.Reply      // what Redis held at the last fetch
 	step     step          // what follows from the reply
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
+	unasked  bool          // Redis was not asked, because the key was missing a moment ago: see leaseUnwritten
 	entry    expiry.Entry  // of the fetched value: see examineFetched
 	bytes    int64         // that the value references: see examine
 	clipped  int64         // bytes of capacity that readonly.Clip has hidden from examine

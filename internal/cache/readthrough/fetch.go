@@ -24,6 +24,10 @@ func (r *read) fetch(ctx context.Context, flights []*flight) {
 		r.leaseWithoutFetch(flights[0])
 		return
 	}
+	if r.plan.unwritten && !slices.ContainsFunc(flights, r.needsFetch) {
+		r.leaseUnwritten(flights)
+		return
+	}
 	asking := r.registering(r.limitFetch(ctx), flights, false)
 	r.resolve(ctx, flights, r.ask(asking, flights, !r.plan.batch))
 }
@@ -57,10 +61,25 @@ func (r *read) mayPresume(f *flight) bool {
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
 
+// leaseUnwritten goes on as if a fetch had found the keys missing. A flight that gets no lease fetches its key then.
+func (r *read) leaseUnwritten(flights []*flight) {
+	for _, f := range flights {
+		f.Data.reply, f.Data.step, f.Data.unasked = l2.Reply{State: l2.Missing}, takeLease, true
+		r.count(&r.Counts.RemoteMisses)
+	}
+	r.enqueue(flights)
+}
+
+// needsFetch reports whether a flight of an unwritten key must ask Redis all the same, because it may send no lease.
+func (r *read) needsFetch(f *flight) bool {
+	leases := r.plan.lease == toFill && r.plan.loads() && r.Node.Remote.Healthy(f.Data.from)
+	return !leases || f.Data.replaces
+}
+
 // refetch asks the key's primary again, after a wait.
 func (r *read) refetch(ctx context.Context, f *flight) {
 	f.Data.status.set(progress{state: fetching})
-	f.Data.from, f.Data.presumed = r.owner(f.Data.key), false
+	f.Data.from, f.Data.presumed, f.Data.unasked = r.owner(f.Data.key), false, false
 	r.renew(f)
 	flights := []*flight{f}
 	r.ask(r.registering(ctx, flights, true), flights, true)
@@ -111,7 +130,7 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		f.Data.reply = replies[i]
 		f.Data.noteRegistration(ctx)
 	}
-	if r.plan.foreground && !r.plan.loads() {
+	if r.plan.foreground && !r.plan.loads() && !r.plan.anyType {
 		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
 		err := remote.RefuseOtherTypes(ctx, keys, replies)
 		for i, f := range flights {

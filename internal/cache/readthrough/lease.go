@@ -12,6 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -168,6 +170,9 @@ func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loa
 		r.resolve(ctx, []*flight{a.flight}, true)
 		return false
 	}
+	if a.Data.unasked && !a.leased() && refusedByRedis(a.refusal) {
+		a.refusal = nil // Redis still answers reads, so the flight fetches its key as after a lost race
+	}
 	known := r.factsOf(&a.Data)
 	known.race, known.cutOff, known.ridesWith = a.race(), ctx.Err() != nil, callsLoader && r.ridesAlong(a)
 	switch next(known) {
@@ -185,6 +190,9 @@ func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loa
 	}
 	return false
 }
+
+// refusedByRedis reports whether Redis has answered a lease with an error, or has just done so for another write.
+func refusedByRedis(refusal error) bool { return reply.IsError(refusal) || send.NeedsOperator(refusal) }
 
 func (a *attempt) race() race {
 	switch {

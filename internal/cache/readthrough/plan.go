@@ -29,6 +29,8 @@ const (
 	ForWrite   // a writer builds on the result, so BypassRedis, NoStore and FailReads do not apply
 	Optional   // nobody waits for the read
 	Warming    // a batch returns only once L1 holds its items, also the loaded ones
+	AnyType    // a batch reports a key of another type as missing, which saves a round trip
+	Unwritten  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
@@ -172,6 +174,9 @@ type plan struct {
 	warms  bool            // the read waits for those TTLs, and fetches what it has loaded: see warm
 	caller Loader          // the loader of GetFunc, which a refresh uses too
 	refill *servers.Server // whose entries from before a reconnect the read replaces
+
+	anyType   bool // see AnyType
+	unwritten bool // see Unwritten
 }
 
 // planRead plans a user's read of so many keys. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
@@ -188,6 +193,8 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys in
 		keys:         keys,
 		batch:        batch,
 		caller:       caller,
+		anyType:      q.flags&AnyType != 0,
+		unwritten:    q.flags&Unwritten != 0,
 	}
 	pl.load, pl.loadMany = p.loaders(caller, batch)
 	if q.Stores() {

@@ -26,6 +26,12 @@ func (c cachedGenerations) GetMany(
 	return readthrough.GetMany[Generation](ctx, c.Pipeline, names, o, nil)
 }
 
+func (c cachedGenerations) Prefetch(names []string) {
+	c.Scope.Go(context.Background(), func(ctx context.Context) {
+		c.GetMany(ctx, names, readthrough.Options{Flags: readthrough.Optional})
+	})
+}
+
 func (c cachedGenerations) EvictIf(name string, matches func(Generation) bool) {
 	c.Pipeline.EvictIf(name, func(held erased.Value) bool { return matches(erased.As[Generation](held)) })
 }

@@ -11,6 +11,7 @@
 //     source.
 //   - A lost generation is replaced by compare-and-set with an unused number. If that is deleted at once, the reader uses a private one, as if it had
 //     come just before the deletion.
+//   - A generation has no items when it is created. So its creator leases its items without a fetch, and fetches those that it cannot lease.
 //   - Another release may give the item other tags, and so another key. Each release records its tags in a per-item key before it loads or writes. A
 //     writer reads that record after changing the source, and deletes the other copies. A load recorded later has seen the change.
 //   - While Redis is unavailable, readers use a throwaway generation, and their loads have no lease. Every write or invalidation that the node learns

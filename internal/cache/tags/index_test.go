@@ -163,7 +163,7 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 	reads := map[string]func(x *Index, r Reader) (string, error){
 		"Locate": func(x *Index, r Reader) (string, error) { return x.Locate(t.Context(), "k", r) },
 		"LocateMany": func(x *Index, r Reader) (string, error) {
-			locations, failures := x.LocateMany(t.Context(), []string{"k"}, r)
+			locations, failures, _ := x.LocateMany(t.Context(), []string{"k"}, r)
 			return locations[0], failures[0]
 		},
 	}

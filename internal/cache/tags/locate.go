@@ -26,44 +26,52 @@ func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedi
 // Locate returns where an item is stored now, within the reader's freshness bound.
 // It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
-	location, _, err = x.LocateItem(ctx, key, r)
-	return location, err
+	place, err := x.LocateItem(ctx, key, r)
+	return place.Location, err
 }
 
-// LocateItem is Locate that also reports a generation from beyond the bound. Otherwise stale.Reason is nil.
-func (x *Index) LocateItem(
-	ctx context.Context, key string, r Reader,
-) (location string, stale inflight.Staleness, err error) {
+// A Place is a location, with what the search for it has shown.
+type Place struct {
+	Location  string
+	Unwritten bool               // the search has created one of its generations, so Redis held nothing there
+	Stale     inflight.Staleness // of a generation from beyond the bound; otherwise its Reason is nil
+}
+
+// LocateItem is Locate that returns a Place.
+func (x *Index) LocateItem(ctx context.Context, key string, r Reader) (place Place, err error) {
 	x.record(ctx, key)
 	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
-		location, stale, err = x.locate(ctx, key, tagOptions(r.Options))
+		place, err = x.locate(ctx, key, tagOptions(r.Options))
 	}
 	if err != nil && r.Loads && errors.Is(err, errs.ErrUnavailable) {
-		return x.throwaway().Locate(key), inflight.Staleness{}, nil
+		return Place{Location: x.throwaway().Locate(key)}, nil
 	}
-	return location, stale, err
+	return place, err
 }
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
-func (x *Index) LocateMany(ctx context.Context, keys []string, r Reader) (locations []string, failures []error) {
+// unwritten means that Place.Unwritten holds for every item.
+func (x *Index) LocateMany(
+	ctx context.Context, keys []string, r Reader,
+) (locations []string, failures []error, unwritten bool) {
 	x.record(ctx, keys...)
 	pendingErrs := x.sendPending(ctx, keys, r.asksRedis())
-	locations, failures, _ = x.locateMany(ctx, keys, tagOptions(r.Options))
+	locations, failures, _, unwritten = x.locateMany(ctx, keys, tagOptions(r.Options))
 	for i, err := range pendingErrs {
 		failures[i] = cmp.Or(err, failures[i])
 	}
 	throwaway := x.throwaway()
 	for i, err := range failures {
 		if r.Loads && errors.Is(err, errs.ErrUnavailable) {
-			locations[i], failures[i] = throwaway.Locate(keys[i]), nil
+			locations[i], failures[i], unwritten = throwaway.Locate(keys[i]), nil, false
 		}
 	}
-	return locations, failures
+	return locations, failures, unwritten
 }
 
 // Current returns the locations that readers still use. The others belong to generations that have been replaced, or that are unknown.
 func (x *Index) Current(ctx context.Context, locations []string) (current []string) {
-	now, failures, _ := x.locateMany(ctx, lists.Map(locations, KeyOf), readthrough.Options{Flags: readthrough.Optional})
+	now, failures, _, _ := x.locateMany(ctx, lists.Map(locations, KeyOf), readthrough.Options{Flags: readthrough.Optional})
 	for i, location := range locations {
 		if failures[i] == nil && now[i] == location {
 			current = append(current, location)
@@ -89,10 +97,10 @@ func tagOptions(o readthrough.Options) readthrough.Options {
 }
 
 // locate is the hit path of locateMany.
-func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (string, inflight.Staleness, error) {
+func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (Place, error) {
 	names, err := x.namesOf(key)
 	if err != nil {
-		return "", inflight.Staleness{}, err
+		return Place{}, err
 	}
 	if x.Redis == nil {
 		o = x.localOptions(o)
@@ -104,22 +112,39 @@ func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (
 		sum.add(g)
 	}
 	if cached {
-		return sum.Locate(key), inflight.Staleness{}, nil
+		return Place{Location: sum.Locate(key)}, nil
 	}
-	locations, failures, read := x.locateMany(ctx, []string{key}, o)
-	return locations[0], read.stale, failures[0]
+	locations, failures, read, unwritten := x.locateMany(ctx, []string{key}, o)
+	return Place{Location: locations[0], Unwritten: unwritten, Stale: read.stale}, failures[0]
 }
 
 // A reading has a generation or an error for each of some tags.
 type reading struct {
-	found  map[string]Generation
-	failed map[string]error
-	stale  inflight.Staleness // its Reason is nil if all generations are within the reader's bound
+	found   map[string]Generation
+	failed  map[string]error
+	created map[string]bool    // by this reading, so Redis had no item under them
+	stale   inflight.Staleness // its Reason is nil if all generations are within the reader's bound
 }
 
+func newReading(size int) reading {
+	return reading{found: make(map[string]Generation, size), failed: make(map[string]error)}
+}
+
+// locate returns the location of an item that has the named tags.
+func (r *reading) locate(key string, names []string) (location string, err error) {
+	var sum Generation
+	for _, name := range names {
+		sum.add(r.found[name])
+		err = cmp.Or(err, r.failed[name])
+	}
+	return sum.Locate(key), err
+}
+
+// locateMany returns a location or an error for each key. unwritten means that each location has a generation that
+// this call has created.
 func (x *Index) locateMany(
 	ctx context.Context, keys []string, o readthrough.Options,
-) (locations []string, failures []error, read reading) {
+) (locations []string, failures []error, read reading, unwritten bool) {
 	locations, failures = make([]string, len(keys)), make([]error, len(keys))
 	names := make([][]string, len(keys))
 	for i, key := range keys {
@@ -127,15 +152,15 @@ func (x *Index) locateMany(
 		names[i] = append([]string{all}, names[i]...)
 	}
 	read = x.generationsOf(ctx, distinct(slices.Concat(names...)), o)
+	isCreated := func(name string) bool { return read.created[name] }
+	unwritten = true
 	for i, key := range keys {
-		var sum Generation
-		for _, name := range names[i] {
-			sum.add(read.found[name])
-			failures[i] = cmp.Or(failures[i], read.failed[name])
-		}
-		locations[i] = sum.Locate(key)
+		var err error
+		locations[i], err = read.locate(key, names[i])
+		failures[i] = cmp.Or(failures[i], err)
+		unwritten = unwritten && failures[i] == nil && slices.ContainsFunc(names[i], isCreated)
 	}
-	return locations, failures, read
+	return locations, failures, read, unwritten
 }
 
 // generationsOf reads the generations of tags. It creates those that do not exist yet.
@@ -144,58 +169,84 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 		o = x.localOptions(o)
 		x.outdateUnconfirmed(ctx, o)
 	}
-	var stale inflight.Staleness
-	found, failed := make(map[string]Generation, len(names)), make(map[string]error)
-	read := func(names []string) (missing []string) {
-		generations, report := x.Generations.GetMany(ctx, names, o)
-		if stale.Reason == nil {
-			stale = report.Stale
-		}
-		maps.Copy(found, generations)
-		for _, failure := range report.Failures {
-			failed[failure.Key] = failure.Err
-		}
-		return lists.Filter(names, func(name string) bool { _, ok := found[name]; return !ok && failed[name] == nil })
-	}
-	missing := read(names)
+	read := newReading(len(names))
 	if !x.Generations.Query(ctx, o).Stores() {
-		for _, name := range missing {
-			found[name] = NewGeneration() // Redis has no item with this tag, and the reader must not change that
+		for _, name := range x.readInto(ctx, &read, names, o) {
+			read.found[name] = NewGeneration() // Redis has no item with this tag, and the reader must not change that
 		}
-		return reading{found, failed, stale}
+		return read
 	}
-	if len(missing) > 0 {
-		err := x.create(ctx, missing)
-		for _, name := range read(missing) {
-			if err != nil {
-				failed[name] = x.Node.Unavailable(x.TagKeys.Cache, err)
-			} else {
-				found[name] = NewGeneration() // somebody has deleted it again, so this call counts as coming just before that
-			}
-		}
+	first := o
+	first.Flags |= readthrough.AnyType // a key of another type cannot be created, and the second read reports it
+	if missing := x.readInto(ctx, &read, names, first); len(missing) > 0 {
+		x.createInto(ctx, &read, missing, o)
 	}
 	// L1 may hold other generations from before a disconnect. With ServeStale, a writer would then not read its own write.
-	for name, current := range found {
+	for name, current := range read.found {
 		x.Generations.EvictIf(name, func(held Generation) bool { return held != current })
 	}
-	return reading{found, failed, stale}
+	return read
 }
 
-// create gives tags their first generation. If another node was faster, its generation stays. It returns the first error.
-func (x *Index) create(ctx context.Context, names []string) (err error) {
-	if x.Redis == nil {
-		return nil // the loader creates them
+// readInto adds the generations of tags to a reading, and returns the tags that have none.
+func (x *Index) readInto(ctx context.Context, read *reading, names []string, o readthrough.Options) (missing []string) {
+	generations, report := x.Generations.GetMany(ctx, names, o)
+	if read.stale.Reason == nil {
+		read.stale = report.Stale
 	}
-	values := lists.Map(names, func(name string) l2.Lease {
-		data, _ := NewGeneration().Encode()
-		return l2.Lease{Key: x.TagKeys.Full(name), Marker: string(data)}
+	maps.Copy(read.found, generations)
+	for _, failure := range report.Failures {
+		read.failed[failure.Key] = failure.Err
+	}
+	return lists.Filter(names, func(name string) bool {
+		_, found := read.found[name]
+		return !found && read.failed[name] == nil
 	})
+}
+
+// createInto gives tags their first generation, and adds it to a reading. If another node was faster, its generation stays.
+func (x *Index) createInto(ctx context.Context, read *reading, names []string, o readthrough.Options) {
+	created, err := x.create(ctx, names)
+	if o.Flags&readthrough.Warming != 0 {
+		clear(created) // L1 must hold them when the read returns, so they are read like those of other nodes
+	}
+	for name, g := range created {
+		read.found[name] = g
+		lists.Put(&read.created, name, true)
+	}
+	if len(created) > 0 {
+		x.Generations.Prefetch(slices.Collect(maps.Keys(created)))
+	}
+	others := lists.Filter(names, func(name string) bool { return !read.created[name] })
+	for _, name := range x.readInto(ctx, read, others, o) {
+		if err != nil {
+			read.failed[name] = x.Node.Unavailable(x.TagKeys.Cache, err)
+		} else {
+			read.found[name] = NewGeneration() // somebody has deleted it again, so this call counts as coming just before that
+		}
+	}
+}
+
+// create stores a new generation for each tag that has none. It returns those that Redis has accepted, and the first error.
+func (x *Index) create(ctx context.Context, names []string) (created map[string]Generation, err error) {
+	if x.Redis == nil {
+		return nil, nil // the loader creates them
+	}
+	generations, values := make([]Generation, len(names)), make([]l2.Lease, len(names))
+	for i, name := range names {
+		generations[i] = NewGeneration()
+		data, _ := generations[i].Encode()
+		values[i] = l2.Lease{Key: x.TagKeys.Full(name), Marker: string(data)}
+	}
 	x.Redis.CreateMany(ctx, values, GenerationTTL)
-	for _, value := range values {
+	for i, value := range values {
 		if value.Err == nil { // whichever node was first, the next read must not join a fetch from before the generation existed
 			x.Node.Invalidate(value.Key, localcache.Local)
 		}
+		if value.Acquired {
+			lists.Put(&created, names[i], generations[i])
+		}
 		err = cmp.Or(err, value.Err)
 	}
-	return err
+	return created, err
 }

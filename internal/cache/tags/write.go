@@ -59,7 +59,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	if x.Unpushed { // Redis may hold a generation that nobody has announced yet
 		options.Flags |= readthrough.BypassL1
 	}
-	locations, failures, read := x.locateMany(ctx, keys, options)
+	locations, failures, read, _ := x.locateMany(ctx, keys, options)
 	generations := read.found
 	if change == Set || change == Update { // a pending deletion would remove the new value
 		for i, err := range x.sendPending(ctx, keys, true) {

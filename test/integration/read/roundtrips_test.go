@@ -93,9 +93,9 @@ func TestRoundTrips(t *testing.T) {
 			tagged: true, earlierReads: []string{"a/0", "b/0", "c/0", "d/0", "e/0"},
 			want: roundTrips{3, 3, 1, 3, 1, 3, 4},
 		},
-		"new tag":                     {tagged: true, want: roundTrips{7, 7, 1, 3, 2, 3, 7}},
-		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: roundTrips{7, 7, 1, 3, 2, 3, 7}},
-		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: roundTrips{7, 7, 1, 3, 3, 3, 7}},
+		"new tag":                     {tagged: true, want: roundTrips{4, 4, 1, 3, 2, 3, 5}},
+		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: roundTrips{4, 4, 1, 3, 2, 3, 5}},
+		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: roundTrips{4, 4, 1, 3, 3, 3, 5}},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
