@@ -341,7 +341,7 @@ func (t *tagged) delete(ctx context.Context, keys []string) ([]error, error) {
 	if t.index.Redis == nil {
 		return nil, t.index.InvalidateItems(ctx, keys)
 	}
-	return t.index.Write(ctx, tags.Delete, keys, nil, func(locations []string, _ []int) ([]error, error) {
+	return t.index.Delete(ctx, keys, func(locations []string) ([]error, error) {
 		return t.items.writes.Delete(ctx, locations, false)
 	})
 }

@@ -9,6 +9,7 @@
 //   - A running load is stored under the old generations, where new readers do not look.
 //   - A write fences for the generations after the source has changed. If a tag is invalidated later, loads under the new generation see the changed
 //     source.
+//   - A deletion reads the generations from Redis instead, while it deletes under those in L1. If they differ, it deletes again.
 //   - A lost generation is replaced by compare-and-set with an unused number. If that is deleted at once, the reader uses a private one, as if it had
 //     come just before the deletion.
 //   - A generation has no items when it is created. So its creator leases its items without a fetch, and fetches those that it cannot lease.

@@ -27,18 +27,25 @@ func locate(t *testing.T, x *Index, flags readthrough.Flags) string {
 	return location
 }
 
+// deleting stands for Index.Delete among the changes of a test.
+const deleting Change = -1
+
 // write changes the item "k", and returns its key in Redis if the write got that far.
 func write(t *testing.T, f *fake, x *Index, change Change) (full string, _ error) {
 	t.Helper()
-	var ttls []time.Duration
-	if change != Delete {
-		ttls = []time.Duration{time.Hour}
-	}
-	failures, err := x.Write(t.Context(), change, []string{"k"}, ttls, func(locations []string, _ []int) ([]error, error) {
+	do := func(locations []string) ([]error, error) {
 		full = x.Items.Full(locations[0])
 		f.set(full, "v")
 		return nil, nil
-	})
+	}
+	var failures []error
+	var err error
+	if change == deleting {
+		failures, err = x.Delete(t.Context(), []string{"k"}, do)
+	} else {
+		failures, err = x.Write(t.Context(), change, []string{"k"}, []time.Duration{time.Hour},
+			func(locations []string, _ []int) ([]error, error) { return do(locations) })
+	}
 	must(t, err)
 	return full, failures[0]
 }
@@ -111,7 +118,7 @@ func TestReadersShareAThrowawayLocationDuringAnOutage(t *testing.T) {
 	}
 	for name, end := range map[string]func(){
 		"an invalidation": func() { must(t, x.InvalidateAll(t.Context())) },
-		"a deletion":      func() { _, _ = write(t, &f, x, Delete) },
+		"a deletion":      func() { _, _ = write(t, &f, x, deleting) },
 	} {
 		before := locate(t, x, 0)
 		if end(); locate(t, x, 0) == before {
@@ -121,7 +128,7 @@ func TestReadersShareAThrowawayLocationDuringAnOutage(t *testing.T) {
 }
 
 func TestAWriteDeletesTheItemOfAnotherRelease(t *testing.T) {
-	for change, deletes := range map[Change]bool{Set: true, Update: true, Delete: true, Touch: false} {
+	for change, deletes := range map[Change]bool{Set: true, Update: true, deleting: true, Touch: false} {
 		var f fake
 		old, current := f.index("a", "x&y=z w"), f.index("b")
 		loaded := locate(t, old, 0)
@@ -139,7 +146,7 @@ func TestAWriteThatCannotLocateItsItemBecomesADeletion(t *testing.T) {
 	for _, c := range []struct {
 		change         Change
 		loads, pending bool
-	}{{Set, true, true}, {Set, false, false}, {Delete, false, true}, {Touch, true, false}} {
+	}{{Set, true, true}, {Set, false, false}, {deleting, false, true}, {Touch, true, false}} {
 		var f fake
 		x := f.index("a")
 		x.HasLoader = func() bool { return c.loads }
@@ -174,7 +181,7 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 			_, err := write(t, &f, x, Set)
 			must(t, err)
 			f.down = errs.ErrUnavailable
-			if _, err := write(t, &f, x, Delete); !errors.Is(err, errs.ErrPending) {
+			if _, err := write(t, &f, x, deleting); !errors.Is(err, errs.ErrPending) {
 				t.Fatalf("got %v, want ErrPending", err)
 			}
 			// Redis is back. L1 gets the generations, and then misses the push of a new one.

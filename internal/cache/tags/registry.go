@@ -28,6 +28,17 @@ func (x *Index) taggingOf(key string) (string, error) {
 	return strings.Join(append([]string{all}, escaped...), "&"), err
 }
 
+// taggingsOf is taggingOf for several items. It fails if one of them has no valid tags.
+func (x *Index) taggingsOf(keys []string) (taggings []string, err error) {
+	taggings = make([]string, len(keys))
+	for i, key := range keys {
+		if taggings[i], err = x.taggingOf(key); err != nil {
+			return nil, err
+		}
+	}
+	return taggings, nil
+}
+
 // namesIn is the inverse of taggingOf, with all. It returns nil for any other text.
 func namesIn(tagging string) (names []string) {
 	for i, part := range strings.Split(tagging, "&") {
@@ -101,24 +112,24 @@ func (x *Index) deleteElsewhere(ctx context.Context, keys, own []string, registe
 // findInRedis returns the Redis key of each item under its tagging. If a tag has no generation, nothing is stored under that key.
 func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found []string, failures []error, generations map[string]Generation) {
 	tags := lists.Map(taggings, namesIn)
-	names := distinct(slices.Concat(tags...))
-	replies := x.Redis.FetchMany(ctx, lists.Map(names, x.TagKeys.Full))
-	generations = make(map[string]Generation, len(names))
-	for n, name := range names {
-		generations[name], _ = Decode(replies[n].Data)
-	}
+	read := x.readRedis(ctx, distinct(slices.Concat(tags...)))
 	found, failures = make([]string, len(keys)), make([]error, len(keys))
 	for i, key := range keys {
-		var sum Generation
-		for _, name := range tags[i] {
-			n, _ := slices.BinarySearch(names, name)
-			if reply := replies[n]; reply.State == l2.Held {
-				sum.add(generations[name])
-			} else if reply.State != l2.Missing {
-				failures[i] = cmp.Or(reply.Err, errors.New("nearcache: a tag is being written"))
-			}
-		}
-		found[i] = x.Items.Full(sum.Locate(key))
+		location, err := read.locate(key, tags[i])
+		found[i], failures[i] = x.Items.Full(location), err
 	}
-	return found, failures, generations
+	return found, failures, read.found
+}
+
+// readRedis reads generations from Redis, past L1. A tag without one gets the zero generation.
+func (x *Index) readRedis(ctx context.Context, names []string) reading {
+	read := newReading(len(names))
+	for n, reply := range x.Redis.FetchMany(ctx, lists.Map(names, x.TagKeys.Full)) {
+		if reply.State == l2.Held || reply.State == l2.Missing {
+			read.found[names[n]], _ = Decode(reply.Data)
+		} else {
+			read.failed[names[n]] = cmp.Or(reply.Err, errors.New("nearcache: a tag is being written"))
+		}
+	}
+	return read
 }

@@ -26,25 +26,22 @@ const (
 	Set Change = iota
 	Update
 	Touch
-	Delete
 )
 
 // writerOptions read the generations as of now, whatever bypass is on.
 var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: readpolicy.Fresh}
 
 // Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever other
-// releases store them. ttls bounds the TTL of each written value, and is nil for Delete.
+// releases store them. ttls bounds the TTL of each written value.
 //
 // do and Write return an error if the whole write is rejected, and otherwise nil or one result per item.
 // Write must not be called without Redis.
 func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []time.Duration,
 	do func(locations []string, indexes []int) ([]error, error)) (failures []error, err error) {
 	defer x.changes.Add(1) // the next outage must not find the items at the throwaway location of the last one
-	taggings := make([]string, len(keys))
-	for i, key := range keys {
-		if taggings[i], err = x.taggingOf(key); err != nil {
-			return nil, err
-		}
+	taggings, err := x.taggingsOf(keys)
+	if err != nil {
+		return nil, err
 	}
 	var registered []l2.Reply
 	unregistered := make([]error, len(keys))
@@ -52,9 +49,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	if change != Touch {
 		asking.Go(func() { registered = x.Redis.FetchMany(ctx, lists.Map(keys, x.registryKey)) })
 	}
-	if ttls != nil {
-		asking.Go(func() { copy(unregistered, x.register(ctx, keys, taggings, ttls)) })
-	}
+	asking.Go(func() { copy(unregistered, x.register(ctx, keys, taggings, ttls)) })
 	options := writerOptions
 	if x.Unpushed { // Redis may hold a generation that nobody has announced yet
 		options.Flags |= readthrough.BypassL1
@@ -72,8 +67,8 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	for i, key := range keys {
 		if failures[i] = cmp.Or(failures[i], unregistered[i]); failures[i] == nil {
 			located = append(located, i)
-		} else if change == Set || change == Delete {
-			failures[i] = x.deleteLater(change, key, failures[i])
+		} else if change == Set {
+			failures[i] = x.reloadLater(key, failures[i])
 		}
 	}
 	if len(located) > 0 {
@@ -88,7 +83,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	}
 	for i, cause := range x.deleteElsewhere(ctx, keys, taggings, registered) {
 		if cause != nil {
-			failures[i] = cmp.Or(failures[i], x.deleteLater(change, keys[i], cause))
+			failures[i] = cmp.Or(failures[i], x.reloadLater(keys[i], cause))
 		}
 	}
 	if err != nil {
@@ -97,10 +92,17 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	return errs.AddPending(failures, len(keys), x.announceGenerations(ctx, generations)), nil
 }
 
+// reloadLater is deleteLater for a write of a value. A value that cannot be loaded again is left alone.
+func (x *Index) reloadLater(key string, cause error) error {
+	if !x.HasLoader() {
+		return cause
+	}
+	return x.deleteLater(key, cause)
+}
+
 // deleteLater queues the deletion of an item whose location Redis did not tell, and returns the write's error.
-// A value that cannot be loaded again is left alone.
-func (x *Index) deleteLater(change Change, key string, cause error) error {
-	if change != Delete && !x.HasLoader() || errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
+func (x *Index) deleteLater(key string, cause error) error {
+	if errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
 		return cause
 	}
 	return errs.Unaccepted(cause, x.queueDeletion(key))

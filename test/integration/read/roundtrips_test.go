@@ -91,11 +91,11 @@ func TestRoundTrips(t *testing.T) {
 		"per-key tracking":   {tracksKeys: true, want: roundTrips{3, 3, 1, 3, 1, 1, 1}},
 		"known tag": {
 			tagged: true, earlierReads: []string{"a/0", "b/0", "c/0", "d/0", "e/0"},
-			want: roundTrips{3, 3, 1, 3, 1, 3, 4},
+			want: roundTrips{3, 3, 1, 3, 1, 1, 1},
 		},
-		"new tag":                     {tagged: true, want: roundTrips{4, 4, 1, 3, 2, 3, 5}},
-		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: roundTrips{4, 4, 1, 3, 2, 3, 5}},
-		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: roundTrips{4, 4, 1, 3, 3, 3, 5}},
+		"new tag":                     {tagged: true, want: roundTrips{4, 4, 1, 3, 2, 1, 2}},
+		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: roundTrips{4, 4, 1, 3, 2, 1, 2}},
+		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: roundTrips{4, 4, 1, 3, 3, 1, 2}},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)

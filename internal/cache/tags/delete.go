@@ -1,0 +1,127 @@
+package tags
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// knownOptions read the generations that this node uses, however old they are. Delete compares them with those in Redis.
+var knownOptions = readthrough.Options{
+	Flags:     readthrough.Bounded | readthrough.ForWrite | readthrough.AnyType,
+	Staleness: GenerationTTL,
+}
+
+// Delete calls do with the locations of items, and also deletes the items wherever other releases store them.
+//
+// It deletes under the generations in L1 while it reads those in Redis. If they differ, it calls do again. The order of the
+// deletion and the read does not matter, because both follow the change of the source. Delete creates no generation:
+// a tag without one has no items.
+//
+// do and Delete return an error if the whole deletion is rejected, and otherwise nil or one result per item.
+// Delete must not be called without Redis.
+func (x *Index) Delete(ctx context.Context, keys []string, do func(locations []string) ([]error, error)) ([]error, error) {
+	defer x.changes.Add(1) // see Write
+	taggings, err := x.taggingsOf(keys)
+	if err != nil {
+		return nil, err
+	}
+	d := deletion{
+		Index: x, do: do, keys: keys, tags: lists.Map(taggings, namesIn),
+		locations: make([]string, len(keys)), failures: make([]error, len(keys)),
+	}
+	names := distinct(slices.Concat(d.tags...))
+
+	var registered []l2.Reply
+	var current reading
+	var asking, learning sync.WaitGroup
+	asking.Go(func() { registered = x.Redis.FetchMany(ctx, lists.Map(keys, x.registryKey)) })
+	asking.Go(func() { current = x.readRedis(conn.FromPrimary(ctx), names) })
+	known, inL1 := x.readL1(ctx, names)
+	if inL1 {
+		d.deleteUnder(&known)
+	} else { // this fills L1 for the next deletion
+		learning.Go(func() { x.readInto(ctx, &known, names, knownOptions) })
+	}
+	asking.Wait()
+	d.deleteUnder(&current)
+	elsewhere := x.deleteElsewhere(ctx, keys, taggings, registered)
+	learning.Wait()
+	x.evictOutdated(&known, &current)
+
+	for i, key := range keys {
+		_, unknown := known.locate(key, d.tags[i])
+		_, unconfirmed := current.locate(key, d.tags[i])
+		if cause := cmp.Or(unknown, unconfirmed, elsewhere[i]); cause != nil {
+			d.failures[i] = cmp.Or(d.failures[i], x.deleteLater(key, cause))
+		}
+	}
+	if d.rejection != nil {
+		return d.failures, d.rejection
+	}
+	return errs.AddPending(d.failures, len(keys), x.announceGenerations(ctx, current.found)), nil
+}
+
+// A deletion is the state of one call of Delete.
+type deletion struct {
+	*Index
+	do   func(locations []string) ([]error, error)
+	keys []string
+	tags [][]string // the names of each item's tags
+
+	locations []string // where each item was last deleted
+	failures  []error
+	rejection error
+}
+
+// deleteUnder deletes the items that a reading locates, unless they were already deleted there.
+func (d *deletion) deleteUnder(read *reading) {
+	var moved []int
+	for i, key := range d.keys {
+		if location, err := read.locate(key, d.tags[i]); err == nil && location != d.locations[i] {
+			d.locations[i], moved = location, append(moved, i)
+		}
+	}
+	if len(moved) == 0 {
+		return
+	}
+	results, err := d.do(lists.Pick(d.locations, moved))
+	d.rejection = cmp.Or(d.rejection, err)
+	for n, result := range results {
+		d.failures[moved[n]] = cmp.Or(result, d.failures[moved[n]])
+	}
+	for _, i := range moved {
+		d.Inputs.InvalidateAlias(d.itemName(d.keys[i]), d.Items.Full(d.locations[i]))
+	}
+}
+
+// readL1 returns the generations that L1 holds, and reports whether it holds them all. Otherwise the reading is empty.
+func (x *Index) readL1(ctx context.Context, names []string) (read reading, complete bool) {
+	read = newReading(len(names))
+	for _, name := range names {
+		g, cached := x.Generations.Cached(ctx, name, knownOptions)
+		if !cached {
+			return newReading(len(names)), false
+		}
+		read.found[name] = g
+	}
+	return read, true
+}
+
+// evictOutdated makes this node's readers leave the generations that Redis has replaced, although no push has arrived yet.
+func (x *Index) evictOutdated(known, current *reading) {
+	for name, g := range current.found {
+		if known.found[name] != g {
+			x.Node.Invalidate(x.TagKeys.Full(name), localcache.Local)
+		}
+		x.Generations.EvictIf(name, func(held Generation) bool { return held != g }) // see generationsOf
+	}
+}
