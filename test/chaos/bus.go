@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/Shopify/toxiproxy/v2/toxics"
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
@@ -28,8 +28,8 @@ var losslessFaults = []string{"all clients killed", "server stopped", "server ki
 // onBroker lists what befalls the Redis that carries the streams. The first fault has a lane of its own, because it meets a full L1 and flushes nothing.
 var onBroker = []namedFault{
 	{"broker lags", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
-		lag := &toxics.LatencyToxic{Latency: 100 + int64(e.Dice>>32)%1500}
-		return onWires([]*wire{f.wires[e.Node].link}, func(w *wire) error { return w.poison(ctx, lag, down) }, (*wire).cure)
+		lag := forward.Fault{Latency: milliseconds(100 + e.strength()%1500)}
+		return onWires([]*wire{f.wires[e.Node].link}, func(w *wire) error { return w.impair(ctx, lag, down) }, (*wire).cure)
 	}},
 	{"broker stopped", func(_ context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		return func(context.Context) error { return f.broker.Resume() }, f.broker.Pause()

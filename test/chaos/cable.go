@@ -63,7 +63,7 @@ func (c *cable) through() []string {
 
 func (c *cable) pull(ctx context.Context) (heal func(context.Context) error, err error) {
 	if c.namespace == "" {
-		return onWires(c.wires, func(w *wire) error { return w.poison(ctx, blackHole(0), up, down) }, (*wire).cure)
+		return onWires(c.wires, func(w *wire) error { return w.impair(ctx, blackHole(0), up, down) }, (*wire).cure)
 	}
 	return func(ctx context.Context) error { return ip(ctx, "link", "set", c.near, "up") }, ip(ctx, "link", "set", c.near, "down")
 }

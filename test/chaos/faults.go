@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/Shopify/toxiproxy/v2/toxics"
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
@@ -54,16 +55,18 @@ func faultOf(kind string) fault {
 
 // onNetwork lists what befalls the ways of one node to Redis.
 var onNetwork = []namedFault{
-	{"latency", toxic(func(n int64) toxics.Toxic { return &toxics.LatencyToxic{Latency: 1 + n%200, Jitter: n % 50} }, up, down)},
-	{"late pushes", toxic(func(n int64) toxics.Toxic { return &toxics.LatencyToxic{Latency: 200 + n%2500} }, down)},
-	{"bandwidth", toxic(func(n int64) toxics.Toxic { return &toxics.BandwidthToxic{Rate: 1 + n%64} }, up, down)},
-	{"slicer", toxic(func(n int64) toxics.Toxic {
-		return &toxics.SlicerToxic{AverageSize: 8, SizeVariation: 6, Delay: int(n % 300)}
+	{"latency", impairment(func(n int) forward.Fault {
+		return forward.Fault{Latency: milliseconds(1 + n%200), Jitter: milliseconds(n % 50)}
 	}, up, down)},
-	{"reset", toxic(func(n int64) toxics.Toxic { return &toxics.ResetToxic{Timeout: n % 50} }, down)},
-	{"black hole to Redis", toxic(blackHole, up)},
-	{"black hole from Redis", toxic(blackHole, down)},
-	{"black hole", toxic(blackHole, up, down)},
+	{"late pushes", impairment(func(n int) forward.Fault { return forward.Fault{Latency: milliseconds(200 + n%2500)} }, down)},
+	{"bandwidth", impairment(func(n int) forward.Fault { return forward.Fault{Rate: 1000 * (1 + n%64)} }, up, down)},
+	{"slicer", impairment(func(n int) forward.Fault {
+		return forward.Fault{Slice: 14, SlicePause: time.Duration(n%300) * time.Microsecond}
+	}, up, down)},
+	{"reset", impairment(func(n int) forward.Fault { return forward.Fault{Reset: true, Latency: milliseconds(n % 50)} }, down)},
+	{"black hole to Redis", impairment(blackHole, up)},
+	{"black hole from Redis", impairment(blackHole, down)},
+	{"black hole", impairment(blackHole, up, down)},
 	{"refused connections", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 		return onWires(f.wiresOf(e), func(w *wire) error { return w.refuse(ctx) }, (*wire).accept)
 	}},
@@ -85,12 +88,18 @@ func (f *fleet) wiresOf(e event) []*wire {
 	}
 }
 
-func blackHole(int64) toxics.Toxic { return new(toxics.TimeoutToxic) }
+func blackHole(int) forward.Fault { return forward.Fault{BlackHole: true} }
 
-// toxic is a fault that poisons wires; the toxic is chosen by a number that the dice decide.
-func toxic(choose func(n int64) toxics.Toxic, directions ...direction) fault {
+func milliseconds(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// strength is the number, never negative, by which a fault of the network chooses its parameters.
+func (e event) strength() int { return int(e.Dice >> 32 & math.MaxInt32) }
+
+// impairment is a fault that impairs the wires of its event.
+func impairment(choose func(strength int) forward.Fault, directions ...forward.Direction) fault {
 	return func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
-		return onWires(f.wiresOf(e), func(w *wire) error { return w.poison(ctx, choose(int64(e.Dice>>32)), directions...) }, (*wire).cure)
+		impair := func(w *wire) error { return w.impair(ctx, choose(e.strength()), directions...) }
+		return onWires(f.wiresOf(e), impair, (*wire).cure)
 	}
 }
 
@@ -194,7 +203,7 @@ var onServer = []namedFault{
 	}},
 	{"slow consumer", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 		link := f.wires[e.Node].link
-		if err := link.poison(ctx, &toxics.BandwidthToxic{Rate: 100 + int64(e.Dice>>32)%400}, down); err != nil {
+		if err := link.impair(ctx, forward.Fault{Rate: 1000 * (100 + e.strength()%400)}, down); err != nil {
 			return nil, err
 		}
 		return link.cure, f.bulk(ctx)

@@ -48,7 +48,7 @@ func testScheduleHasEveryFault(t *testing.T, topology string, all []string) {
 				}
 				end = e.At + e.Length
 				if e.Length > 4*time.Second {
-					t.Errorf("%v is longer than a toxic can hold back bytes", e)
+					t.Errorf("%v is longer than a wire can hold back bytes", e)
 				}
 				faultOf(e.Kind) // exists
 			}

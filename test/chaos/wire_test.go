@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/Shopify/toxiproxy/v2/toxics"
+	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 )
 
-// TestToxicsKeepTheStream adds and removes every toxic while numbers travel both ways. What arrives on a connection is always a
+// TestFaultsKeepTheStream adds and removes every fault while numbers travel both ways. What arrives on a connection is always a
 // beginning of what was sent: a hole would make the library look guilty of what TCP never does.
-func TestToxicsKeepTheStream(t *testing.T) {
+func TestFaultsKeepTheStream(t *testing.T) {
 	echo := startEcho(t)
 	w, err := newWire("test", loopback, func() string { return echo })
 	if err != nil {
@@ -47,22 +47,22 @@ func TestToxicsKeepTheStream(t *testing.T) {
 	}
 	passes("at first")
 	for range 3 {
-		for _, toxic := range []toxics.Toxic{
-			&toxics.LatencyToxic{Latency: 5, Jitter: 4},
-			&toxics.BandwidthToxic{Rate: 50},
-			&toxics.SlicerToxic{AverageSize: 8, SizeVariation: 6, Delay: 50},
-			&toxics.ResetToxic{Timeout: 1},
-			&toxics.TimeoutToxic{},
+		for _, fault := range []forward.Fault{
+			{Latency: 5 * time.Millisecond, Jitter: 4 * time.Millisecond},
+			{Rate: 50_000},
+			{Slice: 14, SlicePause: 50 * time.Microsecond},
+			{Reset: true, Latency: time.Millisecond},
+			{BlackHole: true},
 		} {
-			for _, directions := range [][]direction{{up}, {down}, {up, down}} {
-				if err := w.poison(ctx, toxic, directions...); err != nil {
+			for _, directions := range [][]forward.Direction{{up}, {down}, {up, down}} {
+				if err := w.impair(ctx, fault, directions...); err != nil {
 					t.Fatal(err)
 				}
 				<-time.After(5 * time.Millisecond)
 				if err := w.cure(ctx); err != nil {
 					t.Fatal(err)
 				}
-				passes("after a toxic")
+				passes("after a fault")
 			}
 		}
 		if err := w.refuse(ctx); err != nil {

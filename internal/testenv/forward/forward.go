@@ -4,6 +4,7 @@ package forward
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 )
 
 // Options change how a [Forwarder] passes bytes on. The zero value copies them unchanged over TCP.
@@ -15,7 +16,7 @@ type Options struct {
 	Dial func(address string) (net.Conn, error)
 
 	// Relay returns the functions that move the bytes of a new connection, one for each direction. Each runs on its own goroutine, and the connection is
-	// closed when either returns. BlackHole does not affect them.
+	// closed when either returns. Faults do not affect them.
 	Relay func(c *Conn) (requests, replies func())
 }
 
@@ -31,14 +32,13 @@ type Forwarder struct {
 	options  Options
 	listener net.Listener
 	running  sync.WaitGroup
+	faults   [directionCount]atomic.Pointer[activeFault]
 
 	mu       sync.Mutex
 	leads    []string // in turn; if there is none, clients are turned away
 	turn     int
 	refusing bool
 	closed   bool
-	hole     chan struct{}    // while black-holed; closed by heal
-	heal     func()           // of the last black hole
 	clients  map[*Conn]string // and to which address each was led
 }
 
@@ -111,35 +111,13 @@ func (f *Forwarder) Refuse() (heal func()) {
 	}
 }
 
-// BlackHole keeps all connections open, and accepts new ones, but moves no byte until heal is called. Then it closes the connections that had bytes
-// waiting.
-func (f *Forwarder) BlackHole() (heal func()) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	hole := make(chan struct{})
-	f.hole = hole
-	f.heal = sync.OnceFunc(func() {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if f.hole == hole {
-			f.hole = nil
-		}
-		close(hole)
-	})
-	return f.heal
-}
-
 // Close ends all connections, and waits for that.
 func (f *Forwarder) Close() {
 	_ = f.listener.Close()
 	f.mu.Lock()
 	f.closed = true
 	f.cutLocked("")
-	heal := f.heal
 	f.mu.Unlock()
-	if heal != nil {
-		heal()
-	}
 	f.running.Wait()
 }
 
@@ -186,7 +164,8 @@ func (f *Forwarder) join(client net.Conn, address string) {
 		defer f.mu.Unlock()
 		delete(f.clients, c)
 	}()
-	requests, replies := func() { f.copy(server, client) }, func() { f.copy(client, server) }
+	requests := func() { f.copy(&line{conn: c, to: server}, client, Requests) }
+	replies := func() { f.copy(&line{conn: c, to: client}, server, Replies) }
 	if f.options.Relay != nil {
 		requests, replies = f.options.Relay(c)
 	}
@@ -198,18 +177,20 @@ func (f *Forwarder) join(client net.Conn, address string) {
 }
 
 // copy moves bytes one way until either side closes.
-func (f *Forwarder) copy(to, from net.Conn) {
+func (f *Forwarder) copy(to *line, from net.Conn, d Direction) {
+	defer to.drain()
 	buffer := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buffer)
-		f.mu.Lock()
-		hole := f.hole
-		f.mu.Unlock()
-		if hole != nil {
-			<-hole
+		fault := f.faults[d].Load()
+		if fault != nil && fault.BlackHole {
+			select {
+			case <-fault.healed:
+			case <-to.conn.Done:
+			}
 			return // the bytes are lost, so the stream cannot go on
 		}
-		if _, failed := to.Write(buffer[:n]); err != nil || failed != nil {
+		if !to.send(buffer[:n], fault) || err != nil {
 			return
 		}
 	}
