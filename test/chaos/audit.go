@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // recoveryLimit is how long nodes may take to be whole again once nothing is wrong any more.
@@ -104,10 +105,10 @@ func (n *node) sweep(ctx context.Context, visit func(key int, version uint64, be
 			failed := 0
 			for _, a := range answers {
 				switch {
-				case a.err == nil && a.value.key != a.key:
+				case a.err == nil && a.value.Key != a.key:
 					visit(a.key, foreignVersion, began, ended)
 				case a.err == nil:
-					visit(a.key, a.value.version, began, ended)
+					visit(a.key, a.value.Version, began, ended)
 				case errors.Is(a.err, nearcache.ErrNotFound):
 					visit(a.key, 0, began, ended)
 				case ctx.Err() != nil:
@@ -191,7 +192,7 @@ func (d *direct) read(ctx context.Context, seed uint64) {
 }
 
 func (d *direct) look(ctx context.Context, keys []int, commands rueidis.Commands) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rig.WriteTimeout)
 	defer cancel()
 	began := oracle.Now()
 	results := d.redis.DoMulti(ctx, append(commands, d.redis.B().Role().Build())...)
@@ -226,17 +227,17 @@ func isMaster(role rueidis.RedisMessage) bool {
 
 // versionIn returns the version in a value, or one that no write has if it is not a value of the key.
 func versionIn(value string, key int) uint64 {
-	i, err := decode([]byte(value))
-	if err != nil || i.key != key {
+	i, err := rig.Decode([]byte(value))
+	if err != nil || i.Key != key {
 		return foreignVersion
 	}
-	return i.version
+	return i.Version
 }
 
 // all returns the versions that Redis holds: 0 if there is none, or a mark of the library.
 func (d *direct) all(ctx context.Context) ([]uint64, error) {
 	var values []rueidis.RedisMessage
-	if err := retry(ctx, func() (err error) {
+	if err := rig.Retry(ctx, func() (err error) {
 		values, err = d.redis.Do(ctx, d.redis.B().Mget().Key(fullNames...).Build()).ToArray()
 		return err
 	}); err != nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // In the topology "bus", a node's link wire leads to the broker. So the faults of onNetwork make its bus lag, fall silent and disconnect.
@@ -43,20 +43,12 @@ var onBroker = []namedFault{
 		return f.broker.RestartEmpty, nil
 	}},
 	{"broker's clients killed", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
-		return nil, killClients(ctx, f.broker, "")
+		return nil, rig.KillClients(ctx, f.broker, "")
 	}},
 	{"streams trimmed", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		const trim = `for _, key in ipairs(redis.call('KEYS', '*')) do redis.pcall('XTRIM', key, 'MAXLEN', 0) end`
-		return nil, doAt(ctx, f.broker, "EVAL", trim, "0")
+		return nil, rig.Do(ctx, f.broker, "EVAL", trim, "0")
 	}},
-}
-
-func openStreams(option rueidis.ClientOption) (*broadcast.Bus, error) {
-	transport, err := busTransports["streams"](broadcast.RedisOptions{Client: option})
-	if err != nil {
-		return nil, err
-	}
-	return broadcast.New(broadcast.Options{Transport: transport})
 }
 
 func startBusFleet(ctx context.Context, seed uint64, onViolation func(oracle.Violation)) (f *fleet, err error) {
@@ -95,10 +87,10 @@ func startBusFleet(ctx context.Context, seed uint64, onViolation func(oracle.Vio
 
 func (f *fleet) startBusNode(ctx context.Context, id int) (err error) {
 	var w nodeWires
-	if w.data, err = newWire(fmt.Sprintf("data %d", id), loopback, f.primary().Addr); err != nil {
+	if w.data, err = newWire(fmt.Sprintf("data %d", id), rig.Loopback, f.primary().Addr); err != nil {
 		return err
 	}
-	if w.link, err = newWire(fmt.Sprintf("bus %d", id), loopback, f.broker.Addr); err != nil {
+	if w.link, err = newWire(fmt.Sprintf("bus %d", id), rig.Loopback, f.broker.Addr); err != nil {
 		return errors.Join(err, w.data.close())
 	}
 	f.wires = append(f.wires, w)
@@ -145,7 +137,7 @@ func runOnBus(ctx context.Context, seed uint64, rounds []round) (kept bool, err 
 func (f *fleet) runOnBus(ctx context.Context, rounds []round) (err error) {
 	traffic, stop := context.WithCancel(ctx)
 	var all sync.WaitGroup
-	defer mustEnd("readers and writers", all.Wait)
+	defer rig.MustEnd("readers and writers", all.Wait)
 	defer stop()
 	for _, n := range f.nodes {
 		all.Go(func() {
@@ -178,7 +170,7 @@ func (f *fleet) readPages(ctx context.Context, n *node, demand oracle.Demand, bo
 
 // awaitAnnounced waits until no node has a pending invalidation. After that, every node must agree with Redis.
 func (f *fleet) awaitAnnounced(ctx context.Context) error {
-	return retry(ctx, func() error {
+	return rig.Retry(ctx, func() error {
 		for _, n := range f.nodes {
 			if pending := n.client.Health().Undelivered; pending.Keys+pending.Prefixes > 0 {
 				return fmt.Errorf("chaos: nothing is wrong, and node %d still has pending invalidations: %+v", n.ID, pending)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A cable is the child node's way to the rest, and can be pulled: no side is told, and what was sent arrives when the cable is back, if
@@ -20,8 +22,6 @@ type cable struct {
 	address   string // on this side
 	wires     []*wire
 }
-
-const loopback = "127.0.0.1"
 
 // layCable returns a cable; why says why it has no namespace.
 func layCable(ctx context.Context) (c *cable, why error) {
@@ -39,7 +39,7 @@ func layCable(ctx context.Context) (c *cable, why error) {
 		{"-n", c.namespace, "link", "set", "lo", "up"},
 	} {
 		if err := ip(ctx, command...); err != nil {
-			return &cable{address: loopback}, errors.Join(err, c.remove())
+			return &cable{address: rig.Loopback}, errors.Join(err, c.remove())
 		}
 	}
 	return c, nil

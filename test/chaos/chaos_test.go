@@ -9,6 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 func TestMain(m *testing.M) {
@@ -49,13 +50,13 @@ func TestItems(t *testing.T) {
 		if c := classOf(key); key < c.first() || key >= c.first()+classCounts[c] {
 			t.Fatalf("key %d is %v", key, c)
 		}
-		i, err := decode(encode(key, uint64(key)*3))
-		if err != nil || i.key != key || i.version != uint64(key)*3 {
+		i, err := rig.Decode(rig.Encode(key, uint64(key)*3))
+		if err != nil || i.Key != key || i.Version != uint64(key)*3 {
 			t.Fatalf("%+v, %v", i, err)
 		}
 	}
 	for _, wrong := range []string{"", "1", "1 2", "1 2 ", "x 2 " + string(make([]byte, 32)), "1 x " + string(make([]byte, 32)), "\x00nearcache\x00lease"} {
-		if i, err := decode([]byte(wrong)); err == nil {
+		if i, err := rig.Decode([]byte(wrong)); err == nil {
 			t.Errorf("%q is %+v", wrong, i)
 		}
 	}

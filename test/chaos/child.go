@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // childVariable makes this program a node of another run of it.
@@ -211,7 +212,7 @@ func (c *child) close() error {
 	c.mu.Lock()
 	_ = c.in.Close() // The only error is that it has ended already.
 	c.mu.Unlock()
-	timer := time.AfterFunc(patience, func() { _ = c.command.Process.Kill() })
+	timer := time.AfterFunc(rig.Patience, func() { _ = c.command.Process.Kill() })
 	defer timer.Stop()
 	<-c.ended
 	if err := c.command.Wait(); err != nil {
@@ -235,8 +236,8 @@ func beChild() error {
 	if err != nil {
 		return err
 	}
-	login := new(credentials)
-	login.set(config.Password)
+	login := new(rig.Credentials)
+	login.Set(config.Password)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	n, err := awaitNode(ctx, config.Node, login, socketSource{config.Source})
@@ -273,7 +274,7 @@ func beChild() error {
 			return err
 		}
 		if i.Password != "" {
-			login.set(i.Password)
+			login.Set(i.Password)
 		}
 		if i.Audit {
 			if err := n.auditAsChild(ctx, out); err != nil {

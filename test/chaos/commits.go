@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // commits are changes of a source of truth by each recipe that the documentation gives for telling the caches of them. The writers do only what the
@@ -254,7 +255,7 @@ func committingTime(rng *rand.Rand) time.Duration {
 	case 1:
 		return time.Duration(rng.Int64N(int64(3 * time.Millisecond)))
 	}
-	return writeTimeout
+	return rig.WriteTimeout
 }
 
 // read reads committed items on every node until ctx ends.
@@ -281,7 +282,7 @@ func (c *commits) read(ctx context.Context, seed uint64) {
 
 // readAt returns 0 for an item that is not there.
 func (c *commits) readAt(ctx context.Context, n *committer, recipe, item int) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
 	defer cancel()
 	version, err := n.caches[recipe].Get(ctx, committedKey(item))
 	if errors.Is(err, nearcache.ErrNotFound) {

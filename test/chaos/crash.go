@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // crashVariable makes this program a process that changes the source until it is killed.
@@ -57,7 +58,7 @@ var onWriter = []namedFault{{"writer killed amid commits", func(_ context.Contex
 		return nil, err
 	}
 	config := crashConfig{
-		Node: nodeConfig{Bound: time.Second, Wires: f.wires[0].addresses()}, Password: f.login.get(), Source: f.commits.listens.Addr().String(),
+		Node: nodeConfig{Bound: time.Second, Wires: f.wires[0].addresses()}, Password: f.login.Get(), Source: f.commits.listens.Addr().String(),
 		Version: crashes.Add(1) << 40, // past those of all other writers
 	}
 	heal := func(context.Context) error {
@@ -76,8 +77,8 @@ func beCrash() error {
 	if err := json.NewDecoder(os.Stdin).Decode(&config); err != nil {
 		return err
 	}
-	login := new(credentials)
-	login.set(config.Password)
+	login := new(rig.Credentials)
+	login.Set(config.Password)
 	ctx := context.Background()
 	n, err := openNode(ctx, config.Node, login, nil)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A page is a derived value that lists the states of its inputs. The oracle judges each as if the page's reader had read that key.
@@ -83,7 +84,7 @@ func (n *node) readSection(ctx context.Context, c class, id int) (parts []part, 
 		if err != nil {
 			return nil, err
 		}
-		value, err := decode(data)
+		value, err := rig.Decode(data)
 		return []part{{key, value}}, err
 	}
 	value, err := n.caches[c].Get(ctx, keyNames[key])
@@ -135,9 +136,9 @@ func (p part) report(w witness, began, ended oracle.Instant, tier oracle.Tier) {
 	switch {
 	case p.value == nil:
 		w.Missing(p.key, began, ended)
-	case p.value.key != p.key:
+	case p.value.Key != p.key:
 		w.Value(p.key, 0, began, ended, tier) // no write has version 0
 	default:
-		w.Value(p.key, p.value.version, began, ended, tier)
+		w.Value(p.key, p.value.Version, began, ended, tier)
 	}
 }

@@ -3,17 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
-
-// longAgo is before any read.
-const longAgo oracle.Instant = math.MinInt64
 
 // commandLife is the client's own life of a reply: longer than any value's, so that what ends is the value.
 const commandLife = time.Hour
@@ -35,7 +31,7 @@ func (n *node) readByCommands(ctx context.Context, pick *picker, w witness) {
 		results := n.redis.DoMultiCache(ctx, commands...)
 		ended := oracle.Now()
 		for i, key := range keys {
-			value, err := itemOf(results[i])
+			value, err := rig.ItemOf(results[i])
 			n.testify(w, key, value, err, began, ended)
 		}
 	case 4, 5:
@@ -45,7 +41,7 @@ func (n *node) readByCommands(ctx context.Context, pick *picker, w witness) {
 		}
 	default:
 		began := oracle.Now()
-		value, err := itemOf(n.redis.DoCache(ctx, b.Get().Key(fullNames[key]).Cache(), commandLife))
+		value, err := rig.ItemOf(n.redis.DoCache(ctx, b.Get().Key(fullNames[key]).Cache(), commandLife))
 		n.testify(w, key, value, err, began, oracle.Now())
 	}
 }
@@ -61,31 +57,15 @@ func (n *node) mget(ctx context.Context, keys []int) []answer {
 	for i, key := range keys {
 		answers[i] = answer{key: key, err: err}
 		if err == nil {
-			answers[i].value, answers[i].err = itemOf(rueidis.NewResult(values[i], nil))
+			answers[i].value, answers[i].err = rig.ItemOf(rueidis.NewResult(values[i], nil))
 		}
 	}
 	return answers
 }
 
-// itemOf decodes a reply.
-func itemOf(result rueidis.RedisResult) (*item, error) {
-	text, err := result.ToString()
-	switch {
-	case rueidis.IsRedisNil(err):
-		return nil, nearcache.ErrNotFound
-	case err != nil:
-		return nil, err
-	}
-	value, err := decode([]byte(text))
-	if err == nil && result.IsCacheHit() {
-		value.made = longAgo // it was there before
-	}
-	return value, err
-}
-
 // writeByCommand writes as such code does: plainly, spelled out, with a script, or in a transaction.
 func (n *node) writeByCommand(ctx context.Context, pick *picker, key int, version uint64, life time.Duration) error {
-	b, name, value := n.redis.B(), fullNames[key], string(encode(key, version))
+	b, name, value := n.redis.B(), fullNames[key], string(rig.Encode(key, version))
 	milliseconds := fmt.Sprint(max(life, time.Millisecond).Milliseconds())
 	if life == 0 {
 		milliseconds = fmt.Sprint(longLife.Milliseconds())

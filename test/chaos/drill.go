@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A drill is one event on a site of its own, under the traffic of all its actors.
@@ -74,7 +75,7 @@ func runDrill(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 	}
 	dialTimeout := e.dialTimeout
 	if d.untimed {
-		dialTimeout = patience
+		dialTimeout = rig.Patience
 	}
 	for _, c := range d.clients {
 		for _, p := range phases {
@@ -157,7 +158,7 @@ func (d *drill) underTraffic(ctx context.Context, all outcomes, do func(traffic 
 	if err = errors.Join(err, <-written); err != nil {
 		return err
 	}
-	d.await(ctx, patience, readPace, func() bool { return !slices.ContainsFunc(d.actors, func(a *actor) bool { return a.busy.Load() > 0 }) })
+	d.await(ctx, rig.Patience, readPace, func() bool { return !slices.ContainsFunc(d.actors, func(a *actor) bool { return a.busy.Load() > 0 }) })
 	for a, o := range all {
 		o.hangs = o.hangs || a.busy.Load() > 0
 	}

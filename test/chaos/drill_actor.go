@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A phase is the part of a client's life that an event meets. A drill has each client once in each phase.
@@ -161,7 +162,7 @@ func (a *actor) deadline() time.Duration {
 func (a *actor) start(ctx context.Context) {
 	deadline := max(startDeadline, a.deadline(), a.tap.dialTimeout)
 	if a.phase != starting || a.drill.lag.Load() > 0 {
-		deadline = patience // many clients start at once, or a mirror has much to scan
+		deadline = rig.Patience // many clients start at once, or a mirror has much to scan
 	}
 	for ctx.Err() == nil {
 		var s *subject
@@ -299,10 +300,10 @@ func (r actorReader) testify(w witness, key int, value *item, began oracle.Insta
 	switch {
 	case value == nil:
 		rule = w.Missing(r.offset+key, began, oracle.Now())
-	case value.key != key:
+	case value.Key != key:
 		rule = oracle.ForeignValue
 	default:
-		rule = w.Value(r.offset+key, value.version, began, oracle.Now(), oracle.Unknown)
+		rule = w.Value(r.offset+key, value.Version, began, oracle.Now(), oracle.Unknown)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -340,7 +341,7 @@ func (r actorReader) readStill(ctx context.Context) error {
 	if err != nil || r.client.plain == "" {
 		return err
 	}
-	if s.hits != nil && s.hits() < hits+stillKeys || s.hits == nil && slices.ContainsFunc(values, func(i *item) bool { return i == nil || i.made >= began }) {
+	if s.hits != nil && s.hits() < hits+stillKeys || s.hits == nil && slices.ContainsFunc(values, func(i *item) bool { return i == nil || i.Made >= began }) {
 		return errors.New("L1 does not answer")
 	}
 	return nil

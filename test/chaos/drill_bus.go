@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // busTransports are the Redis transports, by the names of their clients. Each has the topic of that name.
@@ -118,7 +119,7 @@ func (d *drill) startPeers(ctx context.Context) {
 
 // bePeer publishes until ctx ends, unless it cannot connect. Its failures show in the health of the buses that do not hear it.
 func (d *drill) bePeer(ctx context.Context, topic string) {
-	s, err := openStation(ctx, topic, (&tap{site: d.site, unhindered: true, dialTimeout: patience}).rueidisOption())
+	s, err := openStation(ctx, topic, (&tap{site: d.site, unhindered: true, dialTimeout: rig.Patience}).rueidisOption())
 	if s == nil {
 		return
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A drillClient is one way in which a program uses Redis.
@@ -100,7 +101,7 @@ type getter interface {
 func openClient(ctx context.Context, options nearcache.Options, requireBus bool) (_ *nearcache.Client, _ func(context.Context) error, err error) {
 	closeBus := func(context.Context) error { return nil }
 	if requireBus {
-		if options.Bus, err = openStreams(options.Redis); err != nil {
+		if options.Bus, err = rig.OpenStreams(options.Redis); err != nil {
 			return nil, nil, err
 		}
 		options.Tracking, closeBus = nearcache.RequireBus, options.Bus.Close
@@ -145,14 +146,14 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 }
 
 func newItems(a *actor, client *nearcache.Client) (*nearcache.Cache[*item], error) {
-	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: codec, TTL: longLife}
+	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: rig.Codec, TTL: longLife}
 	if a.client.sourced {
 		config.Load = func(_ context.Context, name string) (*item, error) {
 			key := slices.IndexFunc(numbers(0, absentKey), func(key int) bool { return a.drill.keyName(key) == name })
 			if key < 0 {
 				return nil, nearcache.ErrNotFound
 			}
-			return &item{key: key, version: a.drill.outsider.source[key].Load(), made: oracle.Now()}, nil
+			return &item{Key: key, Version: a.drill.outsider.source[key].Load(), Made: oracle.Now()}, nil
 		}
 	}
 	return nearcache.New(client, config)
@@ -181,7 +182,7 @@ func openDerived(ctx context.Context, a *actor) (*subject, error) {
 			if input == nil {
 				return nil, err
 			}
-			return &item{key: input.key, version: input.version, made: oracle.Now()}, nil
+			return &item{Key: input.Key, Version: input.Version, Made: oracle.Now()}, nil
 		}})
 	})
 }
@@ -207,14 +208,14 @@ func openRueidis(_ context.Context, a *actor) (*subject, error) {
 	cached := func(key int) rueidis.Cacheable { return c.B().Get().Key(a.drill.storedKey(key)).Cache() }
 	s := &subject{
 		get: func(ctx context.Context, key int) (*item, error) {
-			return present(itemOf(c.DoCache(ctx, cached(key), commandLife)))
+			return present(rig.ItemOf(c.DoCache(ctx, cached(key), commandLife)))
 		},
 		fresh: func(ctx context.Context, key int) (*item, error) {
-			return present(itemOf(c.Do(ctx, c.B().Get().Key(a.drill.storedKey(key)).Build())))
+			return present(rig.ItemOf(c.Do(ctx, c.B().Get().Key(a.drill.storedKey(key)).Build())))
 		},
 		batch: func(ctx context.Context, keys []int) ([]*item, error) {
 			commands := lists.Map(keys, func(key int) rueidis.CacheableTTL { return rueidis.CT(cached(key), commandLife) })
-			return allItems(c.DoMultiCache(ctx, commands...), itemOf)
+			return allItems(c.DoMultiCache(ctx, commands...), rig.ItemOf)
 		},
 		put: func(ctx context.Context, key, value string) error {
 			return c.Do(ctx, c.B().Set().Key(a.ownPrefix+key).Value(value).Build().ToRetryable()).Error()
@@ -290,7 +291,7 @@ func itemOfReply(reply *redis.StringCmd) (*item, error) {
 	case err != nil:
 		return nil, err
 	}
-	return decode(data)
+	return rig.Decode(data)
 }
 
 func allItems[R any](replies []R, itemOf func(R) (*item, error)) (items []*item, err error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // The keys of a drill, by number. Each exists twice: under storedPrefix, and in the source behind loadedPrefix. The oracle numbers the
@@ -69,7 +70,7 @@ func (w *outsider) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := &redis.UniversalOptions{Username: redistest.AdminUser, Password: redistest.AdminPassword, ReadTimeout: patience, MaxRetries: -1}
+	o := &redis.UniversalOptions{Username: redistest.AdminUser, Password: redistest.AdminPassword, ReadTimeout: rig.Patience, MaxRetries: -1}
 	servers := []*redistest.Server{primary}
 	switch w.site.topology {
 	case clustered:
@@ -104,7 +105,7 @@ func (w *outsider) close() {
 // announce tells the clients with RequireBus of a write, as another program must.
 func (w *outsider) announce(ctx context.Context, key int) (err error) {
 	if w.bus == nil {
-		if w.bus, err = openStreams((&tap{site: w.site, unhindered: true, dialTimeout: patience}).rueidisOption()); err != nil {
+		if w.bus, err = rig.OpenStreams((&tap{site: w.site, unhindered: true, dialTimeout: rig.Patience}).rueidisOption()); err != nil {
 			return err
 		}
 	}
@@ -125,7 +126,7 @@ func (w *outsider) stock(ctx context.Context) error {
 func (w *outsider) stockBurst(ctx context.Context) error {
 	_, err := w.clients[0].Pipelined(ctx, func(p redis.Pipeliner) error {
 		for _, key := range numbers(drillKeys, burstCalls*burstKeys) {
-			p.Set(ctx, w.site.storedKey(key), string(encode(key, 1))+strings.Repeat(".", 3<<10), 0)
+			p.Set(ctx, w.site.storedKey(key), string(rig.Encode(key, 1))+strings.Repeat(".", 3<<10), 0)
 		}
 		return nil
 	})
@@ -155,7 +156,7 @@ func (w *outsider) write(ctx context.Context, key int) error {
 	}
 	err := w.change(ctx, key)
 	if err == nil {
-		err = untilAcknowledged(ctx, func(ctx context.Context) error { return w.announce(ctx, key) })
+		err = rig.UntilAcknowledged(ctx, func(ctx context.Context) error { return w.announce(ctx, key) })
 	}
 	if err != nil {
 		write.Unknown()
@@ -171,13 +172,13 @@ func (w *outsider) change(ctx context.Context, key int) error {
 		if !ok {
 			return fmt.Errorf("chaos: the oracle takes no write of key %d", judged)
 		}
-		command := []any{"SET", w.site.storedKey(key), encode(key, write.Version())}
+		command := []any{"SET", w.site.storedKey(key), rig.Encode(key, write.Version())}
 		if judged != key {
 			w.source[key].Store(write.Version())
 			command = []any{"DEL", loadedPrefix + w.site.keyName(key)}
 		}
 		for _, client := range w.clients {
-			if err := untilAcknowledged(ctx, func(ctx context.Context) error { return client.Do(ctx, command...).Err() }); err != nil {
+			if err := rig.UntilAcknowledged(ctx, func(ctx context.Context) error { return client.Do(ctx, command...).Err() }); err != nil {
 				write.Unknown()
 				return fmt.Errorf("chaos: the outsider cannot write: %w", err)
 			}
@@ -195,7 +196,7 @@ func (w *outsider) losslessly(ctx context.Context, replace func(old *redistest.S
 	if err != nil {
 		return err
 	}
-	if err := awaitReplicated(ctx, old); err != nil {
+	if err := rig.AwaitReplicated(ctx, old); err != nil {
 		return err
 	}
 	if err := replace(old); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A drillEvent is something that happens to Redis in ordinary operation.
@@ -119,7 +120,9 @@ func serverFault(kind string, refusal reply.Class) func(context.Context, *drill)
 		if err != nil {
 			return err
 		}
-		heal, err := faultOf(kind)(ctx, &fleet{name: &name{primary: primary}}, event{Length: outage})
+		f := &fleet{name: new(rig.Name)}
+		f.name.Assign(primary, nil)
+		heal, err := faultOf(kind)(ctx, f, event{Length: outage})
 		if err != nil {
 			return err
 		}
@@ -145,8 +148,8 @@ func stall(ctx context.Context, d *drill) error {
 }
 
 func awaitRefusal(ctx context.Context, server *redistest.Server, refusal reply.Class) error {
-	return retry(ctx, func() error {
-		if err := doAt(ctx, server, "PING"); !reply.Is(err, refusal) {
+	return rig.Retry(ctx, func() error {
+		if err := rig.Do(ctx, server, "PING"); !reply.Is(err, refusal) {
 			return errors.Join(errors.New("chaos: Redis does not refuse PING as the event requires"), err)
 		}
 		return nil
@@ -175,13 +178,13 @@ func loadSlowly(ctx context.Context, d *drill) error {
 		return err
 	}
 	if err := errors.Join(
-		doAt(ctx, primary, "DEBUG", "POPULATE", fmt.Sprint(keys), "other", "1024"),
-		doAt(ctx, primary, "CONFIG", "SET", "rdbcompression", "no", "loading-process-events-interval-bytes", "1024", "key-load-delay", fmt.Sprint((outage/keys).Microseconds())),
+		rig.Do(ctx, primary, "DEBUG", "POPULATE", fmt.Sprint(keys), "other", "1024"),
+		rig.Do(ctx, primary, "CONFIG", "SET", "rdbcompression", "no", "loading-process-events-interval-bytes", "1024", "key-load-delay", fmt.Sprint((outage/keys).Microseconds())),
 	); err != nil {
 		return err
 	}
 	reloaded := make(chan error, 1)
-	go func() { reloaded <- doAt(ctx, primary, "DEBUG", "RELOAD") }()
+	go func() { reloaded <- rig.Do(ctx, primary, "DEBUG", "RELOAD") }()
 	err = awaitRefusal(ctx, primary, reply.Loading)
 	d.strike()
 	return errors.Join(err, <-reloaded)
@@ -219,8 +222,8 @@ func fillMemory(ctx context.Context, d *drill) error {
 // cut is killClients. Without a flag it includes subscribers.
 func cut(ctx context.Context, flag string, servers ...*redistest.Server) (err error) {
 	for _, s := range servers {
-		if err = errors.Join(err, killClients(ctx, s, flag)); flag == "" {
-			err = errors.Join(err, doAt(ctx, s, "CLIENT", "KILL", "TYPE", "pubsub"))
+		if err = errors.Join(err, rig.KillClients(ctx, s, flag)); flag == "" {
+			err = errors.Join(err, rig.Do(ctx, s, "CLIENT", "KILL", "TYPE", "pubsub"))
 		}
 	}
 	return err
@@ -241,7 +244,7 @@ func killRepeatedly(flag string) func(context.Context, *drill) error {
 func shareRedis(ctx context.Context, d *drill) (err error) {
 	d.lag.Store(int64(60 * time.Millisecond))
 	for i, s := range d.servers() {
-		err = errors.Join(err, doAt(ctx, s, "DEBUG", "POPULATE", fmt.Sprint(18_000/len(d.servers())), fmt.Sprint("other", i)))
+		err = errors.Join(err, rig.Do(ctx, s, "DEBUG", "POPULATE", fmt.Sprint(18_000/len(d.servers())), fmt.Sprint("other", i)))
 	}
 	return err
 }
@@ -259,7 +262,7 @@ func rotateTokens(ctx context.Context, d *drill) error {
 	if err := d.everywhere(ctx, "ACL", "SETUSER", nodeUser, ">"+next); err != nil {
 		return err
 	}
-	d.tokens.set(next)
+	d.tokens.Set(next)
 	d.hold(ctx, 2*tokenLife)
 	return d.everywhere(ctx, "ACL", "SETUSER", nodeUser, "<"+d.Password)
 }
@@ -301,7 +304,7 @@ func (d *drill) beside(ctx context.Context, calls int, do func(ctx context.Conte
 			})
 		}
 	}
-	mustEnd("unusual calls", all.Wait)
+	rig.MustEnd("unusual calls", all.Wait)
 }
 
 func prepareBurst(ctx context.Context, d *drill) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A write pause holds the script back, as a slow machine does, and lets PING through.
@@ -15,9 +16,10 @@ func TestClientsStartOnlyWhenRedisIsBusy(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var answer error
-	d := &drill{site: &site{name: &name{primary: server}}}
+	d := &drill{site: &site{name: new(rig.Name)}}
+	d.name.Assign(server, nil)
 	d.strike = func() {
-		answer = doAt(ctx, server, "PING")
+		answer = rig.Do(ctx, server, "PING")
 		cancel()
 		server.Kill()
 	}

@@ -11,11 +11,12 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/mirror"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 func openMirrored(ctx context.Context, a *actor) (*subject, error) {
 	return openTyped(ctx, a, func(client *nearcache.Client, s *subject) (getter, error) {
-		m, err := mirror.New(ctx, client, mirror.Config[*item]{Name: "mirror", Prefix: storedPrefix, Codec: codec, MaxBytes: a.drill.event.mirrorBytes})
+		m, err := mirror.New(ctx, client, mirror.Config[*item]{Name: "mirror", Prefix: storedPrefix, Codec: rig.Codec, MaxBytes: a.drill.event.mirrorBytes})
 		s.health = func() error { return errors.Join(healthOf(client), m.Stats().Err) }
 		return reportingMirror{m, client, a}, err
 	})

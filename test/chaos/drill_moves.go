@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // This file has the events in which keys change hands.
@@ -67,9 +68,7 @@ func replaceSentinels(ctx context.Context, d *drill) error {
 		d.adopt(next)
 		d.sentinel.Sentinels[i] = next
 	}
-	d.name.mu.Lock()
-	d.name.primary = d.sentinel.Sentinels[0]
-	d.name.mu.Unlock()
+	d.name.Assign(d.sentinel.Sentinels[0], nil)
 	return d.sentinel.AwaitStable(ctx)
 }
 
@@ -139,7 +138,7 @@ func clusterCrash(ctx context.Context, d *drill) error {
 // forget takes a node out of the cluster as redis-cli does, which leaves its process running.
 func forget(ctx context.Context, d *drill, node *redistest.Server) error {
 	d.depart(node)
-	return errors.Join(d.everywhere(ctx, "CLUSTER", "FORGET", d.cluster.ID(node)), doAt(ctx, node, "CLUSTER", "RESET", "SOFT"))
+	return errors.Join(d.everywhere(ctx, "CLUSTER", "FORGET", d.cluster.ID(node)), rig.Do(ctx, node, "CLUSTER", "RESET", "SOFT"))
 }
 
 // removeNode replaces a primary by its replica, and then removes it.
@@ -217,19 +216,19 @@ func scaleIn(ctx context.Context, d *drill) error {
 
 // nameFailover swaps the roles behind a name. As a managed service does, it later cuts the connections to the demoted server.
 func nameFailover(ctx context.Context, d *drill) error {
-	if err := d.outsider.losslessly(ctx, func(*redistest.Server) error { d.strike(); return d.name.failover(ctx, 0) }); err != nil {
+	if err := d.outsider.losslessly(ctx, func(*redistest.Server) error { d.strike(); return d.name.Failover(ctx, 0) }); err != nil {
 		return err
 	}
 	d.hold(ctx, outage)
-	_, demoted := d.name.servers()
+	_, demoted := d.name.Servers()
 	return cut(ctx, "", demoted)
 }
 
 // takeOver makes the replica a primary, and moves the name to it.
 func takeOver(ctx context.Context, d *drill) error {
-	_, next := d.name.servers()
-	err := doAt(ctx, next, "REPLICAOF", "NO", "ONE")
-	d.name.move(0)
+	_, next := d.name.Servers()
+	err := rig.Do(ctx, next, "REPLICAOF", "NO", "ONE")
+	d.name.Move(0)
 	return err
 }
 

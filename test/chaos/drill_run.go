@@ -21,6 +21,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // drillVariable makes the program do one drill, and holds its request. Each drill has a process of its own, so that a client that panics
@@ -92,7 +93,7 @@ func (r drillRequest) runProcess(ctx context.Context) (results []*outcome, err e
 	var complaints bytes.Buffer
 	command := exec.CommandContext(ctx, program)
 	command.Env, command.Stderr = append(os.Environ(), drillVariable+"="+string(text), "GODEBUG=tracebacklabels=1"), &complaints
-	command.Cancel, command.WaitDelay = func() error { return command.Process.Signal(syscall.SIGTERM) }, patience
+	command.Cancel, command.WaitDelay = func() error { return command.Process.Signal(syscall.SIGTERM) }, rig.Patience
 	output, err := command.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %.4000s", err, bytes.TrimSpace(complaints.Bytes()))

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // The topologies of drills, besides single and named.
@@ -67,7 +68,7 @@ type site struct {
 	config   redistest.Config // of each server with data
 	trust    *tls.Config      // nil without TLS
 	entry    *ports.Port      // its address stands for a DNS name, which leads to name's primary
-	name     *name            // with Sentinel it leads to a sentinel
+	name     *rig.Name        // with Sentinel it leads to a sentinel
 	cluster  *redistest.Cluster
 	sentinel *redistest.Sentinel
 	tokens   *tokenService // nil if the password is fixed
@@ -84,14 +85,14 @@ type site struct {
 
 // openSite starts the servers. The caller closes the site, also after an error.
 func openSite(ctx context.Context, topology string, e *drillEvent, chosen settings) (s *site, err error) {
-	s = &site{settings: chosen, topology: topology, name: new(name), routes: map[string]*redistest.Server{}}
+	s = &site{settings: chosen, topology: topology, name: new(rig.Name), routes: map[string]*redistest.Server{}}
 	s.config = redistest.Config{Password: s.Password, Persistent: e.persistent, Settings: []string{"appendfsync no", "lua-time-limit 100"}}
 	if s.User != "" {
 		s.config.Users = []string{fmt.Sprintf("%s on >%s ~* &* %s", s.User, s.Password, s.Rights)}
 	}
 	if e.tokens {
 		s.tokens = new(tokenService)
-		s.tokens.set(s.Password)
+		s.tokens.Set(s.Password)
 	}
 	if s.TLS {
 		authority, err := redistest.NewAuthority()
@@ -101,7 +102,7 @@ func openSite(ctx context.Context, topology string, e *drillEvent, chosen settin
 		s.config.TLS = &redistest.TLSConfig{Authority: authority}
 		// Handshakes must be cheap, because all clients reconnect at once.
 		s.trust = &tls.Config{
-			RootCAs: authority.Pool(), ServerName: loopback, CurvePreferences: []tls.CurveID{tls.X25519}, ClientSessionCache: tls.NewLRUClientSessionCache(0),
+			RootCAs: authority.Pool(), ServerName: rig.Loopback, CurvePreferences: []tls.CurveID{tls.X25519}, ClientSessionCache: tls.NewLRUClientSessionCache(0),
 		}
 	}
 	if s.entry, err = ports.Reserve(0); err != nil {
@@ -120,7 +121,7 @@ func openSite(ctx context.Context, topology string, e *drillEvent, chosen settin
 		if s.sentinel, err = redistest.RunSentinel(ctx, redistest.SentinelConfig{Server: s.config, DetectsFailures: e.detectsFailures}); err == nil {
 			s.join(s.sentinel.Servers...)
 			s.adopt(s.sentinel.Sentinels...)
-			s.name.primary = s.sentinel.Sentinels[0]
+			s.name.Assign(s.sentinel.Sentinels[0], nil)
 		}
 	default:
 		err = s.startAlone(ctx)
@@ -129,17 +130,21 @@ func openSite(ctx context.Context, topology string, e *drillEvent, chosen settin
 }
 
 // startAlone starts the servers that neither a cluster nor sentinels manage.
-func (s *site) startAlone(ctx context.Context) (err error) {
-	if s.name.primary, err = redistest.Run(ctx, s.config); err != nil {
+func (s *site) startAlone(ctx context.Context) error {
+	primary, err := redistest.Run(ctx, s.config)
+	if err != nil {
 		return err
 	}
-	s.join(s.name.primary)
+	s.join(primary)
+	s.name.Assign(primary, nil)
 	switch s.topology {
 	case named:
-		if s.name.replica, err = redistest.RunReplica(ctx, s.name.primary, s.config); err != nil {
+		replica, err := redistest.RunReplica(ctx, primary, s.config)
+		if err != nil {
 			return err
 		}
-		s.join(s.name.replica)
+		s.join(replica)
+		s.name.Assign(primary, replica)
 	case ringed:
 		for i := range 3 {
 			server, err := redistest.Run(ctx, s.config)
@@ -192,7 +197,7 @@ func (s *site) reroute(address string, to *redistest.Server) {
 // route returns where an address leads, or nil.
 func (s *site) route(address string) *redistest.Server {
 	if address == s.entry.Addr() {
-		server, _ := s.name.servers()
+		server, _ := s.name.Servers()
 		return server
 	}
 	s.mu.Lock()
@@ -237,7 +242,7 @@ func (s *site) primary(ctx context.Context) (*redistest.Server, error) {
 	case watched:
 		return s.sentinel.Primary(ctx)
 	}
-	primary, _ := s.name.servers()
+	primary, _ := s.name.Servers()
 	return primary, nil
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // pollingUser may not subscribe to the events of a sentinel. It is also the password.
@@ -133,7 +134,7 @@ func (c *tapped) Close() error {
 
 // A tokenService hands out short-lived passwords, as a cloud's identity service does.
 type tokenService struct {
-	credentials
+	rig.Credentials
 	hung    sync.RWMutex // locked while the service hangs
 	down    atomic.Bool
 	overdue atomic.Bool // its tokens are due for renewal when they arrive
@@ -157,7 +158,7 @@ func (t *tap) token() (rueidis.AuthCredentials, error) {
 	if service.overdue.Load() {
 		life = -time.Second
 	}
-	return rueidis.AuthCredentials{Username: nodeUser, Password: service.get(), RefreshAfter: time.Now().Add(life)}, nil
+	return rueidis.AuthCredentials{Username: nodeUser, Password: service.Get(), RefreshAfter: time.Now().Add(life)}, nil
 }
 
 // rueidisOption has the defaults of rueidis, except for buffers that are small enough for dozens of clients.

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -16,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A fault does its harm and returns what heals it: nil if it is over at once.
@@ -304,23 +304,15 @@ var onProcess = []namedFault{
 
 // do sends a command to the primary as the administrator.
 func (f *fleet) do(ctx context.Context, command ...string) error {
-	return doAt(ctx, f.primary(), command...)
+	return rig.Do(ctx, f.primary(), command...)
 }
 
 // everywhere sends a command to all servers.
 func (f *fleet) everywhere(ctx context.Context, command ...string) (err error) {
 	for _, s := range f.servers {
-		err = errors.Join(err, doAt(ctx, s, command...))
+		err = errors.Join(err, rig.Do(ctx, s, command...))
 	}
 	return err
-}
-
-func doAt(ctx context.Context, s *redistest.Server, command ...string) error {
-	err := s.Command(ctx, command...).Error()
-	if err != nil && !rueidis.IsRedisNil(err) {
-		return fmt.Errorf("chaos: %q: %w", command, err)
-	}
-	return nil
 }
 
 // settle cuts all connections at Redis when no fault is left and the nodes have delivered what had failed. Then nothing that was sent before can still
@@ -352,43 +344,14 @@ func (f *fleet) started(ctx context.Context, err error) error {
 }
 
 func (f *fleet) restoreUser(ctx context.Context) error {
-	return f.everywhere(ctx, "ACL", "SETUSER", nodeUser, "reset", "on", ">"+f.login.get(), "~*", "&*", "+@all")
+	return f.everywhere(ctx, "ACL", "SETUSER", nodeUser, "reset", "on", ">"+f.login.Get(), "~*", "&*", "+@all")
 }
 
 func (f *fleet) killLinks(ctx context.Context) (err error) {
 	for _, s := range f.servers {
-		err = errors.Join(err, killClients(ctx, s, "t"))
+		err = errors.Join(err, rig.KillClients(ctx, s, "t"))
 	}
 	return err
-}
-
-// killClients cuts the connections of a server's clients whose flags hold a letter, or of all. There may be hundreds, so all go by one command.
-func killClients(ctx context.Context, server *redistest.Server, flag string) error {
-	if flag == "" {
-		return doAt(ctx, server, "CLIENT", "KILL", "TYPE", "normal")
-	}
-	list, err := server.Command(ctx, "CLIENT", "LIST", "TYPE", "normal").ToString()
-	if err != nil {
-		return fmt.Errorf("chaos: CLIENT LIST: %w", err)
-	}
-	for line := range strings.Lines(strings.TrimPrefix(list, "txt:")) {
-		var id, flags string
-		for field := range strings.FieldsSeq(line) {
-			switch name, value, _ := strings.Cut(field, "="); name {
-			case "id":
-				id = value
-			case "flags":
-				flags = value
-			}
-		}
-		if strings.Contains(flags, flag) {
-			// It may have gone meanwhile.
-			if _, err := server.Command(ctx, "CLIENT", "KILL", "ID", id).AsInt64(); err != nil {
-				return fmt.Errorf("chaos: CLIENT KILL: %w", err)
-			}
-		}
-	}
-	return nil
 }
 
 // killScript ends a script, which may not have begun yet.
@@ -409,11 +372,11 @@ func (f *fleet) killScript(ctx context.Context, ended <-chan struct{}) error {
 
 // bulk shares its connection with writers, whose timeouts may close it.
 func (f *fleet) bulk(ctx context.Context) error {
-	return retry(ctx, func() error { return f.writers.bulk(ctx, f.bulkPicker) })
+	return rig.Retry(ctx, func() error { return f.writers.bulk(ctx, f.bulkPicker) })
 }
 
 // setPassword hands a password to all nodes.
 func (f *fleet) setPassword(password string) error {
-	f.login.set(password)
+	f.login.Set(password)
 	return f.child.tell(instruction{Password: password})
 }

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/linearizability"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A fleet is one Redis, the nodes before it, and everybody who reads, writes and does harm.
@@ -30,9 +30,9 @@ type fleet struct {
 	oracle     *oracle.Oracle
 	orders     *linearizability.Checker
 	servers    []*redistest.Server
-	name       *name             // leads to them
+	name       *rig.Name         // leads to them
 	broker     *redistest.Server // nil unless the nodes require a bus
-	login      *credentials
+	login      *rig.Credentials
 	source     *memorySource
 	directory  string // for the source's socket
 	cable      *cable
@@ -71,8 +71,8 @@ const retain = 12 * time.Second
 
 // newFleet returns a fleet in which nothing runs yet.
 func newFleet(topology string, seed uint64) *fleet {
-	f := &fleet{seed: seed, login: new(credentials), source: newMemorySource(), faults: map[string]*atomic.Uint64{}}
-	f.login.set("first-password")
+	f := &fleet{seed: seed, login: new(rig.Credentials), source: newMemorySource(), faults: map[string]*atomic.Uint64{}}
+	f.login.Set("first-password")
 	f.bulkPicker = newPicker(seed, 3<<32)
 	for _, l := range lanes(topology) {
 		for _, kind := range l.deck {
@@ -135,7 +135,7 @@ func startFleet(
 	}
 	f.running.Go(f.commits.serve)
 	if topology == named {
-		_, err = f.layWires(visitorConfig.ID, loopback)
+		_, err = f.layWires(visitorConfig.ID, rig.Loopback)
 	}
 	return f, err
 }
@@ -145,7 +145,7 @@ func (f *fleet) startServers(ctx context.Context, topology string) error {
 	start := func() (*redistest.Server, error) {
 		s, err := redistest.Run(ctx, redistest.Config{
 			Persistent: true,
-			Users:      []string{nodeUser + " on >" + f.login.get() + " ~* &* +@all"},
+			Users:      []string{nodeUser + " on >" + f.login.Get() + " ~* &* +@all"},
 			Settings:   []string{"lua-time-limit 50"},
 		})
 		if err == nil {
@@ -157,23 +157,26 @@ func (f *fleet) startServers(ctx context.Context, topology string) error {
 	if err != nil {
 		return err
 	}
-	f.name = &name{primary: primary}
+	f.name = new(rig.Name)
+	f.name.Assign(primary, nil)
 	if topology != named {
 		return nil
 	}
-	if f.name.replica, err = start(); err != nil {
+	replica, err := start()
+	if err != nil {
 		return err
 	}
-	if err := follow(ctx, f.name.replica, primary); err != nil {
+	f.name.Assign(primary, replica)
+	if err := follow(ctx, replica, primary); err != nil {
 		return err
 	}
-	f.outside, err = newWire("outside", loopback, func() string { return f.primary().Addr() })
+	f.outside, err = newWire("outside", rig.Loopback, func() string { return f.primary().Addr() })
 	return err
 }
 
 // primary returns the server that takes writes. It changes in the lane of the servers' faults alone.
 func (f *fleet) primary() *redistest.Server {
-	primary, _ := f.name.servers()
+	primary, _ := f.name.Servers()
 	return primary
 }
 
@@ -192,10 +195,10 @@ func (f *fleet) outsideOption() rueidis.ClientOption {
 // other way round.
 func (f *fleet) layWires(id int, listen string) (w nodeWires, err error) {
 	late := float64(id) / float64(len(nodeConfigs))
-	if w.data, err = newWire(fmt.Sprintf("data %d", id), listen, func() string { return f.name.resolve(late) }); err != nil {
+	if w.data, err = newWire(fmt.Sprintf("data %d", id), listen, func() string { return f.name.Resolve(late) }); err != nil {
 		return w, err
 	}
-	if w.link, err = newWire(fmt.Sprintf("link %d", id), listen, func() string { return f.name.resolve(1 - late) }); err != nil {
+	if w.link, err = newWire(fmt.Sprintf("link %d", id), listen, func() string { return f.name.Resolve(1 - late) }); err != nil {
 		return w, errors.Join(err, w.data.close())
 	}
 	f.wires = append(f.wires, w)
@@ -209,7 +212,7 @@ func (f *fleet) startNode(ctx context.Context, id int) (err error) {
 		config.Tracking = f.tracking
 	}
 	isChild := id == len(nodeConfigs)-1
-	listen := loopback
+	listen := rig.Loopback
 	if isChild {
 		listen = f.cable.address
 	}
@@ -234,7 +237,7 @@ func (f *fleet) startNode(ctx context.Context, id int) (err error) {
 	}
 	f.running.Go(func() { f.source.serve(listener) })
 	f.source.stop = func() { _ = listener.Close() }
-	f.child, err = startChild(childConfig{Node: config, Password: f.login.get(), Source: socket, Seed: f.seed}, f.cable.through())
+	f.child, err = startChild(childConfig{Node: config, Password: f.login.Get(), Source: socket, Seed: f.seed}, f.cable.through())
 	if err != nil {
 		return err
 	}
@@ -314,21 +317,10 @@ func (f *fleet) run(ctx context.Context, rounds []round) error {
 		}
 	}
 	stopWriting()
-	mustEnd("writers", writers.Wait)
+	rig.MustEnd("writers", writers.Wait)
 	stopReading()
-	mustEnd("readers", readers.Wait)
+	rig.MustEnd("readers", readers.Wait)
 	return errors.Join(err, requireHits(f.nodes))
-}
-
-// mustEnd ends the program if something hangs that has been told to end, and tells where.
-func mustEnd(what string, wait func()) {
-	timer := time.AfterFunc(2*patience, func() {
-		warn("the %s do not end:", what)
-		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
-		os.Exit(exitTrouble)
-	})
-	defer timer.Stop()
-	wait()
 }
 
 // doLanes does the faults of a round, and returns when all are healed.

@@ -15,16 +15,17 @@ import (
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // openGoRedis returns a client of go-redis that reads from the node's L1. Its own connections take the way of the node's data.
-func (n *node) openGoRedis(login *credentials) (redis.UniversalClient, error) {
+func (n *node) openGoRedis(login *rig.Credentials) (redis.UniversalClient, error) {
 	return n.attach(redis.NewClient(&redis.Options{
 		Addr: n.Wires.Data,
 		Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{Timeout: remoteTimeout}).DialContext(ctx, "tcp", n.Wires.Data)
 		},
-		CredentialsProvider:   func() (string, string) { return nodeUser, login.get() },
+		CredentialsProvider:   func() (string, string) { return nodeUser, login.Get() },
 		ReadTimeout:           2 * remoteTimeout,
 		WriteTimeout:          2 * remoteTimeout,
 		ContextTimeoutEnabled: true,
@@ -87,7 +88,7 @@ func (n *node) testifyGoRedis(w witness, key int, answer *redis.StringCmd, began
 	text, err := answer.Result()
 	var value *item
 	if err == nil {
-		value, err = decode([]byte(text))
+		value, err = rig.Decode([]byte(text))
 		failure = err
 	} else if errors.Is(err, redis.Nil) {
 		err = nearcache.ErrNotFound
@@ -121,7 +122,7 @@ func (n *node) auditByGoRedis(ctx context.Context, w witness) error {
 
 // writeByGoRedis writes plainly, in a pipeline, in a transaction, or on a connection of its own.
 func (n *node) writeByGoRedis(ctx context.Context, pick *picker, key int, version uint64, life time.Duration) (err error) {
-	name, value := fullNames[key], string(encode(key, version))
+	name, value := fullNames[key], string(rig.Encode(key, version))
 	if life == 0 {
 		life = longLife
 	}

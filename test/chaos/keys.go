@@ -1,15 +1,12 @@
 package main
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"time"
 
-	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A class is a range of keys whose truth is of one kind, and one cache on each node.
@@ -83,46 +80,7 @@ const (
 	loadTimeout  = time.Second
 )
 
-// An item is a value: the write that made it, and when this process decoded or loaded it.
-type item struct {
-	key     int
-	version uint64
-	made    oracle.Instant
-}
-
-// encode gives items the sizes of small records.
-func encode(key int, version uint64) []byte {
-	b := make([]byte, 0, 1024)
-	b = strconv.AppendInt(b, int64(key), 10)
-	b = append(b, ' ')
-	b = strconv.AppendUint(b, version, 10)
-	b = append(b, ' ')
-	return append(b, bytes.Repeat([]byte{'.'}, 32+int(version%32)*24)...)
-}
-
-var errNoItem = errors.New("chaos: not a value of this program")
-
-func decode(data []byte) (*item, error) {
-	key, rest, ok := bytes.Cut(data, []byte{' '})
-	version, padding, ok2 := bytes.Cut(rest, []byte{' '})
-	if !ok || !ok2 || len(padding) < 32 {
-		return nil, fmt.Errorf("%w: %q", errNoItem, data)
-	}
-	k, err := strconv.Atoi(string(key))
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoItem, err)
-	}
-	v, err := strconv.ParseUint(string(version), 10, 64)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoItem, err)
-	}
-	return &item{key: k, version: v, made: oracle.Now()}, nil
-}
-
-var codec = nearcache.Codec[*item]{
-	Encode: func(i *item) ([]byte, error) { return encode(i.key, i.version), nil },
-	Decode: decode,
-}
+type item = rig.Item
 
 // sampledKeys are the plain keys that are read most; histories of their fresh reads are searched for an order.
 const sampledKeys = 8

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // keyTracking names the option of a run, and the client of the drills, that has nearcache.RequireKeyTracking.
@@ -45,7 +46,7 @@ const (
 
 func limitTrackingTables(ctx context.Context, servers []*redistest.Server, keys string) (err error) {
 	for _, s := range servers {
-		err = errors.Join(err, doAt(ctx, s, "CONFIG", "SET", "tracking-table-max-keys", keys))
+		err = errors.Join(err, rig.Do(ctx, s, "CONFIG", "SET", "tracking-table-max-keys", keys))
 	}
 	return err
 }

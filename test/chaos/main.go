@@ -82,6 +82,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // The topologies in which the nodes know one address.
@@ -102,27 +104,21 @@ func nodesOf(topology string) int {
 	return len(nodeConfigs)
 }
 
-// What the program exits with, besides 0.
-const (
-	exitBroken  = 1 // a promise was broken, or a mutant not caught
-	exitTrouble = 2 // the run was not what it should have been
-)
-
 func main() {
 	if os.Getenv(crashVariable) != "" {
-		exitOn(beCrash())
+		rig.ExitOn(beCrash())
 		return
 	}
 	if os.Getenv(childVariable) != "" {
-		exitOn(beChild())
+		rig.ExitOn(beChild())
 		return
 	}
 	if os.Getenv(instanceVariable) != "" {
-		exitOn(beInstance())
+		rig.ExitOn(beInstance())
 		return
 	}
 	if request := os.Getenv(drillVariable); request != "" {
-		exitOn(beDrill(request))
+		rig.ExitOn(beDrill(request))
 		return
 	}
 	drills := drillFlags()
@@ -134,21 +130,21 @@ func main() {
 	plan := flag.Bool("schedule", false, "print the faults of the seed and exit")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		exitOn(fmt.Errorf("chaos: %q is no flag", flag.Arg(0)))
+		rig.ExitOn(fmt.Errorf("chaos: %q is no flag", flag.Arg(0)))
 	}
 	if *duration <= 0 {
-		exitOn(fmt.Errorf("chaos: -duration is %v: it must be positive", *duration))
+		rig.ExitOn(fmt.Errorf("chaos: -duration is %v: it must be positive", *duration))
 	}
 	tracking, err := policyOf(*option, *topology)
-	exitOn(err)
+	rig.ExitOn(err)
 	if *seed == 0 {
 		*seed = newSeed()
 	}
 	if *broken != "" {
 		caught, err := runMutants(*broken, *seed)
-		exitOn(err)
+		rig.ExitOn(err)
 		if !caught {
-			os.Exit(exitBroken)
+			os.Exit(rig.ExitBroken)
 		}
 		return
 	}
@@ -170,15 +166,8 @@ func main() {
 	default:
 		kept, err = runTopology(ctx, *topology, tracking, *seed, *duration)
 	}
-	exitOn(err)
+	rig.ExitOn(err)
 	if !kept {
-		os.Exit(exitBroken)
-	}
-}
-
-func exitOn(err error) {
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(exitTrouble)
+		os.Exit(rig.ExitBroken)
 	}
 }

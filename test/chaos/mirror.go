@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A watcher keeps the last state of each mirrored key that Watch delivered.
@@ -22,7 +23,7 @@ type watcher struct {
 
 // openMirror mirrors the class of that name, and starts its watcher.
 func (n *node) openMirror(ctx context.Context) (err error) {
-	n.mirror, err = mirror.New(ctx, n.client, mirror.Config[*item]{Name: "mirror", Prefix: mirrored.prefix(), Codec: codec, StaleLimit: n.StaleLimit})
+	n.mirror, err = mirror.New(ctx, n.client, mirror.Config[*item]{Name: "mirror", Prefix: mirrored.prefix(), Codec: rig.Codec, StaleLimit: n.StaleLimit})
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func (n *node) auditWatcher(ctx context.Context, j jury) error {
 	failed := false // one key has stayed behind, so the others get no more time
 	for i := range n.watcher.latest {
 		var behindSince time.Time
-		err := retry(ctx, func() error {
+		err := rig.Retry(ctx, func() error {
 			began := oracle.Now()
 			want, err := n.getMirrored(ctx, mirrored.first()+i)
 			if err != nil {
@@ -143,7 +144,7 @@ func (p part) version() uint64 {
 	if p.value == nil {
 		return 0
 	}
-	return p.value.version
+	return p.value.Version
 }
 
 // mirroredPause is the mean time between two writes of mirrored keys. Most keys then stay unchanged for longer than a bound, so a missed change shows.
@@ -151,7 +152,7 @@ const mirroredPause = 10 * time.Millisecond
 
 // writeMirrored sets or deletes a mirrored key, through a node or as another program. If maxLife is positive, some values expire within it.
 func (w *writers) writeMirrored(ctx context.Context, pick *picker, maxLife time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rig.WriteTimeout)
 	defer cancel()
 	key, change := pick.any(mirrored), oracle.Change{Absent: pick.rng.IntN(4) == 0}
 	if pick.rng.IntN(2) == 0 {
@@ -160,7 +161,7 @@ func (w *writers) writeMirrored(ctx context.Context, pick *picker, maxLife time.
 			if change.Absent {
 				w.end(write, n.caches[mirrored].Delete(ctx, keyNames[key]))
 			} else {
-				w.end(write, n.caches[mirrored].Set(ctx, keyNames[key], &item{key: key, version: write.Version()}))
+				w.end(write, n.caches[mirrored].Set(ctx, keyNames[key], &item{Key: key, Version: write.Version()}))
 			}
 		}
 		return
@@ -169,7 +170,7 @@ func (w *writers) writeMirrored(ctx context.Context, pick *picker, maxLife time.
 		change.Life = time.Duration(1+pick.rng.Int64N(maxLife.Milliseconds())) * time.Millisecond
 	}
 	for _, write := range w.begin(oracle.Outside, change, key) {
-		b, name, value := w.redis.B(), fullNames[key], string(encode(key, write.Version()))
+		b, name, value := w.redis.B(), fullNames[key], string(rig.Encode(key, write.Version()))
 		switch {
 		case change.Absent:
 			w.end(write, w.redis.Do(ctx, b.Del().Key(name).Build()).Error())

@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // The user that nodes connect as, so that faults may take its rights.
@@ -50,12 +51,6 @@ func (c nodeConfig) demand() oracle.Demand {
 	}
 	return oracle.Default
 }
-
-// credentials are what nodes connect with. Faults change them.
-type credentials struct{ password atomic.Pointer[string] }
-
-func (c *credentials) set(password string) { c.password.Store(&password) }
-func (c *credentials) get() string         { return *c.password.Load() }
 
 // A node is a client of the library with a cache of each class.
 type node struct {
@@ -93,15 +88,15 @@ type cache interface {
 var remoteTimeout = 250 * time.Millisecond
 
 // awaitNode opens a node while nothing is wrong. On a busy machine an attempt may exceed remoteTimeout.
-func awaitNode(ctx context.Context, config nodeConfig, login *credentials, source source) (n *node, err error) {
-	err = retry(ctx, func() (err error) {
+func awaitNode(ctx context.Context, config nodeConfig, login *rig.Credentials, source source) (n *node, err error) {
+	err = rig.Retry(ctx, func() (err error) {
 		n, err = openNode(ctx, config, login, source)
 		return err
 	})
 	return n, err
 }
 
-func openNode(ctx context.Context, config nodeConfig, login *credentials, source source) (*node, error) {
+func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, source source) (*node, error) {
 	n := &node{nodeConfig: config}
 	options := nearcache.Options{
 		Prefixes:      []string{keySpace},
@@ -114,7 +109,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 			InitAddress: []string{config.Wires.Data},
 			DialCtxFn:   config.Wires.dial,
 			AuthCredentialsFn: func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-				return rueidis.AuthCredentials{Username: nodeUser, Password: login.get()}, nil
+				return rueidis.AuthCredentials{Username: nodeUser, Password: login.Get()}, nil
 			},
 			ReadBufferEachConn:  64 << 10,
 			WriteBufferEachConn: 64 << 10,
@@ -133,7 +128,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 	}
 	var err error
 	if config.Tracking == nearcache.RequireBus {
-		if n.bus, err = openStreams(rueidis.ClientOption{InitAddress: []string{config.Wires.Link}}); err != nil {
+		if n.bus, err = rig.OpenStreams(rueidis.ClientOption{InitAddress: []string{config.Wires.Link}}); err != nil {
 			return nil, err
 		}
 		options.Bus, options.Redis.DialCtxFn = n.bus, nil
@@ -154,7 +149,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 			case version == 0:
 				return nil, nearcache.ErrNotFound
 			}
-			return &item{key: key, version: version, made: oracle.Now()}, nil
+			return &item{Key: key, Version: version, Made: oracle.Now()}, nil
 		}
 	}
 	configs := [classes]nearcache.Config[*item]{
@@ -193,7 +188,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 	if config.Through {
 		store := source.(*memorySource) // of this process
 		configs[sourced].Store = func(_ context.Context, name string, value *item) error {
-			store.commit(value.key, value.version)
+			store.commit(value.Key, value.Version)
 			return nil
 		}
 		configs[sourced].Remove = func(_ context.Context, name string) error {
@@ -208,7 +203,7 @@ func openNode(ctx context.Context, config nodeConfig, login *credentials, source
 		configs[sourced].FailSafe = nearcache.FailSafe{MaxAge: time.Minute, SoftTimeout: loadTimeout / 10, RetryAfter: loadTimeout / 2}
 	}
 	for c := range classes {
-		configs[c].Name, configs[c].Prefix, configs[c].Codec = classNames[c], c.prefix(), codec
+		configs[c].Name, configs[c].Prefix, configs[c].Codec = classNames[c], c.prefix(), rig.Codec
 		if c == tagged {
 			n.tagged, err = nearcache.NewTagged(n.client, configs[c], func(key string) []string { return []string{tagOf(key)} })
 			n.caches[c] = n.tagged
@@ -245,11 +240,11 @@ func (n *node) testify(w witness, key int, value *item, err error, began, ended 
 	switch {
 	case err == nil:
 		tier := oracle.Remote
-		if value.made < began {
+		if value.Made < began {
 			tier = oracle.Local
 		}
-		version := value.version
-		if value.key != key {
+		version := value.Version
+		if value.Key != key {
 			version = 0 // which no write has
 		}
 		w.Value(key, version, began, ended, tier)
@@ -331,11 +326,8 @@ func (n *node) read(ctx context.Context, seed uint64, witnesses func(oracle.Dema
 	}
 }
 
-// patience is more than any call of the library takes; what takes longer hangs.
-const patience = 30 * time.Second
-
 func (n *node) readBurst(ctx context.Context, r reading, pick *picker, w witness) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
 	defer cancel()
 	for done := 0; done < r.burst && (done == 0 || !overloaded()); done++ {
 		if r.command {
@@ -478,7 +470,7 @@ func (n *node) verified() (coherent, wrong uint64) {
 }
 
 func (n *node) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
 	defer cancel()
 	var err error
 	if n.goRedis != nil {
@@ -490,7 +482,7 @@ func (n *node) close() error {
 	if n.bus != nil {
 		err = errors.Join(err, n.bus.Close(ctx))
 	}
-	mustEnd("watchers", n.watcher.running.Wait)
+	rig.MustEnd("watchers", n.watcher.running.Wait)
 	return err
 }
 

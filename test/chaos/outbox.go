@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	delivery "github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // An outbox is a PostgreSQL whose table is the source of one recipe. Its writers change rows and know of no cache. The database announces the changes, and
@@ -92,14 +93,14 @@ func (o *outbox) commit(c *commits, item int) error {
 	if err := c.put(context.Background(), item, version); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
 	defer cancel()
 	return o.put(ctx, item, version)
 }
 
 // close ends the relays, which must go before the clients that they deliver through.
 func (o *outbox) close() (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
 	defer cancel()
 	for i, relay := range o.relays {
 		err = errors.Join(err, relay.Close(ctx))
@@ -117,7 +118,7 @@ func (o *outbox) close() (err error) {
 // onDatabase lists what befalls the database of the outbox.
 var onDatabase = []namedFault{
 	{"database connections cut", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
-		if err := retry(ctx, func() error {
+		if err := rig.Retry(ctx, func() error {
 			_, err := f.commits.outbox.pool.Exec(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`)
 			return err
 		}); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 const (
@@ -88,7 +89,7 @@ func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err e
 	}
 	d.serve(ctx, justAfter, justAfterLength)
 	d.serve(ctx, wellAfter, wellAfterLength)
-	mustEnd("requests", d.running.Wait)
+	rig.MustEnd("requests", d.running.Wait)
 	control := d.sides[len(typed)]
 	outcomes := lists.Map(d.sides[:len(typed)], func(s side) *outcome {
 		return judgeOverload(s.config.Side, &comparison{*s.tallies, *control.tallies}, request.Untimed)
@@ -109,7 +110,7 @@ func (d *overloadDrill) addSide(ctx context.Context, name string) error {
 	}
 	d.sides = append(d.sides, side{i, config, new([periods]periodTally)})
 	for range 2 { // the push of a load's own write may remove its item from L1
-		if err := together(heldKeys, func(key int) error {
+		if err := rig.Together(heldKeys, func(key int) error {
 			failure, err := i.get(d.keyName(key), patientDeadline)
 			if failure != "" {
 				return fmt.Errorf("chaos: %s fails before the event: %s", name, failure)

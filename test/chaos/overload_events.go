@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // An overloadEvent needs real processes or a real cluster. test/loads has the other overloads.
@@ -64,7 +66,7 @@ func (d *overloadDrill) freeze(length time.Duration, meanwhile func() error) err
 func freezeAndThaw(ctx context.Context, d *overloadDrill) error {
 	closeConnections := func() error { return cut(ctx, "", d.servers()...) }
 	for _, meanwhile := range []func() error{nil, closeConnections} {
-		mustEnd("requests", d.running.Wait)
+		rig.MustEnd("requests", d.running.Wait)
 		if err := d.freeze(outage, meanwhile); err != nil {
 			return err
 		}

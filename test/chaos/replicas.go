@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A replicasDeployment is a sentinelDeployment whose replicas tell the nodes what changes. One node reads a replica as well. Each node has wires of its own to
@@ -31,7 +32,7 @@ func runReplicas(ctx context.Context) (d replicasDeployment, err error) {
 		for _, server := range s.Servers {
 			var w nodeWires
 			for name, one := range map[string]**wire{"data": &w.data, "link": &w.link} {
-				if *one, err = newWire(name, loopback, server.Addr); err != nil {
+				if *one, err = newWire(name, rig.Loopback, server.Addr); err != nil {
 					return d, errors.Join(err, d.Close())
 				}
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A deployment is several servers, behind which the keys change hands.
@@ -91,7 +92,7 @@ func runTopology(
 	ctx context.Context, topology string, tracking nearcache.TrackingPolicy, seed uint64, duration time.Duration,
 ) (kept bool, err error) {
 	fmt.Printf("%s, seed %d\n", topology, seed)
-	starting, cancel := context.WithTimeout(ctx, 4*patience)
+	starting, cancel := context.WithTimeout(ctx, 4*rig.Patience)
 	defer cancel()
 	d, err := openDeployment(starting, topology)
 	if err != nil {
@@ -152,7 +153,7 @@ func (f *topologyFleet) start(ctx context.Context) error {
 		}
 		n := &topologyNode{node: &node{nodeConfig: nodeConfig{ID: id, Bound: bound, Tracking: options.Tracking}, client: client}}
 		f.nodes = append(f.nodes, n)
-		if n.plain, err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[plain], Prefix: plain.prefix(), Codec: codec, TTL: longLife}); err != nil {
+		if n.plain, err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[plain], Prefix: plain.prefix(), Codec: rig.Codec, TTL: longLife}); err != nil {
 			return err
 		}
 		n.caches[plain] = n.plain
@@ -161,7 +162,7 @@ func (f *topologyFleet) start(ctx context.Context) error {
 				return err
 			}
 		}
-		if n.caches[mirrored], err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[mirrored], Prefix: mirrored.prefix(), Codec: codec, TTL: longLife}); err != nil {
+		if n.caches[mirrored], err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[mirrored], Prefix: mirrored.prefix(), Codec: rig.Codec, TTL: longLife}); err != nil {
 			return err
 		}
 		if err := n.openViews(ctx, topologyClasses); err != nil {
@@ -217,9 +218,9 @@ func (f *topologyFleet) run(ctx context.Context, duration time.Duration) error {
 		}
 	}
 	stopWriting()
-	mustEnd("writers", writers.Wait)
+	rig.MustEnd("writers", writers.Wait)
 	stopReading()
-	mustEnd("readers", readers.Wait)
+	rig.MustEnd("readers", readers.Wait)
 	return errors.Join(err, ctx.Err())
 }
 
@@ -231,7 +232,7 @@ func (f *topologyFleet) harm(ctx context.Context) error {
 	chosen := all[f.pick.rng.IntN(len(all))]
 	f.counts[chosen.kind]++
 	f.journal.note("%s", chosen.kind)
-	ctx, cancel := context.WithTimeout(ctx, 4*patience)
+	ctx, cancel := context.WithTimeout(ctx, 4*rig.Patience)
 	defer cancel()
 	err := chosen.do(ctx, f)
 	if err == nil {
@@ -281,7 +282,7 @@ func (f *topologyFleet) write(ctx context.Context, stream uint64, pause time.Dur
 	pick := newPicker(f.seed, 1<<32|stream)
 	for ctx.Err() == nil {
 		f.writers.gate.RLock()
-		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), rig.WriteTimeout)
 		write(within, pick)
 		cancel()
 		f.writers.gate.RUnlock()
@@ -297,7 +298,7 @@ func (f *topologyFleet) byNode(ctx context.Context, n *topologyNode, pick *picke
 		return
 	}
 	for _, write := range f.writers.begin(n.ID, oracle.Change{}, pick.any(plain)) {
-		f.writers.end(write, n.plain.Set(ctx, keyNames[write.Key()], &item{key: write.Key(), version: write.Version()}))
+		f.writers.end(write, n.plain.Set(ctx, keyNames[write.Key()], &item{Key: write.Key(), Version: write.Version()}))
 	}
 }
 
@@ -309,7 +310,7 @@ func (f *topologyFleet) byOutsider(ctx context.Context, pick *picker) {
 		return
 	}
 	for _, write := range f.writers.begin(oracle.Outside, oracle.Change{}, pick.any(topologyClasses[pick.rng.IntN(len(topologyClasses))])) {
-		value := string(encode(write.Key(), write.Version()))
+		value := string(rig.Encode(write.Key(), write.Version()))
 		f.writers.end(write, f.writers.redis.Do(ctx, f.writers.redis.B().Set().Key(fullNames[write.Key()]).Value(value).Build()).Error())
 	}
 }
@@ -318,7 +319,7 @@ func (f *topologyFleet) byOutsider(ctx context.Context, pick *picker) {
 func (f *topologyFleet) losslessly(ctx context.Context, primary *redistest.Server, do func() error) error {
 	f.writers.gate.Lock()
 	defer f.writers.gate.Unlock()
-	if err := awaitReplicated(ctx, primary); err != nil {
+	if err := rig.AwaitReplicated(ctx, primary); err != nil {
 		return err
 	}
 	return do()
@@ -326,7 +327,7 @@ func (f *topologyFleet) losslessly(ctx context.Context, primary *redistest.Serve
 
 // audit compares what every node returns to fresh reads with what was written, while nobody writes and nothing is under way.
 func (f *topologyFleet) audit(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*patience)
+	ctx, cancel := context.WithTimeout(ctx, 4*rig.Patience)
 	defer cancel()
 	f.writers.gate.Lock()
 	defer f.writers.gate.Unlock()
@@ -348,7 +349,7 @@ func (f *topologyFleet) audit(ctx context.Context) error {
 func (n *topologyNode) audit(ctx context.Context, o *oracle.Oracle) error {
 	w := o.Reader(n.ID, oracle.Fresh, 0)
 	var judging sync.Mutex // one goroutine at a time may use the witness
-	if err := together(classCounts[plain], func(key int) error {
+	if err := rig.Together(classCounts[plain], func(key int) error {
 		for {
 			began := oracle.Now()
 			value, err := n.plain.Get(ctx, keyNames[key], nearcache.Fresh())
@@ -379,34 +380,10 @@ func (n *topologyNode) audit(ctx context.Context, o *oracle.Oracle) error {
 	return n.auditViews(ctx, fencedJury(o, n.node, fenced))
 }
 
-// togetherAtOnce is how many reads of an audit are under way at a time. On a busy machine thousands of round trips take minutes one after the other.
-const togetherAtOnce = 64
-
-// together calls do for each of n keys, for many at a time, and returns the first error. After an error it begins no more.
-func together(n int, do func(key int) error) error {
-	var next atomic.Int64
-	var failure atomic.Pointer[error]
-	var all sync.WaitGroup
-	for range min(n, togetherAtOnce) {
-		all.Go(func() {
-			for key := int(next.Add(1)) - 1; key < n && failure.Load() == nil; key = int(next.Add(1)) - 1 {
-				if err := do(key); err != nil {
-					failure.CompareAndSwap(nil, &err)
-				}
-			}
-		})
-	}
-	all.Wait()
-	if err := failure.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
-
 // killEverywhere is killClients on all servers.
 func (f *topologyFleet) killEverywhere(ctx context.Context, flag string) error {
 	for _, s := range f.servers() {
-		if err := killClients(ctx, s, flag); err != nil {
+		if err := rig.KillClients(ctx, s, flag); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // However many clients there are, a few round trips cut them all.
@@ -40,7 +41,7 @@ func TestKillsAllClientsTogether(t *testing.T) {
 		return n
 	}
 	before := connections()
-	if err := killClients(t.Context(), server, ""); err != nil {
+	if err := rig.KillClients(t.Context(), server, ""); err != nil {
 		t.Fatal(err)
 	}
 	if made := connections() - before; made > 2 {
@@ -56,10 +57,10 @@ func TestKillsAllClientsTogether(t *testing.T) {
 // An audit does not wait for one read after the other, visits each key once, and ends with the first failure.
 func TestTogether(t *testing.T) {
 	var all sync.WaitGroup // ends when so many reads are under way at a time
-	all.Add(togetherAtOnce)
-	visits := make([]int, 10*togetherAtOnce)
-	if err := together(len(visits), func(key int) error {
-		if key < togetherAtOnce {
+	all.Add(rig.TogetherAtOnce)
+	visits := make([]int, 10*rig.TogetherAtOnce)
+	if err := rig.Together(len(visits), func(key int) error {
+		if key < rig.TogetherAtOnce {
 			all.Done()
 			all.Wait()
 		}
@@ -74,7 +75,7 @@ func TestTogether(t *testing.T) {
 		}
 	}
 	wrong := errors.New("wrong")
-	if err := together(3, func(key int) error {
+	if err := rig.Together(3, func(key int) error {
 		if key == 1 {
 			return wrong
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A jury has one witness for each feature of the views. The views of a node are its mirror and its derived values.
@@ -41,7 +42,7 @@ func (n *node) openViews(ctx context.Context, inputs []class) error {
 	if n.typedOnly() {
 		return n.openPages(lists.Filter(inputs, func(c class) bool { return c != commanded }))
 	}
-	if err := retry(ctx, func() error { return n.openMirror(ctx) }); err != nil {
+	if err := rig.Retry(ctx, func() error { return n.openMirror(ctx) }); err != nil {
 		return err
 	}
 	return n.openPages(inputs)
@@ -104,7 +105,7 @@ func (n *node) auditViews(ctx context.Context, j jury) error {
 	}
 	var err error
 	for i := 0; i < len(reads) && err == nil; i++ {
-		err = retry(ctx, reads[i])
+		err = rig.Retry(ctx, reads[i])
 	}
 	if err == nil {
 		err = n.auditWatcher(ctx, j)
@@ -120,15 +121,6 @@ func (n *node) auditViews(ctx context.Context, j jury) error {
 		return nil
 	}
 	return fmt.Errorf("chaos: nothing is wrong, and node %d does not read its mirror or a page: %w", n.ID, err)
-}
-
-// retry calls try until it succeeds, for at most twice recoveryLimit. A fault or the audit may have cut a connection, or a busy machine may exceed a timeout.
-func retry(ctx context.Context, try func() error) error {
-	for deadline := time.Now().Add(2 * recoveryLimit); ; time.Sleep(10 * time.Millisecond) {
-		if err := try(); err == nil || ctx.Err() != nil || time.Now().After(deadline) {
-			return err
-		}
-	}
 }
 
 // fencedJury judges the reads of a node after a fence.

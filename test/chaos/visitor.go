@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // visitorConfig is a node that opens, reads for a moment and closes, whatever the name does meanwhile.
@@ -53,7 +54,7 @@ var onVisitor = []namedFault{{"node opened and closed", func(ctx context.Context
 	})
 	return func(context.Context) error {
 		stop()
-		mustEnd("visitor's readers", readers.Wait)
+		rig.MustEnd("visitor's readers", readers.Wait)
 		if err := n.close(); err != nil {
 			f.visits.unclean.Add(1)
 			f.journal.note("the visitor closes: %v", err)

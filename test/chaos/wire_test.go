@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // TestFaultsKeepTheStream adds and removes every fault while numbers travel both ways. What arrives on a connection is always a
 // beginning of what was sent: a hole would make the library look guilty of what TCP never does.
 func TestFaultsKeepTheStream(t *testing.T) {
 	echo := startEcho(t)
-	w, err := newWire("test", loopback, func() string { return echo })
+	w, err := newWire("test", rig.Loopback, func() string { return echo })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,7 @@ func TestFaultsKeepTheStream(t *testing.T) {
 		for range 2 {
 			select {
 			case <-arrived:
-			case <-time.After(patience):
+			case <-time.After(rig.Patience):
 				t.Fatalf("nothing passes %s", when)
 			}
 		}
@@ -121,7 +122,7 @@ func exchange(ctx context.Context, t *testing.T, address string, arrived chan<- 
 }
 
 func startEcho(t *testing.T) (address string) {
-	listener, err := net.Listen("tcp", loopback+":0")
+	listener, err := net.Listen("tcp", rig.Loopback+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // writers change the keys: the nodes through the library, and outsiders as any program would.
@@ -29,9 +30,6 @@ type writers struct {
 
 	acknowledged, refused, unknown, denied atomic.Uint64
 }
-
-// writeTimeout bounds one write; what takes longer is unknown. It is more than the library's own.
-const writeTimeout = 2 * time.Second
 
 // run writes until ctx ends. It returns once no write is under way.
 func (w *writers) run(ctx context.Context, seed uint64) {
@@ -88,7 +86,7 @@ func (w *writers) byTag(ctx context.Context, key int, pick *picker) {
 			version = 0
 		}
 		w.source.commit(key, version)
-		w.end(write, untilAcknowledged(ctx, func(ctx context.Context) error { return n.tagged.InvalidateTag(ctx, tagOf(keyNames[key])) }))
+		w.end(write, rig.UntilAcknowledged(ctx, func(ctx context.Context) error { return n.tagged.InvalidateTag(ctx, tagOf(keyNames[key])) }))
 	}
 }
 
@@ -128,7 +126,7 @@ func (w *writers) begin(node int, change oracle.Change, keys ...int) (writes []o
 
 // byNode writes plain and expiring keys through a node's cache.
 func (w *writers) byNode(ctx context.Context, n *node, pick *picker) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rig.WriteTimeout)
 	defer cancel()
 	c, change := plain, oracle.Change{}
 	if pick.rng.IntN(5) == 0 {
@@ -160,7 +158,7 @@ func (w *writers) byNode(ctx context.Context, n *node, pick *picker) {
 		}
 	default:
 		for _, write := range w.begin(n.ID, change, pick.any(c)) {
-			w.end(write, n.caches[c].Set(ctx, keyNames[write.Key()], &item{key: write.Key(), version: write.Version()}))
+			w.end(write, n.caches[c].Set(ctx, keyNames[write.Key()], &item{Key: write.Key(), Version: write.Version()}))
 		}
 	}
 }
@@ -181,7 +179,7 @@ var writeMany = rueidis.NewLuaScript(`for i, key in ipairs(KEYS) do redis.call('
 
 // byOutsider writes plain and expiring keys with commands of many kinds.
 func (w *writers) byOutsider(ctx context.Context, pick *picker) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rig.WriteTimeout)
 	defer cancel()
 	b := w.redis.B()
 	switch pick.rng.IntN(32) {
@@ -193,7 +191,7 @@ func (w *writers) byOutsider(ctx context.Context, pick *picker) {
 		writes := w.begin(oracle.Outside, oracle.Change{}, distinct(pick, plain, 20)...)
 		keys, values := make([]string, len(writes)), make([]string, len(writes))
 		for i, write := range writes {
-			keys[i], values[i] = fullNames[write.Key()], string(encode(write.Key(), write.Version()))
+			keys[i], values[i] = fullNames[write.Key()], string(rig.Encode(write.Key(), write.Version()))
 		}
 		err := writeMany.Exec(ctx, w.redis, keys, values).Error()
 		for _, write := range writes {
@@ -203,7 +201,7 @@ func (w *writers) byOutsider(ctx context.Context, pick *picker) {
 		writes := w.begin(oracle.Outside, oracle.Change{}, distinct(pick, plain, 8)...)
 		var commands rueidis.Commands
 		for _, write := range writes {
-			commands = append(commands, b.Set().Key(fullNames[write.Key()]).Value(string(encode(write.Key(), write.Version()))).Build())
+			commands = append(commands, b.Set().Key(fullNames[write.Key()]).Value(string(rig.Encode(write.Key(), write.Version()))).Build())
 		}
 		if len(commands) == 0 {
 			return
@@ -214,7 +212,7 @@ func (w *writers) byOutsider(ctx context.Context, pick *picker) {
 	case 3, 4, 5, 6, 7, 8:
 		life := time.Duration(200+pick.rng.IntN(1500)) * time.Millisecond
 		for _, write := range w.begin(oracle.Outside, oracle.Change{Life: life}, pick.any(expiring)) {
-			value := string(encode(write.Key(), write.Version()))
+			value := string(rig.Encode(write.Key(), write.Version()))
 			w.end(write, w.redis.Do(ctx, b.Set().Key(fullNames[write.Key()]).Value(value).PxMilliseconds(life.Milliseconds()).Build()).Error())
 		}
 	default:
@@ -223,7 +221,7 @@ func (w *writers) byOutsider(ctx context.Context, pick *picker) {
 			c = commanded
 		}
 		for _, write := range w.begin(oracle.Outside, oracle.Change{}, pick.any(c)) {
-			value := string(encode(write.Key(), write.Version()))
+			value := string(rig.Encode(write.Key(), write.Version()))
 			w.end(write, w.redis.Do(ctx, b.Set().Key(fullNames[write.Key()]).Value(value).Build()).Error())
 		}
 	}
@@ -242,11 +240,11 @@ func (w *writers) atSource(ctx context.Context, key int, pick *picker) {
 	for _, write := range w.begin(by, change, key) {
 		version := write.Version()
 		if by == n.ID && n.Through {
-			w.end(write, untilAcknowledged(ctx, func(ctx context.Context) error {
+			w.end(write, rig.UntilAcknowledged(ctx, func(ctx context.Context) error {
 				if change.Absent {
 					return n.caches[sourced].Delete(ctx, keyNames[key])
 				}
-				return n.caches[sourced].Set(ctx, keyNames[key], &item{key: key, version: version})
+				return n.caches[sourced].Set(ctx, keyNames[key], &item{Key: key, Version: version})
 			}))
 			return
 		}
@@ -255,9 +253,9 @@ func (w *writers) atSource(ctx context.Context, key int, pick *picker) {
 		}
 		w.source.commit(key, version)
 		if how == 1 && !change.Absent {
-			ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+			ctx, cancel := context.WithTimeout(ctx, rig.WriteTimeout)
 			defer cancel()
-			err := n.caches[sourced].Set(ctx, keyNames[key], &item{key: key, version: version})
+			err := n.caches[sourced].Set(ctx, keyNames[key], &item{Key: key, Version: version})
 			if !refusedByRedis(err) {
 				// If it is unknown, so is what Redis will hold: a removal now could be undone by a late arrival.
 				w.end(write, err)
@@ -270,28 +268,12 @@ func (w *writers) atSource(ctx context.Context, key int, pick *picker) {
 
 // invalidate removes a sourced key from Redis.
 func (w *writers) invalidate(ctx context.Context, by int, n *node, key int) error {
-	return untilAcknowledged(ctx, func(ctx context.Context) error {
+	return rig.UntilAcknowledged(ctx, func(ctx context.Context) error {
 		if by == oracle.Outside {
 			return w.redis.Do(ctx, w.redis.B().Del().Key(fullNames[key]).Build()).Error()
 		}
 		return n.caches[sourced].Delete(ctx, keyNames[key])
 	})
-}
-
-// untilAcknowledged tries until it has succeeded: invalidating twice does no harm. After a while it gives up, and the key stays as it is
-// until the writer comes by again.
-func untilAcknowledged(ctx context.Context, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	for {
-		attempt, cancel := context.WithTimeout(ctx, writeTimeout)
-		err := try(attempt)
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
 }
 
 // restock writes all plain keys: a missing one costs its readers much, and shows little.
@@ -329,7 +311,7 @@ func (w *writers) writeAll(ctx context.Context, c class, life time.Duration) err
 	writes := w.begin(oracle.Outside, oracle.Change{Life: life}, keys...)
 	var commands rueidis.Commands
 	for _, write := range writes {
-		set := w.redis.B().Set().Key(fullNames[write.Key()]).Value(string(encode(write.Key(), write.Version())))
+		set := w.redis.B().Set().Key(fullNames[write.Key()]).Value(string(rig.Encode(write.Key(), write.Version())))
 		if life > 0 {
 			commands = append(commands, set.PxMilliseconds(life.Milliseconds()).Build())
 		} else {
@@ -366,7 +348,7 @@ func (w *writers) bulk(ctx context.Context, pick *picker) error {
 	writes := w.begin(oracle.Outside, oracle.Change{}, distinct(pick, plain, 64)...)
 	keys, values := make([]string, len(writes)), make([]string, len(writes))
 	for i, write := range writes {
-		keys[i], values[i] = fullNames[write.Key()], string(encode(write.Key(), write.Version()))
+		keys[i], values[i] = fullNames[write.Key()], string(rig.Encode(write.Key(), write.Version()))
 	}
 	err := bulkAndMany.Exec(ctx, w.redis, keys, append([]string{strconv.Itoa(bulkKeys), keySpace + "bulk:"}, values...)).Error()
 	for _, write := range writes {
