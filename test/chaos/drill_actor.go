@@ -235,7 +235,7 @@ func (a *actor) resume(ctx context.Context) {
 	}
 }
 
-func (a *actor) witness(demand oracle.Demand, bound time.Duration) witness {
+func (a *actor) witness(demand oracle.Demand, bound time.Duration) *oracle.Reader {
 	return a.drill.outsider.oracle.ReaderOf(a.client.feature, oracle.Outside, demand, bound)
 }
 
@@ -251,7 +251,7 @@ type actorReader struct {
 	*actor
 	subject        *subject
 	offset         int // of its keys in the oracle
-	bounded, fresh witness
+	bounded, fresh *oracle.Reader
 }
 
 func (r actorReader) step(ctx context.Context, turn int) {
@@ -278,7 +278,7 @@ func (r actorReader) step(ctx context.Context, turn int) {
 }
 
 // read reads keys until one fails.
-func (r actorReader) read(ctx context.Context, w witness, get func(context.Context, int) (*item, error), keys ...int) (values []*item, err error) {
+func (r actorReader) read(ctx context.Context, w *oracle.Reader, get func(context.Context, int) (*item, error), keys ...int) (values []*item, err error) {
 	for _, key := range keys {
 		if err := r.call(ctx, readCall, r.deadline(), func(ctx context.Context) error {
 			began := oracle.Now()
@@ -295,7 +295,7 @@ func (r actorReader) read(ctx context.Context, w witness, get func(context.Conte
 	return values, nil
 }
 
-func (r actorReader) testify(w witness, key int, value *item, began oracle.Instant) {
+func (r actorReader) testify(w *oracle.Reader, key int, value *item, began oracle.Instant) {
 	var rule oracle.Rule
 	switch {
 	case value == nil:

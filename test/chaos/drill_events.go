@@ -67,9 +67,9 @@ var drillEvents = append([]*drillEvent{
 	{name: "ring-server-down", topology: ringed, goRedis: true, persistent: true, do: restart(2 * outage)},
 	{name: "restart", persistent: true, do: restart(time.Second)},
 	{name: "loading", do: loadSlowly},
-	{name: "busy", do: serverFault("busy script", reply.Busy)},
-	{name: "write-pause", do: serverFault("writes paused", reply.None)},
-	{name: "frozen", do: serverFault("server stopped", reply.None)},
+	{name: "busy", do: serverFault(rig.RunBusyScript, reply.Busy)},
+	{name: "write-pause", do: serverFault(pauseWrites, reply.None)},
+	{name: "frozen", do: serverFault(rig.Freeze, reply.None)},
 	{name: "maxclients", do: exhaustClients},
 	{name: "full", do: fillMemory},
 	{name: "connections-killed", do: killRepeatedly("")},
@@ -112,17 +112,17 @@ func (e *drillEvent) clientsOf(names []string) []*drillClient {
 	})
 }
 
-// serverFault does one of onServer to the primary. A fault with a refusal is in force only once PING gets that reply.
+// serverFault does a fault to the primary. A fault with a refusal is in force only once PING gets that reply.
 // A plain client that started earlier could finish before the fault, while its drop-in, with more round trips, meets it.
-func serverFault(kind string, refusal reply.Class) func(context.Context, *drill) error {
+func serverFault(
+	fault func(context.Context, *redistest.Server) (rig.Heal, error), refusal reply.Class,
+) func(context.Context, *drill) error {
 	return func(ctx context.Context, d *drill) error {
 		primary, err := d.primary(ctx)
 		if err != nil {
 			return err
 		}
-		f := &fleet{name: new(rig.Name)}
-		f.name.Assign(primary, nil)
-		heal, err := faultOf(kind)(ctx, f, event{Length: outage})
+		heal, err := fault(ctx, primary)
 		if err != nil {
 			return err
 		}
@@ -132,6 +132,10 @@ func serverFault(kind string, refusal reply.Class) func(context.Context, *drill)
 		d.hold(ctx, outage)
 		return errors.Join(err, heal(ctx))
 	}
+}
+
+func pauseWrites(ctx context.Context, server *redistest.Server) (rig.Heal, error) {
+	return rig.PauseClients(ctx, server, outage, "WRITE")
 }
 
 // stall stops the primary for longer than a tracking connection takes to fail twice. rueidis outlasts that.
@@ -219,7 +223,7 @@ func fillMemory(ctx context.Context, d *drill) error {
 	return d.everywhere(ctx, "CONFIG", "SET", "maxmemory", "0")
 }
 
-// cut is killClients. Without a flag it includes subscribers.
+// cut is rig.KillClients. Without a flag it includes subscribers.
 func cut(ctx context.Context, flag string, servers ...*redistest.Server) (err error) {
 	for _, s := range servers {
 		if err = errors.Join(err, rig.KillClients(ctx, s, flag)); flag == "" {

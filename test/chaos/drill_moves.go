@@ -27,7 +27,7 @@ func forbidSentinelEvents(ctx context.Context, d *drill) error {
 	for _, a := range d.actors {
 		a.tap.polls = a.client.typed()
 	}
-	return (&fleet{servers: d.sentinel.Sentinels}).everywhere(ctx, "ACL", "SETUSER", pollingUser, "on", ">"+pollingUser, "&*", "+@all", "-subscribe")
+	return rig.Everywhere(ctx, d.sentinel.Sentinels, "ACL", "SETUSER", pollingUser, "on", ">"+pollingUser, "&*", "+@all", "-subscribe")
 }
 
 // sentinelFailoverToTheEnd ends when the old primary is a replica. Clients that get no events may follow only then.

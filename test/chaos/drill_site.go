@@ -248,7 +248,7 @@ func (s *site) primary(ctx context.Context) (*redistest.Server, error) {
 
 // everywhere sends a command to all servers with data.
 func (s *site) everywhere(ctx context.Context, command ...string) error {
-	return (&fleet{servers: s.servers()}).everywhere(ctx, command...)
+	return rig.Everywhere(ctx, s.servers(), command...)
 }
 
 func (s *site) close() error {

@@ -129,8 +129,8 @@ var onServer = []namedFault{
 	{"all clients killed", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		return nil, f.killClients(ctx)
 	}},
-	{"server stopped", func(_ context.Context, f *fleet, _ event) (func(context.Context) error, error) {
-		return func(context.Context) error { return f.primary().Resume() }, f.primary().Pause()
+	{"server stopped", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
+		return rig.Freeze(ctx, f.primary())
 	}},
 	{"server killed, data kept", func(_ context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		f.primary().Kill()
@@ -214,21 +214,7 @@ var onServer = []namedFault{
 	{"clients paused", pause("ALL")},
 	{"writes paused", pause("WRITE")},
 	{"busy script", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
-		option := f.primary().AdminOption()
-		option.ForceSingleClient = true // a cluster client would choose any node
-		client, err := rueidis.NewClient(option)
-		if err != nil {
-			return nil, err
-		}
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			client.Do(ctx, client.B().Eval().Script("while true do end").Numkeys(0).Build())
-		}()
-		return func(ctx context.Context) error {
-			defer client.Close()
-			return f.killScript(ctx, ended)
-		}, nil
+		return rig.RunBusyScript(ctx, f.primary())
 	}},
 	{"expiry storm", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 		return nil, f.writers.storm(ctx, e.Length/2+time.Millisecond)
@@ -262,9 +248,7 @@ var onServer = []namedFault{
 
 func pause(what string) fault {
 	return func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
-		// The pause ends by itself: while it lasts, nobody's UNPAUSE is heard.
-		return func(ctx context.Context) error { return f.do(ctx, "PING") },
-			f.do(ctx, "CLIENT", "PAUSE", strconv.FormatInt(e.Length.Milliseconds(), 10), what)
+		return rig.PauseClients(ctx, f.primary(), e.Length, what)
 	}
 }
 
@@ -308,11 +292,8 @@ func (f *fleet) do(ctx context.Context, command ...string) error {
 }
 
 // everywhere sends a command to all servers.
-func (f *fleet) everywhere(ctx context.Context, command ...string) (err error) {
-	for _, s := range f.servers {
-		err = errors.Join(err, rig.Do(ctx, s, command...))
-	}
-	return err
+func (f *fleet) everywhere(ctx context.Context, command ...string) error {
+	return rig.Everywhere(ctx, f.servers, command...)
 }
 
 // settle cuts all connections at Redis when no fault is left and the nodes have delivered what had failed. Then nothing that was sent before can still
@@ -352,22 +333,6 @@ func (f *fleet) killLinks(ctx context.Context) (err error) {
 		err = errors.Join(err, rig.KillClients(ctx, s, "t"))
 	}
 	return err
-}
-
-// killScript ends a script, which may not have begun yet.
-func (f *fleet) killScript(ctx context.Context, ended <-chan struct{}) error {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := f.primary().Command(ctx, "SCRIPT", "KILL").Error()
-		select {
-		case <-ended:
-			return nil
-		case <-ctx.Done():
-			return fmt.Errorf("chaos: SCRIPT KILL: %w", err)
-		case <-tick.C:
-		}
-	}
 }
 
 // bulk shares its connection with writers, whose timeouts may close it.

@@ -380,7 +380,7 @@ func (n *topologyNode) audit(ctx context.Context, o *oracle.Oracle) error {
 	return n.auditViews(ctx, fencedJury(o, n.node, fenced))
 }
 
-// killEverywhere is killClients on all servers.
+// killEverywhere is rig.KillClients on all servers.
 func (f *topologyFleet) killEverywhere(ctx context.Context, flag string) error {
 	for _, s := range f.servers() {
 		if err := rig.KillClients(ctx, s, flag); err != nil {

@@ -30,7 +30,7 @@ func Encode(key int, version uint64) []byte {
 	return append(b, bytes.Repeat([]byte{'.'}, 32+int(version%32)*24)...)
 }
 
-var errNoItem = errors.New("chaos: not a value of this program")
+var errNoItem = errors.New("not a value of this program")
 
 // Decode returns an item that is made now.
 func Decode(data []byte) (*Item, error) {

@@ -112,7 +112,7 @@ func (n *Name) Failover(ctx context.Context, spread time.Duration) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("chaos: the servers do not change roles: %w; %q", errors.Join(ctx.Err(), err), info)
+			return fmt.Errorf("the servers do not change roles: %w; %q", errors.Join(ctx.Err(), err), info)
 		}
 	}
 	n.Move(spread)

@@ -2,6 +2,7 @@ package rig
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -19,9 +20,17 @@ const Loopback = "127.0.0.1"
 func Do(ctx context.Context, s *redistest.Server, command ...string) error {
 	err := s.Command(ctx, command...).Error()
 	if err != nil && !rueidis.IsRedisNil(err) {
-		return fmt.Errorf("chaos: %q: %w", command, err)
+		return fmt.Errorf("command %q: %w", command, err)
 	}
 	return nil
+}
+
+// Everywhere is Do on several servers.
+func Everywhere(ctx context.Context, servers []*redistest.Server, command ...string) (err error) {
+	for _, s := range servers {
+		err = errors.Join(err, Do(ctx, s, command...))
+	}
+	return err
 }
 
 // KillClients cuts the connections of a server's clients whose flags hold a letter, or of all. There may be hundreds, so all go by one command.
@@ -31,7 +40,7 @@ func KillClients(ctx context.Context, server *redistest.Server, flag string) err
 	}
 	list, err := server.Command(ctx, "CLIENT", "LIST", "TYPE", "normal").ToString()
 	if err != nil {
-		return fmt.Errorf("chaos: CLIENT LIST: %w", err)
+		return fmt.Errorf("CLIENT LIST: %w", err)
 	}
 	for line := range strings.Lines(strings.TrimPrefix(list, "txt:")) {
 		var id, flags string
@@ -46,7 +55,7 @@ func KillClients(ctx context.Context, server *redistest.Server, flag string) err
 		if strings.Contains(flags, flag) {
 			// It may have gone meanwhile.
 			if _, err := server.Command(ctx, "CLIENT", "KILL", "ID", id).AsInt64(); err != nil {
-				return fmt.Errorf("chaos: CLIENT KILL: %w", err)
+				return fmt.Errorf("CLIENT KILL: %w", err)
 			}
 		}
 	}
@@ -61,11 +70,11 @@ func AwaitReplicated(ctx context.Context, primary *redistest.Server) error {
 	for {
 		info, err := primary.Command(ctx, "INFO", "replication").ToString()
 		if err != nil {
-			return fmt.Errorf("chaos: INFO: %w", err)
+			return fmt.Errorf("INFO: %w", err)
 		}
 		if everything < 0 {
 			if everything, err = strconv.ParseInt(redistest.InfoField(info, "master_repl_offset"), 10, 64); err != nil {
-				return fmt.Errorf("chaos: INFO: %w", err)
+				return fmt.Errorf("INFO: %w", err)
 			}
 		}
 		if replicatedTo(info) >= everything {
@@ -74,7 +83,7 @@ func AwaitReplicated(ctx context.Context, primary *redistest.Server) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("chaos: no replica has everything up to %d: %q: %w", everything, info, context.Cause(ctx))
+			return fmt.Errorf("no replica has everything up to %d: %q: %w", everything, info, context.Cause(ctx))
 		}
 	}
 }
