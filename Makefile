@@ -79,7 +79,7 @@ chaos: ## readers, writers and faults, every read judged: DURATION (default 1m),
 
 drills: ## ordinary events of operations beside plain clients, judged for availability: EVENT and CLIENT (names with commas), SEED, TOPOLOGY (single, cluster, sentinel), DRILLFLAGS
 	@scripts/install redis-server
-	@cd test/chaos && go run . -drills -event '$(EVENT)' -client '$(CLIENT)' -seed $(or $(SEED),0) -topology $(or $(TOPOLOGY),single) $(DRILLFLAGS)
+	@cd test/drills && go run . -event '$(EVENT)' -client '$(CLIENT)' -seed $(or $(SEED),0) -topology $(or $(TOPOLOGY),single) $(DRILLFLAGS)
 
 compat: ## run nodes of each release and of this tree side by side on one Redis, and judge what they read: DURATION (default 1m)
 	@scripts/install redis-server

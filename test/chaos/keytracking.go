@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
-// keyTracking names the option of a run, and the client of the drills, that has nearcache.RequireKeyTracking.
+// keyTracking names the option of a run that has nearcache.RequireKeyTracking.
 const keyTracking = "RequireKeyTracking"
 
 // policyOf returns the policy that the flag -option chooses for a topology.

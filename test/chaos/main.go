@@ -58,14 +58,6 @@
 // gives that policy to all nodes but one, in the topologies single, name, cluster and sentinel. The remaining node has
 // the mirror and the drop-in clients.
 //
-// # Drills
-//
-//	go run ./test/chaos -drills
-//
-// does each ordinary event of operations once, to every kind of client beside plain rueidis and go-redis, and judges their availability.
-// drill_events.go lists the events, drill_rules.go the rules, and drill_expected.go the failures that are known.
-// The events of overload_events.go compare a typed cache with plain cache-aside.
-//
 // # The oracle's own test
 //
 //	go run ./test/chaos -mutant all
@@ -93,6 +85,12 @@ const (
 	onBus  = "bus"
 )
 
+// The topologies with several servers, besides "replicas".
+const (
+	clustered = "cluster"
+	watched   = "sentinel"
+)
+
 // nodesOf returns how many nodes a run has in such a topology.
 func nodesOf(topology string) int {
 	switch topology {
@@ -113,15 +111,6 @@ func main() {
 		rig.ExitOn(beChild())
 		return
 	}
-	if os.Getenv(instanceVariable) != "" {
-		rig.ExitOn(beInstance())
-		return
-	}
-	if request := os.Getenv(drillVariable); request != "" {
-		rig.ExitOn(beDrill(request))
-		return
-	}
-	drills := drillFlags()
 	duration := flag.Duration("duration", time.Minute, "how long faults are done")
 	seed := flag.Uint64("seed", 0, "decides the faults and when they happen; 0 takes a random one, which is printed")
 	topology := flag.String("topology", single, `what stands behind the nodes: "single" is one server; "name" is one name that moves between two; "cluster" and "sentinel" are several, whose keys change hands; "replicas" is "sentinel" with nodes that follow replicas; "bus" is one server and a broker, with RequireBus`)
@@ -157,8 +146,6 @@ func main() {
 	defer stop()
 	var kept bool
 	switch {
-	case drills.wanted:
-		kept, err = drills.run(ctx, *topology, *seed)
 	case *topology == single || *topology == named:
 		kept, err = run(ctx, *topology, tracking, *seed, rounds)
 	case *topology == onBus:

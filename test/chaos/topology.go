@@ -75,10 +75,10 @@ const replicaReader = 3
 // openDeployment starts the servers of a topology.
 func openDeployment(ctx context.Context, topology string) (deployment, error) {
 	switch topology {
-	case "cluster":
+	case clustered:
 		c, err := redistest.RunCluster(ctx, redistest.ClusterConfig{DetectsFailures: true})
 		return clusterDeployment{c}, err
-	case "sentinel":
+	case watched:
 		s, err := redistest.RunSentinel(ctx, redistest.SentinelConfig{DetectsFailures: true})
 		return sentinelDeployment{s}, err
 	case "replicas":

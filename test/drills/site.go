@@ -17,8 +17,13 @@ import (
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
-// The topologies of drills, besides single and named.
+// nodeUser is the ACL user of the clients, unless they use the default user.
+const nodeUser = "node"
+
+// The topologies of drills.
 const (
+	single    = "single"
+	named     = "name"
 	clustered = "cluster"
 	watched   = "sentinel"
 	ringed    = "ring"

@@ -103,20 +103,19 @@ func (r drillRequest) runProcess(ctx context.Context) (results []*outcome, err e
 
 // drillOptions are the flags of a run of drills.
 type drillOptions struct {
-	wanted, untimed, verbose bool
-	events, clients          string
-	parallel, attempts       int
+	untimed, verbose   bool
+	events, clients    string
+	parallel, attempts int
 }
 
 func drillFlags() *drillOptions {
 	o := new(drillOptions)
-	flag.BoolVar(&o.wanted, "drills", false, `do each event of operations once, and judge availability; -topology ("single", "cluster" or "sentinel") places the events that need no particular one`)
-	flag.StringVar(&o.events, "event", "", "with -drills: only these events, separated by commas")
-	flag.StringVar(&o.clients, "client", "", "with -drills: only these clients, separated by commas, and their plain clients")
-	flag.BoolVar(&o.untimed, "untimed", false, "with -drills: leave out the verdicts that depend on the speed of the machine")
-	flag.BoolVar(&o.verbose, "v", false, "with -drills: also print each instance of an expected failure")
-	flag.IntVar(&o.parallel, "parallel", 4, "with -drills: how many run side by side")
-	flag.IntVar(&o.attempts, "attempts", 3, "with -drills: in how many runs of its drill in a row an unexpected failure must occur; a stale read or a panic always counts")
+	flag.StringVar(&o.events, "event", "", "only these events, separated by commas")
+	flag.StringVar(&o.clients, "client", "", "only these clients, separated by commas, and their plain clients")
+	flag.BoolVar(&o.untimed, "untimed", false, "leave out the verdicts that depend on the speed of the machine")
+	flag.BoolVar(&o.verbose, "v", false, "also print each instance of an expected failure")
+	flag.IntVar(&o.parallel, "parallel", 4, "how many run side by side")
+	flag.IntVar(&o.attempts, "attempts", 3, "in how many runs of its drill in a row an unexpected failure must occur; a stale read or a panic always counts")
 	return o
 }
 

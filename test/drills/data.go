@@ -39,6 +39,8 @@ const (
 	loadedPrefix = "drill:loaded:"
 )
 
+type item = rig.Item
+
 func numbers(first, count int) []int {
 	all := make([]int, count)
 	for i := range all {

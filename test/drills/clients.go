@@ -38,7 +38,11 @@ func (c *drillClient) typed() bool { return c.plain != "" && !c.dropIn }
 const (
 	plainRueidis = "rueidis"
 	plainGoRedis = "go-redis"
+	keyTracking  = "RequireKeyTracking"
 )
+
+// itemLife keeps cached items and replies beyond any drill.
+const itemLife = time.Hour
 
 var drillClients = []*drillClient{
 	{name: "cache", plain: plainRueidis, open: openCache},
@@ -146,7 +150,7 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 }
 
 func newItems(a *actor, client *nearcache.Client) (*nearcache.Cache[*item], error) {
-	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: rig.Codec, TTL: longLife}
+	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: rig.Codec, TTL: itemLife}
 	if a.client.sourced {
 		config.Load = func(_ context.Context, name string) (*item, error) {
 			key := slices.IndexFunc(numbers(0, absentKey), func(key int) bool { return a.drill.keyName(key) == name })
@@ -208,13 +212,13 @@ func openRueidis(_ context.Context, a *actor) (*subject, error) {
 	cached := func(key int) rueidis.Cacheable { return c.B().Get().Key(a.drill.storedKey(key)).Cache() }
 	s := &subject{
 		get: func(ctx context.Context, key int) (*item, error) {
-			return present(rig.ItemOf(c.DoCache(ctx, cached(key), commandLife)))
+			return present(rig.ItemOf(c.DoCache(ctx, cached(key), itemLife)))
 		},
 		fresh: func(ctx context.Context, key int) (*item, error) {
 			return present(rig.ItemOf(c.Do(ctx, c.B().Get().Key(a.drill.storedKey(key)).Build())))
 		},
 		batch: func(ctx context.Context, keys []int) ([]*item, error) {
-			commands := lists.Map(keys, func(key int) rueidis.CacheableTTL { return rueidis.CT(cached(key), commandLife) })
+			commands := lists.Map(keys, func(key int) rueidis.CacheableTTL { return rueidis.CT(cached(key), itemLife) })
 			return allItems(c.DoMultiCache(ctx, commands...), rig.ItemOf)
 		},
 		put: func(ctx context.Context, key, value string) error {
