@@ -71,7 +71,7 @@ type subject struct {
 	sweep func(context.Context) error                        // invalidates a part of that prefix
 	close func(context.Context) error
 
-	pop, listen func(context.Context) error // see drill_waits.go
+	pop, listen func(context.Context) error // see waits.go
 
 	hits    func() uint64 // counts the reads that L1 has answered; without it, the age of an item tells
 	health  func() error

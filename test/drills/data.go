@@ -154,7 +154,7 @@ func (w *outsider) write(ctx context.Context, key int) error {
 	}
 	write, ok := w.oracle.Begin(oracle.Outside, announcedKeys+key, oracle.Change{}) // it gets the version of the stored key's write
 	if !ok {
-		return fmt.Errorf("chaos: the oracle takes no write of key %d", announcedKeys+key)
+		return fmt.Errorf("drills: the oracle takes no write of key %d", announcedKeys+key)
 	}
 	err := w.change(ctx, key)
 	if err == nil {
@@ -172,7 +172,7 @@ func (w *outsider) change(ctx context.Context, key int) error {
 	for _, judged := range []int{key, drillKeys + key} {
 		write, ok := w.oracle.Begin(oracle.Outside, judged, oracle.Change{})
 		if !ok {
-			return fmt.Errorf("chaos: the oracle takes no write of key %d", judged)
+			return fmt.Errorf("drills: the oracle takes no write of key %d", judged)
 		}
 		command := []any{"SET", w.site.storedKey(key), rig.Encode(key, write.Version())}
 		if judged != key {
@@ -182,7 +182,7 @@ func (w *outsider) change(ctx context.Context, key int) error {
 		for _, client := range w.clients {
 			if err := rig.UntilAcknowledged(ctx, func(ctx context.Context) error { return client.Do(ctx, command...).Err() }); err != nil {
 				write.Unknown()
-				return fmt.Errorf("chaos: the outsider cannot write: %w", err)
+				return fmt.Errorf("drills: the outsider cannot write: %w", err)
 			}
 		}
 		write.Acknowledged()

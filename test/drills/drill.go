@@ -190,7 +190,7 @@ func (d *drill) doEvent(ctx, traffic context.Context, all outcomes) error {
 		return err
 	}
 	if !d.underWay.Swap(false) {
-		return errors.New("chaos: the event never met the clients that start and close")
+		return errors.New("drills: the event never met the clients that start and close")
 	}
 	if d.untimed || d.event.topology != "" && d.event.topology != single {
 		d.startPeers(traffic) // the servers may have changed, and only what is heard from now on counts

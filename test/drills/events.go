@@ -154,7 +154,7 @@ func stall(ctx context.Context, d *drill) error {
 func awaitRefusal(ctx context.Context, server *redistest.Server, refusal reply.Class) error {
 	return rig.Retry(ctx, func() error {
 		if err := rig.Do(ctx, server, "PING"); !reply.Is(err, refusal) {
-			return errors.Join(errors.New("chaos: Redis does not refuse PING as the event requires"), err)
+			return errors.Join(errors.New("drills: Redis does not refuse PING as the event requires"), err)
 		}
 		return nil
 	})

@@ -171,7 +171,7 @@ func moveKeys(ctx context.Context, d *drill, pace time.Duration, to func(from *r
 		}
 		time.Sleep(pace)
 		if err := migrate(ctx, slot, to(from)); err != nil {
-			return fmt.Errorf("chaos: moving the slot of %q: %w", key, err)
+			return fmt.Errorf("drills: moving the slot of %q: %w", key, err)
 		}
 	}
 	return nil

@@ -113,7 +113,7 @@ func (d *overloadDrill) addSide(ctx context.Context, name string) error {
 		if err := rig.Together(heldKeys, func(key int) error {
 			failure, err := i.get(d.keyName(key), patientDeadline)
 			if failure != "" {
-				return fmt.Errorf("chaos: %s fails before the event: %s", name, failure)
+				return fmt.Errorf("drills: %s fails before the event: %s", name, failure)
 			}
 			return err
 		}); err != nil {

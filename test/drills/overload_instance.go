@@ -10,7 +10,7 @@ import (
 )
 
 // instanceVariable makes the program an instance of an overload drill.
-const instanceVariable = "NEARCACHE_CHAOS_INSTANCE"
+const instanceVariable = "NEARCACHE_DRILL_INSTANCE"
 
 // An instance is a service in a process of its own, which can be frozen or killed.
 type instance struct {

@@ -70,7 +70,7 @@ func (s *service) Get(read serviceRead, failure *string) error {
 	case err != nil:
 		*failure = err.Error()
 	case value != read.Key:
-		return fmt.Errorf("chaos: a read of %q returns %q", read.Key, value)
+		return fmt.Errorf("drills: a read of %q returns %q", read.Key, value)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 		}
 	}
 	section("Expected failures", occurred)
-	section("Expected failures that did not occur: remove those that are fixed from drill_expected.go", absent)
+	section("Expected failures that did not occur: remove those that are fixed from expected.go", absent)
 	section("Failures that did not repeat, and do not count", unrepeated)
 	section("UNEXPECTED FAILURES", instances[nil])
 	return text, len(instances[nil])

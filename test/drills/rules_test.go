@@ -135,7 +135,7 @@ func TestExpectedFailureThatDidNotOccurIsReported(t *testing.T) {
 		{"of another client", []string{"restart"}, []string{"mirror"}, []check{lateClose}},
 	}
 	text, _ := describeDrills([]drillReport{{drillRequest: drillRequest{Event: "restart"}, outcomes: failing()}}, expected, false)
-	if _, list, _ := strings.Cut(text, "drill_expected.go"); strings.TrimSpace(list) != "fixed" {
+	if _, list, _ := strings.Cut(text, "expected.go"); strings.TrimSpace(list) != "fixed" {
 		t.Error(text)
 	}
 }

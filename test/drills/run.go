@@ -26,7 +26,7 @@ import (
 
 // drillVariable makes the program do one drill, and holds its request. Each drill has a process of its own, so that a client that panics
 // or hangs ends only that drill.
-const drillVariable = "NEARCACHE_CHAOS_DRILL"
+const drillVariable = "NEARCACHE_DRILL"
 
 // drillLimit is more than all waits of a drill together.
 const drillLimit = 10 * time.Minute
@@ -42,7 +42,7 @@ type drillRequest struct {
 func beDrill(text string) error {
 	var request drillRequest
 	if err := json.Unmarshal([]byte(text), &request); err != nil {
-		return fmt.Errorf("chaos: %s: %w", drillVariable, err)
+		return fmt.Errorf("drills: %s: %w", drillVariable, err)
 	}
 	logging.Disable()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -124,7 +124,7 @@ func chosen(flagName, list string, known []string) ([]string, error) {
 	names := strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("chaos: -%s has %q: it must be among %s", flagName, name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("drills: -%s has %q: it must be among %s", flagName, name, strings.Join(known, ", "))
 		}
 	}
 	return names, nil
@@ -132,10 +132,10 @@ func chosen(flagName, list string, known []string) ([]string, error) {
 
 func (o *drillOptions) requests(topology string, seed uint64) (requests []drillRequest, err error) {
 	if !slices.Contains([]string{single, clustered, watched}, topology) {
-		return nil, fmt.Errorf("chaos: -topology is %q: for drills it must be single, cluster or sentinel", topology)
+		return nil, fmt.Errorf("drills: -topology is %q: for drills it must be single, cluster or sentinel", topology)
 	}
 	if o.parallel < 1 || o.attempts < 1 {
-		return nil, fmt.Errorf("chaos: -parallel is %d and -attempts is %d: both must be positive", o.parallel, o.attempts)
+		return nil, fmt.Errorf("drills: -parallel is %d and -attempts is %d: both must be positive", o.parallel, o.attempts)
 	}
 	events, err := chosen("event", o.events, lists.Map(drillEvents, func(e *drillEvent) string { return e.name }))
 	if err != nil {
@@ -155,7 +155,7 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		}
 	}
 	if len(requests) == 0 {
-		return nil, errors.New("chaos: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, and overload events only loader and RequireKeyTracking")
+		return nil, errors.New("drills: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, and overload events only loader and RequireKeyTracking")
 	}
 	return requests, nil
 }
@@ -210,7 +210,7 @@ func confirm(request drillRequest, attempts int, expected expectations, run func
 		again, err := run()
 		if err != nil {
 			if attempt == attempts || strings.Contains(err.Error(), "\ngoroutine ") {
-				r.err = fmt.Errorf("chaos: drill %s: %w", request.Event, err)
+				r.err = fmt.Errorf("drills: drill %s: %w", request.Event, err)
 				break
 			}
 			r.unrepeated = append(r.unrepeated, fmt.Sprintf("%s: %v", request.Event, err))

@@ -26,7 +26,7 @@ import (
 // pollingUser may not subscribe to the events of a sentinel. It is also the password.
 const pollingUser = "polling"
 
-// A tap is one client's way to a site. It resolves addresses, slows the network, and counts what the client uses. Unlike a wire it is no
+// A tap is one client's way to a site. It resolves addresses, slows the network, and counts what the client uses. It is no
 // proxy, so it also reaches the servers that a cluster or a sentinel names.
 type tap struct {
 	site        *site
@@ -44,7 +44,7 @@ type tap struct {
 func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trust *tls.Config) (net.Conn, error) {
 	server := t.site.route(address)
 	if server == nil {
-		return nil, fmt.Errorf("chaos: %q is no server of this drill", address)
+		return nil, fmt.Errorf("drills: %q is no server of this drill", address)
 	}
 	if dialer.Timeout > 0 {
 		var cancel context.CancelFunc
