@@ -35,15 +35,18 @@ const (
 	readCall
 	writeCall
 	popCall
-	listenCall // a subscription, which lasts until it fails
+	listenCall       // a subscription, which lasts until it fails
+	sparedListenCall // the same, on a server of the cluster that the event does not befall
 	closeCall
 	unusualCall // hurried, large or part of a burst: it may fail, but must keep its deadline
 	callKinds
 )
 
 func (k callKind) String() string {
-	return [...]string{"start", "read", "write", "blocking pop", "subscription", "Close", "call"}[k]
+	return [...]string{"start", "read", "write", "blocking pop", "subscription", "spared subscription", "Close", "call"}[k]
 }
+
+func (k callKind) isSubscription() bool { return k == listenCall || k == sparedListenCall }
 
 // The traffic is light, so that several drills can run side by side.
 const (
@@ -63,6 +66,7 @@ const (
 type callTally struct {
 	calls, failed int
 	firstReads    int           // the failures that are errFirstRead
+	resubscribed  int           // the failures that are errResubscribed
 	failure       string        // the first
 	slowest       time.Duration // less the stalls of the process
 	longest       time.Duration // with them
@@ -138,11 +142,14 @@ func (a *actor) call(ctx context.Context, kind callKind, deadline time.Duration,
 		if errors.Is(err, errFirstRead) {
 			t.firstReads++
 		}
+		if errors.Is(err, errResubscribed) {
+			t.resubscribed++
+		}
 		if t.failed++; t.failed == 1 {
 			t.failure = err.Error()
 		}
 		a.streak = streak{since: time.Now(), broken: fmt.Sprintf("a %v fails: %v", kind, err)}
-	case kind == popCall || kind == listenCall: // they are slow on purpose
+	case kind == popCall || kind.isSubscription(): // they are slow on purpose
 	case kind == startCall || net > nearcache.DefaultRemoteTimeout && !a.drill.untimed:
 		a.streak = streak{since: time.Now(), broken: fmt.Sprintf("a %v takes %v", kind, took.Round(time.Millisecond))}
 	case kind == writeCall:
@@ -214,7 +221,10 @@ func (a *actor) resume(ctx context.Context) {
 		repeat(readPace, func(ctx context.Context, _ int) { _ = a.call(ctx, popCall, a.deadline(), s.pop) })
 	}
 	if waits && s.listen != nil {
-		repeat(writePace, func(ctx context.Context, _ int) { a.listen(ctx, s) })
+		repeat(writePace, func(ctx context.Context, _ int) { a.listen(ctx, s, listenCall, struckChannel) })
+		if channel := a.drill.spared; channel != "" {
+			repeat(writePace, func(ctx context.Context, _ int) { a.listen(ctx, s, sparedListenCall, channel) })
+		}
 	}
 	if a.client.probed {
 		repeat(probePace, func(context.Context, int) { a.unrouted.Store(!s.serving()) })

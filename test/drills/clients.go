@@ -71,7 +71,8 @@ type subject struct {
 	sweep func(context.Context) error                        // invalidates a part of that prefix
 	close func(context.Context) error
 
-	pop, listen func(context.Context) error // see waits.go
+	pop    func(context.Context) error // see waits.go
+	listen func(ctx context.Context, channel string) error
 
 	hits    func() uint64 // counts the reads that L1 has answered; without it, the age of an item tells
 	health  func() error
@@ -226,7 +227,7 @@ func openRueidis(_ context.Context, a *actor) (*subject, error) {
 		},
 		close: func(context.Context) error { c.Close(); return nil },
 	}
-	addRueidisWaits(s, c, a.client.dropIn && a.drill.event.replacesPrimary())
+	addRueidisWaits(s, c)
 	if client, ok := nearcache.FromRueidis(c); ok {
 		s.health = func() error { return healthOf(client) }
 	}

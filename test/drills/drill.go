@@ -26,6 +26,7 @@ type drill struct {
 	outsider *outsider
 	actors   []*actor
 	stalls   stallMeter
+	spared   string // see sparedChannel
 
 	strike   func() // starts and closes the actors of those phases; only the first call counts
 	underWay atomic.Bool
@@ -90,6 +91,9 @@ func runDrill(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 			return nil, err
 		}
 	}
+	if d.spared, err = d.sparedChannel(ctx); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go d.stalls.run(ctx)
@@ -135,7 +139,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 	}
 	d.awaitClosed(ctx, all)
 	results := lists.Map(d.actors, func(a *actor) *outcome { return all[a] })
-	judgeDrill(results, d.event.harmless, d.untimed)
+	judgeDrill(results, d.event, d.untimed)
 	if share := 100 * d.stalls.total() / time.Since(began); share > starved {
 		for _, o := range results {
 			for i, f := range o.Findings {

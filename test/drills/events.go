@@ -26,6 +26,8 @@ type drillEvent struct {
 	atomic   bool   // slots move by atomic migration, which needs Redis 8.4 or Valkey 9
 	dropIns  bool   // only the drop-in clients and their plain clients take part
 
+	replacesPrimary bool // sentinels or a name make another server the primary
+
 	persistent, replicas, detectsFailures bool // of the servers
 
 	tokens                bool   // clients get their password from a token service
@@ -49,10 +51,10 @@ var drillEvents = append([]*drillEvent{
 	{name: "long-stall-without-info", topology: single, dropIns: true, rights: "+@all -info", do: stall},
 	{name: "ring-changes", topology: ringed, goRedis: true, do: changeRing},
 	{name: "cluster-node-removed", topology: clustered, replicas: true, do: removeNode},
-	{name: "sentinel-failover", topology: watched, do: sentinelFailover},
-	{name: "sentinel-no-events", topology: watched, prepare: forbidSentinelEvents, do: sentinelFailoverToTheEnd},
-	{name: "sentinel-crash", topology: watched, detectsFailures: true, do: sentinelCrash},
-	{name: "sentinels-replaced", topology: watched, do: replaceSentinelsAndFailOver},
+	{name: "sentinel-failover", topology: watched, replacesPrimary: true, do: sentinelFailover},
+	{name: "sentinel-no-events", topology: watched, replacesPrimary: true, prepare: forbidSentinelEvents, do: sentinelFailoverToTheEnd},
+	{name: "sentinel-crash", topology: watched, replacesPrimary: true, detectsFailures: true, do: sentinelCrash},
+	{name: "sentinels-replaced", topology: watched, replacesPrimary: true, do: replaceSentinelsAndFailOver},
 	{name: "sentinel-address-reused", topology: watched, do: reuseSentinelAddress},
 	{name: "cluster-failover", topology: clustered, replicas: true, do: clusterFailover},
 	{name: "cluster-crash", topology: clustered, replicas: true, detectsFailures: true, do: clusterCrash},
@@ -61,8 +63,8 @@ var drillEvents = append([]*drillEvent{
 	{name: "atomic-resharding", topology: clustered, harmless: true, atomic: true, do: reshard},
 	{name: "atomic-scale-out", topology: clustered, harmless: true, atomic: true, do: scaleOut},
 	{name: "scale-in", topology: clustered, prepare: addShard, do: scaleIn},
-	{name: "name-failover", topology: named, do: nameFailover},
-	{name: "name-crash", topology: named, do: nameCrash},
+	{name: "name-failover", topology: named, replacesPrimary: true, do: nameFailover},
+	{name: "name-crash", topology: named, replacesPrimary: true, do: nameCrash},
 	{name: "name-moves", topology: named, goRedis: true, lifetime: 500 * time.Millisecond, do: moveName},
 	{name: "ring-server-down", topology: ringed, goRedis: true, persistent: true, do: restart(2 * outage)},
 	{name: "restart", persistent: true, do: restart(time.Second)},

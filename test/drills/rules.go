@@ -105,8 +105,8 @@ func of(all []*outcome, client string, wanted ...phase) []*outcome {
 	return lists.Filter(all, func(o *outcome) bool { return o.Client == client && slices.Contains(wanted, o.Phase) })
 }
 
-// judgeDrill applies the rules to the clients of the library. A harmless event is one through which Redis keeps answering.
-func judgeDrill(all []*outcome, harmless, untimed bool) {
+// judgeDrill applies the rules to the clients of the library.
+func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 	for _, o := range all {
 		o.Failed = o.tallies[startCall].failed + o.tallies[readCall].failed + o.tallies[writeCall].failed
 		o.Took, o.Never = o.recovery.after, o.recovery.why != ""
@@ -134,9 +134,9 @@ func judgeDrill(all []*outcome, harmless, untimed bool) {
 			o.find(hungCall, "a call has not returned long after its deadline")
 		}
 		if o.client.dropIn {
-			o.compareCalls(plains)
+			o.compareCalls(plains, e)
 		} else {
-			o.judgeCalls(harmless)
+			o.judgeCalls(e.harmless)
 		}
 		o.judgeRecovery(plains, untimed)
 		o.Findings = append(o.Findings, o.excess(all, untimed)...)
@@ -171,7 +171,21 @@ func (o *outcome) judgeCalls(harmless bool) {
 	}
 }
 
-func (o *outcome) compareCalls(plains []*outcome) {
+// endedByMove returns how many failures of a kind are due to a new primary. NewRueidis ends what waits on the old one,
+// whereas rueidis stays until that server is demoted. So one pop may fail, and a subscription may start over once.
+func (o *outcome) endedByMove(kind callKind, e *drillEvent) int {
+	switch {
+	case !e.replacesPrimary || o.client.plain != plainRueidis:
+		return 0
+	case kind == popCall:
+		return min(1, o.tallies[kind].failed)
+	case kind == listenCall:
+		return min(1, o.tallies[kind].resubscribed)
+	}
+	return 0
+}
+
+func (o *outcome) compareCalls(plains []*outcome, e *drillEvent) {
 	plainReadsFail := slices.ContainsFunc(plains, func(p *outcome) bool { return p.tallies[readCall].failed > 0 })
 	for kind := range unusualCall {
 		t, failed, slowest := o.tallies[kind], 0, time.Duration(0)
@@ -181,14 +195,14 @@ func (o *outcome) compareCalls(plains []*outcome) {
 		if plainReadsFail { // a drop-in client reads later, so it can meet an outage that began after the plain start
 			t.failed -= t.firstReads
 		}
-		if t.failed > 0 && failed == 0 {
+		if t.failed > o.endedByMove(kind, e) && failed == 0 {
 			c := failedCall
 			if kind == startCall {
 				c = failedStart
 			}
 			o.find(c, "%d of %d %vs fail, and none of %s: %s", t.failed, t.calls, kind, o.client.plain, t.failure)
 		}
-		if kind != listenCall && t.slowest > slowest+dropInDelay {
+		if !kind.isSubscription() && t.slowest > slowest+dropInDelay {
 			o.find(lateChecks[kind], "a %v takes %v, and with %s %v", kind, t.slowest.Round(time.Millisecond), o.client.plain, slowest.Round(time.Millisecond))
 		}
 	}

@@ -81,7 +81,7 @@ func TestDrillRules(t *testing.T) {
 				all := soundOutcomes()
 				o := of(all, test.client, steady)[0]
 				test.change(o, of(all, o.client.plain, steady)[0])
-				judgeDrill(all, true, untimed)
+				judgeDrill(all, &drillEvent{harmless: true}, untimed)
 				var got, want []check
 				for _, o := range all {
 					got = append(got, lists.Map(o.Findings, func(f finding) check { return f.Check })...)
@@ -94,6 +94,36 @@ func TestDrillRules(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestInterruptedWaits(t *testing.T) {
+	type tallies = [callKinds]callTally
+	once, twice := callTally{failed: 1}, callTally{failed: 2}
+	restarted, restartedTwice := callTally{failed: 1, resubscribed: 1}, callTally{failed: 2, resubscribed: 2}
+	for _, test := range []struct {
+		name, event, client string
+		own, plain          tallies
+		fails               bool
+	}{
+		{"a pop and a subscription move", "name-failover", "NewRueidis", tallies{popCall: once, listenCall: restarted}, tallies{}, false},
+		{"two pops", "name-failover", "NewRueidis", tallies{popCall: twice}, tallies{}, true},
+		{"two new subscriptions", "name-failover", "NewRueidis", tallies{listenCall: restartedTwice}, tallies{}, true},
+		{"the subscription ends", "name-failover", "NewRueidis", tallies{listenCall: once}, tallies{}, true},
+		{"a write", "name-failover", "NewRueidis", tallies{writeCall: once}, tallies{}, true},
+		{"a pop of Attach", "name-failover", "Attach", tallies{popCall: once}, tallies{}, true},
+		{"a pop in a stall", "long-stall", "NewRueidis", tallies{popCall: once}, tallies{}, true},
+		{"the primary stays", "sentinel-address-reused", "NewRueidis", tallies{listenCall: restarted}, tallies{}, true},
+		{"both on the killed node", "scale-in", "NewRueidis", tallies{listenCall: restarted}, tallies{listenCall: restarted}, false},
+		{"on a spared node", "scale-in", "NewRueidis", tallies{sparedListenCall: restarted}, tallies{listenCall: restarted}, true},
+	} {
+		all := soundOutcomes()
+		o := of(all, test.client, steady)[0]
+		o.tallies, of(all, o.client.plain, steady)[0].tallies = test.own, test.plain
+		judgeDrill(all, eventNamed(test.event), false)
+		if o.has(failedCall) != test.fails {
+			t.Errorf("%s: found %v", test.name, o.Findings)
+		}
 	}
 }
 

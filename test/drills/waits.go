@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -12,42 +13,59 @@ import (
 // Beside their traffic, the drop-in clients and their plain clients wait for jobs and for messages. Neither comes.
 // A failed pop may have lost a job, and an interrupted subscription may have lost a message.
 
-// waitPrefix begins the queue and the channel. It is exempt from ordering, so that L1 keeps answering.
+// waitPrefix begins the queue and the channels. It is exempt from ordering, so that L1 keeps answering.
 const waitPrefix = "drill:wait:"
 
 const popTimeout = time.Second // the shortest that go-redis sends
 
 var errResubscribed = errors.New("the subscription was interrupted")
 
-// replacesPrimary reports whether the event makes another server the primary, while the old one may still answer.
-// NewRueidis then ends what waits on the old one, where rueidis stays until that server is demoted.
-func (e *drillEvent) replacesPrimary() bool { return e.topology == named || e.topology == watched }
+// struckChannel has the slot of shardedChannel. In a cluster, it is therefore on the server that events befall.
+const struckChannel = waitPrefix + "{" + shardedChannel + "}"
 
-// addRueidisWaits gives a subject pop and listen. With mayMove, one pop may fail, and a subscription may start over.
-func addRueidisWaits(s *subject, c rueidis.Client, mayMove bool) {
-	excused := mayMove
+// sparedChannel returns a channel on another server of the cluster, or "" in other topologies.
+func (s *site) sparedChannel(ctx context.Context) (string, error) {
+	if s.topology != clustered {
+		return "", nil
+	}
+	struck, err := s.primary(ctx)
+	if err != nil {
+		return "", err
+	}
+	for i := 0; ; i++ {
+		channel := fmt.Sprint(waitPrefix, "news", i)
+		slot, err := s.cluster.Slot(ctx, channel)
+		if err != nil {
+			return "", err
+		}
+		if owner, err := s.cluster.Owner(ctx, slot); err != nil || owner != struck {
+			return channel, err
+		}
+	}
+}
+
+// addRueidisWaits gives a subject pop and listen.
+func addRueidisWaits(s *subject, c rueidis.Client) {
 	s.pop = func(ctx context.Context) error {
 		err := c.Do(ctx, c.B().Blpop().Key(waitPrefix+"jobs").Timeout(popTimeout.Seconds()).Build()).Error()
-		switch {
-		case rueidis.IsRedisNil(err):
-			return nil
-		case err != nil && excused:
-			excused = false
+		if rueidis.IsRedisNil(err) {
 			return nil
 		}
 		return err
 	}
-	s.listen = func(ctx context.Context) error {
+	s.listen = func(ctx context.Context, channel string) error {
 		ctx, interrupt := context.WithCancelCause(ctx)
 		defer interrupt(nil)
 		subscribed := false
 		ctx = rueidis.WithOnSubscriptionHook(ctx, func(rueidis.PubSubSubscription) {
-			if subscribed && !mayMove {
+			if subscribed {
 				interrupt(errResubscribed)
 			}
 			subscribed = true
 		})
-		err := c.Receive(ctx, c.B().Subscribe().Channel(waitPrefix+"news").Build(), func(rueidis.PubSubMessage) {})
+		// Without a slot, rueidis chooses a random node, and an event may strike only one of two compared clients.
+		subscribe := c.B().Subscribe().Channel(channel).Build().SetSlot(channel)
+		err := c.Receive(ctx, subscribe, func(rueidis.PubSubMessage) {})
 		return errors.Join(context.Cause(ctx), err)
 	}
 }
@@ -64,8 +82,8 @@ func addGoRedisWaits(s *subject, rdb redis.UniversalClient) {
 	if s.ring != nil { // its Subscribe panics while no server is up
 		return
 	}
-	s.listen = func(ctx context.Context) error {
-		subscription := rdb.Subscribe(ctx, waitPrefix+"news")
+	s.listen = func(ctx context.Context, channel string) error {
+		subscription := rdb.Subscribe(ctx, channel)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		context.AfterFunc(ctx, func() { _ = subscription.Close() }) // Receive does not obey a cancellation
@@ -75,9 +93,9 @@ func addGoRedisWaits(s *subject, rdb redis.UniversalClient) {
 }
 
 // listen keeps a subscription until the traffic ends, or until the subscription fails.
-func (a *actor) listen(traffic context.Context, s *subject) {
-	_ = a.call(traffic, listenCall, a.deadline(), func(context.Context) error {
-		err := s.listen(traffic)
+func (a *actor) listen(traffic context.Context, s *subject, kind callKind, channel string) {
+	_ = a.call(traffic, kind, a.deadline(), func(context.Context) error {
+		err := s.listen(traffic, channel)
 		if traffic.Err() != nil {
 			return nil
 		}
