@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
+	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
 // A mirrorAudit is a node with StaleLimit whose mirror holds one key, on an in-memory Redis.
@@ -39,7 +40,7 @@ func startMirrorAudit(t *testing.T) *mirrorAudit {
 		t:    t, server: harness.StartMemory(t), oracle: oracle.New(oracle.Options{Keys: keyCount, Nodes: 1}),
 	}
 	write, _ := a.oracle.Begin(oracle.Outside, auditedKey, oracle.Change{})
-	a.do("SET", fullNames[auditedKey], string(encode(auditedKey, write.Version())))
+	a.do("SET", fullNames[auditedKey], string(rig.Encode(auditedKey, write.Version())))
 	write.Acknowledged()
 
 	options := harness.OptionsFor(a.server)
@@ -111,7 +112,7 @@ func TestAuditExcusesOnlyAnswersUnderStaleLimit(t *testing.T) {
 			harness.RunVirtual(t, situation+"/"+name, func(t *testing.T) {
 				a := startMirrorAudit(t)
 				j := c.prepare(a)
-				harness.Check(t, retry(t.Context(), func() error { return read(t.Context(), a.node, j) }))
+				harness.Check(t, rig.Retry(t.Context(), func() error { return read(t.Context(), a.node, j) }))
 				if counts := a.oracle.Counts(); counts.Reads == 0 || counts.Violations[oracle.StaleFill] != c.violations {
 					t.Errorf("%+v; want %d violations", counts, c.violations)
 				}
