@@ -3,6 +3,7 @@ package readonly
 
 import (
 	"reflect"
+	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
@@ -64,21 +65,57 @@ func (c *clipper) elements(p *plan, list reflect.Value, owned bool) (changed boo
 }
 
 func (c *clipper) content(v reflect.Value, owned bool) (changed bool) {
+	if owned {
+		if clipped := clipUntyped(v.Interface()); clipped != nil {
+			v.Set(reflect.ValueOf(clipped))
+			return true
+		}
+		return false
+	}
 	dynamic := planOf(v.Elem().Type())
 	if !dynamic.hasSlices {
 		return false
 	}
 	content := copyOf(v.Elem())
-	changed = c.clip(dynamic, content, owned)
+	changed = c.clip(dynamic, content, false)
 	if changed {
 		v.Set(content)
 	}
 	return changed
 }
 
+// clipUntyped clips what encoding/json has decoded into an interface, without the allocations of reflection.
+// It returns the replacement of the value, or nil if the value stays.
+func clipUntyped(value any) (replacement any) {
+	switch v := value.(type) {
+	case map[string]any:
+		for name, member := range v {
+			if clipped := clipUntyped(member); clipped != nil {
+				v[name] = clipped
+			}
+		}
+	case []any:
+		for i, element := range v {
+			if clipped := clipUntyped(element); clipped != nil {
+				v[i] = clipped
+			}
+		}
+		if worthCopying(len(v), cap(v)) {
+			return slices.Clip(slices.Clone(v))
+		}
+		if cap(v) > len(v) {
+			return slices.Clip(v)
+		}
+	}
+	return nil
+}
+
+// worthCopying reports whether a slice has so much spare capacity that it should not stay in memory.
+func worthCopying(length, capacity int) bool { return capacity-length > length/8 }
+
 func (c *clipper) slice(p *plan, v reflect.Value, owned bool) (changed bool) {
 	n, spare := v.Len(), v.Cap()-v.Len()
-	if owned && spare > n/8 && !p.elem.guarded {
+	if owned && worthCopying(n, v.Cap()) && !p.elem.guarded {
 		exact := reflect.MakeSlice(v.Type(), n, n)
 		reflect.Copy(exact, v)
 		v.Set(exact)

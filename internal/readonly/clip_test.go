@@ -1,7 +1,9 @@
 package readonly
 
 import (
+	"encoding/json"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/erased"
@@ -23,7 +25,7 @@ type tree struct {
 
 func newTree() tree {
 	return tree{
-		List: roomy(), Any: leaf{roomy()}, array: [1]leaf{{roomy()}},
+		List: roomy(), Any: append(make([]any, 0, 4), 1, 2, 3), array: [1]leaf{{roomy()}},
 		Pointer: &leaf{roomy()}, Slice: []leaf{{roomy()}}, Map: map[string][]int64{"": roomy()},
 	}
 }
@@ -32,7 +34,7 @@ func newTree() tree {
 func (v tree) wantCapacity(t *testing.T, held, referenced int) {
 	t.Helper()
 	got := [...]int{
-		cap(v.List), cap(v.Any.(leaf).List), cap(v.array[0].List),
+		cap(v.List), cap(v.Any.([]any)), cap(v.array[0].List),
 		cap(v.Pointer.List), cap(v.Slice[0].List), cap(v.Map[""]),
 	}
 	if want := [...]int{held, held, held, referenced, referenced, referenced}; got != want {
@@ -49,10 +51,42 @@ func TestClipJSONClipsEverySlice(t *testing.T) {
 	value.wantCapacity(t, 3, 3)
 }
 
+func decoded(t *testing.T, text string) (value map[string]any) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &value); err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+func TestClipJSONClipsUntypedLists(t *testing.T) {
+	text := `{"list": [[1, 2, 3], {"nearly full": [0` + strings.Repeat(", 0", 14) + `]}, null], "empty": []}`
+	value := decoded(t, text)
+	ClipJSON(erased.Of(&value))
+	list := value["list"].([]any)
+	got := [...]int{cap(list), cap(list[0].([]any)), cap(list[1].(map[string]any)["nearly full"].([]any))}
+	if want := [...]int{3, 3, 15}; got != want {
+		t.Errorf("the capacities are %v, want %v", got, want)
+	}
+	if !reflect.DeepEqual(value, decoded(t, text)) {
+		t.Errorf("the value has changed: %v", value)
+	}
+}
+
+func TestClipJSONAllocatesNothingForUntypedObjects(t *testing.T) {
+	allocations := func(objects int) float64 {
+		value := decoded(t, `{"list": [{}`+strings.Repeat(`, {"name": "a", "size": {"width": 1}}`, objects)+`]}`)
+		return testing.AllocsPerRun(10, func() { ClipJSON(erased.Of(&value)) })
+	}
+	if few, many := allocations(1), allocations(100); many > few {
+		t.Errorf("100 objects take %v allocations, and one takes %v", many, few)
+	}
+}
+
 func TestClipKeepsEveryAddress(t *testing.T) {
 	original := newTree()
 	clipped := original
-	if hidden := Clip(erased.Of(&clipped)); hidden != 3*8 {
+	if hidden := Clip(erased.Of(&clipped)); hidden != 8+16+8 {
 		t.Errorf("%d bytes are hidden, want one element for each of three slices", hidden)
 	}
 	clipped.wantCapacity(t, 3, 4)

@@ -175,3 +175,22 @@ func BenchmarkDecodeJSON(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkDecodeUntypedJSON decodes 19 KB into a map[string]any.
+func BenchmarkDecodeUntypedJSON(b *testing.B) {
+	_, decode := JSON(reflect.TypeFor[map[string]any]())
+	const item = `{"id":12345,"name":"a product","tags":["new","red","sale"],"price":{"amount":9.5,"in":"EUR"}}`
+	data := []byte(`{"items":[` + strings.Repeat(item+",", 199) + item + `]}`)
+	b.Run("codec", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			_, _ = decode(data)
+		}
+	})
+	b.Run("Unmarshal", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			_ = json.Unmarshal(data, new(map[string]any))
+		}
+	})
+}
