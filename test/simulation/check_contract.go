@@ -47,8 +47,33 @@ func (h *history) mayPassBatch(l *load, i item) bool {
 		return false
 	}
 	return slices.ContainsFunc(h.items[i].loads, func(batch *load) bool {
-		return len(batch.rows) > max(c.keys, 1) && batch.overlaps(c.halfTime()-h.margin(), l.began.at+h.margin())
+		size := len(batch.rows)
+		if batch.node != l.node {
+			size += h.lostLeases(batch)
+		}
+		return size > max(c.keys, 1) && batch.overlaps(c.halfTime()-h.margin(), l.began.at+h.margin())
 	})
+}
+
+// lostLeases counts the keys that a batch may have tried to lease in vain. Its other leases were sent in the same
+// round trip, so they count those keys too.
+func (h *history) lostLeases(batch *load) (n int) {
+	if batch.caller == nil {
+		return 0
+	}
+	from, to := batch.wanted()-h.margin(), batch.began.at+h.margin()
+	wonRace := func(other *load) bool {
+		return other.node != batch.node && from <= other.began.at && other.began.at <= to
+	}
+	for _, r := range batch.caller.reads {
+		if _, loaded := batch.rows[r.item]; loaded {
+			continue
+		}
+		if slices.ContainsFunc(h.items[r.item].loads, wonRace) || h.writesWithin(r.item, batch.wanted(), to) > 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // checkExtraAttempt looks for a read that has ended with the failure of its second load, while its first attempt ran,

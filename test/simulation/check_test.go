@@ -277,6 +277,15 @@ var nearMisses = []struct {
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
 		func(h *history, reads []*read) { reads[1].keys = hotKeys },
 	}},
+	{"a batch whose other keys were cached", "a live node's load is not repeated", cacheReader, mutant{
+		scenario{[]string{"LoadMany", "LoadTimeout 2s", "NegativeTTL"}, []step{
+			{do: get, node: 1, key: absentKey},
+			{after: 100 * ms, do: crawlSource, lasts: 5 * ms},
+			{do: getMany, keys: 2},
+			{after: 10 * ms, do: getItem, node: 1, deadline: 400 * ms},
+		}},
+		loadBeside(1, 200*ms),
+	}},
 	{"a larger batch, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
 		func(h *history, _ []*read) { h.loads[1].began.at -= ms },

@@ -24,6 +24,16 @@ var regressions = map[string]scenario{
 		{after: 20 * ms, do: invalidate, node: 2, key: 1},
 		{after: 1490 * ms, do: getItem, node: 1, key: 1, level: 2, side: 1, bound: bounded, repeat: 3, every: 210 * ms},
 	}},
+	"a lease counts the keys that its batch has lost to another node": {
+		options: []string{"LoadMany", "LoadTimeout 2s", "MaxConcurrentLoads"},
+		steps: []step{
+			{do: get, key: 2},
+			{after: 5 * ms, do: getMany, keys: 2}, // it waits for the slot
+			{after: 10 * ms, do: get, node: 1, key: 1},
+			{after: 15 * ms, do: crawlSource, lasts: 30 * ms},
+			{after: 40 * ms, do: getItem, node: 1, deadline: 400 * ms},
+		},
+	},
 	"FailSafe remembers a load beside a dead node's lease": {options: []string{"SoftTimeout"}, steps: []step{
 		{do: get}, {after: 10 * ms, do: freeze, lasts: 1500 * ms},
 		{do: getItem, node: 1, deadline: 160 * ms, repeat: 1, every: 1200 * ms},
