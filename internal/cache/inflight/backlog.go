@@ -13,7 +13,7 @@ import (
 //
 // A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
 // readers, and no call has succeeded in the usual time since they began. Each new call then replaces the oldest overdue
-// orphan. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
+// orphans. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
 // too, so a key loses only one call that way.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
@@ -41,6 +41,9 @@ const (
 
 	// manyOrphans show a backlog although some calls are fast. The pool of database/sql serves its queue at random.
 	manyOrphans = 32
+
+	// shedPerCall is how many orphans a new call may replace. With one, a backlog would only stop growing.
+	shedPerCall = 2
 
 	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
 	decay = 8

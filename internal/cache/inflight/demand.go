@@ -187,14 +187,18 @@ func (d *Demand) adopt(c *demanded) {
 	}
 }
 
-// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see backlog.
+// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels orphans: see backlog.
 func (d *Demand) MakeRoom() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.backlog == nil {
 		return
 	}
-	if c := d.backlog.victim(); c != nil {
+	for range shedPerCall {
+		c := d.backlog.victim()
+		if c == nil {
+			return
+		}
 		d.adopt(c)
 		c.cancelled = true
 		c.cancel()
