@@ -1,0 +1,55 @@
+package client_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// TestRoundTripsFromOpenToFirstAnswer counts the round trips that a new node waits for until it has loaded an item.
+// A dial takes no time here, so TCP and TLS handshakes are not counted.
+func TestRoundTripsFromOpenToFirstAnswer(t *testing.T) {
+	t.Parallel()
+	const roundTrip = time.Millisecond
+	for _, test := range []struct {
+		name         string
+		tracking     nearcache.TrackingPolicy
+		maxLoads     int
+		tagged       bool
+		open, atMost int // rueidis picks a shared connection at random, and may have to dial it
+	}{
+		{name: "default", open: 5, atMost: 15},
+		{name: "MaxConcurrentLoads", maxLoads: 4, open: 5, atMost: 15},
+		{name: "per-key tracking", tracking: nearcache.RequireKeyTracking, open: 7, atMost: 14},
+		{name: "a new tag", tagged: true, open: 5, atMost: 24},
+	} {
+		RunVirtual(t, test.name, func(t *testing.T) {
+			server := StartMemory(t)
+			options := OptionsFor(server)
+			options.Tracking = test.tracking
+			options.Redis.PipelineMultiplex = 2 // the default on a machine with four cores or more
+			load := func(client *nearcache.Client, key string) {
+				config := nearcache.Config[string]{Load: new(Versions).Load, MaxConcurrentLoads: test.maxLoads}
+				if test.tagged {
+					WantTagged(t, NewTagged(t, client, config), key, "0 "+key)
+				} else {
+					Want(t, NewCache(t, client, config), key, "0 "+key)
+				}
+			}
+			load(Open(t, options), "other/1") // Redis now has the scripts, as in a running fleet
+
+			server.SetLatency(roundTrip / 2)
+			began := time.Now()
+			client := Open(t, options)
+			opened := int(time.Since(began) / roundTrip)
+			load(client, "new/1")
+			answered := int(time.Since(began) / roundTrip)
+			if opened != test.open || answered > test.atMost {
+				t.Errorf("Open returned after %d round trips and Get after %d, want %d and at most %d",
+					opened, answered, test.open, test.atMost)
+			}
+		})
+	}
+}
