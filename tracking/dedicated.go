@@ -117,6 +117,17 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 	return detach
 }
 
+// hello returns the reply to HELLO 3. It reuses the reply that rueidis has received. It sends the command again if that
+// reply was not a complete map, or if the handshake has failed: rueidis reports the reason only to the next command.
+func (c *dedicatedConn) hello(ctx context.Context) (any, error) {
+	if first := c.socket.first.Load(); first != nil && !c.socket.closed.Load() {
+		if fields, ok := decodeMap(*first); ok {
+			return fields, nil
+		}
+	}
+	return c.do(ctx, "HELLO", "3")
+}
+
 // do sends one command and returns its reply.
 func (c *dedicatedConn) do(ctx context.Context, command ...string) (any, error) {
 	result := c.dedicated.Do(ctx, c.dedicated.B().Arbitrary(command...).Build())
@@ -205,14 +216,17 @@ type socket struct {
 	net.Conn
 	onError  func(error)
 	closed   atomic.Bool
-	received atomic.Int64 // bytes
+	received atomic.Int64           // bytes
+	first    atomic.Pointer[string] // the bytes of the first Read: the start of the reply to HELLO
 }
 
 var errUnreadable = errors.New("the connection was closed: the server sent something that is not RESP3")
 
 func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
-	s.received.Add(int64(n))
+	if before := s.received.Add(int64(n)) - int64(n); before == 0 {
+		s.first.Store(new(string(b[:n])))
+	}
 	if err != nil {
 		s.onError(err)
 	}

@@ -38,7 +38,7 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 	if failure := tc.conn.failure; failure != nil {
 		return failure
 	}
-	value, err := tc.conn.do(ctx, "HELLO", "3")
+	value, err := tc.conn.hello(ctx)
 	if failure := tc.conn.failure; failure != nil {
 		return failure
 	}

@@ -466,6 +466,20 @@ func TestProxies(t *testing.T) {
 	}
 }
 
+// A good reply to HELLO must not hide that the rest of rueidis's handshake has failed.
+func TestOpenDoesNotBlameTrackingForAFailedHandshake(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		f := newFakeServer(t) // it does not know CLIENT NO-EVICT
+		o := f.options(newRecorder(t))
+		o.Redis.ClientNoEvict = true
+		_, err := Open(t.Context(), o)
+		failure, ok := errors.AsType[*LinkError](err)
+		if !ok || failure.Step != "HELLO 3" || !strings.Contains(err.Error(), "NO-EVICT") {
+			t.Errorf("open: %v", err)
+		}
+	})
+}
+
 // The context may end, and the tracker be given up, while any command of the handshake is waited for, or the dial.
 func TestOpenIsCancelledAtEveryStep(t *testing.T) {
 	for _, step := range []string{"dial", "HELLO 1", "HELLO 2", "CLIENT TRACKING", "CLIENT TRACKINGINFO", "ROLE"} {
@@ -480,6 +494,10 @@ func TestOpenIsCancelledAtEveryStep(t *testing.T) {
 							name += " " + strconv.Itoa(len(c.commands("HELLO")))
 						case "CLIENT":
 							name += " " + command[1]
+						}
+						if step == "HELLO 2" && name == "HELLO 1" { // HELLO is repeated if its reply arrives in parts
+							c.send(answerHello[:10])
+							return answerHello[10:], true
 						}
 						return silence, name == step
 					}

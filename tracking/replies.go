@@ -1,8 +1,13 @@
 package tracking
 
 import (
+	"bufio"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
 // rueidis decodes a reply as string, int64, float64, bool, error, []any, map[string]any or nil.
@@ -34,6 +39,24 @@ func parseHello(value any) (helloReply, error) {
 		return helloReply{}, fmt.Errorf("reply of HELLO: no protocol version in %s", excerpt(value))
 	}
 	return hello, nil
+}
+
+// decodeMap decodes the strings and integers of a RESP3 map, as rueidis does. ok is false unless raw starts with a
+// complete map.
+func decodeMap(raw string) (fields map[string]any, ok bool) {
+	value, err := resp.Read(bufio.NewReader(strings.NewReader(raw)), len(raw))
+	if err != nil || value.Kind != '%' {
+		return nil, false
+	}
+	fields = make(map[string]any)
+	for pair := range slices.Chunk(value.Elements, 2) {
+		name, field := pair[0].Text, pair[1]
+		fields[name] = field.Text
+		if n, err := strconv.ParseInt(field.Text, 10, 64); err == nil && field.Kind == ':' {
+			fields[name] = n
+		}
+	}
+	return fields, true
 }
 
 // checkTracking returns an error unless a reply of CLIENT TRACKINGINFO shows BCAST mode with exactly these prefixes.

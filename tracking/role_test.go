@@ -86,7 +86,6 @@ func answerAs(server string, refusals map[string]string) func(*fakeConnection, [
 	const hello = "%%5\r\n+server\r\n+%s\r\n+version\r\n+%s\r\n+proto\r\n:3\r\n+id\r\n:1\r\n+role\r\n+master\r\n"
 	product, version, _ := strings.Cut(server, " ")
 	answers := map[string]string{
-		"HELLO 3":             fmt.Sprintf(hello, product, version),
 		"CLIENT TRACKING ON":  "+OK\r\n",
 		"CLIENT TRACKINGINFO": answerDenied,
 		"INFO replication":    "+role:master\r\n",
@@ -95,6 +94,9 @@ func answerAs(server string, refusals map[string]string) func(*fakeConnection, [
 	return func(_ *fakeConnection, command []string) (string, bool) {
 		if refusal, refused := refusals[command[0]]; refused {
 			return refusal, true
+		}
+		if command[0] == "HELLO" { // with any arguments
+			return fmt.Sprintf(hello, product, version), true
 		}
 		answer, ok := answers[strings.Join(command, " ")]
 		return answer, ok

@@ -61,7 +61,7 @@ func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, err
 	if failure := tc.conn.failure; failure != nil {
 		return Topology{}, failure
 	}
-	if _, err := tc.conn.do(ctx, "HELLO", "3"); err != nil {
+	if _, err := tc.conn.hello(ctx); err != nil {
 		if failure := tc.conn.failure; failure != nil {
 			return Topology{}, failure
 		}
