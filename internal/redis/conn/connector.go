@@ -35,6 +35,7 @@ type connector struct {
 	never      chan struct{} // never closed: see callContext
 	started    atomic.Bool   // rueidis.NewClient has returned
 	connecting atomic.Int32  // goroutines that may be dialing a shared connection
+	sharing    atomic.Int32  // running calls of Do and DoMulti that use a shared connection
 	pool       pool
 
 	mu    sync.Mutex
@@ -143,6 +144,11 @@ func (c *connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 	if command.IsBlock() || !c.pipelining {
 		return c.DoMulti(ctx, command)[0]
 	}
+	alone := c.enterShared()
+	defer c.leaveShared()
+	if alone {
+		command = onFirstConnection(command)
+	}
 	tried := c.mayTryShared(ctx)
 	if tried {
 		result := c.Client.Do(c.withPurpose(ctx, useShared), command)
@@ -162,6 +168,12 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	}
 	if c.usesPool(commands) {
 		return c.pool.send(ctx, commands)
+	}
+	alone := c.enterShared()
+	defer c.leaveShared()
+	if alone {
+		commands = slices.Clone(commands) // callers may share a slice of pinned commands
+		commands[0] = onFirstConnection(commands[0])
 	}
 	tried := c.mayTryShared(ctx)
 	if tried {

@@ -15,6 +15,15 @@ type PromptCancelKey struct{}
 // A sender sends n commands with a context.
 type sender func(context.Context) []rueidis.RedisResult
 
+// enterShared counts a call until leaveShared. It reports whether no other call uses a single server's shared
+// connections. Such a call takes the first connection: rueidis would pick one at random, and might have to dial it.
+func (c *connector) enterShared() (alone bool) { return c.sharing.Add(1) == 1 && c.single }
+
+func (c *connector) leaveShared() { c.sharing.Add(-1) }
+
+// onFirstConnection makes rueidis send a command, or a pipeline that starts with it, like a command without keys.
+func onFirstConnection(command rueidis.Completed) rueidis.Completed { return command.SetSlot("") }
+
 // mayTryShared reports whether a command may use a shared connection on the caller's goroutine.
 // rueidis makes a command wait, regardless of its context, for a connection that another command is dialing.
 func (c *connector) mayTryShared(ctx context.Context) bool {

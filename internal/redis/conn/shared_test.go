@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -53,4 +56,38 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOnlyConcurrentCommandsDialFurtherSharedConnections(t *testing.T) {
+	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+		const connections = 4
+		route.SetLatency(time.Millisecond)
+		var dials atomic.Int32
+		g := newGuard(t, "memory", func(o *Options) {
+			o.Redis.DialCtxFn, o.Redis.PipelineMultiplex = slowDial(route, 0, &dials), 2
+		})
+		g.Live() // otherwise each command follows a role check, which has no key
+		client := g.Client()
+		get := client.B().Get().Key("k").Build().Pin()
+		pipeline := rueidis.Commands{get, get}
+		for range 20 {
+			client.Do(t.Context(), get)
+			client.DoMulti(t.Context(), pipeline...)
+		}
+		if n := dials.Load(); n != 1 {
+			t.Errorf("sequential commands dialed %d connections, want 1", n)
+		}
+		if pipeline[0].Slot() != get.Slot() {
+			t.Error("DoMulti changed the caller's slice")
+		}
+
+		var calls sync.WaitGroup
+		for range 200 {
+			calls.Go(func() { client.Do(t.Context(), get) })
+		}
+		calls.Wait()
+		if n := dials.Load(); n != connections {
+			t.Errorf("concurrent commands dialed %d connections, want %d", n, connections)
+		}
+	})
 }

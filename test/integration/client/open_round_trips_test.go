@@ -10,6 +10,9 @@ import (
 
 // TestRoundTripsFromOpenToFirstAnswer counts the round trips that a new node waits for until it has loaded an item.
 // A dial takes no time here, so TCP and TLS handshakes are not counted.
+//
+// Open identifies the server, sends the handshake of rueidis, enables tracking, and proves it with a test write.
+// Get opens an exclusive connection in three round trips, and then fetches, leases and stores the item.
 func TestRoundTripsFromOpenToFirstAnswer(t *testing.T) {
 	t.Parallel()
 	const roundTrip = time.Millisecond
@@ -18,12 +21,13 @@ func TestRoundTripsFromOpenToFirstAnswer(t *testing.T) {
 		tracking     nearcache.TrackingPolicy
 		maxLoads     int
 		tagged       bool
-		open, atMost int // rueidis picks a shared connection at random, and may have to dial it
+		open, atMost int // until Open returns, and until Get returns
 	}{
-		{name: "default", open: 5, atMost: 15},
-		{name: "MaxConcurrentLoads", maxLoads: 4, open: 5, atMost: 15},
-		{name: "per-key tracking", tracking: nearcache.RequireKeyTracking, open: 7, atMost: 14},
-		{name: "a new tag", tagged: true, open: 5, atMost: 24},
+		{name: "default", open: 4, atMost: 10},
+		{name: "MaxConcurrentLoads", maxLoads: 4, open: 4, atMost: 10},
+		{name: "per-key tracking", tracking: nearcache.RequireKeyTracking, open: 6, atMost: 9},
+		// Commands run side by side here. rueidis picks their shared connections at random, and may have to dial them.
+		{name: "a new tag", tagged: true, open: 4, atMost: 13},
 	} {
 		RunVirtual(t, test.name, func(t *testing.T) {
 			server := StartMemory(t)
