@@ -29,8 +29,8 @@ type Config[V any] struct {
 	// Load reads one item from the source when neither L1 nor Redis has it. If there is none, it returns ErrNotFound or an error
 	// that wraps it. Default nil: Redis is the source, and a missing key is ErrNotFound.
 	//
-	// Load runs on its own goroutine. One load of a key runs at a time in a process and, while Redis is available, in the fleet.
-	// A live node's load is not repeated for being slow: docs/loaders.md has the contract.
+	// Load runs on its own goroutine. Readers share one load of a key in a process and, while Redis is available, in the fleet.
+	// A load is not repeated for being slow, but a second one may run beside it: docs/loaders.md has the contract.
 	//
 	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, it also ends
 	// if nothing would keep the result, or if the source has fallen behind. The context carries the values of the caller

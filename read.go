@@ -76,7 +76,7 @@ func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, 
 //
 //	order, err := orders.GetFunc(ctx, "42", tenant.Order)
 //
-// As with Config.Load, one load of a key runs at a time in the fleet, and all its readers share the result. So all loaders of a
+// As with Config.Load, the readers of a key share one load and its result, on all nodes. So all loaders of a
 // key must return the same item. The load may outlive the call, and a refresh that this read starts also calls load.
 // Set Config.RequestScoped if load captures anything that ends with the request, such as a transaction or a *gin.Context.
 //
