@@ -4,7 +4,7 @@
 //	go run .                                        prints the tables
 //	go run . -only bound                            only the staleness bound of RequireBus
 //	go run . -systems pubsub,gossip -phase 1s
-//	go run . -docs ../../docs -details RESULTS.md   also writes the tables, and transports.svg
+//	go run . -docs ../../docs -details RESULTS.md   also writes the tables
 //
 // It exits with 1 if a required figure of the bound is missed.
 //

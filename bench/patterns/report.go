@@ -3,14 +3,12 @@ package main
 import (
 	"fmt"
 	"math"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
-	"github.com/go-nearcache/nearcache/internal/testenv/svg"
 )
 
 // A column is a heading, and the one value that each row has under it.
@@ -104,7 +102,6 @@ func shortTable[R any](columns []column[R], rows []R) string {
 type report struct {
 	part           string
 	short, details string
-	chart          string // empty if the part has none
 }
 
 func reportSpeed(results []result) report {
@@ -115,7 +112,7 @@ func reportSpeed(results []result) report {
 			episodes = append(episodes, episode{r.name, "restart", *r.restart})
 		}
 	}
-	return report{speedPart, shortTable(speedColumns, results), table(speedColumns, results) + "\n" + table(episodeColumns, episodes), chart(results)}
+	return report{speedPart, shortTable(speedColumns, results), table(speedColumns, results) + "\n" + table(episodeColumns, episodes)}
 }
 
 func reportBound(results []boundResult) report {
@@ -126,38 +123,9 @@ func reportBound(results []boundResult) report {
 	return report{part: boundPart, short: shortTable(boundColumns, results), details: table(boundColumns, results) + "\n" + table(boundEpisodeColumns, episodes)}
 }
 
-// chart draws how long a write takes to be read elsewhere.
-func chart(results []result) string {
-	const (
-		title          = "Time from a write until another node reads it"
-		width, margin  = 780, 12
-		left, barWidth = 100, 570
-	)
-	longest := time.Duration(1)
-	for _, r := range results {
-		longest = max(longest, r.latency.Quantile(0.99))
-	}
-	length := func(d time.Duration) float64 { return barWidth * float64(d) / float64(longest) }
-	var c svg.Chart
-	y := 24.0
-	c.Text(margin, y, svg.Bold, title)
-	for _, r := range results {
-		p50, p99 := r.latency.Median(), r.latency.Quantile(0.99)
-		y += 1.5 * svg.Line
-		c.Text(margin, y, svg.Plain, r.name)
-		c.Bar(left, y, length(p50), svg.Blue, "p50 "+duration(p50))
-		y += svg.Line
-		c.Bar(left, y, length(p99), svg.Gray, "p99 "+duration(p99))
-	}
-	return c.Document(title, width, y+svg.Line)
-}
-
-// writeDocs writes the short table and the chart into the manual.
+// writeDocs writes the short table into the manual.
 func (r report) writeDocs(directory string) error {
-	if err := replace(filepath.Join(directory, "transports.md"), r.part, r.short); err != nil || r.chart == "" {
-		return err
-	}
-	return os.WriteFile(filepath.Join(directory, "transports.svg"), []byte(r.chart), 0o644)
+	return replace(filepath.Join(directory, "transports.md"), r.part, r.short)
 }
 
 func replace(document, part, tables string) error {
