@@ -60,7 +60,7 @@ func manyCaches(ctx context.Context, server *redistest.Server, rounds int) ([]ro
 	one, other := percentile(alone, 0.5), percentile(among, 0.5)
 	return []row{
 		atMost("a push with 2,000 caches against one", ratio(other, one), 2, fmt.Sprintf(" (%v to %v a key, with its write)", other/batch, one/batch)),
-		{"memory of 2,000 empty caches", fmt.Sprintf("%.1f MB, %.1f MB of them in MaxBytes", float64(grown)/1e6, float64(booked)/1e6), "< 8 MB", grown < 8_000_000},
+		{"memory of 2,000 empty caches", fmt.Sprintf("%.1f MB; MaxBytes counts them as %.1f MB", float64(grown)/1e6, float64(booked)/1e6), "< 8 MB", grown < 8_000_000},
 	}, nil
 }
 
