@@ -147,7 +147,7 @@ func (c *connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 	alone := c.enterShared()
 	defer c.leaveShared()
 	if alone {
-		command = onFirstConnection(command)
+		command = OnFirstConnection(command)
 	}
 	tried := c.mayTryShared(ctx)
 	if tried {
@@ -173,7 +173,7 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	defer c.leaveShared()
 	if alone {
 		commands = slices.Clone(commands) // callers may share a slice of pinned commands
-		commands[0] = onFirstConnection(commands[0])
+		commands[0] = OnFirstConnection(commands[0])
 	}
 	tried := c.mayTryShared(ctx)
 	if tried {

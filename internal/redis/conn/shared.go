@@ -21,8 +21,8 @@ func (c *connector) enterShared() (alone bool) { return c.sharing.Add(1) == 1 &&
 
 func (c *connector) leaveShared() { c.sharing.Add(-1) }
 
-// onFirstConnection makes rueidis send a command, or a pipeline that starts with it, like a command without keys.
-func onFirstConnection(command rueidis.Completed) rueidis.Completed { return command.SetSlot("") }
+// OnFirstConnection makes rueidis send a command, or a pipeline that starts with it, like a command without keys.
+func OnFirstConnection(command rueidis.Completed) rueidis.Completed { return command.SetSlot("") }
 
 // mayTryShared reports whether a command may use a shared connection on the caller's goroutine.
 // rueidis makes a command wait, regardless of its context, for a connection that another command is dialing.

@@ -23,6 +23,7 @@ const (
 // A batcher sends the commands of concurrent callers in one pipeline.
 // rueidis flushes as soon as it has one command, so under load most of the CPU time goes to system calls.
 // The batcher first lets the other runnable goroutines run. It never waits for a timer or a reply.
+// All batches take one connection, so that overlapping batches share their system calls too.
 //
 // A command is sent even if its caller has left.
 // So only reads, deletions, and writes that outlast their caller anyway may use it.
@@ -133,5 +134,6 @@ func (b *batcher) send(full *batch) {
 		b.next = nil
 	}
 	b.mu.Unlock()
+	full.commands[0] = conn.OnFirstConnection(full.commands[0])
 	full.finish(b.Client.DoMulti(context.Background(), full.commands...))
 }

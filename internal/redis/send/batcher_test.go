@@ -2,7 +2,9 @@ package send
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
 	"strconv"
 	"sync"
 	"testing"
@@ -45,6 +47,35 @@ func TestGatheredCommandsGetTheirOwnReplies(t *testing.T) {
 		}
 		callers.Wait()
 		time.Sleep(time.Second) // the last commands arrive
+	})
+}
+
+func TestBatchesShareOneConnection(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
+		server := memoryredis.New()
+		defer server.Close()
+		option := server.NewRoute().Option()
+		dial, dials := option.DialCtxFn, 0
+		option.ForceSingleClient, option.PipelineMultiplex = true, 2
+		option.DialCtxFn = func(ctx context.Context, address string, d *net.Dialer, c *tls.Config) (net.Conn, error) {
+			dials++
+			return dial(ctx, address, d, c)
+		}
+		client, err := rueidis.NewClient(option)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		b := &batcher{Client: client}
+		for range 50 {
+			if err := b.Do(t.Context(), client.B().Del().Key("k").Build()).Error(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if dials != 1 {
+			t.Errorf("the batches dialed %d connections, want 1", dials)
+		}
 	})
 }
 
