@@ -113,7 +113,7 @@ func TestRoundTrips(t *testing.T) {
 			}
 			mine, theirs := open(), open()
 			server.SetLatency(roundTripTime / 2)
-			server.DelayReplies(time.Microsecond) // a push arrives before the reply of its write, and does not race with it
+			server.DelayReplies(time.Microsecond)               // a push arrives before the reply of its write, and does not race with it
 			for _, key := range append(c.earlierReads, "z/0") { // the first load also sends the text of the script
 				_, err := mine.Get(t.Context(), key)
 				Check(t, err)
