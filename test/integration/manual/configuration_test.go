@@ -31,7 +31,7 @@ func TestConfigurationPage(t *testing.T) {
 	const name = "docs/configuration.md"
 	source := loadRootPackage(t)
 	page := configurationHeader
-	for _, table := range []struct{ structure, usedBy string }{{"Options", "`Open`"}, {"Config", "`New`, `NewKeyed` and `NewTagged`"}, {"BulkOptions", "`Warm` and `Clear`"}} {
+	for _, table := range []struct{ structure, usedBy string }{{"Options", "`Open`"}, {"Config", "`New` and `NewTagged`"}, {"BulkOptions", "`Warm` and `Clear`"}} {
 		page += fmt.Sprintf("\n## %s\n\nFor %s.\n\n| option | purpose | default | range and conflicts |\n|---|---|---|---|\n", table.structure, table.usedBy)
 		rules := source.rules(table.structure)
 		page += source.rows(t, table.structure, "", rules)
