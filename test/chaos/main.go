@@ -85,10 +85,10 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	var kept bool
-	switch {
-	case *topology == single || *topology == named:
+	switch *topology {
+	case single, named:
 		kept, err = run(ctx, *topology, tracking, *seed, rounds)
-	case *topology == onBus:
+	case onBus:
 		kept, err = runOnBus(ctx, *seed, rounds)
 	default:
 		kept, err = runTopology(ctx, *topology, tracking, *seed, *duration)
