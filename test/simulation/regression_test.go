@@ -110,6 +110,11 @@ var regressions = map[string]scenario{
 	"Fresh within one tick of the clock": {options: []string{"latency 0", "no loader"}, steps: []step{
 		{do: get, bound: afterFence}, {do: delayPushes, lasts: 300 * ms}, {do: set, node: 1}, {do: get, bound: fresh},
 	}},
+	// The item of a new tag is leased without a fetch, so its key is not registered and no push ends the flight's token.
+	"a read after Fence joins no unregistered flight from the same tick": {
+		options: []string{"RequireKeyTracking beside BCAST", "Tagged", "latency 0"},
+		steps:   []step{{do: getItem}, {do: invalidate, node: 1}, {do: getItem, bound: afterFence}},
+	},
 	"FailSafe keeps all values that are loaded together": {options: []string{"LoadMany", "FailSafe"}, steps: []step{
 		{do: getMany, keys: 600}, {after: 2500 * ms, do: failSource, lasts: 1500 * ms}, {do: getMany, keys: 600},
 	}},

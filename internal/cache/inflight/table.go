@@ -101,7 +101,9 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
 		if t.RegistersKeys {
-			fenced := min(from.LastFence(), watermark) // a fence that still runs has promised nothing
+			// A fence that still runs has promised nothing, so the watermark limits the bound. The limit is the next tick,
+			// because a flight from the watermark's own tick may have begun before the fence.
+			fenced := min(from.LastFence(), watermark.Add(1))
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}
 		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
