@@ -13,13 +13,13 @@ import (
 //
 // A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
 // readers, and no call has succeeded in the usual time since they began. Each new call then replaces the oldest overdue
-// orphans. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
+// orphan. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
 // too, so a key loses only one call that way.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
 
-	usual  time.Duration      // the longest of the recent calls that were not overdue; 0 before the first
-	last   time.Duration      // of the last of them
+	usual  time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
+	last   time.Duration      // of the last call that was not overdue
 	prompt localcache.Instant // when that one began
 	late   int                // calls that began later, and have become orphans
 
@@ -41,9 +41,6 @@ const (
 
 	// manyOrphans show a backlog although some calls are fast. The pool of database/sql serves its queue at random.
 	manyOrphans = 32
-
-	// shedPerCall is how many orphans a new call may replace. With one, a backlog would only stop growing.
-	shedPerCall = 2
 
 	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
 	decay = 8
@@ -90,7 +87,11 @@ func (b *backlog) finished(c *demanded) {
 		return
 	}
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
-	b.usual, b.last = max(took, b.usual-b.usual/decay), took
+	b.last = took
+	// In a growing queue, each call takes little longer than the last one. The usual time must not follow that.
+	if mayHaveQueued := b.orphans.Len() >= minLate; !mayHaveQueued || b.usual == 0 {
+		b.usual = max(took, b.usual-b.usual/decay)
+	}
 	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
 		b.fastest, b.sawSingle = took/time.Duration(len(c.keys)), isSingle
 	}

@@ -187,18 +187,14 @@ func (d *Demand) adopt(c *demanded) {
 	}
 }
 
-// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels orphans: see backlog.
+// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see backlog.
 func (d *Demand) MakeRoom() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.backlog == nil {
 		return
 	}
-	for range shedPerCall {
-		c := d.backlog.victim()
-		if c == nil {
-			return
-		}
+	if c := d.backlog.victim(); c != nil {
 		d.adopt(c)
 		c.cancelled = true
 		c.cancel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -371,6 +372,30 @@ func TestSlowItemsBesideFastOnesLoseOneLoadAtMost(t *testing.T) {
 			Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), report)))
 		}
 		if n := slow.queries.Load(); n > int64(2*len(reports)) {
+			t.Errorf("%d reports took %d queries", len(reports), n)
+		}
+	})
+}
+
+// Items that take ever longer look like a queue, although the source is healthy.
+func TestItemsOfGrowingDurationLoseOneLoadAtMost(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		var queries atomic.Int64
+		reports := Numbered("", 50)
+		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
+			queries.Add(1)
+			return key, background.Pause(ctx, time.Duration(1+slices.Index(reports, key))*50*time.Millisecond)
+		})
+		for range 2 {
+			for _, report := range reports {
+				_, _ = cache.Get(within(t, 10*time.Millisecond), report) // only a stored report arrives in time
+			}
+			time.Sleep(3 * time.Second)
+		}
+		for _, report := range reports {
+			Check(t, errorOf(cache.Get(within(t, 10*time.Millisecond), report)))
+		}
+		if n := queries.Load(); n > int64(2*len(reports)) {
 			t.Errorf("%d reports took %d queries", len(reports), n)
 		}
 	})

@@ -14,13 +14,14 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// A pool limits concurrent queries. Like that of database/sql, it gives a free connection to a random waiter.
+// A pool limits concurrent queries.
 type pool struct {
+	took func() time.Duration  // of a query that begins now
+	next func(waiters int) int // who gets a free connection
+
 	mu      sync.Mutex
-	took    time.Duration
 	free    int
 	waiters []chan struct{}
-	random  *rand.Rand
 }
 
 func (p *pool) load(ctx context.Context, key string) (string, error) {
@@ -28,7 +29,7 @@ func (p *pool) load(ctx context.Context, key string) (string, error) {
 	defer p.leave(turn)
 	select {
 	case <-turn:
-		return key, background.Pause(ctx, p.duration())
+		return key, background.Pause(ctx, p.took())
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
@@ -58,54 +59,71 @@ func (p *pool) serve() {
 	if p.free == 0 || len(p.waiters) == 0 {
 		return
 	}
-	i := p.random.IntN(len(p.waiters))
+	i := p.next(len(p.waiters))
 	close(p.waiters[i])
 	p.waiters = slices.Delete(p.waiters, i, i+1)
 	p.free--
 }
 
-func (p *pool) duration() time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.took
+// An incident makes the queries of a source 20 times as slow for three seconds. Otherwise its pool is half used.
+type incident struct {
+	begins, ramp time.Duration
 }
 
-func (p *pool) setDuration(took time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.took = took
+const usualQuery, incidentLasts = 20 * time.Millisecond, 3 * time.Second
+
+func (i incident) queryTime(now time.Duration) time.Duration {
+	const slowQuery = 20 * usualQuery
+	switch elapsed := now - i.begins; {
+	case elapsed < 0, elapsed >= incidentLasts:
+		return usualQuery
+	case elapsed < i.ramp:
+		return usualQuery + (slowQuery-usualQuery)*elapsed/i.ramp
+	}
+	return slowQuery
 }
 
-// The source is ten times as slow for five seconds, and otherwise 80 % busy. A node that starts during the incident
-// has never seen the usual time.
-func TestRequestsRecoverSoonAfterASlowSource(t *testing.T) {
-	const usual, rate = 100 * time.Millisecond, 80
-	for name, slowFrom := range map[string]int{"a running node": rate, "a node that starts meanwhile": 0} {
-		RunVirtual(t, name, func(t *testing.T) {
-			db := &pool{took: usual, free: 10, random: rand.New(rand.NewPCG(1, 2))}
-			cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), db.load)
-			recoveredFrom := slowFrom + 5*rate
-			judgedFrom := recoveredFrom + 2*rate
-			var readers sync.WaitGroup
-			var failed atomic.Int64
-			for i := range judgedFrom + 5*rate {
-				switch i {
-				case slowFrom:
-					db.setDuration(10 * usual)
-				case recoveredFrom:
-					db.setDuration(usual)
-				}
-				readers.Go(func() {
-					if _, err := cache.Get(within(t, time.Second), fmt.Sprint(i)); err != nil && i >= judgedFrom {
-						failed.Add(1)
-					}
-				})
-				time.Sleep(time.Second/rate + time.Microsecond)
-			}
-			readers.Wait()
-			if n := failed.Load(); n > 20 {
-				t.Errorf("%d of %d requests failed, 2 to 7 s after the source had recovered", n, 5*rate)
+// failuresAfter sends 100 requests a second for new keys. It counts the failures from 1 to 3 s after the incident.
+func failuresAfter(t *testing.T, i incident, deadline time.Duration, next func(waiters int) int) int64 {
+	var began time.Time
+	db := &pool{free: 4, next: next, took: func() time.Duration { return i.queryTime(time.Since(began)) }}
+	cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), db.load)
+	judgedFrom := i.begins + incidentLasts + time.Second
+	var readers sync.WaitGroup
+	var failures atomic.Int64
+	began = time.Now()
+	for now := time.Duration(0); now < judgedFrom+2*time.Second; now = time.Since(began) {
+		readers.Go(func() {
+			if _, err := cache.Get(within(t, deadline), now.String()); err != nil && now >= judgedFrom {
+				failures.Add(1)
 			}
 		})
+		time.Sleep(10*time.Millisecond + time.Microsecond)
+	}
+	readers.Wait()
+	return failures.Load()
+}
+
+// The times of queued loads grow step by step, so each is close to the last one. They must not become the usual time.
+func TestRequestsRecoverSoonAfterASlowSource(t *testing.T) {
+	incidents := map[string]incident{
+		"suddenly":       {begins: time.Second},
+		"gradually":      {begins: time.Second, ramp: 2 * time.Second},
+		"from the start": {},
+	}
+	for name, i := range incidents {
+		for _, deadline := range []time.Duration{100 * time.Millisecond, 500 * time.Millisecond} {
+			pools := map[string]func(int) int{
+				"pgx":          func(int) int { return 0 },
+				"database/sql": rand.New(rand.NewPCG(1, 2)).IntN,
+			}
+			for like, next := range pools {
+				RunVirtual(t, fmt.Sprintf("%s, deadline %v, a pool like %s", name, deadline, like), func(t *testing.T) {
+					if n := failuresAfter(t, i, deadline, next); n > 0 {
+						t.Errorf("%d of 200 requests failed after the source had recovered", n)
+					}
+				})
+			}
+		}
 	}
 }
