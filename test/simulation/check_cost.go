@@ -164,6 +164,8 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	unstored := func(l *load) bool {
 		return !h.storable(l, i) && l.overlaps(first.began.at-h.aftermath(), second.began.at)
 	}
+	// A write can leave a load without a lease. It stays without one, however long it then waits for a slot.
+	writesFrom := min(first.began.at-h.leaseTTL(), first.wanted())
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
@@ -171,7 +173,7 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 		return false
 	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
 		return false
-	case h.writesWithin(i, first.began.at-h.leaseTTL(), second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
+	case h.writesWithin(i, writesFrom, second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
 		return false
 	}
 	// Without Redis only L1 keeps the result. A read may miss just before the fill, a read with a bound loads, and an invalidation of another key may

@@ -299,6 +299,16 @@ var nearMisses = []struct {
 	{"RequestScoped, and no reader has left", "one load per key", cacheReader, mutant{
 		scenario{[]string{"RequestScoped"}, []step{{do: get, node: 1}, {after: 45 * ms, do: get}}}, loadAgain(1),
 	}},
+	{"a write before a load began to wait for its slot", "one load per key", cacheReader, mutant{
+		scenario{[]string{"RemoteTimeout 200ms", "MaxConcurrentLoads"}, []step{
+			{do: slowSource, lasts: 1500 * ms},
+			{do: get, key: 2, bypass: nearcache.BypassRedis, repeat: 3, every: ms},
+			{after: 5 * ms, do: invalidate, node: 1},
+			{after: 50 * ms, do: get},
+			{after: 1600 * ms, do: get},
+		}},
+		loadAgain(1),
+	}},
 	{"a transaction that has met nobody", "one load per key", cacheReader, mutant{
 		scenario{[]string{"transaction"}, []step{{do: get, inTransaction: true}, {after: 200 * ms, do: get}}},
 		loadAgain(1),

@@ -24,6 +24,17 @@ var regressions = map[string]scenario{
 		{after: 20 * ms, do: invalidate, node: 2, key: 1},
 		{after: 1490 * ms, do: getItem, node: 1, key: 1, level: 2, side: 1, bound: bounded, repeat: 3, every: 210 * ms},
 	}},
+	"a load that a write has left without a lease waits long for a slot": {
+		options: []string{"RemoteTimeout 200ms", "MaxConcurrentLoads"},
+		steps: []step{
+			{after: 300 * ms, do: slowSource, lasts: 1500 * ms},
+			{after: 20 * ms, do: getItem, repeat: 2, every: 100 * ms},
+			{after: 250 * ms, do: getItem},
+			{do: invalidate, node: 1},
+			{after: 10 * ms, do: getItem, bypass: nearcache.BypassRedis, repeat: 2, every: 10 * ms},
+			{after: 10 * ms, do: getItem, node: everyNode, repeat: 6, every: 410 * ms},
+		},
+	},
 	"a lease counts the keys that its batch has lost to another node": {
 		options: []string{"LoadMany", "LoadTimeout 2s", "MaxConcurrentLoads"},
 		steps: []step{
