@@ -31,6 +31,7 @@ const (
 	Warming    // a batch returns only once L1 holds its items, also the loaded ones
 	AnyType    // a batch reports a key of another type as missing, which saves a round trip
 	Unwritten  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
+	Expected   // each key exists, or the reader creates it next, so per-key tracking needs no search for absent keys
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
@@ -177,6 +178,7 @@ type plan struct {
 
 	anyType   bool // see AnyType
 	unwritten bool // see Unwritten
+	expected  bool // see Expected
 }
 
 // planRead plans a user's read of so many keys. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
@@ -195,6 +197,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys in
 		caller:       caller,
 		anyType:      q.flags&AnyType != 0,
 		unwritten:    q.flags&Unwritten != 0,
+		expected:     q.flags&Expected != 0,
 	}
 	pl.load, pl.loadMany = p.loaders(caller, batch)
 	if q.Stores() {

@@ -11,8 +11,9 @@ import (
 )
 
 // Under per-key tracking, Redis keeps the registration of an absent key until somebody writes that key.
-// So a fetch registers absent keys only if it expects to lease them. A flight that ends without the lease ends the
-// registration instead. Other fetches leave absent keys out, and L1 reuses such an absence only within the bound.
+// So a fetch registers absent keys only if it expects to lease them, or its reader to create them. A flight that ends
+// without a lease ends the registration instead. Other fetches leave absent keys out, and L1 reuses such an absence
+// only within the bound.
 
 // registering returns the context for a fetch. needsPush means that the flights may wait for a lease.
 func (r *read) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
@@ -20,7 +21,7 @@ func (r *read) registering(ctx context.Context, flights []*flight, needsPush boo
 	switch {
 	case !r.Node.Servers.Capabilities().RegistersKeys, r.Flags()&Untracked != 0:
 		return ctx
-	case leases && !slices.ContainsFunc(flights, r.skipsLease):
+	case (leases || r.plan.expected) && !slices.ContainsFunc(flights, r.skipsWrite):
 		return send.Registering(ctx, send.AllKeys)
 	case r.plan.fillsL1 || needsPush:
 		return send.Registering(ctx, send.ExistingKeys)
@@ -28,8 +29,8 @@ func (r *read) registering(ctx context.Context, flights []*flight, needsPush boo
 	return ctx
 }
 
-// skipsLease reports whether a flight is known to get no lease.
-func (r *read) skipsLease(f *flight) bool {
+// skipsWrite reports whether it is known that no write will follow if the flight finds its key absent.
+func (r *read) skipsWrite(f *flight) bool {
 	backsOff := r.FailSafe != nil && r.FailSafe.Peek(f.Key).Backoff != nil
 	return backsOff || f.Data.from.Send.Refusals.Refuses(send.Writes)
 }

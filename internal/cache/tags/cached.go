@@ -28,7 +28,7 @@ func (c cachedGenerations) GetMany(
 
 func (c cachedGenerations) Prefetch(names []string) {
 	c.Scope.Go(context.Background(), func(ctx context.Context) {
-		c.GetMany(ctx, names, readthrough.Options{Flags: readthrough.Optional})
+		c.GetMany(ctx, names, readthrough.Options{Flags: readthrough.Optional | readthrough.Expected})
 	})
 }
 

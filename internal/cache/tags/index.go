@@ -28,7 +28,7 @@ const (
 type Generations interface {
 	Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool)
 	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, readthrough.Report)
-	Prefetch(names []string) // fills L1 in the background
+	Prefetch(names []string) // fills L1 with existing generations, in the background
 	Query(context.Context, readthrough.Options) readthrough.Query
 	EvictIf(name string, matches func(Generation) bool)
 	Changes() uint64

@@ -176,6 +176,7 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 		}
 		return read
 	}
+	o.Flags |= readthrough.Expected
 	first := o
 	first.Flags |= readthrough.AnyType // a key of another type cannot be created, and the second read reports it
 	if missing := x.readInto(ctx, &read, names, first); len(missing) > 0 {

@@ -260,6 +260,50 @@ func TestKeyTrackingReusesAValueOfAnAbsenceWithinTheBound(t *testing.T) {
 	}
 }
 
+// A reader registers a missing generation, because it is about to create it. Here none is created.
+func TestKeyTrackingRegistersNoAbsentGeneration(t *testing.T) {
+	keys := make([]string, 20)
+	for i := range keys {
+		keys[i] = fmt.Sprint("tenant", i, "/1")
+	}
+	type tagged = *nearcache.Tagged[string]
+	readEach := func(t *testing.T, cache tagged, options ...nearcache.ReadOption) {
+		for _, key := range keys {
+			_, _ = cache.Get(Bounded(t), key, options...)
+		}
+	}
+	for name, c := range map[string]struct {
+		use  func(*testing.T, *Memory, tagged)
+		want int
+	}{
+		"NoStore": {use: func(t *testing.T, _ *Memory, cache tagged) { readEach(t, cache, nearcache.NoStore) }},
+		"Delete":  {use: func(t *testing.T, _ *Memory, cache tagged) { Check(t, cache.DeleteMany(Bounded(t), keys)) }},
+		"Redis is full": {use: func(t *testing.T, server *Memory, cache tagged) {
+			server.Server.SetFull(true)
+			readEach(t, cache)
+		}},
+		"the reader leaves": {use: func(t *testing.T, server *Memory, cache tagged) {
+			server.SetLatency(maxStaleness / 100)
+			ctx, cancel := context.WithTimeout(t.Context(), maxStaleness/1000)
+			defer cancel()
+			_, _ = cache.GetMany(ctx, keys)
+		}},
+		"writes are forbidden": {
+			want: 2, // the generations of the first read, which learns of the refusal
+			use: func(t *testing.T, server *Memory, cache tagged) {
+				server.Server.Disable("SET", "EVAL", "EVALSHA")
+				readEach(t, cache)
+			},
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			c.use(t, server, NewTagged(t, openByKey(t, server.Addr()), stringConfig{Load: notFound}))
+			wantRegistrations(t, server, c.want)
+		})
+	}
+}
+
 // Each hour has one reader. The registrations of the earlier ones must end.
 func TestKeyTrackingForgetsDepartedReadersOfTags(t *testing.T) {
 	const generations = 2 // of the tenant, and of all items

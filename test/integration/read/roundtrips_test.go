@@ -22,6 +22,7 @@ type roundTrips struct {
 	LoadedElsewhere       int
 	Delete                int // of an item in L1
 	DeleteUnread          int // of an item that nobody has read
+	ReloadTag             int // right after InvalidateTag; 0 without tags
 }
 
 // countRoundTrips returns how many round trips a call takes in virtual time. Then it lets background work end.
@@ -66,6 +67,10 @@ func measureRoundTrips(t *testing.T, mine, theirs countedCache) (counted roundTr
 	get(theirs, "d/1")
 	counted.LoadedElsewhere = get(mine, "d/1")
 	counted.DeleteUnread = remove(mine, "e/1")
+	if tagged, ok := mine.(*nearcache.Tagged[string]); ok {
+		Check(t, tagged.InvalidateTag(t.Context(), Tenants("a/1")...))
+		counted.ReloadTag = get(mine, "a/1")
+	}
 	return counted
 }
 
@@ -80,22 +85,22 @@ func loadKeys(_ context.Context, keys []string) (map[string]string, error) {
 // Loopback hides round trips from the benchmarks. docs/performance.md shows these numbers.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
+	everyTag := []string{"a/0", "b/0", "c/0", "d/0", "e/0"}
+	knownTag, newTag := roundTrips{3, 3, 1, 3, 1, 1, 1, 4}, roundTrips{4, 4, 1, 3, 2, 1, 2, 4}
 	for name, c := range map[string]struct {
 		tagged, tracksKeys bool
 		maxLoads           int
 		earlierReads       []string
 		want               roundTrips
 	}{
-		"plain":              {want: roundTrips{3, 3, 1, 2, 1, 1, 1}},
-		"MaxConcurrentLoads": {maxLoads: 4, want: roundTrips{3, 3, 1, 3, 1, 1, 1}},
-		"per-key tracking":   {tracksKeys: true, want: roundTrips{3, 3, 1, 3, 1, 1, 1}},
-		"known tag": {
-			tagged: true, earlierReads: []string{"a/0", "b/0", "c/0", "d/0", "e/0"},
-			want: roundTrips{3, 3, 1, 3, 1, 1, 1},
-		},
-		"new tag":                     {tagged: true, want: roundTrips{4, 4, 1, 3, 2, 1, 2}},
-		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: roundTrips{4, 4, 1, 3, 2, 1, 2}},
-		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: roundTrips{4, 4, 1, 3, 3, 1, 2}},
+		"plain":                       {want: roundTrips{3, 3, 1, 2, 1, 1, 1, 0}},
+		"MaxConcurrentLoads":          {maxLoads: 4, want: roundTrips{3, 3, 1, 3, 1, 1, 1, 0}},
+		"per-key tracking":            {tracksKeys: true, want: roundTrips{3, 3, 1, 3, 1, 1, 1, 0}},
+		"known tag":                   {tagged: true, earlierReads: everyTag, want: knownTag},
+		"known tag, per-key tracking": {tagged: true, tracksKeys: true, earlierReads: everyTag, want: knownTag},
+		"new tag":                     {tagged: true, want: newTag},
+		"new tag, MaxConcurrentLoads": {tagged: true, maxLoads: 4, want: newTag},
+		"new tag, per-key tracking":   {tagged: true, tracksKeys: true, want: newTag},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
@@ -135,7 +140,7 @@ func TestRoundTripsOfCacheAside(t *testing.T) {
 		Check(t, err)
 		t.Cleanup(redis.Close)
 		server.SetLatency(roundTripTime / 2)
-		want := roundTrips{2, 2, 1, 2, 1, 1, 1}
+		want := roundTrips{2, 2, 1, 2, 1, 1, 1, 0}
 		if got := measureRoundTrips(t, cacheAside{redis}, cacheAside{redis}); got != want {
 			t.Errorf("round trips:\n got %+v\nwant %+v", got, want)
 		}
