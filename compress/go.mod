@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229173146-a3cbc56a94e5
+	github.com/go-nearcache/nearcache v0.0.0-20261229174256-8b697658e054
 	github.com/klauspost/compress v1.17.10
 )
 

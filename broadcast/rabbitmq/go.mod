@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/broadcast/rabbitmq
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229173146-a3cbc56a94e5
+	github.com/go-nearcache/nearcache v0.0.0-20261229174256-8b697658e054
 	github.com/rabbitmq/amqp091-go v1.16.0
 	go.uber.org/goleak v1.3.0
 )
