@@ -35,6 +35,16 @@ var regressions = map[string]scenario{
 			{after: 10 * ms, do: getItem, node: everyNode, repeat: 6, every: 410 * ms},
 		},
 	},
+	"a batch in a transaction meets the queue of another one": {
+		options: []string{"LoadTimeout 2s", "transaction"},
+		steps: []step{
+			{do: getItem, key: 12, inTransaction: true},
+			{after: 300 * ms, do: crawlSource, lasts: 3000 * ms},
+			{after: ms, do: getItem},
+			{after: 10 * ms, do: getMany, keys: 3, inTransaction: true},
+			{after: 10 * ms, do: getMany, keys: 3, deadline: 1200 * ms, inTransaction: true},
+		},
+	},
 	"a lease counts the keys that its batch has lost to another node": {
 		options: []string{"LoadMany", "LoadTimeout 2s", "MaxConcurrentLoads"},
 		steps: []step{

@@ -72,8 +72,9 @@ func (r *read) resultOf(o *outcome) Result {
 }
 
 // maySteal reports whether this read may load a flight that waits in another read's queue. Both need a loader.
+// A reader that uses its connection makes its own query instead: see loadRest.
 func (r *read) maySteal(f *flight) bool {
-	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless
+	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless && !r.usesConnection()
 }
 
 // retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
