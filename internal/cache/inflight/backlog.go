@@ -17,11 +17,13 @@ import (
 // too, so a key loses only one call that way.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
+	running int       // calls
 
-	usual  time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
-	last   time.Duration      // of the last call that was not overdue
-	prompt localcache.Instant // when that one began
-	late   int                // calls that began later, and have become orphans
+	usual   time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
+	lowered localcache.Instant // when usual last decayed
+	last    time.Duration      // of the last call that was not overdue
+	prompt  localcache.Instant // when that one began
+	late    int                // calls that began later, and have become orphans
 
 	// coupled means that the calls share their queries, so that cancelling one fails others.
 	coupled bool
@@ -89,8 +91,9 @@ func (b *backlog) finished(c *demanded) {
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
 	b.last = took
 	// In a growing queue, each call takes little longer than the last one. The usual time must not follow that.
-	if mayHaveQueued := b.orphans.Len() >= minLate; !mayHaveQueued || b.usual == 0 {
-		b.usual = max(took, b.usual-b.usual/decay)
+	mayHaveQueued := c.ahead >= minLate && b.orphans.Len() >= minLate
+	if !mayHaveQueued || b.usual == 0 {
+		b.learn(c, took)
 	}
 	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
 		b.fastest, b.sawSingle = took/time.Duration(len(c.keys)), isSingle
@@ -100,6 +103,15 @@ func (b *backlog) finished(c *demanded) {
 		delete(b.spared, key)
 		delete(b.sparedBefore, key)
 	}
+}
+
+// learn adapts the usual time. Overlapping calls lower it only once, because they may have joined one query late.
+func (b *backlog) learn(c *demanded, took time.Duration) {
+	if c.began >= b.lowered {
+		b.usual -= b.usual / decay
+		b.lowered = c.began.Add(took)
+	}
+	b.usual = max(b.usual, took)
 }
 
 func (b *backlog) spares(key localcache.Key) bool { return b.spared[key] || b.sparedBefore[key] }

@@ -37,6 +37,7 @@ type demanded struct {
 	cancel    func()
 	began     localcache.Instant
 	keptUntil localcache.Instant
+	ahead     int           // calls that were running when it began
 	wanted    int           // its keys that have readers
 	place     *list.Element // among the orphans, or nil
 	expiry    *time.Timer   // of an orphan; may be nil
@@ -135,6 +136,8 @@ func (d *Demand) Begin(keys []localcache.Key, keptUntil localcache.Instant, canc
 	if d.backlog == nil {
 		d.backlog = new(backlog)
 	}
+	c.ahead = d.backlog.running
+	d.backlog.running++
 	for _, key := range keys {
 		a := d.open(key)
 		a.calls = append(a.calls, c)
@@ -155,6 +158,7 @@ func (d *Demand) end(c *demanded, succeeded bool) {
 		d.closeIfIdle(key, a)
 	}
 	d.adopt(c)
+	d.backlog.running--
 	if succeeded && !c.cancelled {
 		d.backlog.finished(c)
 	}

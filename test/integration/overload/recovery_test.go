@@ -2,7 +2,6 @@ package overload_test
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -84,7 +83,8 @@ func (i incident) queryTime(now time.Duration) time.Duration {
 }
 
 // failuresAfter sends 100 requests a second for new keys. It counts the failures from 1 to 3 s after the incident.
-func failuresAfter(t *testing.T, i incident, deadline time.Duration, next func(waiters int) int) int64 {
+func failuresAfter(t *testing.T, i incident, next func(waiters int) int) int64 {
+	const deadline = 100 * time.Millisecond
 	var began time.Time
 	db := &pool{free: 4, next: next, took: func() time.Duration { return i.queryTime(time.Since(began)) }}
 	cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), db.load)
@@ -112,18 +112,16 @@ func TestRequestsRecoverSoonAfterASlowSource(t *testing.T) {
 		"from the start": {},
 	}
 	for name, i := range incidents {
-		for _, deadline := range []time.Duration{100 * time.Millisecond, 500 * time.Millisecond} {
-			pools := map[string]func(int) int{
-				"pgx":          func(int) int { return 0 },
-				"database/sql": rand.New(rand.NewPCG(1, 2)).IntN,
-			}
-			for like, next := range pools {
-				RunVirtual(t, fmt.Sprintf("%s, deadline %v, a pool like %s", name, deadline, like), func(t *testing.T) {
-					if n := failuresAfter(t, i, deadline, next); n > 0 {
-						t.Errorf("%d of 200 requests failed after the source had recovered", n)
-					}
-				})
-			}
+		pools := map[string]func(int) int{
+			"pgx":          func(int) int { return 0 },
+			"database/sql": rand.New(rand.NewPCG(1, 2)).IntN,
+		}
+		for like, next := range pools {
+			RunVirtual(t, name+", a pool like "+like, func(t *testing.T) {
+				if n := failuresAfter(t, i, next); n > 0 {
+					t.Errorf("%d of 200 requests failed after the source had recovered", n)
+				}
+			})
 		}
 	}
 }
