@@ -22,7 +22,7 @@ const tagPrefix = "tag:"
 type fake struct {
 	readthrough.Switches
 
-	mu      sync.Mutex // Write fetches and registers concurrently
+	mu      sync.Mutex // Write and Delete use the keys concurrently
 	keys    map[string]string
 	down    error
 	pending []func(context.Context) (string, error)
@@ -111,6 +111,8 @@ func (f *fake) AddNotes(_ context.Context, notes []l2.Note) []error {
 }
 
 func (f *fake) DeleteEach(_ context.Context, keys []string) []error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for _, key := range keys {
 		delete(f.keys, key)
 	}
