@@ -58,6 +58,9 @@ func (c check) timed() bool {
 }
 
 const (
+	// goRedisTimeout is the default ReadTimeout of go-redis.
+	goRedisTimeout = 5 * time.Second
+
 	// soon is how much later than its plain client a client may work again.
 	soon = 5 * nearcache.DefaultRemoteTimeout
 
@@ -202,7 +205,10 @@ func (o *outcome) compareCalls(plains []*outcome, e *drillEvent) {
 			}
 			o.find(c, "%d of %d %vs fail, and none of %s: %s", t.failed, t.calls, kind, o.client.plain, t.failure)
 		}
-		if !kind.isSubscription() && t.slowest > slowest+dropInDelay {
+		// go-redis retries some calls after its timeout and fails others. Chance decides which one meets a stall.
+		plainTimedOut := o.client.plain == plainGoRedis && failed > 0 && slowest >= goRedisTimeout
+		outlasted := plainTimedOut && o.tallies[kind].failed == 0
+		if !kind.isSubscription() && !outlasted && t.slowest > slowest+dropInDelay {
 			o.find(lateChecks[kind], "a %v takes %v, and with %s %v", kind, t.slowest.Round(time.Millisecond), o.client.plain, slowest.Round(time.Millisecond))
 		}
 	}

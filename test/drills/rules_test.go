@@ -127,6 +127,29 @@ func TestInterruptedWaits(t *testing.T) {
 	}
 }
 
+func TestSlowCallBesideATimeout(t *testing.T) {
+	const stall = 8 * time.Second
+	succeeds, fails := callTally{slowest: stall}, callTally{slowest: stall, failed: 1}
+	timesOut := callTally{longest: goRedisTimeout, failed: 1}
+	for name, test := range map[string]struct {
+		own, plain callTally
+		late       bool
+	}{
+		"only go-redis fails":    {succeeds, timesOut, false},
+		"both fail":              {fails, timesOut, true},
+		"both succeed":           {succeeds, callTally{longest: goRedisTimeout}, true},
+		"go-redis fails at once": {succeeds, callTally{longest: time.Second, failed: 1}, true},
+	} {
+		all := soundOutcomes()
+		o := of(all, "Attach", steady)[0]
+		o.tallies[readCall], of(all, o.client.plain, steady)[0].tallies[readCall] = test.own, test.plain
+		judgeDrill(all, eventNamed("long-stall"), false)
+		if o.has(lateCall) != test.late {
+			t.Errorf("%s: found %v", name, o.Findings)
+		}
+	}
+}
+
 func failing(checks ...check) []*outcome {
 	return []*outcome{{Client: "cache", Phase: steady, Findings: lists.Map(checks, func(c check) finding { return finding{Check: c} })}}
 }
