@@ -17,7 +17,7 @@ import (
 // too, so a key loses only one call that way.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
-	running int       // calls
+	running int       // the number of calls between Begin and end
 
 	usual   time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
 	lowered localcache.Instant // when usual last decayed
@@ -28,7 +28,7 @@ type backlog struct {
 	// coupled means that the calls share their queries, so that cancelling one fails others.
 	coupled bool
 
-	// The least time for one key: that of the last such call for a single key or, before the first, its share of a batch.
+	// The least time for one key: that of the last timely call for a single key or, before the first, its share of a batch.
 	fastest   time.Duration
 	sawSingle bool
 
