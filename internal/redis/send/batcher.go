@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -16,6 +17,7 @@ import (
 const (
 	maxRoundTrips = 2                     // beyond this many at once, a node is busy and batches
 	maxBatch      = 128                   // commands or fetches in a shared round trip
+	maxOverlap    = 8                     // beyond this many unanswered batches, the next ones use all shared connections
 	batchingTime  = 10 * time.Millisecond // how long a node batches after a write has ended beside other round trips
 	promptTime    = 20 * time.Millisecond // how long the callers of a batch share one timer
 )
@@ -23,13 +25,15 @@ const (
 // A batcher sends the commands of concurrent callers in one pipeline.
 // rueidis flushes as soon as it has one command, so under load most of the CPU time goes to system calls.
 // The batcher first lets the other runnable goroutines run. It never waits for a timer or a reply.
-// All batches take one connection, so that overlapping batches share their system calls too.
+// Batches take the first connection, so that overlapping ones share their system calls too. That connection may hang
+// while the others work, so it is preferred only while few batches are unanswered.
 //
 // A command is sent even if its caller has left.
 // So only reads, deletions, and writes that outlast their caller anyway may use it.
 type batcher struct {
 	rueidis.Client // nil for a server that never batches
 	busy           period
+	unanswered     atomic.Int32 // batches
 
 	mu   sync.Mutex
 	next *batch // nil while nobody waits
@@ -134,6 +138,10 @@ func (b *batcher) send(full *batch) {
 		b.next = nil
 	}
 	b.mu.Unlock()
-	full.commands[0] = conn.OnFirstConnection(full.commands[0])
+	overlap := b.unanswered.Add(1)
+	defer b.unanswered.Add(-1)
+	if overlap <= maxOverlap {
+		full.commands[0] = conn.OnFirstConnection(full.commands[0])
+	}
 	full.finish(b.Client.DoMulti(context.Background(), full.commands...))
 }
