@@ -96,6 +96,21 @@ func TestClipKeepsEveryAddress(t *testing.T) {
 	}
 }
 
+func TestClipReachesAStructInsideAnInterface(t *testing.T) {
+	original := tree{Any: leaf{roomy()}}
+	clipped := original
+	if hidden := Clip(erased.Of(&clipped)); hidden != 8 {
+		t.Errorf("%d bytes are hidden, want one element", hidden)
+	}
+	before, after := original.Any.(leaf).List, clipped.Any.(leaf).List
+	if cap(before) != 4 || cap(after) != 3 {
+		t.Errorf("the capacities of the original and the result are %d and %d, want 4 and 3", cap(before), cap(after))
+	}
+	if !reflect.DeepEqual(clipped, original) || &after[0] != &before[0] {
+		t.Errorf("the list was changed or copied: %v", after)
+	}
+}
+
 // An interned value decodes to the entries of a table that the program shares.
 type interned struct{ tree }
 
