@@ -305,7 +305,6 @@ func TestAFailedFenceEndsReadsFromAReplica(t *testing.T) {
 	var primary *Proxy
 	n := StartReplicated(t, 1, func(n *Replicated, o *nearcache.Options) {
 		primary = StartProxy(t, n.Primary)
-		Impatient(o)
 		o.MaxStaleness, o.Redis.InitAddress = Endless, []string{primary.Addr()}
 	})
 	n.Write(t, "k", "old")

@@ -53,85 +53,89 @@ func (n *servingNode) relinked(t *testing.T, meanwhile func()) {
 
 // What Redis no longer holds is gone as soon as the node has asked for it.
 func TestServeStaleForgetsWhatIsDeleted(t *testing.T) {
-	t.Parallel()
-	n := startServing(t)
-	n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
-	n.Write(t, "old")
-	n.Server.Do(t, "SET", Prefix+"deleted", "old")
-	Fence(t, n.Client)
-	Warm(t, n.Cache, "deleted", "old") // what L1 has answered is read again first
-	Eventually(t, "L1 has the other item, and has not answered it", func() bool {
-		return n.Cache.Explain(t.Context(), "k").Local.Present || Get(t, n.Cache, "k") != "old"
+	Virtual(t, func(t *testing.T) {
+		n := startServing(t)
+		n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
+		n.Write(t, "old")
+		n.Server.Do(t, "SET", Prefix+"deleted", "old")
+		Fence(t, n.Client)
+		Warm(t, n.Cache, "deleted", "old") // what L1 has answered is read again first
+		Eventually(t, "L1 has the other item, and has not answered it", func() bool {
+			return n.Cache.Explain(t.Context(), "k").Local.Present || Get(t, n.Cache, "k") != "old"
+		})
+		n.relinked(t, func() { n.Server.Do(t, "DEL", Prefix+"deleted") })
+		if value, err := n.Cache.Get(t.Context(), "deleted"); !errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("%q, %v", value, err)
+		}
+		Want(t, n.Cache, "k", "old")
 	})
-	n.relinked(t, func() { n.Server.Do(t, "DEL", Prefix+"deleted") })
-	if value, err := n.Cache.Get(t.Context(), "deleted"); !errors.Is(err, nearcache.ErrNotFound) {
-		t.Errorf("%q, %v", value, err)
-	}
-	Want(t, n.Cache, "k", "old")
 }
 
 // What a first loss has left is served through a second one.
 func TestServeStaleThroughTwoLosses(t *testing.T) {
-	t.Parallel()
-	n := startServing(t)
-	n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
-	n.Write(t, "old")
-	Warm(t, n.Cache, "k", "old")
-	n.relinked(t, func() { n.Write(t, "new") })
-	Want(t, n.Cache, "k", "old")
-	n.Server.Kill()
-	AwaitDown(t, n.Client)
-	Want(t, n.Cache, "k", "old")
+	Virtual(t, func(t *testing.T) {
+		n := startServing(t)
+		n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
+		n.Write(t, "old")
+		Warm(t, n.Cache, "k", "old")
+		n.relinked(t, func() { n.Write(t, "new") })
+		Want(t, n.Cache, "k", "old")
+		n.Server.Kill()
+		AwaitDown(t, n.Client)
+		Want(t, n.Cache, "k", "old")
+	})
 }
 
 // Nothing tells when the items of a prefix change that is left out, so L1 does not answer for them.
 func TestServeStaleIsNotForUntrackedItems(t *testing.T) {
-	t.Parallel()
-	n := startServing(t, "other:")
-	n.Cache = StringCache(t, n.Client, nil)
-	other := NewCache(t, n.Client, nearcache.Config[string]{Name: "other", Prefix: "other:", Codec: stopping(n.refilling)})
-	n.Write(t, "old")
-	n.Server.Do(t, "SET", "other:k", "v")
-	Fence(t, n.Client)
-	Warm(t, n.Cache, "k", "old")
-	Warm(t, other, "k", "v")
-	n.refilling.Arm()
-	Check(t, n.Client.SetUntracked(Prefix))
-	Receive(t, "the other cache is read again", n.refilling.Reached)
-	n.Write(t, "new")
-	Want(t, n.Cache, "k", "new")
+	Virtual(t, func(t *testing.T) {
+		n := startServing(t, "other:")
+		n.Cache = StringCache(t, n.Client, nil)
+		other := NewCache(t, n.Client, nearcache.Config[string]{Name: "other", Prefix: "other:", Codec: stopping(n.refilling)})
+		n.Write(t, "old")
+		n.Server.Do(t, "SET", "other:k", "v")
+		Fence(t, n.Client)
+		Warm(t, n.Cache, "k", "old")
+		Warm(t, other, "k", "v")
+		n.refilling.Arm()
+		Check(t, n.Client.SetUntracked(Prefix))
+		Receive(t, "the other cache is read again", n.refilling.Reached)
+		n.Write(t, "new")
+		Want(t, n.Cache, "k", "new")
+	})
 }
 
 // A node reads its own write although L1 still has the generation of a tag that another node has ended.
 func TestServeStaleReadsOwnWritesWithTags(t *testing.T) {
-	t.Parallel()
-	n := startServing(t)
-	tags := func(string) []string { return []string{"tag"} }
-	config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix, Codec: nearcache.String()}
-	mine, err := nearcache.NewTagged(n.Client, config, tags)
-	Check(t, err)
-	theirs, err := nearcache.NewTagged(Open(t, OptionsFor(n.Server)), config, tags)
-	Check(t, err)
-	wantMine := func(value string) {
-		t.Helper()
-		if got, err := mine.Get(t.Context(), "k"); err != nil || got != value {
-			t.Errorf("%q, %v; want %q", got, err, value)
+	Virtual(t, func(t *testing.T) {
+		n := startServing(t)
+		tags := func(string) []string { return []string{"tag"} }
+		config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix, Codec: nearcache.String()}
+		mine, err := nearcache.NewTagged(n.Client, config, tags)
+		Check(t, err)
+		theirs, err := nearcache.NewTagged(Open(t, OptionsFor(n.Server)), config, tags)
+		Check(t, err)
+		wantMine := func(value string) {
+			t.Helper()
+			if got, err := mine.Get(t.Context(), "k"); err != nil || got != value {
+				t.Errorf("%q, %v; want %q", got, err, value)
+			}
 		}
-	}
-	Check(t, mine.Set(t.Context(), "k", "old"))
-	Eventually(t, "L1 has the item", func() bool {
-		hits := n.Client.Stats().Caches["tagged"].LocalHits
-		wantMine("old")
-		return n.Client.Stats().Caches["tagged"].LocalHits > hits
+		Check(t, mine.Set(t.Context(), "k", "old"))
+		Eventually(t, "L1 has the item", func() bool {
+			hits := n.Client.Stats().Caches["tagged"].LocalHits
+			wantMine("old")
+			return n.Client.Stats().Caches["tagged"].LocalHits > hits
+		})
+		n.Proxy.RefuseLinks(true)
+		AwaitDown(t, n.Client)
+		Check(t, theirs.InvalidateTag(t.Context(), "tag"))
+		Check(t, mine.Set(t.Context(), "k", "mine"))
+		wantMine("mine")
+		n.Proxy.RefuseLinks(false)
+		AwaitReady(t, n.Client)
+		wantMine("mine")
 	})
-	n.Proxy.RefuseLinks(true)
-	AwaitDown(t, n.Client)
-	Check(t, theirs.InvalidateTag(t.Context(), "tag"))
-	Check(t, mine.Set(t.Context(), "k", "mine"))
-	wantMine("mine")
-	n.Proxy.RefuseLinks(false)
-	AwaitReady(t, n.Client)
-	wantMine("mine")
 }
 
 // If a link has not announced a write, nobody knows how old is what L1 has.
