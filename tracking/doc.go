@@ -13,7 +13,8 @@
 //   - [Handler.Confirm] (t) means that every write acknowledged before t has been delivered. It is called with increasing
 //     times, about once per [Options.Heartbeat], and t is then one to two heartbeats old.
 //   - When [Tracker.Fence] returns nil, every write acknowledged before the call has been delivered.
-//   - A server that is not a primary, or no longer one, confirms nothing: every heartbeat checks its role.
+//   - A server that is not a primary, or no longer one, confirms nothing. At least every second heartbeat checks its role,
+//     so the server was a primary at or after each confirmed time.
 //
 // All times come from this process's monotonic clock, never from the server's clock.
 //
