@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -10,7 +11,8 @@ import (
 )
 
 // keyTracking compares a hit and a miss under RequireKeyTracking with those under BCAST.
-// The miss shares the tracking connection, so other goroutines write and read it.
+// The miss shares the tracking connection, so other goroutines write and read it. Without a loader it takes a second
+// round trip, because it must not register an absent key.
 func keyTracking(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	defer server.Command(ctx, "FLUSHALL")
 	byKey := nearcache.Options{Tracking: nearcache.RequireKeyTracking}
@@ -18,17 +20,36 @@ func keyTracking(ctx context.Context, server *redistest.Server, rounds int) ([]r
 	if err != nil {
 		return nil, err
 	}
-	times, err := missTimes(ctx, server, rounds*1000, byKey, nearcache.Options{})
-	if err != nil {
-		return nil, err
+	rows := []row{hit}
+	for _, c := range []struct {
+		name       string
+		load       func(context.Context, string) (string, error)
+		roundTrips float64
+	}{
+		{"miss with RequireKeyTracking, p50 against BCAST", neverLoad, 1},
+		{"  without a loader, in two round trips", nil, 2},
+	} {
+		config := nearcache.Config[string]{Codec: nearcache.String(), Load: c.load}
+		times, err := missTimes(ctx, server, rounds*1000, config, byKey, nearcache.Options{})
+		if err != nil {
+			return nil, err
+		}
+		own, bcast := times[0], times[1]
+		rows = append(rows,
+			atMost(c.name, ratio(own, bcast), c.roundTrips, timed(own, bcast)),
+			requiredAtMost(ratio(own, bcast), 1.3*c.roundTrips))
 	}
-	own, bcast := times[0], times[1]
-	miss := atMost("miss with RequireKeyTracking, p50 against BCAST", ratio(own, bcast), 1, timed(own, bcast))
-	return []row{hit, miss, requiredAtMost(ratio(own, bcast), 1.3)}, nil
+	return rows, nil
+}
+
+func neverLoad(_ context.Context, key string) (string, error) {
+	return "", fmt.Errorf("the loader was called for %q, which Redis holds", key)
 }
 
 // missTimes opens a node for each of the options, and returns its median time of n misses that Redis serves.
-func missTimes(ctx context.Context, server *redistest.Server, n int, options ...nearcache.Options) ([]time.Duration, error) {
+func missTimes(
+	ctx context.Context, server *redistest.Server, n int, config nearcache.Config[string], options ...nearcache.Options,
+) ([]time.Duration, error) {
 	data, err := bare(server)
 	if err != nil {
 		return nil, err
@@ -40,7 +61,7 @@ func missTimes(ctx context.Context, server *redistest.Server, n int, options ...
 	}
 	var reads []func(int)
 	for node, o := range options {
-		client, cache, err := openWith(ctx, server, o, nearcache.Config[string]{Codec: nearcache.String()})
+		client, cache, err := openWith(ctx, server, o, config)
 		if err != nil {
 			return nil, err
 		}
