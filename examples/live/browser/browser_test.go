@@ -31,20 +31,27 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(exitCode int) {
+		_ = os.RemoveAll(programFolder)
+		os.Exit(exitCode)
+	}))
+}
 
 var screenshots = flag.String("screenshots", "", "folder for new pictures of the page")
 
 // patience ends the wait for what has to happen. It is long because the machine may be busy.
 const patience = 2 * time.Minute
 
+// programFolder holds the program. It is empty until a test has built that.
+var programFolder string
+
 // program is examples/live, built once.
-var program = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "nearcache-live")
-	if err != nil {
+var program = sync.OnceValues(func() (_ string, err error) {
+	if programFolder, err = os.MkdirTemp("", "nearcache-live"); err != nil {
 		return "", err
 	}
-	path := filepath.Join(dir, "live")
+	path := filepath.Join(programFolder, "live")
 	command := exec.Command("go", "build", "-o", path, "./live")
 	command.Dir = filepath.Join("..", "..")
 	if output, err := command.CombinedOutput(); err != nil {
