@@ -98,7 +98,9 @@ func isDenied(err error) bool {
 // reachesRedis reports whether a call of go-redis gets through to Redis. It returns when ctx ends, which go-redis does
 // only with ContextTimeoutEnabled.
 func reachesRedis(ctx context.Context, call func(context.Context) error) bool {
-	ctx, cancel := context.WithTimeout(ctx, goRedisTimeout)
+	lent := background.Lend(ctx)
+	defer lent.End()
+	ctx, cancel := context.WithTimeout(lent, goRedisTimeout)
 	defer cancel()
 	result := make(chan error, 1)
 	go func() { result <- call(ctx) }()

@@ -120,7 +120,9 @@ func dialBounded(ctx context.Context, to rueidis.ClientOption) (net.Conn, error)
 		conn net.Conn
 		err  error
 	}
-	ctx, cancel := withDialTimeout(ctx, to.Dialer.Timeout)
+	lent := background.Lend(ctx)
+	defer lent.End()
+	ctx, cancel := withDialTimeout(lent, to.Dialer.Timeout)
 	defer cancel()
 	dialed := usercode.Go(func() (r result) {
 		r.conn, r.err = Dial(ctx, to)

@@ -41,16 +41,18 @@ func (c *connector) sendShared(ctx context.Context, n int, missing bool, send se
 	if dialsAtOnce {
 		c.connecting.Add(1)
 	}
+	lent := background.Lend(ctx)
+	defer lent.End()
 	background.Go(func() {
 		if !dialsAtOnce {
-			results := send(c.withPurpose(ctx, useShared))
+			results := send(c.withPurpose(lent, useShared))
 			if !mayNeedDial(results) {
 				done <- results
 				return
 			}
 			c.connecting.Add(1)
 		}
-		opening := c.withPurpose(ctx, openShared)
+		opening := c.withPurpose(lent, openShared)
 		results := send(opening)
 		for unconnected(results) && !c.isClosed() { // the command has waited for the refused dial of another caller
 			results = send(opening)

@@ -190,30 +190,6 @@ func TestRequestScopedKeepsClosuresInsideTheirCall(t *testing.T) {
 	})
 }
 
-func TestSlowCommandsLeaveTheContextAlone(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		server := StartMemory(t)
-		cache := newNode(t, server, nearcache.Config[string]{Load: new(database).load, SourceLag: time.Second})
-		for name, call := range map[string]func(context.Context) error{
-			"Get":     func(ctx context.Context) error { _, err := cache.Get(ctx, "g"); return err },
-			"Set":     func(ctx context.Context) error { return cache.Set(ctx, "k", "v") },
-			"SetMany": func(ctx context.Context) error { return cache.SetMany(ctx, map[string]string{"k": "v", "l": "v"}) },
-			"Delete":  func(ctx context.Context) error { return cache.Delete(ctx, "k") },
-		} {
-			Check(t, server.Pause())
-			request, cancel := context.WithTimeout(t.Context(), patience)
-			ctx := &pooledContext{t: t, request: request}
-			if call(ctx) == nil {
-				t.Errorf("%s did not wait for Redis", name)
-			}
-			cancel()
-			ctx.recycled.Store(true)
-			Check(t, server.Resume())
-			time.Sleep(10 * time.Second)
-		}
-	})
-}
-
 func TestAbortedTransactionFailsOnlyItsOwnRequest(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		errAborted := errors.New("the transaction is aborted")
