@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/telemetry/sdktest
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261229201337-256f001c99c8
+	github.com/go-nearcache/nearcache v0.0.0-20261229203319-4734df06c856
 	github.com/redis/rueidis v1.0.80
 	go.opentelemetry.io/otel v1.40.0
 	go.opentelemetry.io/otel/sdk v1.40.0
