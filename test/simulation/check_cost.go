@@ -22,13 +22,16 @@ const (
 // awaited returns how few loads of the item explain the time that a read took. Other loads ran beside those, or during the read's round trips.
 func (h *history) awaited(r *read) (n int) {
 	// The read does not wait for other nodes while they load without a lease, or while it queues for a slot.
-	local := !h.redis || !h.calm(r.began.at, r.ended.at) || h.config.MaxConcurrentLoads > 0
+	leasesWork := h.redis && h.calm(r.began.at, r.ended.at)
 	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
+		// Under a limit, it may still have waited for the lease that it met at its start.
+		metLease := l.began.before(r.began) && l.ended.at <= r.ended.at
+		visible := l.node == r.node || leasesWork && (h.config.MaxConcurrentLoads == 0 || metLease)
 		// Nested loads come first in the queue. So do earlier reads of a Tagged, which under other generations are reads of other keys.
 		// A read reaches the queue once it has its generations, so one that began a moment later may be earlier there.
 		ahead := h.config.MaxConcurrentLoads > 0 && l.caller != nil &&
 			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= r.began.at+h.margin() && l != h.loadOf(r))
-		return l.shared() && !ahead && l.took() > 0 && (!local || l.node == r.node) && l.began.before(r.ended)
+		return l.shared() && !ahead && l.took() > 0 && visible && l.began.before(r.ended)
 	})
 	waits := append(h.orphanedLeases(r), lists.Map(loads, func(l *load) span { return l.span })...)
 	slices.SortFunc(waits, func(a, b span) int { return a.began.order - b.began.order })

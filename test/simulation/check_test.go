@@ -718,6 +718,17 @@ var nearMisses = []struct {
 			}
 		},
 	}},
+	{"under a limit, another node's load that outlasts the read", "a read waits for few loads", cacheReader, mutant{
+		repeated(20*ms, "MaxConcurrentLoads"),
+		func(h *history, reads []*read) {
+			repeatLoad(h, reads)
+			other := *h.loads[0]
+			other.node, other.span = 1, reads[0].span
+			other.began.order--
+			other.ended.at += ms
+			h.items[item{}].loads = append(h.items[item{}].loads, &other)
+		},
+	}},
 	{"later reads of a Tagged under a limit", "a read waits for few loads", cacheReader, mutant{
 		repeated(20*ms, "Tagged", "MaxConcurrentLoads"),
 		func(h *history, reads []*read) {

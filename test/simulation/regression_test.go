@@ -525,6 +525,15 @@ var regressions = map[string]scenario{
 		{do: getItem, deadline: 100 * ms}, {after: 60 * ms, do: freeze, lasts: 1500 * ms},
 		{after: 60 * ms, do: getItem}, {do: getItem, deadline: 100 * ms},
 	}},
+	"a read waits for a lease while later reads load without one": {options: []string{"MaxConcurrentLoads"}, steps: []step{
+		{after: 300 * ms, do: slowSource, lasts: 300 * ms},
+		{after: 20 * ms, do: getItem, repeat: 2, every: 100 * ms},
+		{after: 250 * ms, do: getItem},
+		{do: remove, node: 1, deadline: 200 * time.Microsecond, thenRead: true},
+		{do: getItem},
+		{after: 10 * ms, do: getItem, repeat: 2, every: 60 * ms},
+		{after: 10 * ms, do: getItem},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
