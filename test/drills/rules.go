@@ -208,7 +208,11 @@ func (o *outcome) compareCalls(plains []*outcome, e *drillEvent) {
 		// go-redis retries some calls after its timeout and fails others. Chance decides which one meets a stall.
 		plainTimedOut := o.client.plain == plainGoRedis && failed > 0 && slowest >= goRedisTimeout
 		outlasted := plainTimedOut && o.tallies[kind].failed == 0
-		if !kind.isSubscription() && !outlasted && t.slowest > slowest+dropInDelay {
+		limit := slowest + dropInDelay
+		if kind == startCall { // Attach waits for all of dropInDelay, its Dialer.Timeout, before it asks go-redis
+			limit += grace
+		}
+		if !kind.isSubscription() && !outlasted && t.slowest > limit {
 			o.find(lateChecks[kind], "a %v takes %v, and with %s %v", kind, t.slowest.Round(time.Millisecond), o.client.plain, slowest.Round(time.Millisecond))
 		}
 	}

@@ -56,6 +56,15 @@ func TestDrillRules(t *testing.T) {
 		{"slow like its plain client", "NewRueidis", func(o, plain *outcome) {
 			o.tallies[readCall].slowest, plain.tallies[readCall].longest = 3*time.Second, 2*time.Second
 		}, "", false},
+		{"start after one dial timeout", "Attach", func(o, _ *outcome) {
+			o.tallies[startCall].slowest = dropInDelay + grace/10
+		}, "", false},
+		{"start after more than one dial timeout", "Attach", func(o, _ *outcome) {
+			o.tallies[startCall].slowest = dropInDelay + 2*grace
+		}, lateStart, true},
+		{"a read gets no time for a dial", "Attach", func(o, _ *outcome) {
+			o.tallies[readCall].slowest = dropInDelay + grace/10
+		}, lateCall, true},
 		{"hung", "mirror", func(o, _ *outcome) { o.hangs = true }, hungCall, false},
 		{"wrong report", "mirror", func(o, _ *outcome) { o.misreport = "serving" }, wrongReport, false},
 		{"unfit", "cache", func(o, _ *outcome) { o.unfit = "refused" }, neverWorks, false},
