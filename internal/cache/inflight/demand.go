@@ -24,9 +24,8 @@ type Demand struct {
 
 // An account has the readers and the loader calls of one key.
 type account struct {
-	waiting   int  // readers inside their calls
-	lingering int  // readers that have a stale answer, and still want the load
-	blocked   bool // a reader has had nothing else to wait for
+	waiting   int // readers inside their calls
+	lingering int // readers that have a stale answer, and still want the load
 	calls     []*demanded
 }
 
@@ -64,16 +63,10 @@ func (d *Demand) Linger(while time.Duration, keys ...localcache.Key) {
 	time.AfterFunc(while, func() { d.change(keys, func(a *account) { a.lingering-- }) })
 }
 
-// Block records that a reader of a key has nothing else to wait for.
-func (d *Demand) Block(key localcache.Key) {
-	d.change([]localcache.Key{key}, func(a *account) { a.blocked = true })
-}
-
 // Readers describes the readers of a key.
 type Readers struct {
 	Waiting bool // one is inside its call
 	Wanted  bool // one is waiting or lingering
-	Blocked bool // see Block
 }
 
 // Of returns the readers of a key.
@@ -84,7 +77,7 @@ func (d *Demand) Of(key localcache.Key) Readers {
 	if a == nil {
 		return Readers{}
 	}
-	return Readers{Waiting: a.waiting > 0, Wanted: a.wanted(), Blocked: a.blocked && a.waiting > 0}
+	return Readers{Waiting: a.waiting > 0, Wanted: a.wanted()}
 }
 
 // change applies a change to the account of each key, and tells the key's calls if it gains or loses its readers.

@@ -149,11 +149,9 @@ func (r *read) isOpen(s *slot) bool {
 func (r *read) wait(ctx context.Context, s *slot) {
 	r.demandAll()
 	f := s.flight
-	if !s.leads && ctx.Err() == nil && r.maySteal(f) {
-		r.demand.Block(f.Key)
-		if !r.serial() {
-			r.hurry(f)
-		}
+	steals := func() bool { return !s.leads && r.maySteal(f) && ctx.Err() == nil }
+	if steals() && !r.serial() {
+		r.hurry(f)
 	}
 	ctx, release := f.Watch(ctx)
 	defer release()
@@ -170,9 +168,14 @@ func (r *read) wait(ctx context.Context, s *slot) {
 				return
 			}
 		}
+		var moved <-chan struct{}
+		if steals() {
+			moved = r.steal(f)
+		}
 		select {
 		case <-first:
 		case <-second:
+		case <-moved:
 		case <-changed:
 		case <-r.waiting.proven:
 			r.waiting.proven = nil

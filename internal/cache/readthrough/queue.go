@@ -46,13 +46,12 @@ func (r *read) enqueue(flights []*flight) {
 		if regroups {
 			r.queue.aside.returned.Store(true)
 		}
-		f.Data.status.set(progress{state: queued})
+		f.Data.status.set(progress{state: queued, regroups: regroups})
 		f.Data.queued.Store(true)
-		if f.Data.stealable && r.demand.Of(f.Key).Blocked && !regroups && !r.serial() {
-			r.hurry(f)
-		} else {
-			ready = append(ready, f)
+		if f.Data.stealable {
+			f.Data.status.wake() // see steal
 		}
+		ready = append(ready, f)
 	}
 	if len(ready) > 0 {
 		r.push(ready)
@@ -65,6 +64,20 @@ func (r *read) hurry(f *flight) {
 		one := []*flight{f}
 		r.detach(one, func(ctx context.Context) { r.attempt(ctx, one) })
 	}
+}
+
+// steal takes over a flight that has entered another read's queue, unless it waits there for the rest of its batch.
+// The returned channel is closed when steal should be called again.
+func (r *read) steal(f *flight) <-chan struct{} {
+	p, changed := f.Data.status.watch()
+	switch {
+	case p.regroups, !f.Data.queued.Load():
+	case r.serial():
+		r.push([]*flight{f})
+	default:
+		r.hurry(f)
+	}
+	return changed
 }
 
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.

@@ -26,6 +26,8 @@ type progress struct {
 	state state
 	since localcache.Instant
 
+	regroups bool // queued: it waits for other keys of its batch; see regroup.go
+
 	keys   int    // loading, awaitingLease: in the loader call, or 0 for a write
 	silent bool   // awaitingLease: the holder gives no sign of life
 	marker string // loading, storing: the flight's lease, if it has one
@@ -65,6 +67,17 @@ func (s *status) set(p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.current = p
+	s.wakeLocked()
+}
+
+// wake makes the readers look at the flight again.
+func (s *status) wake() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wakeLocked()
+}
+
+func (s *status) wakeLocked() {
 	if s.changed != nil {
 		close(s.changed)
 		s.changed = nil

@@ -416,3 +416,34 @@ func TestQueuedReadTakesTheLoadThatBeginsFirst(t *testing.T) {
 		Check(t, errorOf(cache.Get(within(t, 3*db.took), "wanted", nearcache.Fresh())))
 	})
 }
+
+// The batch's key first waits for a lease, and then returns to the end of the batch's queue.
+func TestReaderDoesNotWaitBehindTheQueueOfABatch(t *testing.T) {
+	readers := map[string]func(context.Context, *nearcache.Cache[string]) error{
+		"Get": func(ctx context.Context, cache *nearcache.Cache[string]) error {
+			return errorOf(cache.Get(ctx, "wanted"))
+		},
+		"GetMany": func(ctx context.Context, cache *nearcache.Cache[string]) error {
+			return errorOf(cache.GetMany(ctx, []string{"wanted"}))
+		},
+	}
+	for name, read := range readers {
+		for loads, serial := range map[string]bool{"parallel loads": false, "serial loads": true} {
+			RunVirtual(t, name+", "+loads, func(t *testing.T) {
+				db, server := &source{took: 100 * time.Millisecond}, StartMemory(t)
+				config := nearcache.Config[string]{Codec: nearcache.String(), Load: db.load, RequestScoped: serial}
+				cache := NewCache(t, Open(t, OptionsFor(server)), config)
+				server.Do(t, "SET", Prefix+"wanted", l2.NewLease(""), "PX", "50")
+				var batch sync.WaitGroup
+				defer batch.Wait()
+				batch.Go(func() { Check(t, errorOf(cache.GetMany(t.Context(), append(Numbered("", 200), "wanted")))) })
+				time.Sleep(10 * time.Millisecond)
+				began := time.Now()
+				Check(t, read(t.Context(), cache))
+				if took := time.Since(began); took > 2*db.took {
+					t.Errorf("the read took %v, and a load takes %v", took, db.took)
+				}
+			})
+		}
+	}
+}
