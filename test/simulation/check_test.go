@@ -237,6 +237,14 @@ var nearMisses = []struct {
 	{"NoMarkers, and a fetch after its node's store", "one load per key", cacheReader, mutant{
 		repeated(100*ms, "NoMarkers"), loadAgain(1),
 	}},
+	{"NoMarkers, and a fetch within the TTL of two overlapping loads", "one load per key", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: get}, {after: 10 * ms, do: get, node: 1}, {after: 500 * ms, do: get}}},
+		func(h *history, reads []*read) {
+			third := *h.loads[0]
+			third.caller, third.span = reads[2].call, reads[2].span
+			h.items[item{}].loads = append(h.items[item{}].loads, &third)
+		},
+	}},
 	{"NoMarkers, and a read that can join its node's load", "a live node's load is not repeated", cacheReader, mutant{
 		scenario{[]string{"NoMarkers"}, []step{{do: get}, {after: 10 * ms, do: get}}}, loadBeside(1, 0),
 	}},

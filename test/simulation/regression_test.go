@@ -534,6 +534,9 @@ var regressions = map[string]scenario{
 		{after: 10 * ms, do: getItem, repeat: 2, every: 60 * ms},
 		{after: 10 * ms, do: getItem},
 	}},
+	"the TTL of overlapping loads without markers starts with the first": {options: []string{"NoMarkers"}, steps: []step{
+		{do: getItem}, {after: 39 * ms, do: getItem, node: 1}, {after: 2010 * ms, do: getItem},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
