@@ -76,7 +76,8 @@ func checkCoalesced(h *history) string {
 		if i <= 0 || !m.began.before(h.end) || h.affected(m.node, m.began.at, m.began.at, reopenCache) {
 			continue
 		}
-		if earlier := shared[i-1]; m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) {
+		earlier := shared[i-1]
+		if m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) && !h.wasOvertaken(earlier, m.began) {
 			return fmt.Sprintf("node %d computed %+v %v and %v", m.node, m.key, earlier.span, m.span)
 		}
 	}
@@ -88,6 +89,14 @@ func (h *history) mayOvertake(m, earlier *computation) bool {
 	return m.caller.within != nil && slices.ContainsFunc(h.computations, func(nested *computation) bool {
 		isInput := nested.node == m.node && nested.key.Level == m.key.Level-1
 		return isInput && nested.overlaps(earlier.began.at, m.began.at)
+	})
+}
+
+// wasOvertaken reports whether another computation has replaced one before a moment. No reader can join it after that.
+func (h *history) wasOvertaken(m *computation, by moment) bool {
+	return slices.ContainsFunc(h.computations, func(other *computation) bool {
+		between := m.began.before(other.began) && other.ended.before(by)
+		return other.node == m.node && other.key == m.key && between && h.mayOvertake(other, m)
 	})
 }
 

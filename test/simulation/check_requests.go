@@ -40,11 +40,17 @@ func (h *history) revealsTransaction(l *load) bool {
 }
 
 // mayLoadForTransaction reports whether a load in a transaction has met another call or load of its item.
+// A batch that meets another call's load of one key loads all its remaining keys without a lease.
 func (h *history) mayLoadForTransaction(l *load, i item) bool {
 	if l.transaction == nil {
 		return false
 	}
 	from, to, t := l.wanted()-h.margin(), l.began.at, h.items[i]
+	isForeign := func(other *load) bool { return other.caller != l.caller && other.overlaps(from, to) }
+	meetsLoad := func(r *read) bool { return slices.ContainsFunc(h.items[r.item].loads, isForeign) }
+	if slices.ContainsFunc(l.transaction.reads, meetsLoad) {
+		return true
+	}
 	return slices.ContainsFunc(t.reads, func(r *read) bool { return r.call != l.caller && r.overlaps(from, to) }) ||
 		slices.ContainsFunc(t.loads, func(other *load) bool {
 			return other != l && other.overlaps(from, to+h.margin())

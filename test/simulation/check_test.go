@@ -321,6 +321,18 @@ var nearMisses = []struct {
 		scenario{[]string{"transaction"}, []step{{do: get, inTransaction: true}, {after: 200 * ms, do: get}}},
 		loadAgain(1),
 	}},
+	{"a batch in a transaction, beside a load of a key that it does not read", "one load per key", cacheReader, mutant{
+		scenario{[]string{"transaction"}, []step{
+			{do: get, inTransaction: true}, {after: 200 * ms, do: get, key: 12},
+			{after: 5 * ms, do: getMany, keys: 1, inTransaction: true},
+		}},
+		func(h *history, _ []*read) {
+			batch := h.calls[slices.IndexFunc(h.calls, func(c *call) bool { return c.keys > 0 })]
+			again := *h.loads[0]
+			again.caller, again.transaction, again.span = batch, batch, batch.span
+			h.items[item{}].loads = append(h.items[item{}].loads, &again)
+		},
+	}},
 	{"beside a slow fetch", "an extra attempt only adds a chance", cacheReader, mutant{
 		scenario{steps: []step{
 			{do: freezeData, lasts: 700 * ms}, {do: failSource, lasts: 300 * ms}, {do: get, deadline: 400 * ms},
@@ -549,6 +561,12 @@ var nearMisses = []struct {
 		losingMessages("RequireKeyTracking", step{after: 1100 * ms, do: get})},
 	{"RequestScoped, while no node refreshes", "L1 answers repeated reads", cacheReader, mutant{
 		repeated(60*ms, "RequestScoped", "RefreshAhead"), slowRead(2),
+	}},
+	{"RequestScoped, long after a failed load", "L1 answers repeated reads", cacheReader, mutant{
+		scenario{options: []string{"RequestScoped", "RefreshAhead"}, steps: []step{
+			{do: failSource, lasts: 50 * ms}, {do: getItem}, {after: 4000 * ms, do: getItem, repeat: 3, every: 60 * ms},
+		}},
+		slowRead(3),
 	}},
 	{"RequestScoped with a deadline, before the item is due", "L1 answers repeated reads", cacheReader, mutant{
 		scenario{options: []string{"RequestScoped", "RefreshAhead"}, steps: []step{

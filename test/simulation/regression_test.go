@@ -537,6 +537,32 @@ var regressions = map[string]scenario{
 	"the TTL of overlapping loads without markers starts with the first": {options: []string{"NoMarkers"}, steps: []step{
 		{do: getItem}, {after: 39 * ms, do: getItem, node: 1}, {after: 2010 * ms, do: getItem},
 	}},
+	"a batch in a transaction meets a load of one of its keys": {
+		options: []string{"loads take no time", "SourceLag", "MaxConcurrentLoads", "transaction"},
+		steps: []step{
+			{do: getItem, key: 12},
+			{after: 300 * ms, do: crawlSource, lasts: 15 * ms},
+			{do: getMany, keys: 3, deadline: 100 * ms},
+			{after: 150 * ms, do: getItem, key: 13},
+			{do: getMany, keys: 3, deadline: 30 * ms, cancel: true, inTransaction: true},
+		},
+	},
+	"a failed refresh keeps its right": {
+		options: []string{"RefreshAhead", "MaxConcurrentLoads", "RequestScoped"},
+		steps: []step{
+			{do: getItem, repeat: 6, every: 410 * ms},
+			{do: getItem, bypass: nearcache.BypassRedis},
+			{after: 60 * ms, do: failSource, lasts: 1500 * ms},
+			{do: getItem},
+		},
+	},
+	"a read cannot join a computation that was overtaken": {options: []string{"ServeStale", "derived"}, steps: []step{
+		{after: 300 * ms, do: delayPushes, lasts: 1500 * ms},
+		{do: getItem, level: 3, side: 1, bound: fresh},
+		{do: remove, node: 1},
+		{after: 40900 * time.Microsecond, do: getItem, level: 2, side: 1, repeat: 2, every: 60 * ms},
+		{after: 10 * ms, do: getItem},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
