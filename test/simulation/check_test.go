@@ -333,6 +333,12 @@ var nearMisses = []struct {
 			h.items[item{}].loads = append(h.items[item{}].loads, &again)
 		},
 	}},
+	{"the value of a transaction that has met nobody", "FailSafe answers", cacheReader, mutant{
+		scenario{[]string{"FailSafe", "transaction"}, []step{
+			{after: ms, do: get, inTransaction: true}, {after: 200 * ms, do: get},
+		}},
+		failRead(1),
+	}},
 	{"beside a slow fetch", "an extra attempt only adds a chance", cacheReader, mutant{
 		scenario{steps: []step{
 			{do: freezeData, lasts: 700 * ms}, {do: failSource, lasts: 300 * ms}, {do: get, deadline: 400 * ms},

@@ -563,6 +563,16 @@ var regressions = map[string]scenario{
 		{after: 40900 * time.Microsecond, do: getItem, level: 2, side: 1, repeat: 2, every: 60 * ms},
 		{after: 10 * ms, do: getItem},
 	}},
+	"a transaction's own query leaves no last good value": {
+		options: []string{"TTL 1m", "FailSafe", "transaction"},
+		steps: []step{
+			{do: getItem, key: 12},
+			{after: 300 * ms, do: crawlSource, lasts: 15 * ms},
+			{after: ms, do: getItem},
+			{after: 60 * ms, do: getItem, inTransaction: true},
+			{after: 60 * ms, do: getItem, deadline: 30 * ms, dataloader: true, inTransaction: true},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
