@@ -274,6 +274,14 @@ var nearMisses = []struct {
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
 		func(h *history, _ []*read) { h.computations[0].ended = never },
 	}},
+	{"a private computation has overtaken nothing", "one computation per key", derivedReader, mutant{
+		scenario{options: []string{"derived"}, steps: []step{
+			{do: get, key: absentKey, level: 2},
+			{after: 500 * ms, do: get, key: absentKey, level: 2, bypass: nearcache.BypassL1},
+			{after: 500 * ms, do: get, key: absentKey, level: 2},
+		}},
+		func(h *history, _ []*read) { h.computations[0].ended = never },
+	}},
 	{"a computation without nested ones is overtaken", "one computation per key", derivedReader, mutant{
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
 		func(h *history, _ []*read) { h.computations[1].ended = never },
