@@ -211,7 +211,10 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 	reloaded := slices.ContainsFunc(t.loads, func(l *load) bool {
 		// A node evicts what it has stored once more at the reply. Without latency, a whole computation can fit between the push and that.
 		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && !l.caller.descendsFrom(first)
-		return l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin())
+		late := l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin()
+		// L1 keeps the absence of a load without markers for MaxStaleness, and nothing would invalidate it.
+		unstored := l.node == r.node && h.unmarked(l.node) && !r.found && l.overlaps(from-h.options.MaxStaleness, until)
+		return unstored || l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || late)
 	})
 	ttl := h.config.LocalTTL
 	if !r.found {

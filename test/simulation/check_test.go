@@ -255,6 +255,20 @@ var nearMisses = []struct {
 	{"NoMarkers, and a single load", "derived values settle", derivedReader, mutant{
 		repeated(100*ms, "NoMarkers"), computeAgain,
 	}},
+	{"an absence with a marker, beside NoMarkers", "derived values settle", derivedReader, mutant{
+		scenario{[]string{"NoMarkers beside markers", "NegativeTTL"}, []step{
+			{do: getItem, node: 1, key: absentKey, repeat: 3, every: 100 * ms},
+		}},
+		func(h *history, _ []*read) {
+			var reads []*read
+			for _, c := range h.calls {
+				if c.reader() == derivedReader && !c.inner {
+					reads = append(reads, c.reads[0])
+				}
+			}
+			computeAgain(h, reads)
+		},
+	}},
 	{"two loads with leases, beside NoMarkers", "derived values settle", derivedReader, mutant{
 		scenario{[]string{"NoMarkers beside markers"}, []step{{do: getItem, node: 1, repeat: 3, every: 100 * ms}}},
 		func(h *history, reads []*read) {

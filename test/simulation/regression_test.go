@@ -573,6 +573,13 @@ var regressions = map[string]scenario{
 			{after: 60 * ms, do: getItem, deadline: 30 * ms, dataloader: true, inTransaction: true},
 		},
 	},
+	"an absence without markers is no lasting input": {
+		options: []string{"RemoteTimeout 200ms", "NegativeTTL", "NoMarkers", "derived"},
+		steps: []step{
+			{do: getItem, key: absentKey, level: 1},
+			{after: 450 * ms, do: getItem, key: absentKey, level: 1, repeat: 6, every: 60 * ms},
+		},
+	},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
