@@ -63,8 +63,14 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 	if !r.hasRedis() { // without Redis, the announcement is all there is
 		return nil
 	}
-	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 && r.deleteInline(ctx, keys[0]) {
-		return nil
+	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 {
+		sent, err := r.deleteInline(ctx, keys[0])
+		if err != nil {
+			return []error{r.Undelivered.retryLater(err, keys...)}
+		}
+		if sent {
+			return nil
+		}
 	}
 	var each []error
 	err := r.RunDetached(ctx, func(ctx context.Context) error {
@@ -106,16 +112,37 @@ func (r *Store) deleteByShard(ctx context.Context, keys []string, gone time.Dura
 	return results
 }
 
-// deleteInline deletes a key on the caller's goroutine, if the server is near, the key needs no tombstones and nothing is pending. After false the key may still exist.
-func (r *Store) deleteInline(ctx context.Context, key string) bool {
+// deleteInline deletes a key on the caller's goroutine, if the key needs no tombstones, nothing is pending, and the
+// node is busy or the server is near. After false the key may still exist, and the caller must delete it.
+func (r *Store) deleteInline(ctx context.Context, key string) (sent bool, err error) {
 	if r.Undelivered.Waiting.Load() > 0 {
-		return false
+		return false, nil
 	}
 	if lag, gone := r.Caches.TombstoneTTLs(key); lag > 0 || gone > 0 {
-		return false
+		return false, nil
 	}
 	s := r.Servers.Of("", key)
-	return s.Pushes() && s.Status().RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key)
+	if batched := s.Send.BatchWrite(s.Send.Redis, 0); batched != nil {
+		return r.deleteBatched(ctx, batched, key)
+	}
+	return s.Pushes() && s.Status().RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key), nil
+}
+
+// deleteBatched is deleteInline for a busy node.
+func (r *Store) deleteBatched(ctx context.Context, batched *send.BatchedWrite, key string) (sent bool, err error) {
+	err = batched.Delete(ctx, key)
+	switch {
+	case !batched.Abandoned():
+		return err == nil, nil // the next attempt may find a new connection or primary
+	case ctx.Err() == nil: // RemoteTimeout has passed
+		return true, err
+	}
+	finish := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, r.RemoteTimeout)
+		defer cancel()
+		return batched.Wait(ctx)
+	}
+	return true, r.RunDetached(ctx, finish, key)
 }
 
 // retryLater queues keys if their deletion has failed, and returns the error for the caller.

@@ -100,9 +100,10 @@ func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl tim
 
 // acquire sends a command that sets a lease. If the outcome is unknown, the marker is removed, because nobody loads under it.
 func (ls *Leases) acquire(ctx context.Context, operation, key, lease string, set command) (acquired bool, err error) {
-	acquired, err = ls.store.write(ctx, false, key, operation, set, func(err error) { ls.dropMarker(err, key, lease) })
+	dropMarker := func(err error) { ls.dropMarker(err, key, lease) }
+	acquired, err = ls.store.write(ctx, keyWrite{key: key, operation: operation, bytes: len(lease), do: set, late: dropMarker})
 	if err != nil {
-		ls.dropMarker(err, key, lease)
+		dropMarker(err)
 	}
 	return acquired, err
 }
@@ -141,7 +142,8 @@ func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string
 	}
 	args := append([]string{expected, value, milliseconds(ttl)}, secondLagTombstone(key)...)
 	run := scriptOn(replaceScript, "+get +set +del", append([]string{key}, tombstone...), args)
-	replaced, err = ls.store.write(ctx, false, key, "EVALSHA", run, dropMarkers)
+	bytes := len(expected) + len(value)
+	replaced, err = ls.store.write(ctx, keyWrite{key: key, operation: "EVALSHA", bytes: bytes, do: run, late: dropMarkers})
 	if tombstone != nil && reply.Is(err, reply.TryAgain) {
 		return ls.replaceInMigration(ctx, p)
 	}

@@ -122,7 +122,8 @@ func (l *Lock) send(ctx context.Context, operation string, do command) (ok bool,
 			l.store.Undelivered.enqueueMarker(l.Key, l.token, stays)
 		}
 	}
-	if ok, err = l.store.write(ctx, false, l.Key, operation, do, releaseLater); err != nil {
+	ok, err = l.store.write(ctx, keyWrite{key: l.Key, operation: operation, do: do, late: releaseLater})
+	if err != nil {
 		releaseLater(err)
 	}
 	return ok && err == nil, err

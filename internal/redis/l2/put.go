@@ -39,11 +39,12 @@ func milliseconds(ttl time.Duration) string {
 	return strconv.FormatInt(max(ttl.Milliseconds(), 1), 10)
 }
 
-// Put stores a value; for late see write. It is not retried, because a second attempt might undo another node's later write.
+// Put stores a value; for late see keyWrite. It is not retried, because a second attempt might undo another node's later write.
 func (r *Store) Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error {
-	_, err := r.write(ctx, true, key, "SET", func(ctx context.Context, redis rueidis.Client) (bool, error) {
+	set := func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		return true, redis.Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
-	}, late)
+	}
+	_, err := r.write(ctx, keyWrite{key: key, operation: "SET", bytes: len(data), overwrites: true, do: set, late: late})
 	return err
 }
 
@@ -104,7 +105,8 @@ var touchScript = lua.NewScript(lua.Touch)
 
 // Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
 func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
-	return r.write(ctx, false, key, "EVALSHA", script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl)), func(error) {})
+	touch := script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl))
+	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", do: touch, late: func(error) {}})
 }
 
 // each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets the key's index.

@@ -107,6 +107,15 @@ func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 	if slices.ContainsFunc(commands, delaysOthers) {
 		return b.Client.DoMulti(ctx, commands...)
 	}
+	joined, first := b.submit(ctx, commands)
+	if err := joined.await(ctx); err != nil {
+		return conn.FailAll(err, len(commands))
+	}
+	return joined.results[first : first+len(commands)]
+}
+
+// submit is join, and makes sure that the batch is sent.
+func (b *batcher) submit(ctx context.Context, commands []rueidis.Completed) (*batch, int) {
 	joined, first := b.join(commands)
 	switch _, limited := ctx.Deadline(); {
 	case first > 0: // the batch's first caller sends it
@@ -115,10 +124,7 @@ func (b *batcher) DoMulti(ctx context.Context, commands ...rueidis.Completed) []
 	default:
 		background.Go(func() { b.send(joined) })
 	}
-	if err := joined.await(ctx); err != nil {
-		return conn.FailAll(err, len(commands))
-	}
-	return joined.results[first : first+len(commands)]
+	return joined, first
 }
 
 // join adds commands to the next batch, and returns the index of the first.

@@ -140,12 +140,17 @@ func (c *Client) Once(
 		}
 		return err
 	})
+	c.noteWrite(ctx, err)
+	return direct, err
+}
+
+// noteWrite records whether the node is busy or the server is slow, after the round trip of a write.
+func (c *Client) noteWrite(ctx context.Context, err error) {
 	if !reply.IsNetworkError(err) {
 		c.batcher.startIfBusy(c.inFlight.Load())
 	} else if !Expired(ctx) {
 		c.markSlow()
 	}
-	return direct, err
 }
 
 // Redirects reports whether a command was not executed and must go to another server.
