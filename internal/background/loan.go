@@ -8,7 +8,10 @@ import (
 )
 
 // A Loan is a caller's context for a goroutine that may outlive the call. A framework may reuse that context for
-// another request once the call has returned. So after End, the loan has no values, and never touches it again.
+// another request once the call has returned. So after End, the loan has no values, and calls no method of that context.
+//
+// A loan suits a command or a dial: it keeps the deadline and the cancellation. A loader needs the opposite, values
+// without an end: see reqctx.Request.
 type Loan struct {
 	done     <-chan struct{}
 	deadline time.Time // zero for none
