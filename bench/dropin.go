@@ -76,12 +76,12 @@ func dropIns(ctx context.Context, server *redistest.Server, rounds int) (rows []
 				return nil, err
 			}
 		}
-		times := race(contenders, 2, rounds)
+		toFloor := pairedRatio(contenders[1], contenders[2], 2, rounds)
 		rows = append(rows,
 			atMost(w.name+": Redis commands, against plain go-redis", float64(sent[1])/float64(sent[0]), 1.1, ""),
-			atMost("  time, against the floor: plain go-redis while a connection discards the invalidations", ratio(times["attached"], times["floor"]), 1.05, ""),
-			requiredAtMost(ratio(times["attached"], times["floor"]), 1.2),
-			untargeted("  throughput, against plain go-redis", ratio(times["plain"], times["attached"])))
+			atMost("  time, against the floor: plain go-redis while a connection discards the invalidations", toFloor, 1.05, ""),
+			requiredAtMost(toFloor, 1.2),
+			untargeted("  throughput, against plain go-redis", pairedRatio(contenders[0], contenders[1], 2, rounds)))
 	}
 	share, err := hashShare(ctx, attached, near)
 	if err != nil {

@@ -42,6 +42,18 @@ func race(contenders []contender, goroutines, rounds int) map[string]time.Durati
 	return medians
 }
 
+// turnsPerRound divides a round of pairedRatio. A turn is shorter than most disturbances of a shared machine.
+const turnsPerRound = 10
+
+// pairedRatio returns the time of a divided by that of b. Use it in place of race where a few percent decide.
+func pairedRatio(a, b contender, goroutines, rounds int) float64 {
+	n := max(1, calibrate(b, goroutines)/turnsPerRound)
+	turnOf := func(c contender) func() time.Duration {
+		return func() time.Duration { return together(c, goroutines, n) }
+	}
+	return measure.Paired(rounds*turnsPerRound, turnOf(a), turnOf(b))
+}
+
 func calibrate(c contender, goroutines int) int {
 	n := 64
 	for {

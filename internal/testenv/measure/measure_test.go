@@ -38,3 +38,19 @@ func TestRound(t *testing.T) {
 		}
 	}
 }
+
+// The machine halves its speed for a while, also in the middle of a turn. That must neither hide nor invent a cost.
+func TestPairedIgnoresTheSpeedOfTheMachine(t *testing.T) {
+	for cost, want := range map[time.Duration]float64{100: 1, 125: 1.25} {
+		calls := 0
+		taking := func(d time.Duration) func() time.Duration {
+			return func() time.Duration {
+				calls++
+				return d * time.Duration(1+calls/7%2)
+			}
+		}
+		if got := Paired(21, taking(cost), taking(100)); got != want {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
