@@ -60,6 +60,45 @@ func TestStartWaitsForADialAsGoRedisDoes(t *testing.T) {
 	})
 }
 
+// processHook is a hook that replaces the processing of single commands.
+type processHook redis.ProcessHook
+
+func (processHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (h processHook) ProcessHook(redis.ProcessHook) redis.ProcessHook { return redis.ProcessHook(h) }
+
+func (processHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+// A failed start pings Redis through go-redis, which may outlast Attach. A framework may then reuse the caller's context.
+func TestAbandonedPingLosesItsCallersValues(t *testing.T) {
+	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
+		type key struct{}
+		ctx, giveUp := context.WithCancel(context.WithValue(t.Context(), key{}, "request"))
+		defer giveUp()
+		h := newHost(1, "old")
+		h.refuse(memoryredis.All)
+		rdb, options := dialing(t, func() *host { return h })
+		returned, seen := make(chan struct{}), make(chan any, 2)
+		rdb.AddHook(processHook(func(ctx context.Context, _ redis.Cmder) error {
+			seen <- ctx.Value(key{})
+			giveUp()
+			<-returned
+			seen <- ctx.Value(key{})
+			return ctx.Err()
+		}))
+		_, err := goredis.AttachWithOptions(ctx, rdb, options)
+		close(returned)
+		if !errors.Is(err, nearcache.ErrUnavailable) {
+			t.Fatalf("Attach returned %v", err)
+		}
+		if during, after := <-seen, <-seen; during != "request" || after != nil {
+			t.Errorf("the hook saw %v during the call, and %v after it", during, after)
+		}
+	})
+}
+
 // A Redis at its limit of clients still answers the connections that go-redis has. L1 starts when there is room.
 func TestStartWithoutRoomForConnections(t *testing.T) {
 	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
