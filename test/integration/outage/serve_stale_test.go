@@ -2,13 +2,13 @@ package outage_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
-	"github.com/go-nearcache/nearcache/nearcachetest"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A servingNode serves on after a loss, and reads nothing again before refilling says so.
@@ -140,32 +140,34 @@ func TestServeStaleReadsOwnWritesWithTags(t *testing.T) {
 
 // If a link has not announced a write, nobody knows how old is what L1 has.
 func TestServeStaleIsNotForALinkThatMissedWrites(t *testing.T) {
-	t.Parallel()
-	server, stop, faults := redistest.Start(t, redistest.Config{}), NewCheckpoint(t), nearcachetest.NewFaults(t)
-	options := OptionsFor(server)
-	options.Redis.DialCtxFn = faults.Dial
-	options.MaxStaleness, options.Canary = Bound, Bound/3
-	options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, Endless
-	client := Open(t, options)
-	t.Cleanup(stop.Release) // before the client is closed
-	cache := NewCache(t, client, nearcache.Config[string]{Codec: stopping(stop)})
-	server.Do(t, "SET", Prefix+"k", "old")
-	Fence(t, client)
-	Warm(t, cache, "k", "old")
-	faults.DropPushes(1, Prefix+"k")
-	server.Do(t, "SET", Prefix+"k", "new")
-	written := time.Now()
-	faults.AwaitDropped(1)
-	stop.Arm()
-	var canaries []string
-	Eventually(t, "the canary is written", func() bool {
-		canaries, _ = server.Command(t.Context(), "KEYS", Prefix+"nearcache:canary:*").AsStrSlice()
-		return len(canaries) > 0
+	Virtual(t, func(t *testing.T) {
+		server, stop, logs := StartMemory(t), NewCheckpoint(t), new(Logs)
+		options := OptionsFor(server)
+		options.Logger = logs.Logger()
+		options.MaxStaleness, options.Canary = Bound, Bound/3
+		options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, Endless
+		client := Open(t, options)
+		t.Cleanup(stop.Release) // before the client is closed
+		cache := NewCache(t, client, nearcache.Config[string]{Codec: stopping(stop)})
+		server.Do(t, "SET", Prefix+"k", "old")
+		Fence(t, client)
+		Warm(t, cache, "k", "old")
+
+		server.Refuse(memoryredis.Links) // the next link waits until pushes arrive again
+		server.DropPushes(true)
+		server.Do(t, "SET", Prefix+"k", "new")
+		written := time.Now()
+		Fence(t, client)
+		Want(t, cache, "k", "old") // the push is lost
+		Eventually(t, "the canary has ended the link", func() bool { return strings.Contains(logs.String(), "Options.Canary") })
+
+		stop.Arm()
+		server.DropPushes(false)
+		server.Refuse(memoryredis.None)
+		Receive(t, "the item is read again", stop.Reached)
+		AwaitPast(written.Add(Bound))
+		Want(t, cache, "k", "new")
 	})
-	faults.DropPushes(1, canaries...)
-	Receive(t, "the canary has ended the link, and the item is read again", stop.Reached)
-	AwaitPast(written.Add(Bound))
-	Want(t, cache, "k", "new")
 }
 
 // A read that passes Redis by makes up generations of tags, and leaves alone what L1 has of them.
