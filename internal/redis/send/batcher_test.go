@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
@@ -76,6 +77,52 @@ func TestBatchesShareOneConnection(t *testing.T) {
 		if dials != 1 {
 			t.Errorf("the batches dialed %d connections, want 1", dials)
 		}
+	})
+}
+
+// A distant server is healthy although more than maxOverlap batches are unanswered. The further connections cost a call
+// at most one handshake, and nothing once they are open.
+func TestBatchesToADistantServerWaitForOneHandshakeAtMost(t *testing.T) {
+	const roundTrip, interval, calls = 100 * time.Millisecond, time.Millisecond, 400
+	virtualtime.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
+		server := memoryredis.New()
+		defer server.Close()
+		route := server.NewRoute()
+		route.SetLatency(roundTrip / 2)
+		option := route.Option()
+		option.ForceSingleClient, option.PipelineMultiplex = true, 2 // four connections
+		dialed := time.Now()
+		client, err := conn.NewClient(option)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		handshake := time.Since(dialed)
+		b := &batcher{Client: client}
+		call := func(key string, limit time.Duration) {
+			began := time.Now()
+			results := b.DoMulti(t.Context(), client.B().Set().Key(key).Value(key).Build(), client.B().Get().Key(key).Build())
+			if took := time.Since(began); took > limit {
+				t.Errorf("call %q took %v, want at most %v", key, took, limit)
+			}
+			if got, err := results[1].ToString(); results[0].Error() != nil || got != key {
+				t.Errorf("call %q: SET returned %v, and GET %q, %v", key, results[0].Error(), got, err)
+			}
+		}
+		stream := func(name string, limit time.Duration) {
+			var callers sync.WaitGroup
+			for i := range calls {
+				callers.Go(func() { call(name+strconv.Itoa(i), limit) })
+				time.Sleep(interval) // each call is a batch
+			}
+			callers.Wait()
+		}
+		stream("cold", roundTrip+handshake)
+		if open := route.Open(); open != 4 {
+			t.Errorf("the batches opened %d connections, want 4", open)
+		}
+		stream("warm", roundTrip)
 	})
 }
 
