@@ -39,12 +39,21 @@ func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 		}
 		ok, err = w.do(ctx, batched)
 		if batched.Abandoned() {
-			ok, err = false, r.abandon(ctx, w, func() error { return batched.Wait(ownCommand) })
+			ok, err = false, r.abandon(ctx, w, func() error { return finishBatched(w, batched) })
 		}
 		return err
 	})
 	sender.Refusals.Record(ctx, send.WriteOperation(w.operation), w.key, err)
 	return ok, err
+}
+
+// finishBatched waits for a batched command whose caller has left. A script that Redis lacks still has to be sent.
+func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
+	err := batched.Wait(ownCommand)
+	if reply.Is(err, reply.NoScript) {
+		_, err = w.do(ownCommand, batched)
+	}
+	return err
 }
 
 // writeAside sends the pending deletions and the command on another goroutine.

@@ -69,6 +69,16 @@ func TestSetGoesOnWithoutItsCaller(t *testing.T) {
 	})
 }
 
+// Redis does not know the script yet, as after a restart. So the caller leaves between two round trips.
+func TestScriptGoesOnWithoutItsCaller(t *testing.T) {
+	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
+		touch := func(ctx context.Context) error { return cache.Touch(ctx, "k", nearcache.TTL(time.Second)) }
+		_ = leaveAfter(t, 500*time.Microsecond, touch)
+		time.Sleep(2 * time.Second)
+		wantStored(t, server, "")
+	})
+}
+
 func TestDeleteGoesOnWithoutItsCallerAndSparesTheNextWrite(t *testing.T) {
 	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
 		server.Freeze(memoryredis.Data)
