@@ -40,7 +40,9 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 //
 // After Set returns, with or without an error, no read on this node returns an older value than Redis holds. After an error
 // other than one of validation or encoding, the write may or may not have happened. If the error wraps ErrPending, the node
-// deletes the key when Redis answers again. It never delivers the value late.
+// deletes the key when Redis answers again, and does not send the value again.
+//
+// If ctx ends first, the write continues and may arrive after your next one. So a cache with a loader then deletes the key.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
 	return c.core.set(ctx, key, erased.Of(&value), options)
 }

@@ -26,7 +26,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // Redis is the part of l2.Store that a Writer uses.
@@ -202,11 +201,10 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
-	began := localcache.Now()
-	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
+	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(error) { // the caller has left
 		w.Node.Overwritten(full)
-		if w.Supply.HasLoader() && (err != nil || localcache.Now().Sub(began) > w.RemoteTimeout) {
-			w.Redis.QueueDelete(full) // a late value might replace a newer one
+		if w.Supply.HasLoader() {
+			w.Redis.QueueDelete(full) // the value may have undone that caller's next write
 		}
 	})
 	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
@@ -229,6 +227,9 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 		w.deleteAfterBreak(lasting, full, failures)
 		select {
 		case <-left: // readers may have fetched the old values since
+			if w.Supply.HasLoader() { // the values may have undone the caller's next write
+				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // it is queued after a failure
+			}
 			w.Node.Overwritten(full...)
 			_ = w.Node.Announce(lasting, full) // it is queued after a failure
 		default:

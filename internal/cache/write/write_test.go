@@ -180,27 +180,27 @@ func TestTheStepsOfAWrite(t *testing.T) {
 
 func TestAWriteGoesOnWithoutItsCaller(t *testing.T) {
 	for name, c := range map[string]struct {
-		after time.Duration
-		err   error
-		steps string
+		hasLoader bool
+		err       error
+		steps     string
 	}{
-		"in time":  {steps: "evict"},
-		"too late": {after: 2 * time.Second, steps: "evict delete-later"},
-		"failed":   {err: errNetwork, steps: "evict delete-later"},
+		"executed":                   {hasLoader: true, steps: "evict delete-later"},
+		"failed":                     {hasLoader: true, err: errNetwork, steps: "evict delete-later"},
+		"executed, without a loader": {steps: "evict"},
+		"failed, without a loader":   {err: errNetwork, steps: "evict"},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
-			f := fake{fails: map[string]error{"put": context.Canceled}}
-			if failures, _ := f.writer().Set(ctx, "k", text("v"), 0); !errors.Is(errors.Join(failures...), context.Canceled) {
-				t.Fatalf("%s: got %v, want context.Canceled", name, failures)
-			}
-			time.Sleep(c.after)
-			f.late(c.err)
-			if got, want := strings.Join(f.steps, " "), "evict put announce evict "+c.steps; got != want {
-				t.Errorf("%s: the steps are %q, want %q", name, got, want)
-			}
-		})
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		f := fake{fails: map[string]error{"put": context.Canceled}}
+		w := f.writer()
+		w.Supply.Configured = c.hasLoader
+		if failures, _ := w.Set(ctx, "k", text("v"), 0); !errors.Is(errors.Join(failures...), context.Canceled) {
+			t.Fatalf("%s: got %v, want context.Canceled", name, failures)
+		}
+		f.late(c.err)
+		if got, want := strings.Join(f.steps, " "), "evict put announce evict "+c.steps; got != want {
+			t.Errorf("%s: the steps are %q, want %q", name, got, want)
+		}
 	}
 }
 

@@ -85,3 +85,28 @@ func TestLogOfDeletionsWhoseCallerHasLeft(t *testing.T) {
 	Check(t, server.Restart(t.Context()))
 	Eventually(t, "the deletion is delivered", func() bool { return client.Stats().Undelivered.Keys == 0 })
 }
+
+// One slow packet lets a write whose caller has left arrive after that caller's next call.
+func TestAbandonedWriteDoesNotUndoTheNextDeletion(t *testing.T) {
+	t.Parallel()
+	for name, write := range map[string]func(context.Context, *nearcache.Cache[string]) error{
+		"Set": func(ctx context.Context, cache *nearcache.Cache[string]) error { return cache.Set(ctx, "k", "late") },
+		"SetMany": func(ctx context.Context, cache *nearcache.Cache[string]) error {
+			return cache.SetMany(ctx, map[string]string{"k": "late"})
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			cache := StringCache(t, Open(t, OptionsFor(server)), Always("loaded"))
+			Check(t, cache.Set(t.Context(), "k", "old")) // Set and Delete each open their connection
+			Check(t, cache.Delete(t.Context(), "k"))
+
+			server.SetLatency(20 * time.Millisecond)
+			_ = leaveAfter(t, time.Millisecond, func(ctx context.Context) error { return write(ctx, cache) })
+			server.SetLatency(0)
+			Check(t, cache.Delete(t.Context(), "k"))
+			time.Sleep(nearcache.DefaultMaxStaleness)
+			Want(t, cache, "k", "loaded")
+		})
+	}
+}
