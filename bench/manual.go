@@ -98,7 +98,9 @@ func (q *quoter) speed() string {
 		}
 		t = append(t, append(cells, rate("strings", first, name)))
 	}
+	_, besideKeyTracking, _ := strings.Cut(q.result("keytracking", "hit with RequireKeyTracking, against BCAST"), " to ")
 	hits := []float64{
+		q.number(besideKeyTracking),
 		q.number(q.result("hit", "nearcache")),
 		q.number(q.result("features", "a hit with nothing set")),
 		q.number(q.result("derived", "a plain hit")),
