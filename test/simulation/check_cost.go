@@ -171,7 +171,7 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	}
 	// After a load that stored nothing, each waiting node may load without a lease.
 	unstored := func(l *load) bool {
-		return !h.storable(l, i) && l.overlaps(first.began.at-h.aftermath(), second.began.at)
+		return (!h.storable(l, i) || h.tiedWithCaller(l)) && l.overlaps(first.began.at-h.aftermath(), second.began.at)
 	}
 	// A write can leave a load without a lease. It stays without one, however long it then waits for a slot.
 	writesFrom := min(first.began.at-h.leaseTTL(), first.wanted())
@@ -191,6 +191,13 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
 	})
+}
+
+// tiedWithCaller reports whether a load that must end with its caller has returned at the instant at which that caller
+// left. The cancellation may have come first, and then the result is discarded.
+func (h *history) tiedWithCaller(l *load) bool {
+	starter := cmp.Or(l.transaction, l.caller)
+	return h.endsWithCaller(l) && starter != nil && starter.left && starter.ended.at == l.ended.at
 }
 
 // mayMeetUnusedLease reports whether a load has waited while a request-scoped read on another node ran out of time.

@@ -326,6 +326,13 @@ var nearMisses = []struct {
 	{"a reader has left, without RequestScoped", "one load per key", cacheReader, mutant{
 		scenario{steps: []step{{do: get, node: 1, deadline: 35 * ms}, {after: 45 * ms, do: get}}}, loadAgain(1),
 	}},
+	{"RequestScoped, and a reader that has left after its load", "one load per key", cacheReader, mutant{
+		scenario{[]string{"RequestScoped"}, []step{{do: get, deadline: 100 * ms}, {after: 200 * ms, do: get}}},
+		func(h *history, reads []*read) {
+			reads[0].left = true
+			loadAgain(1)(h, reads)
+		},
+	}},
 	{"RequestScoped, and no reader has left", "one load per key", cacheReader, mutant{
 		scenario{[]string{"RequestScoped"}, []step{{do: get, node: 1}, {after: 45 * ms, do: get}}}, loadAgain(1),
 	}},

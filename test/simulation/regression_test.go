@@ -573,6 +573,14 @@ var regressions = map[string]scenario{
 			{after: 60 * ms, do: getItem, deadline: 30 * ms, dataloader: true, inTransaction: true},
 		},
 	},
+	"a request-scoped load ends at the instant of its deadline": {
+		options: []string{"latency 2ms", "RequestScoped", "derived"},
+		steps: []step{
+			{do: invalidate},
+			{do: getMany, keys: 3, level: 1, deadline: 100 * ms, repeat: 2, every: 410 * ms},
+			{do: getItem, level: 1},
+		},
+	},
 	"an absence without markers is no lasting input": {
 		options: []string{"RemoteTimeout 200ms", "NegativeTTL", "NoMarkers", "derived"},
 		steps: []step{
