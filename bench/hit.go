@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dgraph-io/ristretto/v2"
@@ -144,10 +145,14 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 	for _, c := range contenders {
 		rows = append(rows, row{what: "  " + c.name, figure: fmt.Sprintf("%s, two goroutines %s", thousandths(one[c.name]), thousandths(two[c.name]))})
 	}
+	against := func(name string) float64 {
+		other := slices.IndexFunc(contenders, func(c contender) bool { return c.name == name })
+		return pairedRatio(contenders[0], contenders[other], 1, rounds)
+	}
 	return append(rows[1:],
-		atMost("hit, against ristretto with TTL", ratio(near, one["ristretto with TTL"]), 0.5, raced(near, one["ristretto with TTL"])),
-		atMost("hit, against ristretto without", ratio(near, one["ristretto"]), 1.5, raced(near, one["ristretto"])),
-		atMost("hit, against otter's GetIfPresent with TTL", ratio(near, one["otter GetIfPresent with TTL"]), 0.75, raced(near, one["otter GetIfPresent with TTL"])),
+		atMost("hit, against ristretto with TTL", against("ristretto with TTL"), 0.5, ""),
+		atMost("hit, against ristretto without", against("ristretto"), 1.5, ""),
+		atMost("hit, against otter's GetIfPresent with TTL", against("otter GetIfPresent with TTL"), 0.75, ""),
 		atLeast("rueidis DoCache hit, against a hit", ratio(one["rueidis DoCache"], near), 2.5, raced(one["rueidis DoCache"], near)),
 		atLeast("the same with JSON decoded", ratio(one["rueidis DoCache + JSON"], near), 15, raced(one["rueidis DoCache + JSON"], near)),
 		atLeast("go-redis client-side cache hit, against a hit", ratio(one["go-redis client-side cache"], near), 8, raced(one["go-redis client-side cache"], near)),
