@@ -201,10 +201,14 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
-	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(error) { // the caller has left
+	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
-		if w.Supply.HasLoader() {
-			w.Redis.QueueDelete(full) // the value may have undone that caller's next write
+		switch {
+		case !w.Supply.HasLoader():
+		case err != nil: // the value may still arrive
+			w.Redis.QueueDelete(full)
+		default: // the value may have undone that caller's next write
+			_ = w.delete(context.Background(), full) // it is queued after a failure
 		}
 	})
 	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {

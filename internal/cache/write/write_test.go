@@ -184,7 +184,7 @@ func TestAWriteGoesOnWithoutItsCaller(t *testing.T) {
 		err       error
 		steps     string
 	}{
-		"executed":                   {hasLoader: true, steps: "evict delete-later"},
+		"executed":                   {hasLoader: true, steps: "evict delete"},
 		"failed":                     {hasLoader: true, err: errNetwork, steps: "evict delete-later"},
 		"executed, without a loader": {steps: "evict"},
 		"failed, without a loader":   {err: errNetwork, steps: "evict"},

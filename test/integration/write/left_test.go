@@ -110,3 +110,22 @@ func TestAbandonedWriteDoesNotUndoTheNextDeletion(t *testing.T) {
 		})
 	}
 }
+
+// More writes are abandoned at once than deletions may be pending. That must not cost the cache's other items.
+func TestManyAbandonedWritesSpareOtherItems(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		server.SetLatency(time.Millisecond)
+		cache := StringCache(t, Open(t, OptionsFor(server)), Always("loaded"))
+		Check(t, cache.Set(t.Context(), "k", "kept"))
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, key := range Numbered("other", 10_100) {
+			if err := cache.Set(gone, key, "v"); !errors.Is(err, context.Canceled) {
+				t.Fatalf("Set returned %v, want context.Canceled", err)
+			}
+		}
+		time.Sleep(time.Minute)
+		wantStored(t, server, "kept")
+	})
+}
