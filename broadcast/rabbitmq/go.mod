@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/broadcast/rabbitmq
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230000241-68bc4b96e0b3
+	github.com/go-nearcache/nearcache v0.0.0-20261230014552-a01bc31e700c
 	github.com/rabbitmq/amqp091-go v1.16.0
 	go.uber.org/goleak v1.3.0
 )

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230000241-68bc4b96e0b3
+	github.com/go-nearcache/nearcache v0.0.0-20261230014552-a01bc31e700c
 	go.opentelemetry.io/otel/trace v1.47.0
 	pgregory.net/rapid v1.3.0
 )
