@@ -53,7 +53,8 @@ type Config[V any] struct {
 	// applies to all other keys without a value. If it joins ErrNotFound with a failure, those keys fail and are not cached as absent.
 	// That needs a call with several keys. With one key, as in Load, a joined error counts as the reason for the absence.
 	// So if the source has failed, return that failure without ErrNotFound.
-	// If LoadMany returns ErrNotFound after one of its own reads has found no item, it is called again for each half of the keys.
+	// An error that matches NotFound may concern only one key, and so may ErrNotFound after one of LoadMany's own reads has
+	// found no item. LoadMany is then called again for each half of the keys without a value.
 	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
 	// also logged. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
@@ -62,7 +63,7 @@ type Config[V any] struct {
 	//
 	// An error of a loader or of Codec.Decode that matches it counts as ErrNotFound, under the same rules. Every reader of an
 	// absent item then gets an error that matches both, whether the answer comes from the loader, L1 or Redis. Test it
-	// with errors.Is, not with ==. A panic or the cause of a cancellation matches neither.
+	// with errors.Is, not with ==. A panic matches neither. Nor does the cause of a cancellation, in any cache of the process.
 	NotFound error
 
 	// RequestScoped keeps every load inside the call that started it. Set it if a loader uses something that ends with
@@ -171,8 +172,8 @@ type Config[V any] struct {
 	// With RequireKeyTracking and without a loader, L1 remembers it for at most Options.MaxStaleness.
 	NegativeTTL time.Duration
 
-	// LoadTimeout ends the context of a load. Default 5 s. If a node dies during a load, readers without a deadline
-	// wait for LoadTimeout plus Options.RemoteTimeout.
+	// LoadTimeout ends the context of a load. Default 5 s. If a node dies during a load, Update and readers without a loader
+	// wait for up to LoadTimeout plus Options.RemoteTimeout. Other readers load for themselves: see docs/loaders.md.
 	//
 	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its readers get an error that
 	// wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded again. While 1000 abandoned calls of a cache are
@@ -213,9 +214,12 @@ type EntryOptions struct {
 }
 
 // For returns the options of a value that expires after d. If no time is left, 0 included, the value goes to its readers and is not stored.
+//
+// Redis may still hold an expired value, for example from a release that gave it a longer TTL. A read with a loader treats
+// that value as a miss, once StaleWhileRevalidate has passed too. The options of an expired value have both NoStore and a negative TTL.
 func For(d time.Duration) EntryOptions {
 	if d < expiry.MinTTL {
-		return EntryOptions{NoStore: true}
+		return EntryOptions{TTL: min(d, -1), NoStore: true}
 	}
 	return EntryOptions{TTL: d}
 }
@@ -249,6 +253,9 @@ type FailSafe struct {
 	// RetryAfter is how long after a failure this node does not call the loader for that key. Meanwhile reads get the last good value,
 	// or the failure if they use Fresh, MaxStaleness or BypassL1. Redis is still read. With RequireKeyTracking, the pause
 	// does not apply while Redis cannot confirm the value. Default 0: every read tries.
+	//
+	// A timeout after the deadline of the reader that started the load may be that reader's own. It starts the pause only if
+	// the key's previous load has failed too, and reads with Fresh, MaxStaleness or BypassL1 still call the loader.
 	RetryAfter time.Duration
 }
 
