@@ -11,7 +11,8 @@ import (
 
 // Translate implements peers.News.
 func (l *listener) Translate(key string) {
-	if !l.beginTranslation() {
+	// The node subscribes before it has servers. Until then it ignores messages, like those from before its start.
+	if !l.opened.Load() || !(*Node)(l).Begin() {
 		return
 	}
 	defer l.Work.End()
@@ -35,20 +36,3 @@ func (l *listener) isLoaded(key string) bool {
 	}
 	return false
 }
-
-// TranslateEverything implements peers.News. It spares the caches whose items no loader would restore.
-func (l *listener) TranslateEverything() {
-	if l.NoRedis || !l.beginTranslation() {
-		return
-	}
-	defer l.Work.End()
-	for c := range l.Caches.typed {
-		if c.Supply.MaySweep() {
-			l.Remote.QueueSweep(c.Prefix, l.Caches.prefixesUnder(c.Prefix))
-		}
-	}
-}
-
-// beginTranslation is Node.Begin for a message handler. The node subscribes before it has servers, and ignores the
-// messages until then like those from before its start.
-func (l *listener) beginTranslation() bool { return l.opened.Load() && (*Node)(l).Begin() }

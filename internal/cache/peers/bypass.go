@@ -40,11 +40,9 @@ func (l *Link) askBypasses() {
 	l.later(&l.question, func(ctx context.Context) error { return l.publish(ctx, announcementAskBypass, nil) })
 }
 
-// answerBypasses tells the known settings, if there are any. A node without Redis always answers one with Redis: see
-// translateLoss.
-func (l *Link) answerBypasses(asker senderKind) {
-	mixed := l.NoRedis && asker == withRedis
-	if mixed || len(l.News.Bypasses()) > 0 {
+// answerBypasses tells the known settings, if there are any.
+func (l *Link) answerBypasses() {
+	if len(l.News.Bypasses()) > 0 {
 		l.later(&l.answer, func(ctx context.Context) error { return l.TellBypasses(ctx, l.News.Bypasses()) })
 	}
 }

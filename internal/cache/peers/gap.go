@@ -27,9 +27,6 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 		}
 		return
 	}
-	if gap.MustFlush() {
-		l.translateLoss()
-	}
 	switch {
 	case !gap.MustFlush():
 	case l.NoRedis || !l.Source:

@@ -57,8 +57,6 @@ type News interface {
 	// Translate precedes Announced if only one of the two nodes has Redis: see mixed.go. A node with Redis deletes the
 	// item there. A node without Redis maps the Redis key of a tagged item to its own.
 	Translate(key string)
-	// TranslateEverything is Translate for all keys. It precedes a flush of L1.
-	TranslateEverything()
 }
 
 // A Link connects a node to the others over a bus. There are two kinds:
@@ -77,7 +75,7 @@ type Link struct {
 	question, answer throttle // about the bypasses
 	writers          writers  // of the subscription's goroutine
 
-	writerWithoutRedis, unknownWriter, untranslatedLoss sighting // see mixed.go
+	writerWithoutRedis, unknownWriter sighting // see mixed.go
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
@@ -133,10 +131,10 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 	if m.Version != announcementVersion {
 		return false
 	}
-	translates := l.translates(kindOf(m))
 	switch m.Type {
 	case announcementKeys:
 		l.noteWrite(m)
+		translates := l.translates(kindOf(m))
 		keys, err := decodeKeys(m.Payload)
 		for _, key := range keys {
 			if translates {
@@ -147,9 +145,6 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 		return err == nil
 	case announcementEverything:
 		l.noteWrite(m)
-		if translates {
-			l.News.TranslateEverything()
-		}
 		l.News.ForgetAll(servers.FlushManual)
 	case announcementBypass:
 		var settings map[string]Bypass
@@ -157,9 +152,8 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 			return false
 		}
 		l.News.Adopt(settings)
-		l.noteAnswer(kindOf(m))
 	case announcementAskBypass:
-		l.answerBypasses(kindOf(m))
+		l.answerBypasses()
 	default:
 		return false
 	}

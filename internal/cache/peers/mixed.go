@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // While a fleet gains or loses Redis, some of its nodes have Redis and others have none. A write of a node without
 // Redis leaves the old value there. So each message says whether its sender has Redis, and a receiver of the other kind
-// translates it: see News.
+// translates its keys: see News. A flush and a gap name no keys, so they delete nothing in Redis.
 //
 // Older releases and other programs do not say it. Their keys must stay in Redis, because the sender may have just set
 // the only copy. Such writes are only reported.
@@ -51,8 +50,8 @@ func (l *Link) translates(sender senderKind) bool {
 const mixedFor = 10 * time.Minute
 
 const (
-	reasonWithoutRedis = "a node without Redis writes, and this node deletes those keys in Redis if their cache has a loader: " +
-		"give all nodes the same Options.Redis"
+	reasonWithoutRedis = "a node without Redis writes, and Redis keeps the old values after its Flush, " +
+		"its InvalidatePrefix or a lost message: give all nodes the same Options.Redis, and then call Clear"
 	reasonUnknown = "an older release or another program writes, and Redis keeps the old values if that writer has no Redis: " +
 		"see \"Adding Redis to a fleet\" in docs/transports.md"
 )
@@ -77,33 +76,6 @@ func (s *sighting) isRecent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Now().Before(s.until)
-}
-
-// take is isRecent, and forgets the sighting.
-func (s *sighting) take() (recent bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	recent = time.Now().Before(s.until)
-	s.until = time.Time{}
-	return recent
-}
-
-// translateLoss handles lost messages, whose writes Redis may lack. If no writer without Redis is known, the answers to
-// the question that follows each loss decide: every node without Redis gives one.
-func (l *Link) translateLoss() {
-	if l.writerWithoutRedis.isRecent() {
-		l.News.TranslateEverything()
-	} else if !l.NoRedis {
-		l.untranslatedLoss.renew()
-	}
-}
-
-// noteAnswer takes an answer about bypasses.
-func (l *Link) noteAnswer(sender senderKind) {
-	if sender == withoutRedis && l.untranslatedLoss.take() {
-		l.News.TranslateEverything()
-		l.News.ForgetAll(servers.FlushGap)
-	}
 }
 
 // noteWrite reports a write that may not have reached this node's Redis.

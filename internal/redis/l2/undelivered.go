@@ -112,15 +112,6 @@ func (r *Store) QueueDelete(key string) (queued bool) {
 // QueueInvalidation queues the deletion of a key that a node without Redis has written.
 func (r *Store) QueueInvalidation(key string) { r.Undelivered.enqueue(pendingKey{remaining: 1}, key) }
 
-// QueueSweep queues the deletion of all keys under a prefix, except those under the spared prefixes.
-func (r *Store) QueueSweep(prefix string, spared []string) {
-	u := &r.Undelivered
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.addPrefix(prefix, spared)
-	u.start()
-}
-
 // QueueLookup queues, under a name, the deletion of the key that find will return. It reports false if that is lost.
 func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
 	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)

@@ -36,8 +36,6 @@ func TestWriteOfANodeWithoutRedisReachesRedis(t *testing.T) {
 		"Set":        func(ctx context.Context, _ fleetNode, c cache) error { return c.Set(ctx, "k", "new") },
 		"Invalidate": func(ctx context.Context, n fleetNode, _ cache) error { return n.Invalidate(ctx, Prefix+"k") },
 		"Forget":     func(ctx context.Context, n fleetNode, _ cache) error { return n.Forget(ctx, Prefix+"k") },
-		"prefix":     func(ctx context.Context, n fleetNode, _ cache) error { return n.InvalidatePrefix(ctx, Prefix) },
-		"Flush":      func(ctx context.Context, n fleetNode, _ cache) error { return n.Flush(ctx) },
 	} {
 		inMixedFleets(t, name, func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
 			writes, reads := StringCache(t, old.Client, f.source.Load), StringCache(t, upgraded.Client, f.source.Load)
@@ -81,36 +79,35 @@ func TestTaggedWritesCrossAMixedFleet(t *testing.T) {
 	}
 }
 
-func TestLostWriteOfANodeWithoutRedisReachesRedis(t *testing.T) {
+// A gap and a flush name no keys. The operator learns of the mixed fleet, and calls Clear after the rollout.
+func TestMixedFleetDeletesNoUnnamedKey(t *testing.T) {
 	t.Parallel()
-	inMixedFleets(t, "gap", func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
-		reads := StringCache(t, upgraded.Client, f.source.Load)
-		Check(t, old.Invalidate(t.Context(), Prefix+"other"))
-		Warm(t, reads, "k", "old")
-		f.source.Set("k", "new")
-		upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
-		time.Sleep(Bound)
-		Want(t, reads, "k", "new")
-	})
-	inMixedFleets(t, "the first write", func(t *testing.T, f *boundedFleet, _, upgraded fleetNode) {
-		reads := StringCache(t, upgraded.Client, f.source.Load)
-		Warm(t, reads, "k", "old")
-		f.source.Set("k", "new")
-		upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
-		time.Sleep(time.Second)
-		Want(t, reads, "k", "new")
-	})
+	for name, event := range map[string]func(ctx context.Context, old, upgraded fleetNode) error{
+		"Flush":  func(ctx context.Context, old, _ fleetNode) error { return old.Flush(ctx) },
+		"prefix": func(ctx context.Context, old, _ fleetNode) error { return old.InvalidatePrefix(ctx, "geo:") },
+		"gap": func(ctx context.Context, old, upgraded fleetNode) error {
+			defer upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
+			defer synctest.Wait()
+			return old.Invalidate(ctx, Prefix+"other")
+		},
+	} {
+		inMixedFleets(t, name, func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+			Warm(t, StringCache(t, upgraded.Client, f.source.Load), "k", "old")
+			Check(t, event(t.Context(), old, upgraded))
+			time.Sleep(time.Second)
+			if _, ok := Stored(t, f.redis, Prefix+"k"); !ok {
+				t.Error("Redis has lost the item")
+			}
+			Mentions(t, errors.New(upgraded.Health().Reason), "mixed", "a node without Redis", "Clear")
+		})
+	}
 }
 
-// The fleet had no node without Redis when the messages were lost.
-func TestLossInAFleetWithRedisDeletesNothing(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		f := newBoundedFleet(StartRedis(t))
-		_, reader, _, reads := f.pair(t, func(*nearcache.Options) {})
-		Warm(t, reads, "k", "old")
-		reader.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
-		time.Sleep(time.Second)
-		f.open(t, withoutRedis)
+func TestGapBesideAnIdleNodeWithoutRedisDeletesNothing(t *testing.T) {
+	t.Parallel()
+	inMixedFleets(t, "gap", func(t *testing.T, f *boundedFleet, _, upgraded fleetNode) {
+		Warm(t, StringCache(t, upgraded.Client, f.source.Load), "k", "old")
+		upgraded.link.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
 		time.Sleep(time.Second)
 		if _, ok := Stored(t, f.redis, Prefix+"k"); !ok {
 			t.Error("Redis has lost the item")
