@@ -42,7 +42,7 @@ func (f *fleet) audit(ctx context.Context) error {
 	}
 	all.Wait()
 	f.journal.note("audit is over")
-	return errors.Join(failures...)
+	return errors.Join(errors.Join(failures...), f.bystanders.check(ctx))
 }
 
 func (f *fleet) auditNode(ctx context.Context, n *node) error {

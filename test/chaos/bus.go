@@ -72,6 +72,10 @@ func startBusFleet(ctx context.Context, seed uint64, onViolation func(oracle.Vio
 	if f.direct, err = newDirect(f); err != nil {
 		return f, err
 	}
+	f.bystanders.redis = f.outsider
+	if err := f.bystanders.plant(ctx); err != nil {
+		return f, err
+	}
 	f.writers = &writers{oracle: f.oracle, source: f.source, redis: f.outsider, nodesOnly: true}
 	if err := f.writers.fill(ctx); err != nil {
 		return f, err
@@ -193,6 +197,8 @@ func (f *fleet) busSummary() (summary string, violations uint64) {
 		violations += counts.Violations[rule]
 		fmt.Fprintf(&b, "  %-20v %d\n", rule, counts.Violations[rule])
 	}
+	violations += f.bystanders.harmed.Load()
+	b.WriteString(f.bystanders.summary())
 	fmt.Fprintln(&b, "\n"+result(counts.Reads, f.injected(), violations, groups, f.seed))
 	return b.String(), violations
 }

@@ -136,7 +136,7 @@ var onServer = []namedFault{
 		f.primary().Kill()
 		return func(ctx context.Context) error { return f.started(ctx, f.primary().Restart(ctx)) }, nil
 	}},
-	{"server killed, data lost", func(_ context.Context, f *fleet, _ event) (func(context.Context) error, error) {
+	{"server killed, data lost", lossy(func(_ context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		loss := f.oracle.BeginLoss()
 		f.primary().Kill()
 		return func(ctx context.Context) error {
@@ -147,7 +147,7 @@ var onServer = []namedFault{
 			}
 			return f.writers.restock(ctx)
 		}, nil
-	}},
+	})},
 	{"server shut down", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		if err := f.primary().Shutdown(ctx); err != nil {
 			return nil, err
@@ -157,12 +157,12 @@ var onServer = []namedFault{
 	{"data reloaded", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		return nil, f.do(ctx, "DEBUG", "RELOAD")
 	}},
-	{"FLUSHALL", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
+	{"FLUSHALL", lossy(func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 		loss := f.oracle.BeginLoss()
 		err := f.do(ctx, "FLUSHALL", []string{"SYNC", "ASYNC"}[e.Dice%2])
 		loss.End(err == nil)
 		return f.writers.restock, err
-	}},
+	})},
 	{"FLUSHDB of another database", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		option := f.primary().AdminOption()
 		option.SelectDB = 1
@@ -173,7 +173,7 @@ var onServer = []namedFault{
 		defer client.Close()
 		return nil, client.Do(ctx, client.B().Flushdb().Build()).Error()
 	}},
-	{"eviction", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
+	{"eviction", lossy(func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 		info, err := f.primary().Command(ctx, "INFO", "memory").ToString()
 		if err != nil {
 			return nil, err
@@ -190,8 +190,9 @@ var onServer = []namedFault{
 		}
 		policy := []string{"allkeys-lru", "allkeys-random", "allkeys-lfu"}[e.Dice%3]
 		return heal, f.do(ctx, "CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", strconv.Itoa(used-used/16))
-	}},
+	})},
 	{"tracking table full", fillTrackingTable},
+	{"server killed, queue full", overflowQueue},
 	{"output buffer limit", func(ctx context.Context, f *fleet, _ event) (func(context.Context) error, error) {
 		heal := func(ctx context.Context) error {
 			return f.do(ctx, "CONFIG", "SET", "client-output-buffer-limit", "normal 0 0 0")

@@ -42,6 +42,7 @@ type fleet struct {
 	outside    *wire       // of who is no node; nil if the name never moves
 	outsider   rueidis.Client
 	direct     *direct
+	bystanders bystanders
 	writers    *writers
 	commits    *commits
 	bulkPicker *picker
@@ -108,6 +109,10 @@ func startFleet(
 		return f, err
 	}
 	if f.direct, err = newDirect(f); err != nil {
+		return f, err
+	}
+	f.bystanders.redis = f.outsider
+	if err := f.bystanders.plant(ctx); err != nil {
 		return f, err
 	}
 	if f.directory, err = os.MkdirTemp("", "chaos-"); err != nil {

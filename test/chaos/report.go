@@ -82,7 +82,7 @@ func (f *fleet) violations() (n uint64) {
 	for _, count := range f.broken() {
 		n += count
 	}
-	return n
+	return n + f.bystanders.harmed.Load()
 }
 
 // broken counts the violations by rule.
@@ -168,6 +168,7 @@ func (f *fleet) summary(took time.Duration, seed uint64) string {
 	for _, rule := range oracle.Rules() {
 		fmt.Fprintf(&b, "  %-20v %d\n", rule, broken[rule])
 	}
+	b.WriteString(f.bystanders.summary())
 	fmt.Fprintln(&b, "\n"+result(counts.Reads, f.injected(), f.violations(), groups, seed))
 	return b.String()
 }

@@ -56,6 +56,8 @@ type topologyFleet struct {
 	counts   map[string]int
 	journal  journal
 
+	bystanders bystanders
+
 	looked, followed atomic.Uint64 // how often a node was looked at during the faults, and followed a replica
 }
 
@@ -132,6 +134,10 @@ func (f *topologyFleet) start(ctx context.Context) error {
 	}
 	f.writers = &writers{oracle: f.oracle, redis: outsider}
 	if err := f.writers.restock(ctx); err != nil {
+		return err
+	}
+	f.bystanders.redis = outsider
+	if err := f.bystanders.plant(ctx); err != nil {
 		return err
 	}
 	for id, bound := range topologyBounds {
@@ -342,7 +348,7 @@ func (f *topologyFleet) audit(ctx context.Context) error {
 		all.Go(func() { failures[i] = n.audit(ctx, f.oracle) })
 	}
 	all.Wait()
-	return errors.Join(failures...)
+	return errors.Join(errors.Join(failures...), f.bystanders.check(ctx))
 }
 
 // audit has fresh reads answer for every key, and reads the views after a fence.
@@ -394,7 +400,7 @@ func (f *topologyFleet) violations() (n uint64) {
 	for _, count := range f.oracle.Counts().Violations {
 		n += count
 	}
-	return n
+	return n + f.bystanders.harmed.Load()
 }
 
 func (f *topologyFleet) summary(took time.Duration) string {
@@ -419,6 +425,7 @@ func (f *topologyFleet) summary(took time.Duration) string {
 	for _, rule := range oracle.Rules() {
 		fmt.Fprintf(&b, "  %-20v %d\n", rule, counts.Violations[rule])
 	}
+	b.WriteString(f.bystanders.summary())
 	faults := 0
 	for _, n := range f.counts {
 		faults += n
@@ -522,6 +529,9 @@ func (d clusterDeployment) faults() []topologyFault {
 			})
 		}},
 		topologyFault{"slots moved without their keys", func(ctx context.Context, f *topologyFleet) error {
+			if err := f.bystanders.check(ctx); err != nil {
+				return err
+			}
 			loss := f.oracle.BeginLoss()
 			err := d.slots(ctx, f, 5, func(slot int, from, to *redistest.Server) error {
 				if err := d.StealSlot(ctx, slot, to); err != nil {
@@ -534,7 +544,7 @@ func (d clusterDeployment) faults() []topologyFault {
 				err = d.AwaitStable(ctx)
 			}
 			loss.End(false)
-			return errors.Join(err, f.writers.restock(ctx))
+			return errors.Join(err, f.writers.restock(ctx), f.bystanders.plant(ctx))
 		}},
 		topologyFault{"failover", func(ctx context.Context, f *topologyFleet) error {
 			primary, replica, err := d.primary(ctx, f.pick.rng)

@@ -84,6 +84,9 @@ var guarantees = []guarantee{
 	// check_markers.go
 	{name: "NoMarkers stores only values", ofWhole: checkOnlyValues},
 
+	// bystanders.go
+	{name: "only named keys are deleted", ofWhole: checkBystanders},
+
 	// counter.go
 	{name: "no increment is lost", ofWhole: checkCounter},
 

@@ -85,6 +85,12 @@ var mutants = map[string]mutant{
 	"deleted data stays deleted": {overwritten(step{do: remove, node: 1}, 1100*ms, "FailSafe"), returnFirst(1)},
 	"values expire":              {repeated(1100 * ms), returnFirst(3)},
 
+	// The Clear of one cache excuses nothing under the prefix of the other.
+	"only named keys are deleted": {
+		scenario{steps: []step{{do: getItem}, {do: clearCache, cache: 1}}},
+		func(h *history, _ []*read) { h.harmed = append(h.harmed, bystanders[0]) },
+	},
+
 	"a live node's load is not repeated":  {behindSlowLoad(step{do: getItem}, 1200*ms), loadBeside(1, 600*ms)},
 	"an extra attempt only adds a chance": {behindSilentNode, failEarly(1, 700*ms)},
 	"a loaded value is not withheld":      {stalledAt(20 * ms), timeOut(0)},

@@ -49,7 +49,15 @@ func (w *world) happen(s step) {
 		}
 		hold(n.id, func() { stall(kinds) }, func() { stall(memoryredis.None) })
 	case cut, cutLink:
-		hold(n.id, func() { n.route.Refuse(kinds); n.route.Cut(kinds); n.busRoute.cut() }, func() { n.route.Refuse(memoryredis.None); n.busRoute.mend(!s.trimmed) })
+		begin := func() {
+			n.route.Refuse(kinds)
+			n.route.Cut(kinds)
+			n.busRoute.cut()
+			if s.overflows {
+				w.startCaller(func() { w.overflowQueue(n) })
+			}
+		}
+		hold(n.id, begin, func() { n.route.Refuse(memoryredis.None); n.busRoute.mend(!s.trimmed) })
 	case fillRedis:
 		w.beginEvent(refusal, everyNode)
 		hold(everyNode, func() { w.redisServer.SetFull(true) }, func() { w.redisServer.SetFull(false) })

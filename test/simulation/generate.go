@@ -18,7 +18,7 @@ var scenarios = rapid.Custom(func(t *rapid.T) scenario {
 		episode = style.race
 	}
 	episodes := rapid.SliceOfN(rapid.Custom(episode), 1, 4).Draw(t, "episodes")
-	return scenario{options, drawSides(t, slices.Concat(episodes...))}
+	return scenario{options, drawOverflows(t, drawSides(t, slices.Concat(episodes...)))}
 })
 
 // draw picks one of the choices. Shrinking moves toward the first. rapid favors both ends of a range, so the range spans the choices many times.

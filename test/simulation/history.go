@@ -43,6 +43,7 @@ type history struct {
 	mirrorFetches []mirrorFetch
 	stats         []nearcache.Stats // by node, at the end; nil if a node did not start
 	leaks         []string
+	harmed        []bystander // at the end
 }
 
 // of returns the history with the settings of one cache.

@@ -39,6 +39,8 @@ type step struct {
 	every   time.Duration // the time between their starts
 	lasts   time.Duration // how long a fault or a setting stays
 	trimmed bool          // after a cut under RequireBus, the broker does not replay what the node has missed
+
+	overflows bool // during a cut, the node's queue of pending invalidations overflows
 }
 
 const (
@@ -177,6 +179,7 @@ func (s step) String() string {
 	duration("every", s.every)
 	duration("lasts", s.lasts)
 	add(s.trimmed, "trimmed: %v", true)
+	add(s.overflows, "overflows: %v", true)
 	return "{" + strings.Join(fields, ", ") + "}"
 }
 

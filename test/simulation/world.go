@@ -92,6 +92,7 @@ func inBubble(t *testing.T, f func(*testing.T)) (leaked bool) {
 
 // open starts the nodes, and reports whether all became ready.
 func (w *world) open() bool {
+	w.plantBystanders()
 	w.redisServer.Disable(w.disabled...)
 	for id := range w.nodes {
 		if err := w.openNode(id); err != nil {
@@ -237,12 +238,13 @@ func (w *world) close() {
 	}
 	scan, _ := w.redisServer.Do("SCAN", "0")
 	for _, key := range scan.([]any)[1].([]any) {
-		if ttl, _ := w.redisServer.Do("PTTL", key.(string)); ttl == int64(-1) {
+		if ttl, _ := w.redisServer.Do("PTTL", key.(string)); ttl == int64(-1) && !isBystander(key.(string)) {
 			leaks = append(leaks, fmt.Sprintf("the key %q has no TTL", key))
 		}
 	}
+	harmed := w.harmedBystanders()
 	w.redisServer.Close()
-	w.record(func(moment) { w.h.leaks = leaks })
+	w.record(func(moment) { w.h.leaks, w.h.harmed = leaks, harmed })
 }
 
 // contextFor returns the context of a call. It carries the call, so that a loader knows its caller.
