@@ -82,10 +82,10 @@ type LinkStats struct {
 // UndeliveredStats describes the invalidations that Redis did not accept at once.
 type UndeliveredStats struct {
 	Keys      int       `json:"keys"`      // pending now
-	Prefixes  int       `json:"prefixes"`  // pending now: those of InvalidatePrefix, and caches with too many pending keys
+	Prefixes  int       `json:"prefixes"`  // pending now: those of InvalidatePrefix, and flushes that wait for the bus
 	Since     time.Time `json:"since"`     // when the oldest pending one was queued; zero if there is none
 	Delivered uint64    `json:"delivered"` // late, since Open
-	Lost      uint64    `json:"lost"`      // since Open, because too many were pending in a cache that no loader restores in full
+	Lost      uint64    `json:"lost"`      // since Open, because the queue was full
 }
 
 // RecencyStats counts the hits that were reported to Redis, so that it does not evict the most read keys. Nothing is reported unless

@@ -38,7 +38,7 @@ func (d *Deleter) DeletePrefix(ctx context.Context, prefix string) error {
 	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
 	d.node.flushUnder(prefix, servers.FlushManual)
 	err := d.remote.RunDetached(ctx, func(ctx context.Context) error {
-		if err := d.remote.Scanner.EmptyPrefix(ctx, prefix, times, nil); err != nil {
+		if err := d.remote.Scanner.EmptyPrefix(ctx, prefix, times); err != nil {
 			queue.DeliverLater()
 			return err
 		}

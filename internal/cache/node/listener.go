@@ -82,11 +82,3 @@ func (l *listener) PrefixOf(key string) string {
 	}
 	return ""
 }
-
-func (l *listener) CacheOf(key string) (prefix string, others []string, maySweep bool) {
-	c := l.Caches.holder(key)
-	if c == nil || c.Typed == nil {
-		return "", nil, false
-	}
-	return c.Prefix, l.Caches.prefixesUnder(c.Prefix), c.Supply.MaySweep()
-}

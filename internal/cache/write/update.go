@@ -120,7 +120,6 @@ func (w *Writer) swap(
 	ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded,
 ) (bool, error) {
 	if w.Store == nil {
-		w.Supply.NoteSetAlone()
 		return w.replace(ctx, key, old, s.Setting)
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))

@@ -197,7 +197,6 @@ func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Val
 }
 
 func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
-	w.Supply.NoteSetAlone()
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
@@ -220,7 +219,6 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 }
 
 func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
-	w.Supply.NoteSetAlone()
 	var failures Failures
 	left := ctx.Done()
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {

@@ -162,7 +162,8 @@ func (b onBus) publish(send func() error, queue func()) (err error) {
 // publishPending is deletePending for announcements. Its timeout grows with the wait, so that a slow broker gets them too.
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
-	keys, prefixes, _ := u.ready()
+	keys := slices.Concat(slices.Collect(u.readyKeys)...) // few large messages cost a slow broker less
+	prefixes, _ := u.readyPrefixes()
 	timeout := u.store.RemoteTimeout + time.Since(u.since)
 	if len(keys) > 0 {
 		err = b.nodes.Announce(ctx, lists.Map(keys, func(d deletion) string { return d.name }), timeout)
@@ -176,8 +177,8 @@ func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err 
 	if len(prefixes) > 0 {
 		err = b.flushNodes(ctx, timeout)
 		if err == nil {
-			for prefix, p := range prefixes {
-				u.CompletePrefix(prefix, p.version)
+			for prefix, version := range prefixes {
+				u.CompletePrefix(prefix, version)
 			}
 			progress = true
 		}

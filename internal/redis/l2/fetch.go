@@ -55,8 +55,6 @@ type Caches interface {
 	Emptied(chosen func(prefix string) bool) []Emptied
 	// PrefixOf returns the prefix of a key's cache, or "".
 	PrefixOf(key string) string
-	// CacheOf returns the prefix of a key's cache, the prefixes of the caches nested in it, and whether all its items may be deleted.
-	CacheOf(key string) (prefix string, nested []string, maySweep bool)
 }
 
 // New returns the Store of a client.
@@ -69,6 +67,7 @@ func New(config Config) *Store {
 		u.store, u.keys, u.prefixes = r, make(map[string]*pendingKey), make(map[string]*pendingPrefix)
 		u.markers, u.inFlight = make(map[string]*pendingMarker), make(map[string]*inFlightKey)
 	}
+	r.Undelivered.limit, r.Unannounced.limit = deletionLimit, announcementLimit
 	r.Undelivered.send = r.Undelivered.deletePending
 	return r
 }

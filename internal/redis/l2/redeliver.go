@@ -22,14 +22,20 @@ const (
 	lastPause    = 500 * time.Millisecond
 	blockedPause = time.Second // replaces lastPause while Redis refuses the deletions
 
-	// deniedPause is how long a deletion is skipped after an ACL error: see ready.
+	// deniedPause is how long a deletion is skipped after an ACL error: see readyKeys.
 	deniedPause = 30 * time.Second
+
+	// longQueue is the length from which a new key no longer ends the pause. While one shard is down, each pass visits
+	// all keys, so a pass for each new key would take quadratic time.
+	longQueue = 10_000
 )
 
 // start starts or wakes the redelivery loop. The caller holds the lock.
 func (u *Undelivered) start() {
 	if u.ended != nil {
-		u.wake.Give()
+		if len(u.keys) < longQueue {
+			u.wake.Give()
+		}
 		return
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -51,8 +57,8 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	for backoff := (background.Backoff{Min: firstPause}); ; {
 		last := u.IsClosing() // nothing is queued after the start of this pass
 		attempts = append(attempts, u.takeAttempts()...)
-		u.logLost()
 		progress, blocked, err := u.send(forAttempts(ctx, attempts))
+		u.logLoss()
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
 			u.warned = true // the error that queued a deletion is not logged: it may only say that the caller left
 			u.store.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
@@ -84,39 +90,63 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	}
 }
 
-// ready returns what a pass sends, and the ACL error for which it skips a prefix. Of the recently denied keys it returns one per
-// cache. That is enough to notice a new permission, and complete then makes all of them ready.
-func (u *Undelivered) ready() (keys []deletion, prefixes map[string]pendingPrefix, denied error) {
+// skips reports whether a pass leaves out what the ACL has denied at that time.
+func (u *Undelivered) skips(denied time.Time) bool {
+	return !denied.IsZero() && !u.IsClosing() && time.Since(denied) < deniedPause
+}
+
+// readyKeys yields the keys that a pass sends, in batches, which may be empty. It holds the lock only while it collects
+// one batch. A key that is queued meanwhile may be left to the next pass.
+//
+// Of the recently denied keys it yields one per cache. That is enough to notice a new permission, and complete then
+// makes all of them ready.
+func (u *Undelivered) readyKeys(yield func([]deletion) bool) {
+	var batch []deletion
+	visited, tried := 0, make(map[string]bool)
 	u.mu.Lock()
-	defer u.mu.Unlock()
-	recent := func(t time.Time) bool { return !u.IsClosing() && time.Since(t) < deniedPause }
-	tried := make(map[string]bool)
-	for name, p := range u.keys {
-		if recent(p.denied) {
+	for name, p := range u.keys { // a map may change between the steps of a range
+		ready := true
+		if u.skips(p.denied) {
 			cache := u.store.Caches.PrefixOf(name)
-			if tried[cache] {
-				continue
-			}
+			ready = !tried[cache]
 			tried[cache] = true
 		}
-		keys = append(keys, deletion{name, p.version, p.find})
-	}
-	for prefix, p := range u.prefixes {
-		if recent(p.denied) {
-			denied = u.blocked
-		} else {
-			lists.Put(&prefixes, prefix, *p)
+		if ready {
+			batch = append(batch, deletion{name, p.version, p.find})
+		}
+		if visited++; visited%batchKeys == 0 {
+			u.mu.Unlock()
+			if !yield(batch) {
+				return
+			}
+			batch = nil
+			u.mu.Lock()
 		}
 	}
-	return keys, prefixes, denied
+	u.mu.Unlock()
+	yield(batch)
+}
+
+// readyPrefixes returns the versions of the prefixes that a pass sends, and the ACL error for which it skips one.
+func (u *Undelivered) readyPrefixes() (versions map[string]int, denied error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for prefix, p := range u.prefixes {
+		if u.skips(p.denied) {
+			denied = u.blocked
+		} else {
+			lists.Put(&versions, prefix, p.version)
+		}
+	}
+	return versions, denied
 }
 
 // deletePending is one pass against Redis. It reports whether Redis accepted anything, the value for Undelivered.blocked, and the last error.
 func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked, failure error) {
 	r := u.store
-	keys, prefixes, blocked := u.ready()
+	prefixes, blocked := u.readyPrefixes()
 	down := make(map[*servers.Server]bool)
-	for batch := range slices.Chunk(keys, batchKeys) {
+	for batch := range u.readyKeys {
 		batch = slices.DeleteFunc(batch, func(d deletion) bool { return down[r.Servers.Of("", d.name)] })
 		for i, err := range r.Pending.deliver(ctx, batch) {
 			switch name := batch[i].name; {
@@ -129,15 +159,18 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 				failure, down[r.Servers.Of("", name)] = err, true
 			}
 		}
+		if allDown := len(down) > 0 && !r.Servers.Slotted(); allDown || ctx.Err() != nil {
+			break
+		}
 	}
 	if len(down) > 0 {
 		return progress, nil, failure
 	}
-	for prefix, p := range prefixes {
-		switch err := r.Scanner.EmptyPrefix(ctx, prefix, p.version, p.spared); {
+	for prefix, version := range prefixes {
+		switch err := r.Scanner.EmptyPrefix(ctx, prefix, version); {
 		case err == nil:
 			_ = r.Swept(ctx) // it is queued after a failure
-			u.CompletePrefix(prefix, p.version)
+			u.CompletePrefix(prefix, version)
 			progress = true
 		case reply.IsDenied(err):
 			blocked, failure = err, err
@@ -184,21 +217,6 @@ func (u *Undelivered) hasMarkers() bool {
 	return len(u.markers) > 0
 }
 
-// logLost logs that deletions were lost since the last call. It logs without the lock, because a log handler may call Stats.
-func (u *Undelivered) logLost() {
-	var prefix *string
-	u.mu.Lock()
-	if u.lostPrefix != nil && u.lostLog.Allow(time.Second) {
-		prefix, u.lostPrefix = u.lostPrefix, nil
-	}
-	u.mu.Unlock()
-	if prefix != nil {
-		u.store.Logger.Error("nearcache: an invalidation is lost: too many are pending, and no loader would restore all items of the cache",
-			slog.String("prefix", *prefix), slog.Uint64("lost_total", u.lost.Load()),
-			slog.Uint64("lost since Open", u.lost.Load())) // for older log queries
-	}
-}
-
 // stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer tracks it.
 func (u *Undelivered) stopIfEmpty() bool {
 	u.mu.Lock()
@@ -206,7 +224,7 @@ func (u *Undelivered) stopIfEmpty() bool {
 	if len(u.keys)+len(u.prefixes)+len(u.markers) == 0 && u.warned {
 		after := time.Since(u.since)
 		u.warned = false
-		u.mu.Unlock() // see logLost
+		u.mu.Unlock() // see logLoss
 		u.store.Logger.Info("nearcache: all pending invalidations are delivered",
 			slog.Uint64("delivered_total", u.delivered.Load()), slog.Duration("after", after),
 			slog.Uint64("delivered since Open", u.delivered.Load())) // for older log queries
@@ -216,12 +234,17 @@ func (u *Undelivered) stopIfEmpty() bool {
 		return false
 	}
 	u.stop()
+	u.loss.queueDrained()
+	u.keys = make(map[string]*pendingKey) // a map keeps the memory of its largest size
 	u.since, u.ended = time.Time{}, nil
 	return true
 }
 
 // IsClosing reports whether Close has begun.
 func (u *Undelivered) IsClosing() bool { return u.closing.Load() }
+
+// namedKeys is how many pending keys the error of Close names.
+const namedKeys = 10
 
 // Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Everything gets one
 // attempt even after ctx has ended, and denied deletions get no more. Nothing is awaited beyond the end of grace.
@@ -248,7 +271,14 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 	if left == 0 {
 		return nil
 	}
-	examples := append(slices.Sorted(maps.Keys(u.prefixes)), slices.Sorted(maps.Keys(u.keys))[:min(10, len(u.keys))]...)
+	examples := slices.Collect(maps.Keys(u.prefixes))
+	for key := range u.keys {
+		if len(examples) == len(u.prefixes)+namedKeys {
+			break
+		}
+		examples = append(examples, key)
+	}
+	slices.Sort(examples)
 	return fmt.Errorf("nearcache: %d invalidations are still pending, and other nodes may read stale values under %.200q: %w",
 		left, examples, cmp.Or(background.Cause(ctx), u.blocked))
 }

@@ -33,22 +33,20 @@ func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, er
 	return removed, err
 }
 
-// EmptyPrefix deletes the keys under a prefix on all servers, except those under the spared prefixes. The caller then calls Swept.
+// EmptyPrefix deletes the keys under a prefix on all servers. The caller then calls Swept.
 // It resumes the earlier attempts for that version of the pending prefix.
-func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int, spared []string) error {
+func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int) error {
 	if !sc.store.hasRedis() {
 		return nil
 	}
-	emptied := func(p string) bool {
-		return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) && !lists.UnderOneOf(p, spared)
-	}
+	emptied := func(p string) bool { return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) }
 	// Tombstones drop the last good values of all nodes, so a resumed attempt writes them only if it reaches new slots.
 	markBefore := sync.OnceValue(func() error { return sc.store.Tombstones.WriteForPrefixes(ctx, emptied) })
 	sweep := Sweep{Prefix: prefix, Covered: sc.store.Undelivered.sweptSlots(prefix), Delete: func(batch Batch) error {
 		if err := markBefore(); err != nil {
 			return err
 		}
-		return sc.unlinkChosen(ctx, batch, func(key string) bool { return !lists.UnderOneOf(key, spared) && !IsTombstone(key) })
+		return sc.unlinkChosen(ctx, batch, func(key string) bool { return !IsTombstone(key) })
 	}}
 	if sweep.Covered.Empty() && markBefore() != nil {
 		return markBefore()

@@ -17,10 +17,10 @@ import (
 // Waiting describes the invalidations that Redis did not accept at once.
 type Waiting struct {
 	Keys      int       // pending now
-	Prefixes  int       // pending now: those of InvalidatePrefix, and caches that had too many pending keys
+	Prefixes  int       // pending now: those of InvalidatePrefix, and flushes that wait for the bus
 	Since     time.Time // when the queue stopped being empty; zero if nothing is pending
 	Delivered uint64    // late, since Open
-	Lost      uint64    // since Open, because a cache that may not be swept had too many pending keys
+	Lost      uint64    // since Open, because the queue was full
 }
 
 // Undelivered is the queue of pending deletions. Every failed write becomes a deletion: a late deletion costs at most a load,
@@ -29,10 +29,11 @@ type Undelivered struct {
 	Waiting atomic.Int64 // entries of the four maps; while it is 0, reads and writes check nothing else
 
 	store           *Store
+	limit           queueLimit
 	send            func(context.Context) (progress bool, blocked, err error) // one pass over the queue
 	delivered, lost atomic.Uint64
 	closing         atomic.Bool
-	log, lostLog    ratelimit.Limit
+	log             ratelimit.Limit
 	warned          bool // the outage has been logged; only the redelivery loop uses it
 
 	mu          sync.Mutex
@@ -43,7 +44,7 @@ type Undelivered struct {
 	lastVersion int // of any prefix
 	bytes       int // of the keys
 	since       time.Time
-	lostPrefix  *string           // of a lost key, until it is logged
+	loss        loss
 	blocked     error             // set if only an ACL error or a closed bus made the last pass fail
 	wake        background.Signal // ends the loop's pause
 	ended       chan struct{}     // closed when the loop has ended; nil if there is no loop
@@ -57,7 +58,7 @@ type pendingKey struct {
 	remaining int       // deletions still to send: see QueueDelete
 	denied    time.Time // of the last ACL error
 
-	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue need not sweep yet.
+	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue has not lost it yet.
 	inFlight bool
 
 	// find returns the Redis key of a tagged item. It is nil if the name is the key.
@@ -69,7 +70,6 @@ type pendingPrefix struct {
 	progress
 	version int             // see pendingKey and nextVersion
 	denied  time.Time       // see pendingKey
-	spared  []string        // nested prefixes that stay
 	done    map[string]bool // keys that reads and writes have already deleted
 }
 
@@ -93,10 +93,19 @@ type deletion struct {
 	find    func(context.Context) (string, error)
 }
 
+// A queueLimit bounds the keys of a queue, and the bytes of their names.
+type queueLimit struct{ keys, bytes int }
+
+var (
+	// Beyond deletionLimit, a deletion is lost: see loss.go. Each key takes up to 150 bytes besides its name.
+	deletionLimit = queueLimit{keys: 500_000, bytes: 64 << 20}
+
+	// Beyond announcementLimit, the node announces a flush of L1.
+	announcementLimit = queueLimit{keys: 10_000, bytes: 4 << 20}
+)
+
 const (
-	// maxPending and maxPendingBytes bound the pending keys. Beyond them a key's whole cache is invalidated.
-	maxPending      = 10_000
-	maxPendingBytes = 4 << 20
+	maxMarkers = 10_000 // further markers are left to expire
 
 	maxDone             = 1 << 20 // bounds pendingPrefix.done; other keys are deleted again before each read or write
 	deletionsAfterWrite = 2       // see QueueDelete
@@ -117,27 +126,27 @@ func (r *Store) QueueLookup(name string, find func(context.Context) (string, err
 	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 
-// enqueue reports whether the node will deliver all of the keys.
+// enqueue reports whether the node will deliver all of the keys. It releases the lock after each batch, because reads need it.
 func (u *Undelivered) enqueue(pending pendingKey, keys ...string) (queued bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
 	queued = true
-	for _, key := range keys {
-		if !u.add(key, pending) {
-			queued = false
+	for batch := range slices.Chunk(keys, batchKeys) {
+		u.mu.Lock()
+		for _, key := range batch {
+			queued = u.add(key, pending) && queued
 		}
+		u.start()
+		u.mu.Unlock()
 	}
-	u.start()
 	return queued
 }
 
-// enqueueMarker queues the removal of a marker. Beyond maxPending, markers are left to expire.
+// enqueueMarker queues the removal of a marker.
 func (u *Undelivered) enqueueMarker(key, marker string, stays time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if p := u.markers[marker]; p != nil { // Redis does not answer the running attempts, so the loop is not woken
 		p.remaining = markerAttempts
-	} else if len(u.markers) < maxPending {
+	} else if len(u.markers) < maxMarkers {
 		u.Waiting.Add(1)
 		u.markers[marker] = &pendingMarker{key: key, stays: stays, remaining: markerAttempts}
 		u.start()
@@ -148,7 +157,7 @@ func (u *Undelivered) enqueueMarker(key, marker string, stays time.Duration) {
 func (u *Undelivered) BeginPrefix(prefix string) (version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.addPrefix(prefix, nil)
+	u.addPrefix(prefix)
 	return u.prefixes[prefix].version
 }
 
@@ -164,7 +173,11 @@ func (u *Undelivered) CompletePrefix(prefix string, version int) {
 }
 
 // DeliverLater leaves the queued prefixes to the redelivery loop.
-func (u *Undelivered) DeliverLater() { u.enqueue(pendingKey{}) }
+func (u *Undelivered) DeliverLater() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.start()
+}
 
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
@@ -176,7 +189,7 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 		p.version = u.nextVersion()
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
-	} else if len(u.keys) < maxPending && u.bytes+len(key) <= maxPendingBytes {
+	} else if len(u.keys) < u.limit.keys && u.bytes+len(key) <= u.limit.bytes {
 		u.keys[key] = &pending
 		u.bytes += len(key)
 		u.Waiting.Add(1)
@@ -186,21 +199,19 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	return true
 }
 
-// overflow queues the whole cache of a key that does not fit, unless that would delete items that cannot be reloaded.
-// It reports whether the key is expected to be delivered. The caller holds the lock.
+// overflow handles a key that does not fit, and reports whether it is expected to be delivered. The caller holds the lock.
+//
+// Do not delete the key's prefix in its place: other programs may keep their only copy of data there.
 func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
-	prefix, nested, maySweep := u.store.Caches.CacheOf(key)
-	queued = maySweep || u.announces()
 	switch {
+	case u.announces(): // a flush of L1 costs only hits
+		u.addPrefix(u.store.Caches.PrefixOf(key))
+		return true
 	case inFlight: // the key comes here again if its running deletion fails
-		return queued || !u.store.Servers.Of("", key).Unreachable()
-	case queued:
-		u.addPrefix(prefix, nested)
-	default:
-		u.lost.Add(1)
-		u.lostPrefix = &prefix
+		return !u.store.Servers.Of("", key).Unreachable()
 	}
-	return queued
+	u.recordLoss(key)
+	return false
 }
 
 // nextVersion never repeats, so a slow sweep cannot complete a prefix that was queued anew. The caller holds the lock.
@@ -210,18 +221,17 @@ func (u *Undelivered) nextVersion() int {
 }
 
 // addPrefix queues a prefix in place of the keys under it. The caller holds the lock.
-func (u *Undelivered) addPrefix(prefix string, spared []string) {
+func (u *Undelivered) addPrefix(prefix string) {
 	version := u.nextVersion()
 	if p := u.prefixes[prefix]; p != nil {
 		p.version, p.progress = version, progress{restarted: version}
-		p.spared = lists.Filter(p.spared, func(s string) bool { return slices.Contains(spared, s) }) // a copy: a pass may be reading it
 		clear(p.done)
 		return
 	}
-	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, spared: spared, done: make(map[string]bool)}
+	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
 	u.Waiting.Add(1)
 	for key := range u.keys {
-		if strings.HasPrefix(key, prefix) && !lists.UnderOneOf(key, spared) {
+		if strings.HasPrefix(key, prefix) {
 			u.remove(key)
 		}
 	}
@@ -230,7 +240,7 @@ func (u *Undelivered) addPrefix(prefix string, spared []string) {
 // covering returns the pending prefix that includes a key, or nil. No prefix includes tombstones and locks. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
-		if strings.HasPrefix(key, prefix) && !lists.UnderOneOf(key, p.spared) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
+		if strings.HasPrefix(key, prefix) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
 			return p
 		}
 	}

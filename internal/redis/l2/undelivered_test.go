@@ -13,7 +13,7 @@ import (
 func TestDeletedUnderAPrefix(t *testing.T) {
 	u := &Undelivered{keys: make(map[string]*pendingKey), prefixes: make(map[string]*pendingPrefix)}
 	version := u.BeginPrefix("p:")
-	keys := make([]string, 3*maxPending)
+	keys := make([]string, 30_000)
 	for i := range keys {
 		keys[i] = fmt.Sprint("p:", i)
 		u.complete(deletion{name: keys[i], version: version}, false)
@@ -50,5 +50,42 @@ func TestMarkerIsNotedOnce(t *testing.T) {
 	}
 	if waiting, attempts := u.Waiting.Load(), u.markers["marker"].remaining; waiting != 1 || attempts != markerAttempts {
 		t.Errorf("%d wait, with %d attempts", waiting, attempts)
+	}
+}
+
+// A long queue is read in batches, between which other goroutines get the lock and may change the queue.
+func TestAPassReleasesTheLockAfterEachBatch(t *testing.T) {
+	u := &Undelivered{keys: make(map[string]*pendingKey), limit: deletionLimit}
+	for i := range 10 * batchKeys {
+		u.add(fmt.Sprint(i), pendingKey{remaining: 1})
+	}
+	for batch := range u.readyKeys {
+		if len(batch) > batchKeys {
+			t.Errorf("a batch has %d keys", len(batch))
+		}
+		for _, d := range batch {
+			u.complete(d, false)
+		}
+	}
+	if left := u.Stats(); left.Keys != 0 || left.Delivered != 10*batchKeys {
+		t.Errorf("after one pass, the queue has %+v", left)
+	}
+}
+
+// While a shard is down, each pass visits all keys. So a pass must not follow each new key of a long queue.
+func TestOnlyAShortQueueWakesItsLoop(t *testing.T) {
+	u := &Undelivered{keys: make(map[string]*pendingKey), limit: deletionLimit}
+	u.ended, u.wake = make(chan struct{}), background.NewSignal()
+	passes := 0
+	for i := range 3 * longQueue {
+		u.enqueue(pendingKey{remaining: 1}, fmt.Sprint(i))
+		select {
+		case <-u.wake:
+			passes++
+		default:
+		}
+	}
+	if passes != longQueue-1 {
+		t.Errorf("%d keys have started a pass, want %d", passes, longQueue-1)
 	}
 }

@@ -26,6 +26,12 @@ func isVirtual(t testing.TB) bool {
 func Virtual(t *testing.T, body func(*testing.T)) {
 	t.Helper()
 	t.Parallel()
+	VirtualAlone(t, body)
+}
+
+// VirtualAlone is [Virtual] for a test that no other test may run beside, such as one that measures the heap.
+func VirtualAlone(t *testing.T, body func(*testing.T)) {
+	t.Helper()
 	virtualtime.Test(t, func(t *testing.T) {
 		virtualTests.Store(t, true)
 		t.Cleanup(func() {

@@ -62,10 +62,10 @@ func (n funcNode) cutOff(t *testing.T, do func()) {
 	Eventually(t, "the queue is empty", func() bool { return n.client.Health().Undelivered.Since.IsZero() })
 }
 
-// fillQueue makes as many invalidations pending as the queue holds. Four long keys reach its limit of 4 MiB.
+// fillQueue makes as many invalidations pending as the queue holds. Four long keys reach its limit of 64 MiB.
 func (n funcNode) fillQueue(t *testing.T) {
 	for _, key := range Numbered("other:", 4) {
-		key += strings.Repeat("x", 1<<20-len(key))
+		key += strings.Repeat("x", 16<<20-len(key))
 		if err := n.client.Invalidate(t.Context(), key); !errors.Is(err, nearcache.ErrPending) {
 			t.Fatalf("Invalidate returned %.200v", err)
 		}
@@ -108,48 +108,27 @@ func TestAFailedSetDeletesWhatGetFuncLoads(t *testing.T) {
 	})
 }
 
-func TestAFullQueueSweepsWhatGetFuncLoads(t *testing.T) {
+func TestAFullQueueRefusesAndDeletesNothingElse(t *testing.T) {
 	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
 		n.reads(t, "7/k", "old", "old")
+		n.reads(t, "7/unnamed", "old", "old")
 		n.cutOff(t, func() {
 			n.fillQueue(t)
-			if err := n.cache.Delete(t.Context(), "7/k"); !errors.Is(err, nearcache.ErrPending) {
-				t.Errorf("Delete returned %v", err)
-			}
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			wantLost(t, n.cache.Delete(t.Context(), "7/k"))
+			wantLost(t, n.cache.Delete(ended, "7/k"))
+			wantLost(t, n.cache.Set(t.Context(), "7/k", "new"))
+			wantLost(t, n.client.Invalidate(t.Context(), Prefix+"7/k"))
+			Mentions(t, errors.New(n.client.Health().Reason), "is down", "are lost")
 		})
+		n.reads(t, "7/unnamed", "new", "old")
+		Mentions(t, errors.New(n.client.Health().Reason), "are lost", "repeat")
+		Check(t, n.cache.Delete(t.Context(), "7/k"))
 		n.reads(t, "7/k", "new", "new")
+		time.Sleep(10 * time.Minute)
+		if health := n.client.Health(); health.Reason != "" || health.Undelivered.Lost == 0 {
+			t.Errorf("after ten minutes, the reason is %q, with %+v", health.Reason, health.Undelivered)
+		}
 	})
-}
-
-func TestAFullQueueSparesWhatWasSetAlone(t *testing.T) {
-	for name, write := range map[string]func(context.Context, funcCache) error{
-		"Set":     func(ctx context.Context, c funcCache) error { return c.Set(ctx, "7/only", "v") },
-		"SetMany": func(ctx context.Context, c funcCache) error { return c.SetMany(ctx, map[string]string{"7/only": "v"}) },
-		"Update": func(ctx context.Context, c funcCache) error {
-			_, err := c.Update(ctx, "7/only", func(string, bool) (string, error) { return "v", nil })
-			return err
-		},
-	} {
-		onFuncNodes(t, name, func(t *testing.T, n funcNode) {
-			n.reads(t, "7/k", "old", "old")
-			Check(t, write(t.Context(), n.cache))
-			n.cutOff(t, func() {
-				if err := n.cache.Delete(t.Context(), "7/queued"); !errors.Is(err, nearcache.ErrPending) {
-					t.Errorf("Delete returned %v", err)
-				}
-				wantLost(t, n.cache.DeleteMany(t.Context(), Numbered("7/", 10_000)))
-				ended, cancel := context.WithCancel(t.Context())
-				cancel()
-				wantLost(t, n.cache.Delete(t.Context(), "7/k"))
-				wantLost(t, n.cache.Delete(ended, "7/k"))
-				wantLost(t, n.cache.DeleteMany(t.Context(), []string{"7/queued", "7/k"}))
-				wantLost(t, n.cache.Set(t.Context(), "7/k", "new"))
-				wantLost(t, n.client.Invalidate(t.Context(), Prefix+"7/k"))
-			})
-			n.reads(t, "7/only", "swept", "v")
-			if n.client.Health().Undelivered.Lost == 0 {
-				t.Error("no invalidation is counted as lost")
-			}
-		})
-	}
 }

@@ -178,17 +178,15 @@ func TestInvalidationsWaitForRights(t *testing.T) {
 	Want(t, throughElsewhere, "stored", "1", nearcache.Fresh())
 }
 
-// Of more than ten thousand the whole cache is invalidated, and another one that begins with its prefix is not.
-func TestTooManyInvalidationsWait(t *testing.T) {
+// A job that changes many rows during an outage deletes no other key under the prefix.
+func TestManyInvalidationsWait(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	proxy := StartProxy(t, server)
 	var version atomic.Int64
 	client := Open(t, OptionsFor(proxy))
 	cache := NewCache(t, client, sourced(&version))
-	inner, err := nearcache.New(client, nearcache.Config[string]{Name: "inner", Prefix: Prefix + "inner:"})
-	Check(t, err)
-	Check(t, inner.Set(t.Context(), "k", "kept"))
+	server.Do(t, "SET", Prefix+"42:cart", "kept")
 	Want(t, cache, "last", "0 last")
 	proxy.Refuse(true)
 	AwaitDown(t, client)
@@ -206,8 +204,8 @@ func TestTooManyInvalidationsWait(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	Check(t, client.Close(ctx)) // all are delivered
-	if value, _ := Stored(t, server, Prefix+"inner:k"); value != `"kept"` {
-		t.Errorf("the other cache holds %q", value)
+	if value, _ := Stored(t, server, Prefix+"42:cart"); value != "kept" {
+		t.Errorf("the other program's key holds %q", value)
 	}
 	if value, there := Stored(t, server, Prefix+"last"); there && !strings.Contains(value, "1 last") {
 		t.Errorf("Redis holds %q", value)

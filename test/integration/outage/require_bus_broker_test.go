@@ -58,7 +58,7 @@ func TestRequireBusServesL1WithoutThePermissionToPublish(t *testing.T) {
 func TestRequireBusAnnouncesAnAbandonedBulkDeletion(t *testing.T) {
 	t.Parallel()
 	for name, remove := range map[string]func(context.Context, *nearcache.Cache[string]) error{
-		"more keys than can be pending": func(ctx context.Context, c *nearcache.Cache[string]) error {
+		"more keys than announcements can be pending": func(ctx context.Context, c *nearcache.Cache[string]) error {
 			return c.DeleteMany(ctx, append(Numbered("n", 10_000), "k"))
 		},
 		"Clear": func(ctx context.Context, c *nearcache.Cache[string]) error {

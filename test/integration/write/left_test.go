@@ -13,7 +13,7 @@ import (
 
 const notTaken = "nearcache: invalidations are pending: they are delivered when Redis accepts them"
 
-// A caller leaves while more keys are deleted than may wait for Redis. That costs no other item of the cache, and no deletion is lost.
+// A caller leaves while many keys are deleted. That costs no other item of the cache, and no deletion is lost.
 func TestManyDeletionsOutliveTheirCaller(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
@@ -109,23 +109,4 @@ func TestAbandonedWriteDoesNotUndoTheNextDeletion(t *testing.T) {
 			Want(t, cache, "k", "loaded")
 		})
 	}
-}
-
-// More writes are abandoned at once than deletions may be pending. That must not cost the cache's other items.
-func TestManyAbandonedWritesSpareOtherItems(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		server := StartMemory(t)
-		server.SetLatency(time.Millisecond)
-		cache := StringCache(t, Open(t, OptionsFor(server)), Always("loaded"))
-		Check(t, cache.Set(t.Context(), "k", "kept"))
-		gone, cancel := context.WithCancel(t.Context())
-		cancel()
-		for _, key := range Numbered("other", 10_100) {
-			if err := cache.Set(gone, key, "v"); !errors.Is(err, context.Canceled) {
-				t.Fatalf("Set returned %v, want context.Canceled", err)
-			}
-		}
-		time.Sleep(time.Minute)
-		wantStored(t, server, "kept")
-	})
 }

@@ -1,0 +1,60 @@
+package l2
+
+import (
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
+)
+
+// lossReportedFor is how long Health reports a loss after the queue has drained.
+const lossReportedFor = 10 * time.Minute
+
+// A loss records that deletions did not fit into the queue. Undelivered.mu guards it.
+type loss struct {
+	prefix      string    // of the cache of the last lost key
+	unlogged    bool      // a key was lost since the last log record
+	ongoing     bool      // the queue has not drained since the last loss
+	reportUntil time.Time // set when the queue drains
+	log         ratelimit.Limit
+}
+
+// recordLoss counts a key that is not queued. The caller holds the lock.
+func (u *Undelivered) recordLoss(key string) {
+	u.lost.Add(1)
+	u.loss.prefix = u.store.Caches.PrefixOf(key)
+	u.loss.unlogged, u.loss.ongoing = true, true
+}
+
+func (l *loss) queueDrained() {
+	if l.ongoing {
+		l.ongoing, l.reportUntil = false, time.Now().Add(lossReportedFor)
+	}
+}
+
+// logLoss logs that deletions were lost since the last call. It logs without the lock, because a log handler may call Stats.
+func (u *Undelivered) logLoss() {
+	u.mu.Lock()
+	due, prefix := u.loss.unlogged && u.loss.log.Allow(time.Second), u.loss.prefix
+	if due {
+		u.loss.unlogged = false
+	}
+	u.mu.Unlock()
+	if due {
+		u.store.Logger.Error("nearcache: an invalidation is lost: too many are pending, so repeat the failed calls",
+			slog.String("prefix", prefix), slog.Uint64("lost_total", u.lost.Load()),
+			slog.Uint64("lost since Open", u.lost.Load())) // for older log queries
+	}
+}
+
+// LossReport describes a recent loss of deletions, or returns "".
+func (u *Undelivered) LossReport() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.loss.ongoing && !time.Now().Before(u.loss.reportUntil) {
+		return ""
+	}
+	return fmt.Sprintf("%d invalidations are lost, because too many were pending, the last one under the prefix %q: "+
+		"Redis keeps the old values until you repeat the failed calls", u.lost.Load(), u.loss.prefix)
+}
