@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
@@ -42,7 +43,8 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 // other than one of validation or encoding, the write may or may not have happened. If the error wraps ErrPending, the node
 // deletes the key when Redis answers again, and does not send the value again.
 //
-// If ctx ends first, the write continues and may arrive after your next one. So a cache with a loader then deletes the key.
+// If ctx ends first, the write continues and may arrive after your next one. A cache with Config.Load or LoadMany
+// then deletes the key. In any other cache the late value stays, as with a plain client.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
 	return c.core.set(ctx, key, erased.Of(&value), options)
 }
@@ -56,8 +58,8 @@ func (c *cache) set(ctx context.Context, key string, value erased.Value, options
 	return c.writeFailure("set", err, failureOfOne(failures))
 }
 
-// SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time.
-// If some items fail, the error joins a KeyError for each.
+// SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time,
+// and starts no further item after ctx has ended. If some items fail, the error joins a KeyError for each.
 func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
 	return c.core.setMany(ctx, erased.OfMap(items), options)
 }
@@ -70,6 +72,10 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 	if c.writes.Store != nil {
 		failures := make([]error, len(keys))
 		c.writes.Contexts.ForEach(ctx, len(keys), func(i int) {
+			if ctx.Err() != nil {
+				failures[i] = c.writeFailure("set", nil, background.Cause(ctx))
+				return
+			}
 			failures[i] = new(PanicError) // in case the codec exits this goroutine
 			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
@@ -143,7 +149,8 @@ func (c *Cache[V]) Delete(ctx context.Context, key string) error {
 }
 
 // DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers may fail.
-// The error then joins a KeyError for each key that may remain.
+// The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item after ctx
+// has ended, and leaves those items alone.
 func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 	return c.core.deleteMany(ctx, keys)
 }

@@ -6,6 +6,7 @@ import "sync/atomic"
 // All methods may be called from any goroutine.
 type Supply struct {
 	// Configured means that the cache can restore each item by itself, as with Config.Load. Set it before use.
+	// The loader of GetFunc may only supply a default, such as an empty cart, for an item that exists only in Redis.
 	Configured bool
 
 	getFunc atomic.Bool

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -68,7 +69,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 		if failures[i] = cmp.Or(failures[i], unregistered[i]); failures[i] == nil {
 			located = append(located, i)
 		} else if change == Set {
-			failures[i] = x.reloadLater(key, failures[i])
+			failures[i] = x.reloadLater(ctx, key, failures[i])
 		}
 	}
 	if len(located) > 0 {
@@ -83,7 +84,7 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	}
 	for i, cause := range x.deleteElsewhere(ctx, keys, taggings, registered) {
 		if cause != nil {
-			failures[i] = cmp.Or(failures[i], x.reloadLater(keys[i], cause))
+			failures[i] = cmp.Or(failures[i], x.reloadLater(ctx, keys[i], cause))
 		}
 	}
 	if err != nil {
@@ -93,8 +94,9 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 }
 
 // reloadLater is deleteLater for a write of a value. A value that cannot be loaded again is left alone.
-func (x *Index) reloadLater(key string, cause error) error {
-	if !x.HasLoader() {
+// If only the caller has left, a loader of GetFunc does not count, because Redis may hold the only copy.
+func (x *Index) reloadLater(ctx context.Context, key string, cause error) error {
+	if !x.HasLoader() || !x.Restores && send.Expired(ctx) {
 		return cause
 	}
 	return x.deleteLater(key, cause)

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -53,6 +55,32 @@ func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erase
 		}
 	}
 	return errs.Join(err, w.delete(lasting, full))
+}
+
+// removeThrough calls Remove for each key, and then invalidates the keys, also those for which Remove has failed.
+// A batch starts no further key after ctx has ended, and leaves those keys alone.
+func (w *Writer) removeThrough(ctx context.Context, keys []string) Failures {
+	failures, skipped := make(Failures, len(keys)), make([]bool, len(keys))
+	w.Contexts.ForEach(ctx, len(keys), func(i int) {
+		if len(keys) > 1 && ctx.Err() != nil {
+			failures[i], skipped[i] = background.Cause(ctx), true
+			return
+		}
+		_, failures[i] = w.callSource(ctx, func(ctx context.Context) error { return w.Remove(ctx, keys[i]) })
+	})
+	var started []int
+	for i := range keys {
+		if !skipped[i] {
+			started = append(started, i)
+		}
+	}
+	if len(started) == 0 {
+		return failures
+	}
+	for n, err := range w.invalidate(ctx, lists.Pick(keys, started)) {
+		failures[started[n]] = errs.Join(failures[started[n]], err)
+	}
+	return failures
 }
 
 // callSource calls Store or Remove, and reports whether that wrote in the caller's transaction.

@@ -123,11 +123,18 @@ func (w *Writer) change(
 		return nil, errs.ErrClosed
 	}
 	defer w.Node.End()
+	return w.apply(ctx, keys, do, announce), nil
+}
+
+// apply is change for a caller that has called Node.Begin.
+func (w *Writer) apply(
+	ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error,
+) Failures {
 	full := lists.Map(keys, w.Keys.Full)
 	w.Node.Overwritten(full...)
 	defer w.Node.Overwritten(full...)
 	failures := do(full)
-	return errs.AddPending(failures, len(full), announce(ctx, full)), nil // a failed write may have been executed too
+	return errs.AddPending(failures, len(full), announce(ctx, full)) // a failed write may have been executed too
 }
 
 // Encoded is a value as Redis is to hold it, with what has decided its TTL.
@@ -163,6 +170,9 @@ func (w *Writer) Set(ctx context.Context, key string, value erased.Value, overri
 	s, err := w.Encode(key, value, override)
 	if err != nil {
 		return nil, err
+	}
+	if w.Store != nil && !w.NoRedis && ctx.Err() != nil { // the marker would replace the item, and Store would not run
+		return one(background.Cause(ctx)), nil
 	}
 	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		switch {
@@ -203,10 +213,9 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
 		switch {
-		case !w.Supply.HasLoader():
-		case err != nil: // the value may still arrive
+		case err != nil && w.Supply.HasLoader(): // the value may still arrive
 			w.Redis.QueueDelete(full)
-		default: // the value may have undone that caller's next write
+		case err == nil && w.Supply.Configured: // the value may have undone that caller's next write
 			_ = w.delete(context.Background(), full) // it is queued after a failure
 		}
 	})
@@ -229,7 +238,7 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 		w.deleteAfterBreak(lasting, full, failures)
 		select {
 		case <-left: // readers may have fetched the old values since
-			if w.Supply.HasLoader() { // the values may have undone the caller's next write
+			if w.Supply.Configured { // the values may have undone the caller's next write
 				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // it is queued after a failure
 			}
 			w.Node.Overwritten(full...)
@@ -279,19 +288,21 @@ func (w *Writer) Delete(ctx context.Context, keys []string, fromSource bool) (Fa
 	if len(keys) == 0 {
 		return nil, nil
 	}
-	return w.change(ctx, keys, func(full []string) Failures {
-		if !fromSource || w.Remove == nil {
-			return w.Redis.DeleteWithTombstones(ctx, full, 0)
-		}
-		failures := make(Failures, len(keys))
-		w.Contexts.ForEach(ctx, len(keys), func(i int) {
-			_, failures[i] = w.callSource(ctx, func(ctx context.Context) error { return w.Remove(ctx, keys[i]) })
-		})
-		for i, err := range w.Redis.DeleteWithTombstones(ctx, full, 0) {
-			failures[i] = errs.Join(failures[i], err)
-		}
-		return failures
-	}, func(ctx context.Context, full []string) error { return w.Node.AnnounceDeleted(ctx, full, 0) })
+	if !w.Node.Begin() {
+		return nil, errs.ErrClosed
+	}
+	defer w.Node.End()
+	if fromSource && w.Remove != nil {
+		return w.removeThrough(ctx, keys), nil
+	}
+	return w.invalidate(ctx, keys), nil
+}
+
+// invalidate deletes items in Redis and on all nodes. The caller has called Node.Begin.
+func (w *Writer) invalidate(ctx context.Context, keys []string) Failures {
+	do := func(full []string) Failures { return w.Redis.DeleteWithTombstones(ctx, full, 0) }
+	announce := func(ctx context.Context, full []string) error { return w.Node.AnnounceDeleted(ctx, full, 0) }
+	return w.apply(ctx, keys, do, announce)
 }
 
 // Touch restarts the TTL of an item.

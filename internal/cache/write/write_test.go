@@ -157,7 +157,7 @@ func TestTheStepsOfAWrite(t *testing.T) {
 		"write-through, source fails":   {do: through, fake: fails("source", errUser), steps: "evict mark source delete announce evict", failed: errUser},
 		"write-through, no tombstone":   {do: through, fake: fails("lag", errNetwork), steps: "evict mark source delete announce evict", failed: errNetwork},
 		"write-through, Redis is down":  {do: through, fake: fails("mark", errNetwork), steps: "evict mark announce evict", failed: errNetwork},
-		"delete, source fails":          {do: remove, fake: fails("source", errUser), steps: "evict source delete announce evict", failed: errUser},
+		"delete, source fails":          {do: remove, fake: fails("source", errUser), steps: "source evict delete announce evict", failed: errUser},
 		"update, one conflict":          {do: update, fake: fake{conflicts: 1}, steps: try + try},
 		"update, endless conflicts":     {do: update, fake: fake{conflicts: maxTries}, steps: strings.Repeat(try, maxTries), rejected: errs.ErrConflict},
 		"update, missing":               {do: update, fake: fake{held: l2.Missing}, steps: "read change evict create announce evict"},
