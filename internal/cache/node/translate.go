@@ -22,7 +22,7 @@ func (l *listener) Translate(key string) {
 		}
 	}
 	if !l.NoRedis && l.isLoaded(key) {
-		l.Remote.QueueInvalidation(key)
+		l.Remote.QueueTranslated(key, nil)
 	}
 }
 

@@ -61,7 +61,7 @@ func (x *Index) Translate(full string) (isItem bool) {
 		// A key without valid tags has no item, also if the tags function panics.
 		_ = usercode.Run(func() {
 			if _, err := x.namesOf(key); err == nil {
-				x.queueDeletion(key)
+				x.queueTranslated(key)
 			}
 		})
 	}

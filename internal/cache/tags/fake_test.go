@@ -124,6 +124,10 @@ func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error))
 	return true
 }
 
+func (f *fake) QueueTranslated(name string, find func(context.Context) (string, error)) {
+	f.QueueLookup(name, find)
+}
+
 func (f *fake) SendPendingNamed(ctx context.Context, _ []string, _ func(string) string, deliver bool) []error {
 	for ; len(f.pending) > 0; f.pending = f.pending[1:] {
 		if !deliver {

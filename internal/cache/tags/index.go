@@ -41,6 +41,7 @@ type Redis interface {
 	AddNotes(ctx context.Context, notes []l2.Note) []error
 	DeleteEach(ctx context.Context, keys []string) []error
 	QueueLookup(name string, find func(context.Context) (string, error)) (queued bool)
+	QueueTranslated(name string, find func(context.Context) (string, error))
 	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
 	CircuitOpen(key string) bool
 }

@@ -114,28 +114,42 @@ func (x *Index) deleteLater(key string, cause error) error {
 func (x *Index) queueDeletion(key string) (queued bool) {
 	x.changes.Add(1) // readers may be sharing a throwaway location
 	key = strings.Clone(key)
-	find := func(ctx context.Context) (string, error) { return x.findForDeletion(ctx, key) }
-	queued = x.Redis.QueueLookup(x.itemName(key), find)
+	queued = x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) {
+		found, generations, err := x.findForDeletion(ctx, key)
+		_ = x.announceGenerations(ctx, generations) // it is queued after a failure
+		return found, err
+	})
 	x.evictGenerations(key)
 	return queued
 }
 
-// findForDeletion deletes an item's other locations and returns the Redis key of its own. It bypasses L1, because the client may be closing.
-func (x *Index) findForDeletion(ctx context.Context, key string) (string, error) {
+// queueTranslated is queueDeletion for an item that another node has announced. It announces nothing.
+func (x *Index) queueTranslated(key string) {
+	x.changes.Add(1)
+	x.Redis.QueueTranslated(x.itemName(key), func(ctx context.Context) (string, error) {
+		found, _, err := x.findForDeletion(ctx, key)
+		return found, err
+	})
+	x.evictGenerations(key)
+}
+
+// findForDeletion deletes an item's other locations. It returns the Redis key of its own, and the generations in it.
+// It bypasses L1, because the client may be closing.
+func (x *Index) findForDeletion(ctx context.Context, key string) (string, map[string]Generation, error) {
 	tagging, err := x.taggingOf(key)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
-	keys := []string{key}
-	if err := x.deleteElsewhere(ctx, keys, []string{tagging}, x.Redis.FetchMany(ctx, []string{x.registryKey(key)}))[0]; err != nil {
-		return "", err
+	keys, taggings := []string{key}, []string{tagging}
+	registered := x.Redis.FetchMany(ctx, []string{x.registryKey(key)})
+	if err := x.deleteElsewhere(ctx, keys, taggings, registered)[0]; err != nil {
+		return "", nil, err
 	}
-	found, failures, generations := x.findInRedis(ctx, keys, []string{tagging})
-	_ = x.announceGenerations(ctx, generations) // it is queued after a failure
-	if failures[0] == nil {                     // L1 may hold older generations whose invalidation has not arrived, and the item under them
+	found, failures, generations := x.findInRedis(ctx, keys, taggings)
+	if failures[0] == nil { // L1 may hold older generations whose invalidation has not arrived, and the item under them
 		x.evictGenerations(key)
 	}
-	return found[0], failures[0]
+	return found[0], generations, failures[0]
 }
 
 // evictGenerations invalidates an item's generations on this node, and with them all that was built on the item.

@@ -140,7 +140,7 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	}
 	finding.Wait()
 	defer u.BeginDelete(found)()
-	keys := make([]string, 0, len(due))
+	keys, announced := make([]string, 0, len(due)), []string(nil)
 	indexes := make(map[string][]int, len(due))
 	for i, key := range found {
 		if failures[i] != nil || len(u.due(due[i].name)) == 0 { // another caller has delivered it, and may have written the key since
@@ -149,11 +149,14 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 		if indexes[key] == nil {
 			keys = append(keys, key)
 		}
+		if !due[i].translated {
+			announced = append(announced, key)
+		}
 		indexes[key] = append(indexes[key], i)
 	}
 	results := p.store.deleteByShard(ctx, keys, 0)
-	if slices.Contains(results, nil) {
-		p.store.announceLater(p.store.withNotes(keys, 0)...)
+	if len(announced) > 0 && slices.Contains(results, nil) {
+		p.store.announceLater(p.store.withNotes(announced, 0)...)
 	}
 	for n, err := range results {
 		if err == nil {

@@ -112,7 +112,7 @@ func (u *Undelivered) readyKeys(yield func([]deletion) bool) {
 			tried[cache] = true
 		}
 		if ready {
-			batch = append(batch, deletion{name, p.version, p.find})
+			batch = append(batch, p.snapshot(name))
 		}
 		if visited++; visited%batchKeys == 0 {
 			u.mu.Unlock()

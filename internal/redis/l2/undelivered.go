@@ -61,6 +61,9 @@ type pendingKey struct {
 	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue has not lost it yet.
 	inFlight bool
 
+	// translated means that another node has announced the key. Every node then deletes it, so none announces it again.
+	translated bool
+
 	// find returns the Redis key of a tagged item. It is nil if the name is the key.
 	find func(context.Context) (string, error)
 }
@@ -88,9 +91,14 @@ type inFlightKey struct {
 
 // A deletion is a snapshot of a pendingKey, or of a key under a pendingPrefix, taken before it is sent.
 type deletion struct {
-	name    string
-	version int
-	find    func(context.Context) (string, error)
+	name       string
+	version    int
+	translated bool
+	find       func(context.Context) (string, error)
+}
+
+func (p *pendingKey) snapshot(name string) deletion {
+	return deletion{name: name, version: p.version, translated: p.translated, find: p.find}
 }
 
 // A queueLimit bounds the keys of a queue, and the bytes of their names.
@@ -118,8 +126,10 @@ func (r *Store) QueueDelete(key string) (queued bool) {
 	return r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
 }
 
-// QueueInvalidation queues the deletion of a key that a node without Redis has written.
-func (r *Store) QueueInvalidation(key string) { r.Undelivered.enqueue(pendingKey{remaining: 1}, key) }
+// QueueTranslated queues the deletion of an item that a node without this Redis has written. For find see pendingKey.
+func (r *Store) QueueTranslated(name string, find func(context.Context) (string, error)) {
+	r.Undelivered.enqueue(pendingKey{remaining: 1, translated: true, find: find}, name)
+}
 
 // QueueLookup queues, under a name, the deletion of the key that find will return. It reports false if that is lost.
 func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
@@ -185,6 +195,9 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.remaining = max(p.remaining, pending.remaining)
+		if !pending.translated { // this node's own write must be announced
+			p.translated, p.find = false, pending.find
+		}
 	} else if p := u.covering(key); p != nil && !hidesSlot {
 		p.version = u.nextVersion()
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
@@ -266,7 +279,7 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 		}
 		seen[key] = true
 		if p := u.keys[key]; p != nil {
-			due = append(due, deletion{strings.Clone(key), p.version, p.find})
+			due = append(due, p.snapshot(strings.Clone(key)))
 		} else if p := u.covering(key); p != nil && !p.done[key] {
 			due = append(due, deletion{name: strings.Clone(key), version: p.version})
 		}

@@ -3,6 +3,7 @@ package outage_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,6 +172,35 @@ func TestWriteOfAnUnknownKindIsReported(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		if reason := reader.Health().Reason; reason != "" {
 			t.Errorf("ten minutes after the last such write, the node reports %q", reason)
+		}
+	})
+}
+
+// Each node with Redis hears the write. If each announced it again, the bus would deliver the square of the fleet.
+func TestTranslatedWritesAreNotAnnouncedAgain(t *testing.T) {
+	t.Parallel()
+	inMixedFleets(t, "", func(t *testing.T, f *boundedFleet, old, upgraded fleetNode) {
+		var announcements atomic.Int64
+		_, err := old.bus.Subscribe(t.Context(), nearcache.BusTopic, broadcast.Handler{
+			Message: func(_ context.Context, m broadcast.Message) error {
+				if m.Type == "keys" {
+					announcements.Add(1)
+				}
+				return nil
+			},
+			Gap: func(context.Context, broadcast.Gap) {},
+		})
+		Check(t, err)
+		reads, tagged := StringCache(t, upgraded.Client, f.source.Load), f.tagged(t, upgraded)
+		Warm(t, reads, "k", "old")
+		WantTagged(t, tagged, "a/k", "old")
+		writes, taggedWrites := StringCache(t, old.Client, f.source.Load), f.tagged(t, old)
+		Check(t, writes.Delete(t.Context(), "k"))
+		Check(t, taggedWrites.DeleteMany(t.Context(), []string{"a/k", "uncached/k"}))
+		Check(t, taggedWrites.InvalidateTag(t.Context(), "tenant:a"))
+		time.Sleep(time.Second)
+		if _, stored := Stored(t, f.redis, Prefix+"k"); stored || announcements.Load() != 0 {
+			t.Errorf("the node has sent %d announcements; Redis still has the item: %t", announcements.Load(), stored)
 		}
 	})
 }
