@@ -60,6 +60,8 @@ func Bytes() Codec[[]byte] {
 //
 // VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. A type that
 // encodes and decodes its own JSON or text, as time.Time does, counts only by its name. After such a change, append a number of your own.
+//
+// Go 1.26 and Go 1.27 give the same result. So MarshalJSONTo, UnmarshalJSONFrom and AppendText do not hide a type's fields.
 func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V]()) }
 
 // Sized is a value, or a part of one, that knows its size in memory. Its method HeapBytes returns the bytes that it references,

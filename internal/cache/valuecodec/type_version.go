@@ -5,7 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -16,18 +18,31 @@ import (
 )
 
 // VersionOf derives a version from the exported fields of a type. It is the hash of a description of the type.
-// Redis holds such versions, so the description of a type must not change.
+// Redis holds such versions, so the description of a type must not change, not even with the version of Go.
 func VersionOf(t reflect.Type) string {
 	if known, ok := typeVersions.Load(t); ok {
 		return known.(string)
 	}
-	version, complete := hashForm(make(typeForms).of(t), false)
-	if !complete {
-		version, _ = hashForm(make(typeForms).of(t), true)
+	version, parts := hashType(t, asGo126)
+	if slices.ContainsFunc(parts, changedInGo127) {
+		other, _ := hashType(t, asGo127)
+		go127Versions.Store(version, other)
 	}
 	typeVersions.Store(t, version)
 	return version
 }
+
+// hashType also returns all types that the description has.
+func hashType(t reflect.Type, s spelling) (version string, parts []reflect.Type) {
+	forms := make(typeForms)
+	version, complete := hashForm(forms.of(t, s), false)
+	if !complete {
+		version, _ = hashForm(make(typeForms).of(t, s), true)
+	}
+	return version, slices.Collect(maps.Keys(forms))
+}
+
+const typeVersionLength = 12
 
 var typeVersions sync.Map // reflect.Type to string
 
@@ -42,7 +57,7 @@ type typeForm struct {
 // typeForms holds the form of a type and of all its parts.
 type typeForms map[reflect.Type]*typeForm
 
-func (known typeForms) of(t reflect.Type) *typeForm {
+func (known typeForms) of(t reflect.Type, s spelling) *typeForm {
 	if f := known[t]; f != nil {
 		return f
 	}
@@ -50,11 +65,11 @@ func (known typeForms) of(t reflect.Type) *typeForm {
 	known[t] = f
 	add := func(before string, part reflect.Type, after string) {
 		f.text[len(f.text)-1] += before
-		f.parts, f.text = append(f.parts, known.of(part)), append(f.text, after)
+		f.parts, f.text = append(f.parts, known.of(part, s)), append(f.text, after)
 	}
 	switch kind := t.Kind(); {
 	case t.PkgPath() != "" && isOpaque(t):
-		f.text[0] = t.String()
+		f.text[0] = s.name(t)
 	case kind == reflect.Pointer: // codecs write what it points to
 		add("", t.Elem(), "")
 	case kind == reflect.Slice:
@@ -67,7 +82,8 @@ func (known typeForms) of(t reflect.Type) *typeForm {
 	case kind == reflect.Struct:
 		f.text[0] = "{"
 		for field := range t.Fields() {
-			if field.IsExported() || field.Anonymous || readonly.IsHiddenField(field) {
+			visible := field.IsExported() || field.Anonymous || readonly.IsHiddenField(field)
+			if visible && s.hasField(t, field.Name) {
 				add(fmt.Sprintf("%s %q ", field.Name, field.Tag), field.Type, ";")
 			}
 		}
@@ -81,13 +97,15 @@ func (known typeForms) of(t reflect.Type) *typeForm {
 // isOpaque reports whether only its name describes a type, because its methods decide its encoding, as those of time.Time do.
 //
 // A marshal method alone does not hide fields or elements. JSON never calls MarshalBinary, and it decodes by fields unless the type
-// has the matching unmarshal method.
+// has the matching unmarshal method. The methods that only Go 1.27 calls do not count, or they would change the version.
 func isOpaque(t reflect.Type) bool {
-	if !writesItself(t) {
-		return false
-	}
-	if p := reflect.PointerTo(t); (p.Implements(jsonMarshaler) || p.Implements(textMarshaler)) && decodesItself(t) {
+	encodes := hasMethods[json.Marshaler](t) || hasMethods[encoding.TextMarshaler](t)
+	decodes := hasMethods[json.Unmarshaler](t) || hasMethods[encoding.TextUnmarshaler](t)
+	if encodes && decodes {
 		return true
+	}
+	if !encodes && !hasMethods[encoding.BinaryMarshaler](t) {
+		return false
 	}
 	switch t.Kind() {
 	case reflect.Struct: // the fields of url.URL change with the version of Go, not with the program
@@ -98,10 +116,9 @@ func isOpaque(t reflect.Type) bool {
 	return t.Kind() != reflect.Map
 }
 
-// writesItself reports whether a type has a marshal method.
-func writesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(jsonMarshaler) || p.Implements(textMarshaler) || p.Implements(reflect.TypeFor[encoding.BinaryMarshaler]())
+// hasMethods reports whether a pointer to t implements the interface I.
+func hasMethods[I any](t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
 // maxFormVisits limits a description that repeats a type wherever it occurs, which is exponential for types that refer to each other.
@@ -117,7 +134,7 @@ func hashForm(root *typeForm, once bool) (version string, complete bool) {
 		return "", false
 	}
 	_ = w.out.Flush() // a hash accepts every write
-	return base64.RawURLEncoding.EncodeToString(hash.Sum(nil)[:9]), true
+	return base64.RawURLEncoding.EncodeToString(hash.Sum(nil))[:typeVersionLength], true
 }
 
 type formWriter struct {

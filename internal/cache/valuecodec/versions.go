@@ -56,6 +56,7 @@ func versionsOf(data []byte) ([]versioned, error) {
 }
 
 // ofVersion returns the data of one version, or an ErrOtherVersion if there is none.
+// It falls back on the name that an earlier release gave the same version with Go 1.27.
 func ofVersion(data []byte, version string) ([]byte, error) {
 	if version == "" && !isVersioned(data) {
 		return data, nil
@@ -65,6 +66,10 @@ func ofVersion(data []byte, version string) ([]byte, error) {
 		return nil, err
 	}
 	i := slices.IndexFunc(all, func(v versioned) bool { return v.name == version })
+	if i < 0 {
+		other := inGo127(version)
+		i = slices.IndexFunc(all, func(v versioned) bool { return v.name == other })
+	}
 	if i < 0 {
 		return nil, fmt.Errorf("%w in the version %q: another one is stored", ErrOtherVersion, version)
 	}
