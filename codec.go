@@ -22,8 +22,8 @@ type Codec[V any] struct {
 
 // JSON is the default codec, based on encoding/json.
 //
-// Unlike json.Marshal, it also calls a MarshalJSON or MarshalText with a pointer receiver, such as that of big.Int, if a matching
-// Unmarshal method exists. If V is a pointer or an interface, null in Redis means that there is no item.
+// Unlike json.Marshal, it also calls a marshal method with a pointer receiver, such as that of big.Int, if a matching
+// unmarshal method exists. If V is a pointer or an interface, null in Redis means that there is no item.
 //
 // A value, an element or a map entry that is null does not decode if its type cannot be null. A null struct field counts as absent.
 // The codec also reads what other languages write: a byte-order mark, 42.0 for an integer, and times such as "2024-03-04 10:00:00+0100".

@@ -1,13 +1,12 @@
 package readonly
 
 import (
-	"encoding"
-	"encoding/json"
 	"reflect"
 	"strings"
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 // A plan says where the values of a type have slices that a reader can reach.
@@ -40,7 +39,7 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	if p := made[t]; p != nil {
 		return p
 	}
-	p := &plan{hasSlices: true, decodesItself: decodesItself(t)}
+	p := &plan{hasSlices: true, decodesItself: stdjson.DecodesItself(t)}
 	made[t] = p
 	switch t.Kind() {
 	case reflect.Interface:
@@ -74,11 +73,6 @@ func (p *plan) addFields(t reflect.Type, made map[reflect.Type]*plan) {
 		}
 	}
 	p.hasSlices = len(p.fields) > 0
-}
-
-func decodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 // IsHiddenField reports whether a field holds the data of an opaque protobuf message.

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 // A comparison tells of the parts of a value that did not come back from the codec as they were.
@@ -38,6 +39,8 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 	if hasForm(a.Type()) {
 		if !c.sameForm(field, a, b) {
 			c.lost(field, "it came back as another value")
+		} else if a.Kind() == reflect.Struct && !hasFormInGo126(a.Type()) {
+			c.compareStruct(field, a, b, false) // Go 1.26 keeps the exported fields that the method may leave out
 		}
 		return
 	}
@@ -67,18 +70,7 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 			}
 		}
 	case reflect.Struct:
-		for i := range a.NumField() {
-			f := a.Type().Field(i)
-			if f.IsExported() && strings.Contains(string(f.Tag), `:"-"`) && b.Field(i).IsZero() {
-				if !a.Field(i).IsZero() {
-					c.report(harmless, field+"."+f.Name, "its tag leaves it out")
-				}
-				continue
-			}
-			if f.IsExported() || f.Anonymous || !heapsize.Guarded(a.Type()) && !a.Field(i).IsZero() {
-				c.compareField(field, f, a.Field(i), b.Field(i))
-			}
-		}
+		c.compareStruct(field, a, b, !heapsize.Guarded(a.Type()))
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
 		if !a.IsNil() && b.IsNil() {
 			c.lost(field, "it did not come back")
@@ -94,6 +86,21 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 				why = "it did not come back"
 			}
 			c.lost(field, why)
+		}
+	}
+}
+
+func (c *comparison) compareStruct(field string, a, b reflect.Value, withPrivate bool) {
+	for i := range a.NumField() {
+		f := a.Type().Field(i)
+		if f.IsExported() && strings.Contains(string(f.Tag), `:"-"`) && b.Field(i).IsZero() {
+			if !a.Field(i).IsZero() {
+				c.report(harmless, field+"."+f.Name, "its tag leaves it out")
+			}
+			continue
+		}
+		if f.IsExported() || f.Anonymous || withPrivate && !a.Field(i).IsZero() {
+			c.compareField(field, f, a.Field(i), b.Field(i))
 		}
 	}
 }
@@ -157,7 +164,12 @@ func (c *comparison) sameForm(field string, a, b reflect.Value) bool {
 // hasForm reports whether a named type has marshalling methods, or is a Protocol Buffers message.
 func hasForm(t reflect.Type) bool {
 	return t.Kind() != reflect.Interface && t.Kind() != reflect.Pointer && t.PkgPath() != "" &&
-		(writesItself(t) || reflect.PointerTo(t).Implements(reflect.TypeFor[interface{ ProtoMessage() }]()))
+		(stdjson.EncodesItself(t) || hasFormInGo126(t))
+}
+
+func hasFormInGo126(t reflect.Type) bool {
+	return hasMethods[json.Marshaler](t) || hasMethods[encoding.TextMarshaler](t) ||
+		hasMethods[encoding.BinaryMarshaler](t) || hasMethods[interface{ ProtoMessage() }](t)
 }
 
 // addressOf returns a pointer to v, or to a copy if v is not addressable.
@@ -172,13 +184,16 @@ func addressOf(v reflect.Value) reflect.Value {
 
 func formOf(p any) (form []byte, err error) {
 	defer func() { _ = recover() }() // what its method cannot do is not for this to report
+	if stdjson.MarshalJSON.In(reflect.TypeOf(p)) {
+		return json.Marshal(p) // it normalizes white space and the escapes for HTML
+	}
 	switch v := p.(type) {
-	case json.Marshaler:
-		return json.Marshal(v) // it normalizes white space and the escapes for HTML
 	case encoding.TextMarshaler:
 		return v.MarshalText()
 	case encoding.BinaryMarshaler:
 		return v.MarshalBinary()
+	case encoding.TextAppender:
+		return v.AppendText(nil)
 	}
 	return nil, nil // a message of Protocol Buffers, whose codec keeps everything
 }

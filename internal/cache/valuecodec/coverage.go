@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/readonly"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -52,7 +53,7 @@ func (c *coverage) visit(path string, t reflect.Type, seen map[reflect.Type]bool
 		c.undecoded = cmp.Or(c.undecoded, path)
 	case kind == reflect.Interface:
 		c.dynamic = cmp.Or(c.dynamic, path)
-	case writesJSON(t):
+	case stdjson.EncodesItself(t):
 		if !isScalar(t) {
 			c.ownMethods = cmp.Or(c.ownMethods, path)
 		}
@@ -63,7 +64,7 @@ func (c *coverage) visit(path string, t reflect.Type, seen map[reflect.Type]bool
 	case kind == reflect.Struct:
 		undecoded := c.undecoded
 		c.visitFields(path, t, seen)
-		if decodesItself(t) {
+		if stdjson.DecodesItself(t) {
 			c.undecoded = undecoded
 			c.ownMethods = cmp.Or(c.ownMethods, path)
 		}
@@ -103,15 +104,10 @@ func isContainer(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice || t.Kind() == reflect.Array || t.Kind() == reflect.Map
 }
 
-func writesJSON(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(jsonMarshaler) || p.Implements(textMarshaler)
-}
-
 // isScalar reports whether a type with JSON methods is one value that it reads back, such as a time, a decimal, or a
 // nullable column.
 func isScalar(t reflect.Type) bool {
-	if !decodesItself(t) || t.Kind() == reflect.Map || t.Kind() == reflect.Slice {
+	if !stdjson.DecodesItself(t) || t.Kind() == reflect.Map || t.Kind() == reflect.Slice {
 		return false
 	}
 	if t.Kind() != reflect.Struct {
@@ -143,13 +139,13 @@ const protoRemedy = `set
 // checkNotEmpty returns an error if JSON writes nothing of a type, or of its elements.
 func checkNotEmpty(t reflect.Type) error {
 	seen := make(map[reflect.Type]bool)
-	for t = pointee(t); isContainer(t) && !writesJSON(t) && !seen[t]; t = pointee(t.Elem()) {
+	for t = pointee(t); isContainer(t) && !stdjson.EncodesItself(t) && !seen[t]; t = pointee(t.Elem()) {
 		seen[t] = true
 	}
 	writesData := func(f reflect.StructField) bool { return isWritten(f) && holdsData(f) }
 	hidesData := func(f reflect.StructField) bool { return !f.IsExported() && holdsData(f) }
 	switch {
-	case writesJSON(t), decodesItself(t):
+	case stdjson.EncodesItself(t), stdjson.DecodesItself(t):
 	case isOpaqueMessage(t):
 		return fmt.Errorf("JSON cannot see the fields of the protobuf message %[1]v: cache one message, and "+protoRemedy, t)
 	case !isMessage(t) && !hasField(t, writesData) && hasField(t, hidesData):
@@ -169,7 +165,7 @@ func (c coverage) checkNoMessage(value reflect.Value, data []byte) error {
 
 // anyWritten reports whether a part that JSON writes matches. JSON must have accepted the value, so it has no cycle.
 func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
-	if !v.IsValid() || writesJSON(v.Type()) {
+	if !v.IsValid() || stdjson.EncodesItself(v.Type()) {
 		return false
 	}
 	switch {

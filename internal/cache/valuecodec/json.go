@@ -3,7 +3,6 @@ package valuecodec
 
 import (
 	"cmp"
-	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/readonly"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 // JSON returns the functions of the default codec for a type.
@@ -76,14 +76,7 @@ func (f jsonForm) addressed(value any) any {
 	return pointers.Interface()
 }
 
-var (
-	jsonForms sync.Map // reflect.Type to jsonForm
-
-	jsonMarshaler   = reflect.TypeFor[json.Marshaler]()
-	jsonUnmarshaler = reflect.TypeFor[json.Unmarshaler]()
-	textMarshaler   = reflect.TypeFor[encoding.TextMarshaler]()
-	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
-)
+var jsonForms sync.Map // reflect.Type to jsonForm
 
 func jsonFormOf(t reflect.Type) jsonForm {
 	if known, ok := jsonForms.Load(t); ok {
@@ -95,7 +88,7 @@ func jsonFormOf(t reflect.Type) jsonForm {
 	return search.form
 }
 
-// jsonSearch looks for parts of a type that have MarshalJSON or MarshalText by their pointer alone.
+// jsonSearch looks for parts of a type that have a marshal method by their pointer alone.
 type jsonSearch struct {
 	form jsonForm
 	seen map[jsonPlace]bool
@@ -115,10 +108,11 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 	if t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {
 		p := reflect.PointerTo(t)
 		switch {
-		case t.Implements(jsonMarshaler), t.Implements(textMarshaler) && !p.Implements(jsonMarshaler):
+		case stdjson.MarshalJSON.In(t), stdjson.MarshalText.In(t) && !stdjson.MarshalJSON.In(p):
 			return
-		case p.Implements(jsonMarshaler), p.Implements(textMarshaler):
-			readable := p.Implements(jsonUnmarshaler) || !p.Implements(jsonMarshaler) && p.Implements(textUnmarshaler)
+		case stdjson.EncodesItself(t):
+			readsOwnText := !stdjson.MarshalJSON.In(p) && stdjson.UnmarshalText.In(p)
+			readable := stdjson.UnmarshalJSON.In(p) || readsOwnText
 			switch {
 			case !readable:
 				s.form.asIs = true

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 // A shape is what a Go type expects of a JSON value. A nil shape accepts anything.
@@ -40,7 +42,7 @@ func (known shapes) of(t reflect.Type) *shape {
 	s := &shape{of: t, nullable: sync.OnceValue(func() bool { return canBeNull(t) })}
 	known[t] = s
 	s.of = pointee(t)
-	if decodesItself(s.of) {
+	if stdjson.DecodesItself(s.of) {
 		return s
 	}
 	switch s.of.Kind() {
@@ -85,7 +87,7 @@ func (s *shape) field(name string) field {
 
 func (s *shape) isInteger() bool {
 	kind := s.of.Kind()
-	return reflect.Int <= kind && kind <= reflect.Uintptr && !decodesItself(s.of) || s.of == bigIntType
+	return reflect.Int <= kind && kind <= reflect.Uintptr && !stdjson.DecodesItself(s.of) || s.of == bigIntType
 }
 
 func pointee(t reflect.Type) reflect.Type {
@@ -95,11 +97,6 @@ func pointee(t reflect.Type) reflect.Type {
 	return t
 }
 
-func decodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(jsonUnmarshaler) || p.Implements(textUnmarshaler)
-}
-
 func hasNil(t reflect.Type) bool {
 	return slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice}, t.Kind())
 }
@@ -107,7 +104,7 @@ func hasNil(t reflect.Type) bool {
 // canBeNull reports whether null is a value of the type. For a type with JSON methods it is, if decoding null has an effect or the
 // result encodes as null again. It is not for time.Time, whose UnmarshalJSON ignores null.
 func canBeNull(t reflect.Type) (can bool) {
-	if hasNil(t) || t.Kind() != reflect.Struct && reflect.PointerTo(t).Implements(jsonMarshaler) { // a float may write NaN as null
+	if hasNil(t) || t.Kind() != reflect.Struct && stdjson.MarshalJSON.In(reflect.PointerTo(t)) { // a float may write NaN as null
 		return true
 	}
 	defer func() { _ = recover() }() // a method of the user's may not expect the zero value

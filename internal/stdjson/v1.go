@@ -1,0 +1,8 @@
+//go:build !goexperiment.jsonv2
+
+package stdjson
+
+// V2 reports whether encoding/json is built on encoding/json/v2.
+const V2 = false
+
+var v2MarshalJSON, v2MarshalText, v2UnmarshalJSON Methods

@@ -1,0 +1,18 @@
+//go:build goexperiment.jsonv2
+
+package stdjson
+
+import (
+	"encoding"
+	"encoding/json/v2"
+	"reflect"
+)
+
+// V2 reports whether encoding/json is built on encoding/json/v2.
+const V2 = true
+
+var (
+	v2MarshalJSON   = Methods{reflect.TypeFor[json.MarshalerTo]()}
+	v2MarshalText   = Methods{reflect.TypeFor[encoding.TextAppender]()}
+	v2UnmarshalJSON = Methods{reflect.TypeFor[json.UnmarshalerFrom]()}
+)
