@@ -197,7 +197,7 @@ func (c *Codec) KeepsAll(data []byte) bool {
 		return false
 	}
 	if c.IsJSON {
-		return coverageOf(t) == coverage{} && !bytes.Contains(data, []byte(`\ufffd`)) // that replaces invalid UTF-8
+		return coverageOf(t) == coverage{} && !stdjson.MayHaveReplacedBytes(data)
 	}
 	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
 }

@@ -41,6 +41,9 @@ func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode fun
 				return nil, fmt.Errorf("encoding/json does not call the methods of *%v for a %v in a map or an interface: store a *%v there: %w", hidden, hidden, hidden, failed)
 			}
 		}
+		if gaps == (coverage{}) { // otherwise KeepsAll does not look for the escape
+			data = stdjson.EscapeReplacements(data)
+		}
 		return data, nil
 	}, decode
 }
@@ -142,7 +145,7 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 }
 
 // CheckJSON reports a type of which JSON can read no value back, whatever it is.
-func CheckJSON(t reflect.Type) (err error) {
+func CheckJSON(t reflect.Type) error {
 	t = pointee(t)
 	if t.Kind() == reflect.Interface && t.NumMethod() > 0 {
 		return fmt.Errorf("JSON cannot tell which type a %v was: use a concrete type, or a Codec that knows them", t)
@@ -150,10 +153,22 @@ func CheckJSON(t reflect.Type) (err error) {
 	if err := checkNotEmpty(t); err != nil {
 		return err
 	}
+	if part := unsupportedPart(t); part != nil {
+		return fmt.Errorf("JSON has no form for a %v: leave the field out (`json:\"-\"`), or use another Codec", part)
+	}
+	return nil
+}
+
+// unsupportedPart returns the type of a part that every value of t has, and that JSON cannot write, or nil.
+func unsupportedPart(t reflect.Type) reflect.Type {
 	defer func() { _ = recover() }() // a method of the user's may not expect the zero value
-	_, failed := json.Marshal(reflect.New(t).Interface())
-	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](failed); ok {
-		return fmt.Errorf("JSON has no form for a %v: leave the field out (`json:\"-\"`), or use another Codec", unsupported.Type)
+	zero := reflect.New(t)
+	_, err := json.Marshal(zero.Interface())
+	if err == nil {
+		return unsupportedMap(zero.Elem())
+	}
+	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
+		return unsupported.Type
 	}
 	return nil
 }
