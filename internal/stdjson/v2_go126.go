@@ -1,0 +1,20 @@
+//go:build !go1.27 && goexperiment.jsonv2
+
+// This is v2.go for the experiment of Go 1.26. The files are separate because go vet in Go 1.27 wants that build tag.
+
+package stdjson
+
+import (
+	"encoding"
+	"encoding/json/v2"
+	"reflect"
+)
+
+// V2 reports whether encoding/json is built on encoding/json/v2.
+const V2 = true
+
+var (
+	v2MarshalJSON   = Methods{reflect.TypeFor[json.MarshalerTo]()}
+	v2MarshalText   = Methods{reflect.TypeFor[encoding.TextAppender]()}
+	v2UnmarshalJSON = Methods{reflect.TypeFor[json.UnmarshalerFrom]()}
+)
