@@ -73,8 +73,8 @@ func TestAgainstTheHeap(t *testing.T) {
 		return [3]*[500]byte{p, p, p}
 	})
 	measure(t, "any from JSON", fromJSON[any](`{"a":[1,2,{"b":"a text of some length"}],"c":{"d":null,"e":true,"f":1.5},"g":"%d"}`))
-	measure(t, "structs from JSON", fromJSON[person](`{"ID":7,"Name":"Ada %d","Emails":["a@example.org","b@example.org"],"Home":{"Street":"A long one","City":"B"},
-		"Others":[{"Street":"C","Since":"2026-01-02T03:04:05Z"},{"City":"Dddddddddddddddddddd"}],"Balance":123456789012345678901234567890,"Extra":{"x":"y","z":"zzzzzzzzzz"}}`))
+	measure(t, "structs from JSON", fromJSON[person](`{"ID":7,"Name":"Ada %d","Emails":["a%d@example.org","b%d@example.org"],"Home":{"Street":"A long one %d","City":"B"},
+		"Others":[{"Street":"C","Since":"2026-01-02T03:04:05Z"},{"City":"Dddddddddddddddd%d"}],"Balance":123456789012345678901234567890,"Extra":{"x":"y","z":"zzzzzz%d"}}`))
 }
 
 func TestLargeMaps(t *testing.T) {
@@ -95,9 +95,11 @@ func filled[E any](n int) map[int]E {
 	return m
 }
 
+// fromJSON puts each value's number in place of %d. Go 1.27 lets values share equal strings, but each value must pay
+// for its strings, because it may outlive the others.
 func fromJSON[V any](form string) func(int) V {
 	return func(i int) (value V) {
-		if err := json.Unmarshal([]byte(strings.Replace(form, "%d", fmt.Sprint(i), 1)), &value); err != nil {
+		if err := json.Unmarshal([]byte(strings.ReplaceAll(form, "%d", fmt.Sprint(i))), &value); err != nil {
 			panic(err)
 		}
 		return value
