@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -173,6 +174,7 @@ func (s *Subscription) handleMessage(m Message) {
 func (s *Subscription) failed(ctx context.Context, message string, err error, attributes ...slog.Attr) {
 	s.bus.counters.handlerErrors.Add(1)
 	if more, ok := s.failures.allow(); ok {
+		err = stdjson.RedactMismatches(err) // a handler may have decoded the payload
 		attributes = append(attributes, slog.String("topic", s.Topic()), slog.Any("error", err), slog.Int("more", more))
 		s.bus.options.Logger.LogAttrs(ctx, slog.LevelError, message, attributes...)
 	}

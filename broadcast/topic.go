@@ -4,6 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
+
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 // Codec turns values into payloads and back. Its methods may be called from several goroutines at once.
@@ -76,7 +79,7 @@ func (t *Topic[T]) Reply(ctx context.Context, request Message, value T) error {
 func (t *Topic[T]) encoded(value T, send func(Message) error) error {
 	payload, err := t.options.Codec.Encode(value)
 	if err != nil {
-		return fmt.Errorf("broadcast: encode for %q: %w", t.options.Name, err)
+		return fmt.Errorf("broadcast: encode for %q: %w", t.options.Name, stdjson.Redact(reflect.TypeFor[T](), err))
 	}
 	return send(Message{Topic: t.options.Name, Type: t.options.Type, Version: t.options.Version, Payload: payload})
 }
@@ -104,7 +107,7 @@ func (t *Topic[T]) Subscribe(
 				if handler.Gap != nil {
 					handler.Gap(ctx, Gap{Reason: Unreadable, Topic: m.Topic, Origin: m.Origin, From: m.Seq, To: m.Seq})
 				}
-				return fmt.Errorf("broadcast: decode %s of %q: %w", m.ID(), m.Topic, err)
+				return fmt.Errorf("broadcast: decode %s of %q: %w", m.ID(), m.Topic, stdjson.Redact(reflect.TypeFor[T](), err))
 			}
 			return handler.Value(ctx, value, m)
 		},

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -79,7 +80,7 @@ func detached(part, data []byte) []byte {
 	return part
 }
 
-// Report counts and logs an error of Decode, and adds the key to it.
+// Report counts and logs an error of Decode, and adds the key to it. The result has no data in its text, because a loader may return it.
 func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) error {
 	full := c.Keys.Full(c.Keys.User(key))
 	if errors.Is(err, errs.ErrNotFound) {
@@ -90,7 +91,7 @@ func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) 
 		c.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, "nearcache: a value in Redis does not decode",
 			append(c.logAttributes(err, "correct its writer, or set Config.Version"), slog.Int("bytes", len(data)))...)
 	}
-	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, err)
+	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, stdjson.Redact(c.Type, err))
 }
 
 // TooLarge reports whether the cache's own version of what Redis holds exceeds MaxBytes.
@@ -111,7 +112,7 @@ func (c *Codec) encode(key string, value erased.Value) ([]byte, error) {
 	data, err := c.Marshal(value)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("nearcache: cache %q: encode the value of %q: %w", c.Keys.Cache, key, err)
+		return nil, fmt.Errorf("nearcache: cache %q: encode the value of %q: %w", c.Keys.Cache, key, stdjson.Redact(c.Type, err))
 	case c.MaxBytes > 0 && len(data) > c.MaxBytes:
 		c.Oversized.Add(1)
 		return data, fmt.Errorf("%w: that of %q has %d bytes encoded, and Config.MaxValueBytes is %d", ErrOversized, key, len(data), c.MaxBytes)
@@ -250,7 +251,8 @@ func (c *Codec) logAttributes(err error, remedy string) []slog.Attr {
 		attributes = append(attributes, slog.String("type", unsupported.Type.String()))
 	}
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		attributes = append(attributes, slog.String("field", mismatch.Field), slog.String("type", fmt.Sprint(mismatch.Type)))
+		field := stdjson.FieldPath(c.Type, mismatch)
+		attributes = append(attributes, slog.String("field", field), slog.String("type", fmt.Sprint(mismatch.Type)))
 	}
 	return append(attributes, slog.String("remedy", remedy))
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
 const (
@@ -109,7 +110,7 @@ func (r *jsonReader) value(s *shape, token string) error {
 		return r.members(s, token == "{")
 	case s == nil || !r.converts:
 	case s.of == timeType && token != null && new(time.Time).UnmarshalJSON([]byte(token)) != nil:
-		return r.convert(s, token, toRFC3339, "value", `write the time as RFC 3339 with an offset, such as "2024-03-04T10:00:00Z"`)
+		return r.convert(s, token, toRFC3339, "value", "write the time as RFC 3339 with an offset, such as 2024-03-04T10:00:00Z")
 	case s.isInteger() && strings.IndexByte("-0123456789", token[0]) >= 0 && strings.ContainsAny(token, ".eE"):
 		return r.convert(s, token, toInteger, "number", "write a whole number without a point or an exponent, or make the Go type a float64")
 	}
@@ -134,6 +135,8 @@ func (r *jsonReader) members(s *shape, named bool) error {
 		depth := len(r.path)
 		if member.name != "" {
 			r.path = append(r.path, member.name)
+		} else if stdjson.V2 {
+			r.path = append(r.path, "*") // stdjson.FieldPath expects a key or an index here
 		}
 		if err := r.value(member.shape, token); err != nil {
 			return err

@@ -25,19 +25,19 @@ func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode fun
 		if err == nil {
 			readonly.ClipJSON(value)
 		}
-		return value, err
+		return value, stdjson.Redact(t, err)
 	}
 	return func(shared erased.Value) ([]byte, error) {
 		value := shared.Copy() // a MarshalJSON may write to its receiver
 		data, err := json.Marshal(form().addressed(value.Pointer()))
-		if err == nil {
-			err = cmp.Or(empty, gaps.checkNoMessage(value.Reflect(), data))
-		}
 		if err != nil {
+			return nil, stdjson.Redact(t, err)
+		}
+		if err := cmp.Or(empty, gaps.checkNoMessage(value.Reflect(), data)); err != nil {
 			return nil, err
 		}
 		if hidden := form().hidden; hidden != nil {
-			if _, failed := unmarshal(data); failed != nil && !errors.Is(failed, errs.ErrNotFound) {
+			if _, failed := decode(data); failed != nil && !errors.Is(failed, errs.ErrNotFound) {
 				return nil, fmt.Errorf("encoding/json does not call the methods of *%v for a %v in a map or an interface: store a *%v there: %w", hidden, hidden, hidden, failed)
 			}
 		}
