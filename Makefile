@@ -104,8 +104,8 @@ api: ## compare the exported API with each release, and fail on what is gone or 
 test-go-get: ## install every module from a git URL of this repository, and run the program of README.md and copies of the examples
 	@scripts/test-go-get
 
-test-versions: ## test with the oldest and the newest dependencies: ONLY (oldest or newest), MODULES (folders with spaces; default: those that need only Redis)
-	@scripts/test-versions $(or $(ONLY),both) $(MODULES)
+test-versions: ## test with the oldest and the newest dependencies, and with the newest Go: ONLY (oldest, newest or go), MODULES (folders with spaces; default: those that need only Redis)
+	@scripts/test-versions $(or $(ONLY),all) $(MODULES)
 
 fuzz: ## fuzz each target for FUZZTIME (default 10s)
 	@scripts/fuzz
