@@ -15,6 +15,9 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	if reply != nil && m.ttlUnit == 0 {
 		c.CountReply(reply.absent())
 	}
+	if unused := m.unusedCommands(); unused > 0 {
+		c.budget.grant(unused)
+	}
 	stripe := c.misses.lock(m.hash)
 	defer stripe.Unlock()
 	a := arrival{at: arrived, overtaken: c.Overtaken(m)}

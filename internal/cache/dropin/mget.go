@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -93,10 +94,16 @@ func (c *Cache) BeginMany(each, keys []string, ttl time.Duration) []*Miss {
 	for i, key := range keys {
 		misses[i] = c.newMiss(each, 1, key, ttl, true)
 	}
-	staysMissing := func(m *Miss) bool { return !c.holds(m) && !c.admission.wants(m.hash, m.command) }
-	mayFill := !slices.ContainsFunc(misses, staysMissing) && c.hasBudget()
+	lacking := lists.Filter(misses, func(m *Miss) bool { return !c.holds(m) })
+	unwanted := func(m *Miss) bool { return !c.admission.wants(m.hash, m.command) }
+	mayFill := !slices.ContainsFunc(lacking, unwanted) && c.hasBudgetFor(len(lacking))
+	commands := 0
 	for _, m := range misses {
 		c.start(m, each, func() bool { return mayFill })
+		if m.Fills {
+			commands += m.extraCommands()
+		}
 	}
+	c.budget.spend(commands)
 	return misses
 }

@@ -69,6 +69,9 @@ func (r *Reply) absent() bool {
 func (c *Cache) Begin(parts []string, at int, key string, ttl time.Duration) *Miss {
 	m := c.newMiss(parts, at, key, ttl, false)
 	c.start(m, parts, c.hasBudget)
+	if m.Fills {
+		c.budget.spend(m.extraCommands())
+	}
 	return m
 }
 
@@ -88,6 +91,7 @@ func (c *Cache) newMiss(parts []string, at int, key string, ttl time.Duration, e
 }
 
 // start adds a new miss to the running ones, and decides whether it fills. A fill needs admission, and then mayFill.
+// The caller pays for it.
 func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	stripe := c.misses.lock(m.hash)
 	defer stripe.Unlock()
@@ -101,7 +105,6 @@ func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	}
 	m.becomeFiller()
 	m.askAboutFields(&c.fieldSupport, parts)
-	c.budget.spend(m.extraCommands())
 }
 
 // canFill reports whether L1 could store the reply to a miss, and neither has nor expects it.
@@ -122,6 +125,16 @@ func (m *Miss) extraCommands() int {
 	for _, q := range m.Questions {
 		if q.Parts[0] == scriptCommand {
 			commands += lua.ShortestFieldTTLCommands
+		}
+	}
+	return commands
+}
+
+// unusedCommands returns how many of extraCommands Redis has not run, according to the answers.
+func (m *Miss) unusedCommands() (commands int) {
+	for _, q := range m.Questions {
+		if q.Parts[0] == scriptCommand {
+			commands += lua.ShortestFieldTTLCommands - lua.ShortestFieldTTLCalled(q.Answer)
 		}
 	}
 	return commands

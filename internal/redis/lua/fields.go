@@ -19,3 +19,15 @@ return shortest`
 
 // ShortestFieldTTLCommands is the most commands that ShortestFieldTTL calls.
 const ShortestFieldTTLCommands = 4
+
+// ShortestFieldTTLCalled returns how many commands ShortestFieldTTL has called for a reply: an int64, a string or nil.
+// It takes the rare hash with an expired field for a large one.
+func ShortestFieldTTLCalled(reply any) int {
+	if _, examined := reply.(int64); examined {
+		return ShortestFieldTTLCommands
+	}
+	if reply == "hashtable" || reply == "listpackex" {
+		return 2
+	}
+	return 1
+}
