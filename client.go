@@ -116,10 +116,7 @@ func (c *Client) Close(ctx context.Context) error { return c.node.Close(ctx) }
 //
 // With RequireBus it fences the bus instead, and covers the writes that had returned nil. Otherwise, without Redis it fails with ErrNoRedis.
 func (c *Client) Fence(ctx context.Context) error {
-	c.wrapping.Lock()
-	wrapped := c.wrapped
-	c.wrapping.Unlock()
-	if wrapped != nil {
+	if wrapped := c.existingDropIn(); wrapped != nil {
 		return wrapped.Replies().Fence(ctx, c.node.Fence)
 	}
 	return c.node.Fence(ctx)

@@ -19,7 +19,7 @@ import (
 type Health struct {
 	Ready  bool        // every tracking connection is live, and reads and writes reach its server; with Degrade, the server answers
 	Mode   Mode        // the worst of all servers
-	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, what hinders a relay or a mirror, that the fleet is mixed, or that invalidations were lost; otherwise empty
+	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, what hinders a relay or a mirror, that the fleet is mixed, that a client library's version turns L1 off, or that invalidations were lost; otherwise empty
 	Since  time.Time   // when this state began
 	Link   LinkStats   // the tracking connection; of several, the one in the worst state; its Server is "embedded" for that package's store
 	Links  []LinkStats // one for each primary, and then one for each replica that is read
@@ -66,6 +66,7 @@ func (c *Client) Health() Health {
 	health.Source = SourceStats(c.node.Relays.Stats())
 	mirrors := c.node.Mirrors.Health()
 	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning, c.node.Peers.Mixed())
+	health.Reason = cmp.Or(health.Reason, c.unknownVersion())
 	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" { // the outage that causes a loss must not hide it
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")
 	}

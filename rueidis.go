@@ -71,8 +71,33 @@ const rueidisName = "rueidis"
 // Rueidis also fails if the client has a cache named "rueidis".
 func (c *Client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
 
-// dropIn returns the drop-in client. The first call makes it, with its settings.
+// dropIn returns the drop-in client for the program.
 func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
+	wrapped, err := c.ensureDropIn(settings)
+	if err != nil {
+		return nil, err
+	}
+	wrapped.ReportVersion()
+	return wrapped, nil
+}
+
+// existingDropIn returns the drop-in client, or nil if nothing has needed it.
+func (c *Client) existingDropIn() *rueidisclient.Client {
+	c.wrapping.Lock()
+	defer c.wrapping.Unlock()
+	return c.wrapped
+}
+
+// unknownVersion says which client library keeps the reads of a drop-in client from L1, or returns "".
+func (c *Client) unknownVersion() string {
+	if wrapped := c.existingDropIn(); wrapped != nil {
+		return wrapped.Replies().UnknownVersion()
+	}
+	return ""
+}
+
+// ensureDropIn returns the drop-in client. The first call makes it, with its settings.
+func (c *Client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, error) {
 	n := c.node
 	switch {
 	case n.Servers.Client == nil:

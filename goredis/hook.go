@@ -29,7 +29,7 @@ type hook struct {
 }
 
 func newHook(cache adapter.Cache, closed *atomic.Bool, to target) *hook {
-	selfTested.warn(cache.Logger())
+	selfTested.report(cache)
 	h := &hook{internals: selfTested.internals}
 	attach := func() *attachment { return newAttachment(cache, closed, to, &h.history) }
 	h.attachment = attach()

@@ -24,6 +24,7 @@ import (
 type selfTestResult struct {
 	internals    *internals
 	consequences []string // of the checks that have failed
+	uncached     []string // the consequences that keep reads from L1
 	warned       atomic.Bool
 }
 
@@ -33,13 +34,17 @@ var selfTested *selfTestResult
 // go-redis reports all its clients to one global recorder of metrics. So the self-test runs before the program sets one.
 func init() { selfTested = selfTest() }
 
-// warn logs the failed checks, once.
-func (r *selfTestResult) warn(logger *slog.Logger) {
+// report logs the failed checks once, and makes the health of a cache name those that keep reads from L1.
+func (r *selfTestResult) report(cache adapter.Cache) {
+	const remedy = ": update nearcache/goredis"
+	if len(r.uncached) > 0 {
+		cache.NoteUnknownVersion("this version of go-redis is unknown, so " + strings.Join(r.uncached, ", and ") + remedy)
+	}
 	isFirst := r.warned.CompareAndSwap(false, true)
 	if isFirst && len(r.consequences) > 0 {
-		logger.WarnContext(adapter.Advice(), "nearcache: this version of go-redis is not fully supported",
+		cache.Logger().WarnContext(adapter.Advice(), "nearcache: this version of go-redis is not fully supported",
 			slog.String("version", redis.Version()),
-			slog.String("error", strings.Join(r.consequences, "; ")+": update nearcache/goredis"))
+			slog.String("error", strings.Join(r.consequences, "; ")+remedy))
 	}
 }
 
@@ -47,7 +52,8 @@ func selfTest() *selfTestResult {
 	t := newTestClient()
 	defer t.rdb.Close()
 	if !t.checkChains() || !t.checkDialHook() {
-		return &selfTestResult{internals: new(internals), consequences: []string{"all reads go to Redis"}}
+		all := []string{"all reads go to Redis"}
+		return &selfTestResult{internals: new(internals), consequences: all, uncached: all}
 	}
 	var consequences []string
 	found := &internals{
@@ -63,6 +69,7 @@ func selfTest() *selfTestResult {
 	if getOffset == noContext {
 		consequences = append(consequences, "the reads of pipelines go to Redis")
 	}
+	uncached := slices.Clone(consequences)
 	if !found.knowsSubscriptions {
 		consequences = append(consequences, "all connections are scanned for Pub/Sub messages")
 	}
@@ -72,7 +79,7 @@ func selfTest() *selfTestResult {
 	if !found.knowsPipelinePool {
 		consequences = append(consequences, "a miss may wait for a new connection of the pipeline pool")
 	}
-	return &selfTestResult{internals: found, consequences: consequences}
+	return &selfTestResult{internals: found, consequences: consequences, uncached: uncached}
 }
 
 // A testClient is a go-redis client and its only hook, which records the chains that commands pass.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
@@ -62,6 +63,10 @@ func TestUnknownVersion(t *testing.T) {
 					if n := warnings.Load(); n != 1 {
 						b.Errorf("%d warnings", n)
 					}
+					reason, losesHits := b.near.Client().Health().Reason, test.autoPipe == "new"
+					if strings.Contains(reason, "version of go-redis") != losesHits {
+						b.Errorf("Health.Reason is %q", reason)
+					}
 				})
 			})
 		}
@@ -93,4 +98,13 @@ func TestUnknownVersionStillReportsWrites(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestUnknownRueidisIsNoConcernOfGoRedis(t *testing.T) {
+	t.Cleanup(rueidismsg.FailCheck())
+	inBubble(t, func(b bubble) {
+		if reason := b.near.Client().Health().Reason; reason != "" {
+			b.Errorf("Health.Reason is %q", reason)
+		}
+	})
 }

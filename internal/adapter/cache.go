@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -30,11 +31,10 @@ type Cache struct {
 
 // CacheOf returns the cache of a client. Its errors are those of [nearcache.Client.Rueidis].
 func CacheOf(client *nearcache.Client) (Cache, error) {
-	wrapped, err := client.Rueidis()
+	redis, err := extension.DropInOf(client)
 	if err != nil {
 		return Cache{}, err
 	}
-	redis := wrapped.(*rueidisclient.Client)
 	return Cache{redis.Replies(), redis}, nil
 }
 
@@ -55,6 +55,9 @@ func (c Cache) Logger() *slog.Logger { return c.client.Logger() }
 
 // Advice returns the context for a log line that is shown even without Options.Logger.
 func Advice() context.Context { return usercode.Advice(context.Background()) }
+
+// NoteUnknownVersion makes Health.Reason say that the version of the client library keeps reads from L1.
+func (c Cache) NoteUnknownVersion(reason string) { c.client.NoteUnknownVersion(reason) }
 
 // Closed reports whether the nearcache client is closed.
 func (c Cache) Closed() bool { return c.client.Closed() }

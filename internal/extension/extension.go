@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
@@ -16,6 +17,9 @@ var (
 
 	// OpenForDropIn takes nearcache.Options, and returns a *nearcache.Client: see adapter.Open.
 	OpenForDropIn func(ctx context.Context, options any) (any, error)
+
+	// DropInOf returns the drop-in client of a *nearcache.Client, for the replies that go-redis clients share with it.
+	DropInOf func(client any) (*rueidisclient.Client, error)
 
 	// RelayClientOf returns the relay.Client of a target that is or embeds a *nearcache.Client, and otherwise nil.
 	RelayClientOf func(target any) relay.Client

@@ -41,7 +41,8 @@ type Cache struct {
 	staleness time.Duration
 	touch     *touch.Reporter
 
-	bypassesL1, storesNothing atomic.Bool // see SetBypass
+	bypassesL1, storesNothing atomic.Bool            // see SetBypass
+	unknownVersion            atomic.Pointer[string] // see NoteUnknownVersion
 
 	clock        clock
 	misses       missTable
@@ -89,6 +90,17 @@ func (c *Cache) SetBypass(l1, stores bool) {
 
 // Bypass returns the arguments of the last SetBypass.
 func (c *Cache) Bypass() (l1, stores bool) { return c.bypassesL1.Load(), c.storesNothing.Load() }
+
+// NoteUnknownVersion records that the version of a client library keeps reads from L1, and what to do about it.
+func (c *Cache) NoteUnknownVersion(reason string) { c.unknownVersion.Store(&reason) }
+
+// UnknownVersion returns the last reason of NoteUnknownVersion, or "".
+func (c *Cache) UnknownVersion() string {
+	if reason := c.unknownVersion.Load(); reason != nil {
+		return *reason
+	}
+	return ""
+}
 
 // Shutdown ends the background work when the node closes.
 func (c *Cache) Shutdown() {

@@ -59,12 +59,22 @@ func New(config Config) (*Client, error) {
 	return r, nil
 }
 
+const unknownVersion = "this version of rueidis is unknown, so Redis answers every DoCache: " +
+	"upgrade nearcache, or use the rueidis of its go.mod"
+
 // warnOfUnknownVersion logs a failure of rueidismsg.Check.
 func warnOfUnknownVersion(logger *slog.Logger) {
 	if err := rueidismsg.Check(); err != nil {
 		logger.WarnContext(usercode.Advice(context.Background()),
-			"nearcache: this version of rueidis is unknown, so Redis answers every DoCache: "+
-				"upgrade nearcache, or use the rueidis of its go.mod", slog.String("error", err.Error()))
+			"nearcache: "+unknownVersion, slog.String("error", err.Error()))
+	}
+}
+
+// ReportVersion makes Health name an unknown version of rueidis. Call it when the program gets the client, because
+// go-redis clients hit with any version of rueidis.
+func (r *Client) ReportVersion() {
+	if r.uncached && !r.config.DisableCache {
+		r.replies.NoteUnknownVersion(unknownVersion)
 	}
 }
 

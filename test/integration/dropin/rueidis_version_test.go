@@ -51,7 +51,10 @@ func TestUnknownRueidisPassesReadsThrough(t *testing.T) {
 				t.Errorf("OnInvalidations got %d messages, want nil", len(keys))
 			}
 		}
-		_, client := Wrapped(t, options)
+		node, client := Wrapped(t, options)
+		if reason := node.Health().Reason; !strings.Contains(reason, "version of rueidis is unknown") {
+			t.Errorf("Health.Reason is %q", reason)
+		}
 		wantUncached(t, client)
 		wantMGet(t, server, client)
 		before := calls.Load()
