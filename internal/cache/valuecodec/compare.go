@@ -36,12 +36,12 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 	if c.left--; c.left < 0 {
 		return // cycles end here, too
 	}
-	if hasForm(a.Type()) {
-		if !c.sameForm(field, a, b) {
-			c.lost(field, "it came back as another value")
-		} else if a.Kind() == reflect.Struct && !hasFormInGo126(a.Type()) {
-			c.compareStruct(field, a, b, false) // Go 1.26 keeps the exported fields that the method may leave out
-		}
+	byForm := hasForm(a.Type())
+	if byForm && !c.sameForm(field, a, b) {
+		c.lost(field, "it came back as another value")
+		return
+	}
+	if byForm && hasFormInGo126(a.Type()) { // otherwise Go 1.26 keeps the visible data that a newer method may leave out
 		return
 	}
 	switch a.Kind() {
@@ -70,7 +70,7 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 			}
 		}
 	case reflect.Struct:
-		c.compareStruct(field, a, b, !heapsize.Guarded(a.Type()))
+		c.compareStruct(field, a, b, !byForm && !heapsize.Guarded(a.Type()))
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
 		if !a.IsNil() && b.IsNil() {
 			c.lost(field, "it did not come back")

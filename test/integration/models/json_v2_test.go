@@ -98,11 +98,14 @@ func TestDecodingWritesIntoNoTableOfTheProgram(t *testing.T) {
 	}
 }
 
-// A public profile leaves out a field, and a rounded amount its last digit.
+// These types lose a field, the last digit, and everything.
 type (
 	public  struct{ Name, Hash string }
 	rounded struct{ amount int64 }
+	masked  string
 )
+
+func (masked) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(jsontext.String("****")) }
 
 func (p public) MarshalJSONTo(e *jsontext.Encoder) error {
 	return jsonv2.MarshalEncode(e, map[string]string{"Name": p.Name})
@@ -125,6 +128,7 @@ func TestUpdateKeepsWhatTheMethodsOfGo127Lose(t *testing.T) {
 		Mentions(t, updateLoaded(t, &struct{ Total rounded }{rounded{15}}), "loses", "Total")
 		Mentions(t, updateLoaded(t, &public{"Ada", "hash"}), "loses", "Hash")
 		Mentions(t, updateLoaded(t, &quantity{"1", "kg"}), "loses", "Unit")
+		Mentions(t, updateLoaded(t, new(masked("1234"))), "loses", "masked")
 		Check(t, updateLoaded(t, &rounded{10}))
 	})
 }
