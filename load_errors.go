@@ -31,6 +31,7 @@ func absenceOf(own error) *absence {
 	if own == nil {
 		return &onlyErrNotFound
 	}
+	errs.AddNotFound(own)
 	return &absence{own: own, both: &twoErrors{own, ErrNotFound}}
 }
 
@@ -60,6 +61,11 @@ func (a *absence) matchesOwn(err error) bool { return a.own != nil && errors.Is(
 
 // OfLoad converts the error of a load of one key.
 func (a *absence) OfLoad(err error) error { return a.unambiguous(safeError(err), 1) }
+
+// IsOfOneRow reports whether an error matches through Config.NotFound, which a query returns for a single row.
+func (a *absence) IsOfOneRow(err error) bool {
+	return a.own != ErrNotFound && a.isOwn(err) //nolint:errorlint // a wrapper of ErrNotFound is the program's own error
+}
 
 // withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
 func (a *absence) withErrNotFound(err error) error {

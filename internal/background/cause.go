@@ -10,8 +10,8 @@ import (
 // Cause returns the error of a call whose context has ended, or nil. The library uses it in place of context.Cause.
 //
 // A caller's cause is often the error of another call: errgroup cancels all reads with the first ErrNotFound. So the
-// error matches ctx.Err() and the caller's cause, but no sentinel of the library through that cause. A cause that the
-// library has set itself, with WithCancelCause or WithTimeoutCause, is returned as it is.
+// error matches ctx.Err() and the caller's cause, but no sentinel of the library and no Config.NotFound through that
+// cause. A cause that the library has set itself, with WithCancelCause or WithTimeoutCause, is returned as it is.
 func Cause(ctx context.Context) error {
 	ended := ctx.Err()
 	if ended == nil {
@@ -76,7 +76,15 @@ func (e *endedError) Is(target error) bool {
 	if other, ok := target.(*endedError); ok { // each call of Cause makes a new one
 		return errors.Is(e.err, other.err)
 	}
-	return target == e.ended || !errs.IsSentinel(target) && errors.Is(e.err, target)
+	return target == e.ended || errors.Is(e.err, target) && !e.hides(target)
 }
 
-func (e *endedError) As(target any) bool { return errors.As(e.err, target) }
+// hides reports whether a match of target would look like the call's own answer. An absence shows none of its parts,
+// such as the sql.ErrNoRows that a loader has joined with ErrNotFound.
+func (e *endedError) hides(target error) bool {
+	isPartOfAbsence := errs.IsAbsence(e.err) && !errs.IsAbsence(target)
+	return errs.IsSentinel(target) || errs.IsNotFound(target) || isPartOfAbsence
+}
+
+// As finds nothing in an absence, because some programs recognize that by its type.
+func (e *endedError) As(target any) bool { return !errs.IsAbsence(e.err) && errors.As(e.err, target) }

@@ -166,12 +166,20 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 	}
 	absences := call.Absences()
 	values, failures, rest := r.plan.loadMany(ctx, keys)
-	if len(keys) > 1 && errors.Is(rest, errs.ErrNotFound) && call.Absences() > absences {
-		return r.loadHalves(ctx, call, keys)
-	}
 	respelled := keycodec.OtherSpellings(keys, values)
+	isOpen := func(key string) bool {
+		_, found := values[key]
+		return !found && failures[key] == nil
+	}
+	var again map[string]outcome
+	if len(keys) > 1 && r.mayConcernOneKey(rest, call.Absences() > absences) {
+		again = r.loadHalves(ctx, call, lists.Filter(keys, isOpen))
+	}
 	unasked := len(values)
 	outcomes := lists.Map(keys, func(key string) outcome {
+		if o, askedAgain := again[key]; askedAgain {
+			return o
+		}
 		value, found := values[key]
 		err, failed := failures[key]
 		switch {
@@ -186,17 +194,36 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 	return outcomes
 }
 
-// loadHalves follows a LoadMany that may have passed on the ErrNotFound of an item that it has read. That error says
-// nothing about the other keys of the batch, so the batch is split until the error belongs to one key.
-func (r *read) loadHalves(ctx context.Context, call *inflight.Call, keys []string) (outcomes []outcome) {
-	for half := range slices.Chunk(keys, (len(keys)+1)/2) {
+// mayConcernOneKey reports whether LoadMany may have passed on the absence of one row, or of an item that it has read
+// from a cache. That error says nothing about the other keys of the batch.
+func (r *read) mayConcernOneKey(err error, readAbsentItem bool) bool {
+	if !r.Errors.IsOfOneRow(err) {
+		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
+	}
+	r.oneRowLog.Do(func() {
+		r.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
+				"leave absent keys out of the map, and return no error",
+			slog.String("cache", r.Keys.Cache))
+	})
+	return true
+}
+
+// loadHalves asks LoadMany for each half of the keys. That repeats until an absence belongs to one key.
+func (r *read) loadHalves(ctx context.Context, call *inflight.Call, keys []string) map[string]outcome {
+	byKey := make(map[string]outcome, len(keys))
+	for half := range slices.Chunk(keys, max((len(keys)+1)/2, 1)) {
+		var outcomes []outcome
 		if err := background.Cause(ctx); err != nil {
-			outcomes = append(outcomes, slices.Repeat([]outcome{{err: err}}, len(half))...)
+			outcomes = slices.Repeat([]outcome{{err: err}}, len(half))
 		} else {
-			outcomes = append(outcomes, r.callLoader(ctx, call, half)...)
+			outcomes = r.callLoader(ctx, call, half)
+		}
+		for i, key := range half {
+			byKey[key] = outcomes[i]
 		}
 	}
-	return outcomes
+	return byKey
 }
 
 // judge turns what the loader returned for a key into what its readers get, and counts it.

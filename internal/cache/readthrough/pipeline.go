@@ -57,6 +57,7 @@ type LoadManyFunc = func(ctx context.Context, keys []string) (values map[string]
 // Errors converts between the program's errors and those of the pipeline, in which only ErrNotFound is an absence.
 type Errors interface {
 	OfLoad(error) error    // gets the error of a Loader, on its goroutine
+	IsOfOneRow(error) bool // gets the error of a LoadManyFunc: an absence that may concern only one of its keys
 	ForReader(error) error // gets the error that a user's read returns for a key
 }
 
@@ -147,6 +148,7 @@ type Pipeline struct {
 	spareReads *sync.Pool // of *read; a pointer, because the runtime's list of pools must not keep the pipeline alive
 
 	spellingLog, stuckLog, failureLog ratelimit.Limit
+	oneRowLog                         sync.Once
 }
 
 // New returns an empty pipeline. The caller must Close it or the node.
