@@ -36,11 +36,31 @@ func (p *Policy) Of(key string, value erased.Value) (Entry, error) {
 		return Entry{}, nil
 	}
 	e, err := p.Entry(key, value)
-	if err != nil || e.TTL != 0 && e.TTL < MinTTL {
+	if err != nil {
 		return Entry{NoStore: true}, err
 	}
+	return e.bounded(), nil
+}
+
+// OfFetched is Of for a value from Redis. It also reports whether the value's own expiry and StaleWhileRevalidate have passed.
+// The root package's For marks such a value with NoStore and a negative TTL. Neither is an expiry by itself.
+func (p *Policy) OfFetched(key string, value erased.Value) (e Entry, expired bool) {
+	if p.Entry == nil {
+		return Entry{}, false
+	}
+	e, err := p.Entry(key, value)
+	if err != nil {
+		return Entry{NoStore: true}, false
+	}
+	return e.bounded(), e.NoStore && e.TTL < 0 && e.TTL <= -p.StaleWhileRevalidate
+}
+
+func (e Entry) bounded() Entry {
+	if e.TTL != 0 && e.TTL < MinTTL {
+		return Entry{NoStore: true}
+	}
 	e.TTL, e.LocalTTL = min(e.TTL, MaxTTL), min(e.LocalTTL, MaxTTL)
-	return e, nil
+	return e
 }
 
 // Remote returns the item's TTL in Redis, or 0 if it is not stored. A nonzero override replaces the TTL and the jitter.

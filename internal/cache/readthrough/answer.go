@@ -96,8 +96,9 @@ func (r *read) retries(s *slot) bool {
 	if j.outcome.foreign.Retries(r.waiting.restarts, r.plan.call != nil) {
 		return r.plan.priority != inflight.Background && !send.Expired(r.ctx)
 	}
-	return !s.leads && j.outcome.withoutTTL && r.plan.inputs != nil ||
-		!s.leads && j.loaderless && r.plan.loads() && j.outcome.err != nil && !j.outcome.absent
+	lacksTTL := j.outcome.withoutTTL && r.plan.inputs != nil
+	needsLoad := j.outcome.expired || j.outcome.err != nil && !j.outcome.absent
+	return !s.leads && (lacksTTL || needsLoad && j.loaderless && r.plan.loads())
 }
 
 // maxLinks is how many links of a span the OpenTelemetry SDK keeps by default.

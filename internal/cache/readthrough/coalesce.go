@@ -42,7 +42,7 @@ type job struct {
 	step     step          // what follows from the reply
 	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
 	unasked  bool          // Redis was not asked, because the key was missing a moment ago: see leaseUnwritten
-	entry    expiry.Entry  // of the fetched value: see examineFetched
+	entry    expiry.Entry  // of the fetched value: see decode
 	bytes    int64         // that the value references: see examine
 	clipped  int64         // bytes of capacity that readonly.Clip has hidden from examine
 	previous erased.Value  // the value that a refresh replaces
@@ -77,6 +77,7 @@ type outcome struct {
 	stored  bool                // Redis accepted the loaded value
 
 	withoutTTL bool // a batch reads the TTL after it has published the outcome
+	expired    bool // the fetched value has passed its own expiry, so it answers only reads without a loader
 	backedOff  bool // err is the failure that FailSafe.RetryAfter remembers
 	wrongType  bool // the key holds no string, which fail-safe must not hide
 }

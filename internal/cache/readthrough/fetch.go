@@ -245,19 +245,19 @@ func (r *read) keepLater(flights []*flight) {
 }
 
 // interpret sets the flight's next step. It returns the outcome in case that step is the answer.
-// A value that does not decode counts as missing, so that a load replaces it.
+// A value that does not decode or has expired counts as missing, so that a load replaces it.
 func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
 	known := r.factsOf(j)
 	o.reply = &j.reply
 	switch j.reply.State {
 	case l2.Held:
-		o.value, o.err = r.decode(ctx, j)
+		o.value, o.expired, o.err = r.decode(ctx, j)
 		isDue := o.err == nil && r.plan.lease == toRefresh && r.due(j.key, &j.reply)
 		if isDue {
 			j.previous = o.value
 		}
 		leftToReaders := o.err != nil && r.plan.lease == toRefresh
-		known.usable = o.err == nil && !isDue || leftToReaders
+		known.usable = o.err == nil && !o.expired && !isDue || leftToReaders
 	case l2.Negative:
 		o.absent, o.err = true, errs.ErrNotFound
 		r.count(&r.Counts.RemoteNegatives)
@@ -282,18 +282,27 @@ func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
 	return o
 }
 
-func (r *read) decode(ctx context.Context, j *job) (erased.Value, error) {
-	value, err := r.Codec.Decode(j.reply.Data)
-	if err == nil {
+// decode returns the value in a flight's reply, and sets the flight's entry. A read without a loader gets an expired value too.
+func (r *read) decode(ctx context.Context, j *job) (value erased.Value, expired bool, err error) {
+	value, err = r.Codec.Decode(j.reply.Data)
+	if err != nil {
+		r.countUndecoded(err)
+		if r.plan.foreground || r.plan.lease == toUpdate {
+			err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
+		}
+		return erased.Value{}, false, err
+	}
+	j.clipped = readonly.Clip(value)
+	replacesExpired := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
+	if r.plan.fillsL1 || replacesExpired {
+		j.entry, expired = r.Expiry.OfFetched(j.key, value)
+	}
+	if expired && replacesExpired {
+		r.count(&r.Counts.RemoteMisses)
+	} else {
 		r.count(&r.Counts.RemoteHits)
-		j.clipped = readonly.Clip(value)
-		return value, nil
 	}
-	r.countUndecoded(err)
-	if r.plan.foreground || r.plan.lease == toUpdate {
-		err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
-	}
-	return erased.Value{}, err
+	return value, expired, nil
 }
 
 // unanswered is the error of a read that does not load, if Redis has told it nothing about the item.

@@ -39,7 +39,7 @@ type facts struct {
 
 	// Of the last fetch.
 	reply     l2.State
-	usable    bool // a held value decodes, and is not due for this refresh
+	usable    bool // a held value decodes, has not expired, and is not due for this refresh
 	cutOff    bool // the context of the fetch or of the lease has ended
 	closed    bool // that was the end of the cache
 	mustWait  bool // the lease is a write to the source, or an update could not take it over

@@ -114,7 +114,8 @@ func (r *read) settle(s *slot) bool {
 }
 
 func (r *read) succeeded(f *flight) bool {
-	return r.flights.Done(f) == nil && errs.Failure(f.Data.outcome.err) == nil && f.Data.outcome.stale == nil
+	o := &f.Data.outcome
+	return r.flights.Done(f) == nil && errs.Failure(o.err) == nil && o.stale == nil && !o.expired
 }
 
 // withSecondFailure adds the failure of a slot's second load to the error of a reader that has run out of time.

@@ -282,7 +282,6 @@ func (r *read) examine(f *flight, value erased.Value) {
 
 func (r *read) examineFetched(f *flight, o *outcome) {
 	if o.err == nil && r.plan.fillsL1 {
-		f.Data.entry, _ = r.Expiry.Of(f.Data.key, o.value) // a failure means NoStore
 		r.examine(f, o.value)
 	}
 }
