@@ -28,10 +28,6 @@ type backlog struct {
 	// coupled means that the calls share their queries, so that cancelling one fails others.
 	coupled bool
 
-	// The least time for one key: that of the last timely call for a single key or, before the first, its share of a batch.
-	fastest   time.Duration
-	sawSingle bool
-
 	// spared has the keys whose calls were cancelled. When it is full, it replaces sparedBefore.
 	spared, sparedBefore map[localcache.Key]bool
 }
@@ -94,9 +90,6 @@ func (b *backlog) finished(c *demanded) {
 	mayHaveQueued := c.ahead >= minLate && b.orphans.Len() >= minLate
 	if !mayHaveQueued || b.usual == 0 {
 		b.learn(c, took)
-	}
-	if isSingle := len(c.keys) == 1; isSingle || !b.sawSingle {
-		b.fastest, b.sawSingle = took/time.Duration(len(c.keys)), isSingle
 	}
 	b.prompt, b.late = c.began, 0
 	for _, key := range c.keys {

@@ -207,13 +207,3 @@ func (d *Demand) CancelledFromOutside() {
 		b.coupled = true
 	}
 }
-
-// Fastest estimates the least time that a loader call takes. It is 0 until a call has succeeded.
-func (d *Demand) Fastest() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.backlog == nil {
-		return 0
-	}
-	return d.backlog.fastest
-}

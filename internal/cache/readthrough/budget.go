@@ -22,7 +22,7 @@ type budget struct {
 	second   localcache.Instant
 	interval time.Duration
 
-	began, deadline localcache.Instant
+	deadline localcache.Instant
 }
 
 // The terms of a budget.
@@ -37,7 +37,7 @@ type terms struct {
 const deadlineMargin = 20 * time.Millisecond
 
 func budgetOf(t terms) (b budget) {
-	b.began, b.deadline = t.began, t.deadline
+	b.deadline = t.deadline
 	var lastMoment, soft localcache.Instant
 	if t.deadline != 0 {
 		whole := t.deadline.Sub(t.began)
@@ -65,15 +65,6 @@ func (b *budget) next() localcache.Instant { return earlier(cmp.Or(b.check, b.fa
 func (b *budget) interrupts(now localcache.Instant, patience, timeout time.Duration) bool {
 	mayLoad := b.second != 0 && b.second.Sub(now) < timeout && b.deadline.Sub(now) > patience
 	return b.fallBack != 0 || mayLoad
-}
-
-// forSecond returns how long a second load may take to be of use. Behind a silent node, nothing else brings the item, so
-// the load is also of use to the readers that came a little later.
-func (b *budget) forSecond(now localcache.Instant, silent bool) time.Duration {
-	if silent {
-		return b.deadline.Sub(b.began)
-	}
-	return b.deadline.Sub(now)
 }
 
 // dropFailSafe removes the instants of fail-safe.

@@ -24,7 +24,6 @@ func (p *Pipeline) patience() time.Duration { return p.Node.RemoteTimeout / 10 }
 // considerSecond helps the open slots whose flights are hindered.
 func (r *read) considerSecond(now localcache.Instant) {
 	var hindered []*slot
-	fastest := r.demand.Fastest()
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if r.settle(s) || r.flights.Done(s.flight) == nil {
@@ -34,7 +33,7 @@ func (r *read) considerSecond(now localcache.Instant) {
 		if !p.hinders(r.plan.keys, now, r.patience()) || r.takeUnstored(s, p) {
 			continue
 		}
-		if s.second == nil && fastest <= r.plan.budget.forSecond(now, p.silent) {
+		if s.second == nil {
 			hindered = append(hindered, s)
 		}
 	}

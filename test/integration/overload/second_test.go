@@ -161,22 +161,22 @@ func TestFetchGoesOnBesideASecondLoad(t *testing.T) {
 	}
 }
 
-// The last loads decide whether a second one could end in time. That guess is wrong for the first fast item of a slow
-// cache, whose reader then relies on Redis alone.
-func TestSecondLoadNeedsAChanceToEndInTime(t *testing.T) {
-	for took, wantQueries := range map[time.Duration]int64{100 * ms: 2, 600 * ms: 1} {
-		RunVirtual(t, took.String(), func(t *testing.T) {
-			db, server := &source{took: took}, StartMemory(t)
+// Earlier loads say nothing about the next item. If that is slow too, its second load is wasted.
+func TestSlowLoadPreventsNoSecondLoad(t *testing.T) {
+	for _, test := range []struct{ took, pause time.Duration }{{100 * ms, 2 * time.Second}, {600 * ms, 900 * ms}} {
+		RunVirtual(t, test.took.String(), func(t *testing.T) {
+			db, server := &source{took: 600 * ms}, StartMemory(t)
 			cache := StringCache(t, Open(t, OptionsFor(server)), db.load)
 			Want(t, cache, "earlier", "earlier")
+			db.took = test.took
 			server.Do(t, "SET", Prefix+"k", "k")
 			Check(t, server.Pause())
-			time.AfterFunc(900*ms, func() { Check(t, server.Resume()) })
+			time.AfterFunc(test.pause, func() { Check(t, server.Resume()) })
 			Check(t, errorOf(cache.Get(within(t, time.Second), "k")))
-			if n := db.queries.Load(); n != wantQueries {
-				t.Errorf("%d queries, want %d", n, wantQueries)
+			if n := db.queries.Load(); n != 2 {
+				t.Errorf("%d queries, want 2", n)
 			}
-			time.Sleep(time.Second)
+			time.Sleep(test.pause)
 		})
 	}
 }
