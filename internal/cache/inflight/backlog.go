@@ -12,18 +12,20 @@ import (
 // A backlog chooses the orphans that would keep a slow source from recovering.
 //
 // A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
-// readers, and no call has succeeded in the usual time since they began. Each new call then replaces the oldest overdue
-// orphan. So it does while there are many orphans, and later calls overtake them. An item may be slow on a healthy source
-// too, so a key loses only one call that way.
+// readers, and no call has succeeded in time since: in the usual time, or while a reader still waited. Each new call then
+// replaces the oldest overdue orphan. So it does while there are many orphans, and later calls overtake them. An item may be
+// slow on a healthy source too, so a key loses only one call that way.
+//
+// Without shedding, all reads of TestOverload/slow-source still fail after the source has recovered.
 type backlog struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
 	running int       // the number of calls between Begin and end
 
 	usual   time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
 	lowered localcache.Instant // when usual last decayed
-	last    time.Duration      // of the last call that was not overdue
-	prompt  localcache.Instant // when that one began
-	late    int                // calls that began later, and have become orphans
+	last    time.Duration      // of the last call that succeeded in time
+	prompt  localcache.Instant // when the last successful call began that was not overdue
+	late    int                // calls that began later, and have become orphans since the last success in time
 
 	// coupled means that the calls share their queries, so that cancelling one fails others.
 	coupled bool
@@ -81,17 +83,21 @@ func (b *backlog) overdue(c *demanded) bool {
 
 // finished learns from a call that has succeeded.
 func (b *backlog) finished(c *demanded) {
-	if b.overdue(c) {
+	overdue := b.overdue(c)
+	if overdue && c.wanted == 0 {
 		return
 	}
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
-	b.last = took
+	b.last, b.late = took, 0
+	if overdue { // its reader may have waited through a queue, so the usual time must not follow it
+		return
+	}
 	// In a growing queue, each call takes little longer than the last one. The usual time must not follow that.
 	mayHaveQueued := c.ahead >= minLate && b.orphans.Len() >= minLate
 	if !mayHaveQueued || b.usual == 0 {
 		b.learn(c, took)
 	}
-	b.prompt, b.late = c.began, 0
+	b.prompt = c.began
 	for _, key := range c.keys {
 		delete(b.spared, key)
 		delete(b.sparedBefore, key)

@@ -330,6 +330,52 @@ func TestOneFastLoadDoesNotMakeTheOthersOverdue(t *testing.T) {
 	})
 }
 
+// After one fast load, all others look overdue. Their readers get them, so the source is healthy.
+func TestSourceThatAnswersItsReadersIsNotBehind(t *testing.T) {
+	for name, impatient := range map[string]int{"few leave": 10, "many leave": 50} {
+		t.Run(name, func(t *testing.T) {
+			typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+				db.took = 2 * ms
+				Check(t, errorOf(cache.Get(t.Context(), "fast")))
+				db.took = time.Second
+				var readers sync.WaitGroup
+				var left []string
+				for i, key := range Numbered("", 400) {
+					if i < 200 || i%2 == 0 || len(left) == impatient {
+						readers.Go(func() { Check(t, errorOf(cache.Get(t.Context(), key))) })
+					} else {
+						left = append(left, key)
+						readers.Go(func() { _, _ = cache.Get(within(t, 20*ms), key) })
+					}
+					time.Sleep(7 * ms)
+				}
+				readers.Wait()
+				for _, key := range left {
+					Check(t, errorOf(cache.Get(within(t, 10*ms), key)))
+				}
+			})
+		})
+	}
+}
+
+// A reader without a deadline outlasts any queue, so its success does not end shedding for long.
+func TestBacklogIsShedBesidePatientReaders(t *testing.T) {
+	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+		db.took = 5 * ms
+		Check(t, errorOf(cache.Get(t.Context(), "usual")))
+		db.took = 3 * time.Second
+		var patient sync.WaitGroup
+		defer patient.Wait()
+		for _, round := range Numbered("", 10) {
+			patient.Go(func() { Check(t, errorOf(cache.Get(t.Context(), round))) })
+			giveUpOn(t, cache, Numbered(round+"/", 100))
+		}
+		if n := db.running.Load(); n > 60 {
+			t.Errorf("%d loads run, of the 300 that have begun within a load's time", n)
+		}
+	})
+}
+
 // A pool that serves its queue at random answers some loads quickly, although it is far behind.
 func TestLongBacklogIsShedBesideFastLoads(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
