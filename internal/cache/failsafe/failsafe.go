@@ -49,8 +49,9 @@ type entry struct {
 }
 
 type failure struct {
-	err   error
-	until localcache.Instant
+	err      error
+	until    localcache.Instant // the end of the pause
+	doubtful bool               // see readthrough.Observation
 }
 
 // failureBytes is what entry.failure points to.
@@ -86,13 +87,25 @@ func (s *Store) Observe(o readthrough.Observation) {
 	case o.Absent:
 		s.drop(o.Hash)
 	case o.Err != nil:
-		if e := s.get(o.Hash); e != nil && s.config.RetryAfter > 0 {
-			e.failure.Store(&failure{err: o.Err, until: localcache.Now().Add(s.config.RetryAfter)})
-		}
+		s.rememberFailure(o)
 	case o.Loaded && s.deleted.Within(o.Hash, o.Fetched): // a lagging source may still have a deleted item
 	default:
 		s.remember(o)
 	}
+}
+
+// rememberFailure starts the pause of RetryAfter. A doubtful timeout does so only if it follows another failure.
+// A success replaces the entry, and with it that failure.
+func (s *Store) rememberFailure(o readthrough.Observation) {
+	e := s.get(o.Hash)
+	if e == nil || s.config.RetryAfter == 0 {
+		return
+	}
+	failed := &failure{err: o.Err, until: localcache.Now(), doubtful: o.Doubtful}
+	if !o.Doubtful || e.failure.Load() != nil {
+		failed.until = failed.until.Add(s.config.RetryAfter)
+	}
+	e.failure.Store(failed)
 }
 
 func (s *Store) remember(o readthrough.Observation) {
@@ -120,7 +133,7 @@ func (s *Store) Peek(hash localcache.Key) (last readthrough.LastGood) {
 		now := localcache.Now()
 		last.Value, last.Age = e.value, now.Sub(e.fetched)
 		if failed := e.failure.Load(); failed != nil && now < failed.until {
-			last.Backoff = failed.err
+			last.Backoff, last.Doubtful = failed.err, failed.doubtful
 		}
 		last.ProvenUntil = math.MinInt64
 		if e.proof != nil {

@@ -207,3 +207,13 @@ func (d *Demand) CancelledFromOutside() {
 		b.coupled = true
 	}
 }
+
+// Usual returns how long a loader call takes on the healthy source. It is 0 until a call has succeeded.
+func (d *Demand) Usual() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.backlog == nil {
+		return 0
+	}
+	return d.backlog.usual
+}

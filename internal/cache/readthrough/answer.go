@@ -83,7 +83,8 @@ func (r *read) maySteal(f *flight) bool {
 func (r *read) retries(s *slot) bool {
 	j := &s.flight.Data
 	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
-		return r.FailSafe.Peek(s.Hash).Value.Empty()
+		last := r.FailSafe.Peek(s.Hash)
+		return last.Value.Empty() || !r.mayPause(last)
 	}
 	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.

@@ -78,6 +78,7 @@ type outcome struct {
 
 	withoutTTL bool // a batch reads the TTL after it has published the outcome
 	expired    bool // the fetched value has passed its own expiry, so it answers only reads without a loader
+	doubtful   bool // err is a timeout that may be a request's or the loader's own
 	backedOff  bool // err is the failure that FailSafe.RetryAfter remembers
 	wrongType  bool // the key holds no string, which fail-safe must not hide
 }

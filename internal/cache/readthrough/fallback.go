@@ -37,6 +37,9 @@ type LastGood struct {
 	Age     time.Duration
 	Backoff error // the last failure, while the loader is to be spared
 
+	// Doubtful means that Backoff may be the end of another reader's request.
+	Doubtful bool
+
 	// Only per-key tracking gives and needs proofs.
 	ProvenUntil localcache.Instant // no deletion before this instant has outdated the value
 	NeedsProof  bool               // a later deletion may have gone unnoticed while the tracking connection worked
@@ -51,6 +54,7 @@ type Observation struct {
 	Bytes            int64 // that Value references
 	Absent           bool
 	Err              error
+	Doubtful         bool // Err is a timeout that may be a request's or the loader's own
 	Loaded           bool // it comes from the source, not from Redis
 	Fetched, Expires localcache.Instant
 
@@ -60,6 +64,10 @@ type Observation struct {
 }
 
 var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
+
+// mayPause reports whether FailSafe.RetryAfter may keep this read from its loader. A read that takes no last good value
+// would get the failure, which must not be another reader's.
+func (r *read) mayPause(last LastGood) bool { return r.plan.fallsBack || !last.Doubtful }
 
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
 // early, a slow item would never be loaded.

@@ -111,7 +111,9 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	}
 	var backoff error
 	if r.plan.foreground && r.FailSafe != nil && r.expectsFallback(f) {
-		backoff = r.FailSafe.Peek(f.Key).Backoff
+		if last := r.FailSafe.Peek(f.Key); r.mayPause(last) {
+			backoff = last.Backoff
+		}
 	}
 	if err := cmp.Or(backoff, background.Cause(ctx)); err != nil {
 		r.end(f, outcome{err: err, backedOff: backoff != nil})

@@ -47,6 +47,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	defer cancel()
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome
+	began := localcache.Now()
 	endDemand := r.cancelIfUnwanted(attempts, load.Cancel)
 	if load.Start() {
 		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys, leasedAt(attempts))
@@ -70,6 +71,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 			a.stale = call.Tainted()
 		} else {
 			a.owner, a.foreign = load.Owner(), load.Foreign(a.err)
+			a.doubtful = a.foreign.Is() && r.mayBeOwnTimeout(a.err, began)
 		}
 		if a.foreign.IsUnknown() && errors.Is(a.err, context.Canceled) {
 			r.demand.CancelledFromOutside()
@@ -80,6 +82,12 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	}
 	span.End(failure)
 	return true
+}
+
+// mayBeOwnTimeout reports whether an error that may be a request's could also be the loader's own timeout.
+// Such a timeout is longer than the loads that succeed.
+func (r *read) mayBeOwnTimeout(err error, began localcache.Instant) bool {
+	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.demand.Usual()
 }
 
 const (

@@ -96,7 +96,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 // rememberLoaded tells fail-safe about the result of a load. A second call adds whether Redis has stored it.
 func (r *read) rememberLoaded(a *attempt, began localcache.Instant) {
 	// RetryAfter must not fail other attempts for this one.
-	ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is())
+	ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is() && !a.doubtful)
 	if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
 		r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 	}
@@ -401,7 +401,7 @@ func (r *read) remember(f *flight, o outcome, entry expiry.Entry, reply *l2.Repl
 	}
 	r.FailSafe.Observe(Observation{
 		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,
-		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
+		Doubtful: o.doubtful, Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
 		Stored: o.stored, Fill: f.Token, Shard: reply.Shard,
 	})
 }
