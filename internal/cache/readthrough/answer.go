@@ -211,7 +211,7 @@ func (r *read) spend(s *slot) {
 			r.fallBackOverdue()
 		}
 	default:
-		b.second = now.Add(b.interval)
+		b.postponeSecond(now)
 		r.considerSecond(now)
 	}
 }

@@ -17,13 +17,17 @@ func TestBudget(t *testing.T) {
 		return began.Add(d)
 	}
 	for name, test := range map[string]struct {
-		timeout, soft           time.Duration
-		fallsBack, loads        bool
-		check, fallBack, second time.Duration
-		first                   time.Duration
+		timeout, soft             time.Duration
+		fallsBack, loads, patient bool
+		check, fallBack, second   time.Duration
+		first                     time.Duration
 	}{
-		"no deadline":                   {loads: true},
-		"no deadline, fail-safe":        {loads: true, fallsBack: true},
+		"no reader":                     {loads: true},
+		"no reader, fail-safe":          {loads: true, fallsBack: true},
+		"no deadline":                   {loads: true, patient: true, second: 1000 * ms, first: 1000 * ms},
+		"no deadline, no loader":        {patient: true},
+		"nested in a long load":         {timeout: 9000 * ms, loads: true, patient: true, second: 1000 * ms, first: 1000 * ms},
+		"nested in a short load":        {timeout: 1000 * ms, loads: true, patient: true, second: 500 * ms, first: 500 * ms},
 		"no loader":                     {timeout: 1000 * ms},
 		"deadline":                      {timeout: 1000 * ms, loads: true, second: 500 * ms, first: 500 * ms},
 		"SoftTimeout without fail-safe": {soft: 100 * ms, loads: true},
@@ -44,6 +48,7 @@ func TestBudget(t *testing.T) {
 	} {
 		b := budgetOf(terms{
 			began: began, deadline: after(test.timeout), softTimeout: test.soft, fallsBack: test.fallsBack, mayLoadAgain: test.loads,
+			patient: test.patient,
 		})
 		got := [...]localcache.Instant{b.check, b.fallBack, b.second, b.next()}
 		want := [...]localcache.Instant{after(test.check), after(test.fallBack), after(test.second), after(test.first)}

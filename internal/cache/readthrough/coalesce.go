@@ -133,8 +133,8 @@ func (r *read) send(flights []*flight, more bool) {
 	if !more {
 		return
 	}
-	acts := b.next()
-	if acts == b.second {
+	acts := earlier(cmp.Or(b.check, b.fallBack), b.half)
+	if acts == b.half {
 		acts = max(acts, now.Add(r.patience()))
 	}
 	select {

@@ -228,6 +228,7 @@ func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
 	if deadline, ok := ctx.Deadline(); ok {
 		t.deadline = localcache.At(deadline)
 	}
+	t.patient = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
 	if pl.shared { // any other load ends with its reader
 		t.softTimeout = p.SoftTimeout
 	}

@@ -291,12 +291,14 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 		return 0
 	}
 	holder := l2.HolderOf(r.Keys.Full(j.key), j.reply.Data)
-	p.keys, p.silent = holder.Keys, j.leases.silent
-	j.status.set(p)
+	publish := func() {
+		p.keys, p.silent, p.dead = holder.Keys, j.leases.silent, j.leases.silent && holder.Named()
+		j.status.set(p)
+	}
+	publish()
 	var until localcache.Instant
 	j.leases.silent, until = r.Node.Remote.Holders.Silent(ctx, holder, &j.reply)
-	p.silent = j.leases.silent
-	j.status.set(p)
+	publish()
 	if until == localcache.Never {
 		return 0
 	}

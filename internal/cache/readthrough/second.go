@@ -11,6 +11,7 @@ import (
 )
 
 // A reader that has used half its time starts a second load of the keys whose flights are hindered: see progress.hinders.
+// Before that, and without a deadline, only a dead node makes a patient reader start one: see terms.patient.
 //
 // A second load has its own flight and no lease. It leaves the first flight alone, and the reader takes the first success.
 // Readers share a second load that began after they did.
@@ -24,16 +25,15 @@ func (p *Pipeline) patience() time.Duration { return p.Node.RemoteTimeout / 10 }
 // considerSecond helps the open slots whose flights are hindered.
 func (r *read) considerSecond(now localcache.Instant) {
 	var hindered []*slot
+	pastHalf := r.plan.budget.pastHalf(now)
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if r.settle(s) || r.flights.Done(s.flight) == nil {
 			continue
 		}
 		p := r.progressOf(s)
-		if !p.hinders(r.plan.keys, now, r.patience()) || r.takeUnstored(s, p) {
-			continue
-		}
-		if s.second == nil {
+		needsHelp := p.dead || pastHalf && p.hinders(r.plan.keys, now, r.patience())
+		if needsHelp && !r.takeUnstored(s, p) && s.second == nil {
 			hindered = append(hindered, s)
 		}
 	}

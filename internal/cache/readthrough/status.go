@@ -30,6 +30,7 @@ type progress struct {
 
 	keys   int    // loading, awaitingLease: in the loader call, or 0 for a write
 	silent bool   // awaitingLease: the holder gives no sign of life
+	dead   bool   // awaitingLease: it is silent, and not just of a release that gives none
 	marker string // loading, storing: the flight's lease, if it has one
 	loader *read  // loading: whose loader runs
 

@@ -66,6 +66,9 @@ type Holder struct {
 	leaseTTL time.Duration
 }
 
+// Named reports whether the lease names its holder, and so whether silence means anything.
+func (h Holder) Named() bool { return h.aliveKey != "" }
+
 // HolderOf reads the lease in a key.
 func HolderOf(key string, lease []byte) Holder {
 	text, _, _ := bytes.Cut(bytes.TrimPrefix(lease, []byte(leasePrefix)), []byte{0})
@@ -98,7 +101,7 @@ type aliveCheck struct {
 // Silent reports whether the holder of the lease in a reply has stopped giving signs of life, and until when that
 // answer holds. It may ask Redis. If Redis does not answer, the holder could not store its result either.
 func (h *Holders) Silent(ctx context.Context, holder Holder, lease *Reply) (silent bool, until localcache.Instant) {
-	if holder.aliveKey == "" || lease.TTL == NoExpiry {
+	if !holder.Named() || lease.TTL == NoExpiry {
 		return true, localcache.Never
 	}
 	leased := lease.Fetched.Add(lease.TTL - holder.leaseTTL)
