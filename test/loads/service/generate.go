@@ -11,6 +11,9 @@ import (
 // The service is an ordinary one: its TTL and LoadTimeout fit its loads, and its source fits its demand.
 func Generate(seed uint64) Service {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
+	if seed%backlogEvery == 0 {
+		return d.backlogged()
+	}
 	s := Service{
 		Nodes:         oneOf(d, 1, 2, 2, 3, 4, 6),
 		RoundTrip:     d.duration(200*time.Microsecond, 2*ms),

@@ -85,6 +85,30 @@ func TestSeedsCoverKnownSituations(t *testing.T) {
 	}
 }
 
+// Only shedding makes such a service recover soon, so the comparison must have enough of them to fail without it.
+func TestManySeedsReachABacklog(t *testing.T) {
+	reached := 0
+	for seed := range uint64(testedSeeds) {
+		s := Generate(seed + 1)
+		if s.Event.Kind != SlowSource || s.Source.Limit != Pool || s.Traffic.Deadline == 0 || s.missesFail() {
+			continue
+		}
+		var work time.Duration
+		for _, q := range s.idealQueries() {
+			if s.Event.Covers(SlowSource, q.at) {
+				work += q.takes
+			}
+		}
+		queued := work/time.Duration(s.Source.Capacity) - s.Event.Lasts/time.Duration(s.Event.Factor)
+		if queued > s.Traffic.Deadline {
+			reached++
+		}
+	}
+	if reached < testedSeeds/20 {
+		t.Errorf("only %d of %d seeds end their event with a queue that outlasts the deadline", reached, testedSeeds)
+	}
+}
+
 func TestDurationOfABatch(t *testing.T) {
 	source := Source{Load: time.Second, PerRow: 10 * ms}
 	if got, want := source.Duration([]int{1, 2, 3}), 1020*ms; got != want {
