@@ -93,6 +93,7 @@ var guarantees = []guarantee{
 	// check_derived.go
 	{name: "errors of derived values have a cause", readers: derivedReader, ofRead: checkDerivedError},
 	{name: "one computation per key", ofWhole: checkCoalesced},
+	{name: "degraded derived values are not kept", readers: derivedReader, ofRead: checkNotKept},
 	{name: "derived values settle", readers: derivedReader, ofCall: checkSettles},
 
 	// diamond.go

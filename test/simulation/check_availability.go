@@ -252,6 +252,13 @@ func (h *history) pushesExceedBound(r *read) bool {
 	})
 }
 
+// linkIsCut reports whether a node has no tracking connection during a read, while it still reaches Redis.
+func (h *history) linkIsCut(r *read) bool {
+	return slices.ContainsFunc(h.events, func(e *event) bool {
+		return e.do == cutLink && (e.node == r.node || e.node == everyNode) && e.overlaps(r.began.at, r.ended.at)
+	})
+}
+
 func checkFailSafe(h *history, r *read) string {
 	if r.strict() || r.bypassed&nearcache.BypassL1 != 0 || r.inner || h.lastGood(r) == nil {
 		return ""
@@ -268,7 +275,7 @@ func checkFailSafe(h *history, r *read) string {
 	if (mayMissDeletions || needsTombstone) && (r.bypassed&nearcache.BypassRedis != 0 || allDeleted) {
 		return ""
 	}
-	if allDeleted && h.pushesExceedBound(r) {
+	if allDeleted && (h.pushesExceedBound(r) || h.linkIsCut(r)) {
 		return "" // the node must ask Redis, whose tombstone covers the whole cache
 	}
 	if needsTombstone && h.mayGetNoTombstone(r) {

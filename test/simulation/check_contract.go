@@ -261,8 +261,7 @@ func (h *history) waitedOnlyForRedis(r *read) bool {
 	left := r.ended.at - slow - r.limit/20 // the reader looks after each twentieth of its time
 	return left > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool {
 		_, loadsItem := l.rows[r.item]
-		maySeemTooSlow := l.node == r.node && l.began.before(r.ended) && l.took() >= left
-		return maySeemTooSlow || loadsItem && l.overlaps(e.began.at-h.margin(), r.ended.at)
+		return loadsItem && l.overlaps(e.began.at-h.margin(), r.ended.at)
 	})
 }
 

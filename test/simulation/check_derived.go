@@ -68,6 +68,22 @@ func checkDerivedError(h *history, r *read) string {
 	return ""
 }
 
+// checkNotKept expects a computation for each read on a degraded client, because nothing would invalidate a kept value.
+// One read computes a nested value once, so that computation may precede a nested read.
+func checkNotKept(h *history, r *read) string {
+	if !h.degraded() || r.err != nil {
+		return ""
+	}
+	from := r.outermost().began.at
+	computed := slices.ContainsFunc(h.computations, func(m *computation) bool {
+		return m.node == r.node && m.key == r.derivation() && m.overlaps(from, r.ended.at)
+	})
+	if !computed {
+		return fmt.Sprintf("the node has not computed it since %v", from)
+	}
+	return ""
+}
+
 // checkCoalesced looks for a computation that began while another one of the same value ran.
 func checkCoalesced(h *history) string {
 	for _, m := range h.computations {

@@ -179,6 +179,12 @@ var mutants = map[string]mutant{
 		func(h *history, _ []*read) { h.computations[0].ended = never },
 	},
 	"derived values settle": {repeated(100 * ms), computeAgain},
+	"degraded derived values are not kept": {
+		repeated(100*ms, "ModeTTL"),
+		func(h *history, reads []*read) {
+			h.computations = slices.DeleteFunc(h.computations, func(m *computation) bool { return m.caller == reads[2].call })
+		},
+	},
 	"a read computes each value once": {
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: maxLevel, side: 1}}},
 		func(h *history, _ []*read) { h.computations = append(h.computations, new(*h.computations[2])) },
@@ -702,6 +708,12 @@ var nearMisses = []struct {
 		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2})},
 	{"a deletion in a full Redis, and pushes within the bound", "FailSafe answers", cacheReader, losingLastGood("tracking",
 		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2}, step{do: delayPushes, lasts: 1500 * ms})},
+	{"a cut link, and no deletion", "FailSafe answers", cacheReader, losingLastGood("tracking",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: cutLink, lasts: 1500 * ms})},
+	{"a cut link, and a deletion in a Redis with room", "FailSafe answers", cacheReader, losingLastGood("tracking",
+		step{do: cutLink, lasts: 1500 * ms}, step{do: invalidate, node: 1, key: 2})},
+	{"a deletion in a full Redis, and another node's cut link", "FailSafe answers", cacheReader, losingLastGood("tracking",
+		step{do: fillRedis, lasts: 50 * ms}, step{do: invalidate, node: 1, key: 2}, step{do: cutLink, node: 1, lasts: 1500 * ms})},
 	{"pushes beyond the bound, and no deletion", "FailSafe answers", cacheReader, losingLastGood("MaxStaleness 400ms",
 		step{do: fillRedis, lasts: 50 * ms}, step{do: delayPushes, lasts: 1500 * ms})},
 	{"BypassRedis after a cut of another node", "FailSafe answers", cacheReader, mutant{

@@ -588,6 +588,14 @@ var regressions = map[string]scenario{
 			{after: 450 * ms, do: getItem, key: absentKey, level: 1, repeat: 6, every: 60 * ms},
 		},
 	},
+	"a deletion in a full Redis, while the link is still cut": {options: []string{"FailSafe"}, steps: []step{
+		{after: ms, do: get},
+		{after: 100 * ms, do: fillRedis, lasts: 50 * ms},
+		{do: cutLink, lasts: 3000 * ms},
+		{after: 10 * ms, do: invalidate, node: 1, key: 2},
+		{after: 2200 * ms, do: failSource, lasts: 300 * ms},
+		{do: get},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
