@@ -5,7 +5,10 @@
 //
 // The store is not shared and not persistent. Other processes do not see its writes and deletions, and its contents end
 // with the process. So use it only for a service that runs as one process. Several processes need Redis, or
-// nearcache.Options.Bus.
+// nearcache.Options.Bus without a store.
+//
+// Beside a bus, the store deletes the items that other nodes announce, if their cache has a loader. It keeps old values
+// while the bus is late, after a lost message, and after another node's Clear or InvalidatePrefix. So Open logs a warning.
 //
 // Every nearcache.Config behaves as with Redis, and so do tags, mirrors and derived values. The store knows only the
 // string commands and scripts that those need. It answers other commands of a drop-in client with an error.
@@ -22,6 +25,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
@@ -29,7 +33,6 @@ import (
 const DefaultMaxBytes = 64 << 20
 
 const (
-	address  = "embedded"
 	minBytes = 1 << 20
 
 	// bytesPerTrackedKey limits the tracking table of RequireKeyTracking, which also holds the keys that are absent.
@@ -39,8 +42,11 @@ const (
 // Options configure a store. The zero value of a field means its default.
 type Options struct {
 	// MaxBytes limits the keys, the encoded values and their bookkeeping. L1 has its own budget, nearcache.Options.MaxBytes.
-	// A full store evicts the least recently used keys, as Redis does with allkeys-lru. That includes items without a loader.
-	// The write of a single item that exceeds the limit fails. Default 64 MiB; from 1 MiB.
+	// The store's live heap stays within 1.25 times the limit.
+	//
+	// A full store evicts the least recently used keys, including items without a loader. Keys without a TTL go last, and
+	// keys under the prefix of an open mirror never. If that leaves no room, the write fails, as in a full Redis.
+	// Default 64 MiB; from 1 MiB.
 	MaxBytes int64
 }
 
@@ -51,7 +57,7 @@ type Options struct {
 func Redis(options Options) rueidis.ClientOption {
 	dial := newStore(cmp.Or(options.MaxBytes, DefaultMaxBytes))
 	return rueidis.ClientOption{
-		InitAddress: []string{address},
+		InitAddress: []string{node.EmbeddedAddress},
 		DialCtxFn:   func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return dial() },
 	}
 }
@@ -64,5 +70,24 @@ func newStore(maxBytes int64) (dial func() (net.Conn, error)) {
 	server := memoryredis.New()
 	server.LimitMemory(maxBytes)
 	server.LimitTrackedKeys(int(maxBytes / bytesPerTrackedKey))
-	return server.Dial
+	return func() (net.Conn, error) {
+		c, err := server.Dial()
+		if err != nil {
+			return nil, err
+		}
+		return connection{c, store{server}}, nil
+	}
 }
+
+// A connection tells a node which store it leads to.
+type connection struct {
+	net.Conn
+	store node.EmbeddedStore
+}
+
+func (c connection) RemoteAddr() net.Addr { return c.store }
+
+type store struct{ *memoryredis.Server }
+
+func (store) Network() string { return "memory" }
+func (store) String() string  { return "memory" }

@@ -135,8 +135,13 @@ func TestUnusedStoreIsFreed(t *testing.T) {
 
 func TestImportsNoTesting(t *testing.T) {
 	const module = "github.com/go-nearcache/nearcache/"
+	visited := make(map[string]bool)
 	var visit func(dir string)
 	visit = func(dir string) {
+		if visited[dir] {
+			return
+		}
+		visited[dir] = true
 		pkg, err := build.ImportDir("../"+dir, 0)
 		Check(t, err)
 		for _, imported := range pkg.Imports {

@@ -107,6 +107,9 @@ const evictionRemedy = "use noeviction, or a volatile policy and keys without a 
 
 // evictingPolicy returns a maxmemory-policy under which a primary can evict a key of the mirror, or "".
 func (m *mirror) evictingPolicy() string {
+	if m.node.Embedded != nil { // it keeps the keys of open mirrors
+		return ""
+	}
 	var volatile bool
 	m.locked(func() { volatile = m.volatile > 0 })
 	for _, s := range m.scope.primaries() {

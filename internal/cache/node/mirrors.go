@@ -25,6 +25,8 @@ type Mirror struct {
 	Wake    func()                         // a tracking connection or an epoch has changed
 	Health  func() MirrorHealth
 	Close   func(context.Context) error
+
+	release func() // lets the embedded store evict the keys again; nil without one
 }
 
 // A MirrorHealth is the part of a mirror in the health of its client.
@@ -38,7 +40,8 @@ type MirrorHealth struct {
 // Mirrors holds the open mirrors of a node.
 type Mirrors struct {
 	nodeClosed func() bool
-	mu         sync.Mutex // serializes changes of list
+	embedded   EmbeddedStore // may be nil
+	mu         sync.Mutex    // serializes changes of list
 	list       atomic.Pointer[[]*Mirror]
 }
 
@@ -54,14 +57,20 @@ func (ms *Mirrors) Add(m *Mirror) error {
 		return errs.Config(m.Name, "Name", strconv.Quote(m.Name),
 			"is taken by another mirror of this client: use that one, close it, or take another name")
 	}
+	if ms.embedded != nil { // an evicted key would read as absent
+		m.release = ms.embedded.Keep(m.Prefix)
+	}
 	ms.list.Store(new(append(slices.Clone(all), m)))
 	return nil
 }
 
-// Remove undoes Add.
+// Remove undoes Add. Call it at most once.
 func (ms *Mirrors) Remove(m *Mirror) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
+	if m.release != nil {
+		m.release()
+	}
 	ms.list.Store(new(slices.DeleteFunc(slices.Clone(ms.all()), func(other *Mirror) bool { return other == m })))
 }
 

@@ -71,7 +71,8 @@ type Node struct {
 	Unstored      *localcache.Shard // for loaded values that Redis did not accept; its watermark satisfies no read
 	Servers       *servers.Pool
 	Remote        *l2.Store
-	Peers         *peers.Link // nil without a bus
+	Peers         *peers.Link   // nil without a bus
+	Embedded      EmbeddedStore // nil unless Options.Redis is one
 	Touch         *touch.Reporter
 	Rules         readpolicy.Rules
 	Origins       *expiry.Origins
@@ -127,7 +128,8 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 	n.SharedParts = heapsize.NewLedger(config.MaxBytes/2, local.ReserveLazily)
 	n.Unstored.RenewUnconfirmed()
 	n.Caches.init(n)
-	n.Mirrors = Mirrors{nodeClosed: n.Closed}
+	n.Embedded = findEmbedded(ctx, config.Servers.Redis)
+	n.Mirrors = Mirrors{nodeClosed: n.Closed, embedded: n.Embedded}
 	n.Watcher = Watcher{node: n}
 	n.Work.Init(nil, errs.ErrClosed)
 	n.Servers = n.newPool(config.Servers)

@@ -225,10 +225,10 @@ func getRange(c *connection, args []string) any {
 }
 
 func set(c *connection, args []string) any {
-	if refusal := c.server.refusal(args[0], args[1]); refusal != "" {
+	p, value := c.place(args[0]), args[1]
+	if refusal := c.server.refusal(c.database, p.key, value); refusal != "" {
 		return refusal
 	}
-	p, value := c.place(args[0]), args[1]
 	old, exists := c.server.get(p)
 	var ends int64
 	var keepsEnd, returnsOld, onlyNew, onlyOld bool
@@ -285,10 +285,8 @@ func setMany(c *connection, args []string) any {
 	if len(args)%2 == 1 {
 		return failure("ERR wrong number of arguments for 'mset' command")
 	}
-	for pair := range slices.Chunk(args, 2) {
-		if refusal := c.server.refusal(pair[0], pair[1]); refusal != "" {
-			return refusal
-		}
+	if refusal := c.server.refusal(c.database, args...); refusal != "" {
+		return refusal
 	}
 	for pair := range slices.Chunk(args, 2) {
 		c.server.set(c.place(pair[0]), pair[1], 0)
@@ -363,6 +361,8 @@ func persist(c *connection, args []string) any {
 // scanSlots is how many slots one SCAN visits, whatever its COUNT. A test usually gets all keys at once.
 const scanSlots = 10_000
 
+// scan visits the slots from the last to the first, and its cursor is the number of slots left. A removal moves only the
+// last item, to a lower slot. So a scan misses no key that stays, and may repeat some, as that of Redis does.
 func scan(c *connection, args []string) any {
 	cursor, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -381,18 +381,19 @@ func scan(c *connection, args []string) any {
 			return syntaxError
 		}
 	}
-	slots, next := c.server.slots[min(cursor, uint64(len(c.server.slots))):], uint64(0)
-	if len(slots) > scanSlots {
-		slots, next = slots[:scanSlots], cursor+scanSlots
+	end := len(c.server.slots)
+	if cursor > 0 && cursor < uint64(end) {
+		end = int(cursor)
 	}
-	return []any{strconv.FormatUint(next, 10), anys(c.keys(pattern, slots))}
+	next := max(end-scanSlots, 0)
+	return []any{strconv.Itoa(next), anys(c.keys(pattern, c.server.slots[next:end]))}
 }
 
 // keys returns the keys in some slots that belong to the connection's database and match a pattern.
 func (c *connection) keys(pattern string, slots []*item) []string {
 	var found []string
 	for _, i := range slots {
-		if i != nil && i.database == c.database && matches(pattern, i.key) {
+		if i.database == c.database && matches(pattern, i.key) {
 			found = append(found, i.key)
 		}
 	}

@@ -59,6 +59,7 @@ func (c *connection) answer(command []string) {
 	}
 	c.answering, c.ownPushes = false, nil
 	c.server.trimTracked()
+	c.server.makeRoom(nil) // for the keys that the command has registered
 }
 
 func (c *connection) close() {

@@ -1,38 +1,131 @@
 package memoryredis
 
-import "fmt"
+import (
+	"container/list"
+	"fmt"
+	"slices"
+	"strings"
 
-// itemOverhead is what an item takes besides its key and value: the item itself, and its places in the server's indexes.
-const itemOverhead = 256
+	"github.com/go-nearcache/nearcache/internal/heapsize"
+)
 
-func sizeOf(key, value string) int64 { return int64(len(key)+len(value)) + itemOverhead }
+const (
+	// itemOverhead is what an item takes besides its key and value: the item itself, and its places in the indexes.
+	itemOverhead = 256
 
-// LimitMemory sets maxmemory, with the policy allkeys-lru. 0 is no limit.
+	// trackedOverhead is the same for a key of the tracking table.
+	trackedOverhead = 128
+)
+
+func sizeOf(key, value string) int64 {
+	return heapsize.OfString(key) + heapsize.OfString(value) + itemOverhead
+}
+
+func trackedSize(key string) int64 { return heapsize.OfString(key) + trackedOverhead }
+
+// LimitMemory sets maxmemory. 0 is no limit. A full server evicts the least recently used keys, those without a TTL last.
 func (s *Server) LimitMemory(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.maxBytes = bytes
-	s.makeRoom()
+	s.makeRoom(nil)
+}
+
+// Keep exempts the keys under a prefix from eviction, in all databases, until release is called.
+func (s *Server) Keep(prefix string) (release func()) {
+	s.changeKept(prefix, +1)
+	return func() { s.changeKept(prefix, -1) }
+}
+
+func (s *Server) changeKept(prefix string, callers int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.kept[prefix] += callers; s.kept[prefix] == 0 {
+		delete(s.kept, prefix)
+	}
+	for _, i := range s.slots {
+		if strings.HasPrefix(i.key, prefix) {
+			s.discharge(i)
+			s.charge(i)
+		}
+	}
 }
 
 // The callers of the methods below hold s.mu.
 
-// refusal returns why the server cannot store a value, or "".
-func (s *Server) refusal(key, value string) failure {
-	switch size := sizeOf(key, value); {
-	case s.full:
-		return outOfMemory
-	case s.maxBytes > 0 && size > s.maxBytes:
-		return failure(fmt.Sprintf("OOM the item takes %d bytes, and the whole store has %d: raise its MaxBytes", size, s.maxBytes))
+func (s *Server) keeps(key string) bool {
+	for prefix := range s.kept {
+		if strings.HasPrefix(key, prefix) {
+			return true
+		}
 	}
-	return ""
+	return false
 }
 
-// makeRoom evicts the least recently used items.
-func (s *Server) makeRoom() {
-	for s.maxBytes > 0 && s.bytes > s.maxBytes {
-		s.remove(s.byUse.Front().Value.(*item).place)
-		s.evicted++
+// evictionQueue returns the queue of an item that is not kept. The first queue has the items with a TTL. Each has the
+// least recently used item first.
+func (s *Server) evictionQueue(i *item) *list.List {
+	if i.ends != 0 {
+		return &s.evictable[0]
+	}
+	return &s.evictable[1]
+}
+
+// charge counts an item's size, and makes it the most recently used one.
+func (s *Server) charge(i *item) {
+	size := sizeOf(i.key, i.value)
+	s.bytes += size
+	if s.keeps(i.key) {
+		s.keptBytes += size
+	} else {
+		i.use = s.evictionQueue(i).PushBack(i)
+	}
+}
+
+// discharge undoes charge. Call it before the item's value or TTL changes.
+func (s *Server) discharge(i *item) {
+	size := sizeOf(i.key, i.value)
+	s.bytes -= size
+	if i.use == nil {
+		s.keptBytes -= size
+	} else {
+		s.evictionQueue(i).Remove(i.use)
+		i.use = nil
+	}
+}
+
+// refusal returns why the server cannot store some values, or "". Keys and values alternate in pairs.
+func (s *Server) refusal(database int, pairs ...string) failure {
+	if s.full {
+		return outOfMemory
+	}
+	size, kept := int64(0), s.keptBytes
+	for pair := range slices.Chunk(pairs, 2) {
+		size += sizeOf(pair[0], pair[1])
+		if old := s.keys[place{database, pair[0]}]; old != nil && old.use == nil {
+			kept -= sizeOf(old.key, old.value)
+		}
+	}
+	if s.maxBytes == 0 || size+kept <= s.maxBytes {
+		return ""
+	}
+	const format = "OOM the write takes %d bytes, the embedded store has %d, and open mirrors keep %d of those: " +
+		"raise embedded.Options.MaxBytes"
+	return failure(fmt.Sprintf(format, size, s.maxBytes, kept))
+}
+
+// makeRoom evicts items until the server is within its limit, or nothing can go. It spares the item that was just written.
+func (s *Server) makeRoom(written *item) {
+	for q := range s.evictable {
+		queue := &s.evictable[q]
+		for s.maxBytes > 0 && s.bytes+s.trackedBytes > s.maxBytes && queue.Len() > 0 {
+			oldest := queue.Front().Value.(*item)
+			if oldest == written { // it is the newest one too
+				break
+			}
+			s.remove(oldest.place)
+			s.evicted++
+		}
 	}
 }
 

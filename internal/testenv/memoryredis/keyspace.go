@@ -2,6 +2,7 @@ package memoryredis
 
 import (
 	"container/list"
+	"slices"
 	"time"
 )
 
@@ -18,7 +19,7 @@ type item struct {
 
 	slot int           // in Server.slots
 	rank int           // in Server.expiries, if it has an end
-	use  *list.Element // in Server.byUse
+	use  *list.Element // in its eviction queue; nil if the item is kept
 }
 
 // The callers of the methods below hold s.mu.
@@ -26,7 +27,9 @@ type item struct {
 // get returns the value of a key, and counts as a use of it.
 func (s *Server) get(p place) (value string, ok bool) {
 	if i := s.find(p); i != nil {
-		s.byUse.MoveToBack(i.use)
+		if i.use != nil {
+			s.evictionQueue(i).MoveToBack(i.use)
+		}
 		return i.value, true
 	}
 	return "", false
@@ -50,28 +53,23 @@ func (s *Server) set(p place, value string, ends int64) {
 	i := s.keys[p]
 	if i == nil {
 		i = s.add(p)
+	} else {
+		s.discharge(i)
 	}
-	s.bytes += int64(len(value) - len(i.value))
 	i.value = value
-	s.byUse.MoveToBack(i.use)
 	s.setEnd(i, ends)
+	s.charge(i)
 	s.changes++
 	s.changed(p.key)
-	s.makeRoom()
+	s.makeRoom(i)
 }
 
 // add enters an empty item into the indexes.
 func (s *Server) add(p place) *item {
 	i := &item{place: p, slot: len(s.slots)}
-	if last := len(s.freeSlots) - 1; last >= 0 {
-		i.slot, s.freeSlots = s.freeSlots[last], s.freeSlots[:last]
-		s.slots[i.slot] = i
-	} else {
-		s.slots = append(s.slots, i)
-	}
-	i.use = s.byUse.PushBack(i)
+	s.slots = append(s.slots, i)
 	s.keys[p] = i
-	s.bytes += sizeOf(p.key, "")
+	s.mostKeys = max(s.mostKeys, len(s.keys))
 	return i
 }
 
@@ -88,13 +86,28 @@ func (s *Server) remove(p place) bool {
 
 // drop removes an item without a push.
 func (s *Server) drop(i *item) {
+	s.discharge(i)
 	s.setEnd(i, 0)
-	s.slots[i.slot] = nil
-	s.freeSlots = append(s.freeSlots, i.slot)
-	s.byUse.Remove(i.use)
+	last := len(s.slots) - 1
+	moved := s.slots[last]
+	moved.slot, s.slots[i.slot] = i.slot, moved
+	s.slots[last], s.slots = nil, s.slots[:last]
 	delete(s.keys, i.place)
-	s.bytes -= sizeOf(i.key, i.value)
 	s.changes++
+	if len(s.keys) < s.mostKeys/2 {
+		s.shrinkIndexes()
+	}
+}
+
+// shrinkIndexes frees the room of removed keys. Maps and slices keep their largest size, so the indexes of many small
+// items would stay beside the few large ones that have replaced them.
+func (s *Server) shrinkIndexes() {
+	s.slots, s.expiries = slices.Clone(s.slots), slices.Clone(s.expiries)
+	s.keys = make(map[place]*item, len(s.slots))
+	for _, i := range s.slots {
+		s.keys[i.place] = i
+	}
+	s.mostKeys = len(s.keys)
 }
 
 // removeExpired counts an expiry, which Redis does not count as a change.
@@ -137,8 +150,8 @@ func (s *Server) expire(p place, ends int64) bool {
 
 // flush forgets everything, or one database.
 func (s *Server) flush(concerns func(place) bool) {
-	for p, i := range s.keys {
-		if concerns(p) {
+	for _, i := range slices.Clone(s.slots) {
+		if concerns(i.place) {
 			s.drop(i)
 		}
 	}

@@ -147,14 +147,13 @@ func touch(c *connection, key string, args []string) any {
 
 // setTombstone stores args[0] for that many milliseconds, even if the server is full.
 func setTombstone(c *connection, key string, args []string) any {
-	_, existed := c.server.get(c.place(key))
-	full := c.server.full
-	c.server.full = false
-	defer func() { c.server.full = full }()
-	if reply := store(c, key, args[0], args[0]); existed || reply != 1 {
-		return reply
+	ttl, err := strconv.ParseInt(args[0], 10, 64)
+	if err != nil {
+		return noInteger
 	}
-	return 0
+	_, existed := c.server.get(c.place(key))
+	c.server.set(c.place(key), args[0], now()+ttl)
+	return truth(existed)
 }
 
 // probe sets and deletes a key that does not exist.

@@ -21,33 +21,36 @@ type Server struct {
 	started time.Time
 	running sync.WaitGroup
 
-	mu          sync.Mutex
-	keys        map[place]*item
-	slots       []*item // an item keeps its slot, so an index is a cursor of SCAN
-	freeSlots   []int
-	byUse       list.List // of *item, the least recently used first
-	expiries    expiries
-	alarm       *time.Timer // for the first expiry; nil until there is one
-	bytes       int64       // see sizeOf
-	maxBytes    int64
-	connections map[*connection]struct{}
-	scripts     map[string]script // by SHA-1, once EVAL has sent the text
-	tracked     trackingTable
-	maxTracked  int
-	disabled    map[string]bool
-	dialled     int
-	changes     int
-	expired     int
-	evicted     int
-	full        bool
-	loading     bool
-	closed      bool
+	mu           sync.Mutex
+	keys         map[place]*item
+	slots        []*item        // see scan
+	mostKeys     int            // since the indexes were last rebuilt
+	evictable    [2]list.List   // of *item: see evictionQueue
+	kept         map[string]int // the prefixes of Keep, with their numbers of callers
+	keptBytes    int64
+	expiries     expiries
+	alarm        *time.Timer // for the first expiry; nil until there is one
+	bytes        int64       // see sizeOf
+	maxBytes     int64
+	connections  map[*connection]struct{}
+	scripts      map[string]script // by SHA-1, once EVAL has sent the text
+	tracked      trackingTable
+	trackedBytes int64
+	maxTracked   int
+	disabled     map[string]bool
+	dialled      int
+	changes      int
+	expired      int
+	evicted      int
+	full         bool
+	loading      bool
+	closed       bool
 }
 
 // New returns an empty server.
 func New() *Server {
 	return &Server{
-		run: rand.Text(), started: time.Now(), tracked: make(trackingTable),
+		run: rand.Text(), started: time.Now(), tracked: make(trackingTable), kept: make(map[string]int),
 		keys: make(map[place]*item), connections: make(map[*connection]struct{}), scripts: make(map[string]script),
 	}
 }

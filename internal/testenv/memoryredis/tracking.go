@@ -1,6 +1,7 @@
 package memoryredis
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -16,7 +17,7 @@ const (
 )
 
 // A trackingTable has the readers of each key. Like that of Redis, it ignores databases and keeps closed connections.
-type trackingTable map[string]map[*connection]struct{}
+type trackingTable map[string][]*connection
 
 // track is CLIENT TRACKING.
 func track(c *connection, args []string) any {
@@ -83,13 +84,13 @@ func (s *Server) Registrations() (n int) {
 
 // register notes that a connection has read a key, whether the key exists or not.
 func (s *Server) register(c *connection, key string) {
-	if c.tracking != byKey {
+	if c.tracking != byKey || slices.Contains(s.tracked[key], c) {
 		return
 	}
 	if s.tracked[key] == nil {
-		s.tracked[key] = make(map[*connection]struct{})
+		s.trackedBytes += trackedSize(key)
 	}
-	s.tracked[key][c] = struct{}{}
+	s.tracked[key] = append(s.tracked[key], c)
 }
 
 // changed pushes a key to the connections that track it.
@@ -104,12 +105,16 @@ func (s *Server) changed(key string) {
 
 // invalidateReaders pushes a key to its readers, and forgets them.
 func (s *Server) invalidateReaders(key string) {
-	for c := range s.tracked[key] {
+	if s.tracked[key] == nil {
+		return
+	}
+	for _, c := range s.tracked[key] {
 		if c.tracking == byKey {
 			c.sendAfterReply(push{"invalidate", []any{key}})
 		}
 	}
 	delete(s.tracked, key)
+	s.trackedBytes -= trackedSize(key)
 }
 
 func (s *Server) trimTracked() {
@@ -129,4 +134,5 @@ func (s *Server) flushed() {
 		}
 	}
 	clear(s.tracked)
+	s.trackedBytes = 0
 }
