@@ -60,7 +60,7 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
 		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + "tag:"},
 		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
-		Restores: config.loads(),
+		Restores: config.loads(), Embedded: n.Embedded != nil,
 	}
 	t := &tagged{index: index}
 	index.HasLoader = func() bool { return t.items.member.entry.Supply.HasLoader() }

@@ -152,6 +152,9 @@ func Open(ctx context.Context, config Config) (*Node, error) {
 	if !n.NoRedis {
 		n.Background.Start(func(ctx context.Context) { n.Touch.Run(ctx, n.Servers) })
 	}
+	if n.Embedded != nil && n.Peers != nil {
+		n.warnOfEmbeddedBesideBus(ctx)
+	}
 	n.opened.Store(true)
 	return n, nil
 }
@@ -204,6 +207,7 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	}
 	link := peers.Config{
 		Settings: n.Settings, Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, News: (*listener)(n),
+		Embedded: n.Embedded,
 	}
 	link.Spawn = func(do func(context.Context)) { n.spawn(context.Background(), nil, do) }
 	link.Source, link.Bounded, link.NoRedis = config.RequireBus || n.NoRedis, config.RequireBus, n.NoRedis

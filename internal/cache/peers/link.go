@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +45,8 @@ type Config struct {
 	Bounded bool // the source fences its subscription, and so has a watermark
 	NoRedis bool
 
+	Embedded net.Addr // identifies the node's embedded store; nil without one
+
 	StaleLimit time.Duration // of ServeStale for a source without a watermark, or 0
 }
 
@@ -54,8 +57,8 @@ type News interface {
 	Adopt(bypasses map[string]Bypass)  // applies the settings that are newer than the known ones
 	Bypasses() map[string]Bypass       // returns the known settings, by cache name
 
-	// Translate precedes Announced if only one of the two nodes has Redis: see mixed.go. A node with Redis deletes the
-	// item there. A node without Redis maps the Redis key of a tagged item to its own.
+	// Translate precedes Announced unless both nodes share a Redis: see mixed.go. A node with Redis deletes the item
+	// there. A node without Redis maps the Redis key of a tagged item to its own.
 	Translate(key string)
 }
 
@@ -134,7 +137,7 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 	switch m.Type {
 	case announcementKeys:
 		l.noteWrite(m)
-		translates := l.translates(kindOf(m))
+		translates := l.translates(m)
 		keys, err := decodeKeys(m.Payload)
 		for _, key := range keys {
 			if translates {
@@ -236,8 +239,10 @@ func (l *Link) enqueue(ctx context.Context, kind string, payload []byte) error {
 func (l *Link) tellSiblings(kind string, payload []byte) broadcast.Message {
 	m := broadcast.Message{Topic: l.Topic, Type: kind, Version: announcementVersion, Payload: payload}
 	m.Headers = map[string]string{redisHeader: string(l.ownKind())}
+	heard := m
+	heard.Origin = l.Bus.Origin()
 	for _, sibling := range siblings.of(l) {
-		sibling.hear(m)
+		sibling.hear(heard)
 	}
 	return m
 }

@@ -12,6 +12,8 @@ import (
 // Redis leaves the old value there. So each message says whether its sender has Redis, and a receiver of the other kind
 // translates its keys: see News. A flush and a gap name no keys, so they delete nothing in Redis.
 //
+// No other process reads an embedded store. So its node says that it has no Redis, and translates the keys of all others.
+//
 // Older releases and other programs do not say it. Their keys must stay in Redis, because the sender may have just set
 // the only copy. Such writes are only reported.
 
@@ -32,18 +34,18 @@ const redisHeaderBytes = len(redisHeader) + len(withRedis) + 2
 func kindOf(m broadcast.Message) senderKind { return senderKind(m.Headers[redisHeader]) }
 
 func (l *Link) ownKind() senderKind {
-	if l.NoRedis {
+	if l.NoRedis || l.Embedded != nil {
 		return withoutRedis
 	}
 	return withRedis
 }
 
-// translates reports whether a sender's writes need more than an eviction on this node.
-func (l *Link) translates(sender senderKind) bool {
-	if l.NoRedis {
-		return sender != withoutRedis
+// translates reports whether the keys of a message may need more than an eviction on this node.
+func (l *Link) translates(m broadcast.Message) bool {
+	if l.Embedded != nil {
+		return !siblings.sharesStore(l, m.Origin)
 	}
-	return sender == withoutRedis
+	return l.NoRedis || kindOf(m) == withoutRedis
 }
 
 // mixedFor is how long a fleet counts as mixed after the last write that showed it.
@@ -81,7 +83,7 @@ func (s *sighting) isRecent() bool {
 // noteWrite reports a write that may not have reached this node's Redis.
 func (l *Link) noteWrite(m broadcast.Message) {
 	sender := kindOf(m)
-	if l.NoRedis || sender == withRedis {
+	if l.ownKind() == withoutRedis || sender == withRedis {
 		return
 	}
 	seen, reason := &l.unknownWriter, reasonUnknown

@@ -37,3 +37,16 @@ func (r *registry) of(l *Link) []*Link {
 	defer r.mu.RUnlock()
 	return lists.Filter(r.links[l.Bus], func(other *Link) bool { return other != l && other.Topic == l.Topic })
 }
+
+// sharesStore reports whether an origin is another client of the embedded store of l.
+func (r *registry) sharesStore(l *Link, origin string) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	sameStore := func(other *Link) bool { return other != l && other.Embedded == l.Embedded }
+	for bus, links := range r.links {
+		if bus.Origin() == origin && slices.ContainsFunc(links, sameStore) {
+			return true
+		}
+	}
+	return false
+}

@@ -111,6 +111,8 @@ func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []slot) (
 	due = p.refreshHits(ctx, due, pl.caller)
 	if missing == 0 {
 		p.refreshInCall(ctx, due, pl.caller)
+	} else if pl.asksRedis && (pl.Bounded || pl.Nested) {
+		p.Node.AwaitPeers(ctx, pl.NotBefore)
 	}
 	return missing
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -18,7 +19,7 @@ const maxAnnounced = 4096
 // Other nodes may still use an earlier generation, and would not notice a write under the new one. Redis may have evicted the earlier
 // one, or its replacement may not be announced yet. The zero generation stands for none.
 func (x *Index) announceGenerations(ctx context.Context, byName map[string]Generation) error {
-	if !x.Unpushed {
+	if !x.Unpushed || x.Embedded { // each embedded store has its own generations, and the others would delete theirs
 		return nil
 	}
 	var keys []string
@@ -46,18 +47,20 @@ func (x *Index) announceGenerations(ctx context.Context, byName map[string]Gener
 	return nil
 }
 
-// Translate invalidates an item that the other kind of node has announced, and reports whether the key names an item.
-// A node with Redis announces the item's location, and a node without Redis announces the item's own tag.
+// Translate invalidates an item that a node with another Redis, or with none, has announced. It reports whether the key
+// names an item. A node with Redis announces the item's location, and a node without Redis the item's own tag.
 func (x *Index) Translate(full string) (isItem bool) {
-	if x.Redis == nil {
-		location, isItem := strings.CutPrefix(full, x.Items.Prefix)
-		if isItem && len(location) > LocationBytes {
-			x.Node.Invalidate(x.TagKeys.Full(ownName(KeyOf(location))), localcache.Broadcast)
-		}
-		return isItem
+	location, located := strings.CutPrefix(full, x.Items.Prefix)
+	key, isOwnTag := strings.CutPrefix(full, x.TagKeys.Full(ownName("")))
+	if located && len(location) > LocationBytes {
+		key = KeyOf(location)
+	} else if !isOwnTag {
+		return located
 	}
-	key, isItem := strings.CutPrefix(full, x.TagKeys.Full(ownName("")))
-	if isItem {
+	switch {
+	case x.Redis == nil && located:
+		x.Node.Invalidate(x.TagKeys.Full(ownName(key)), localcache.Broadcast)
+	case x.Redis != nil && x.HasLoader():
 		// A key without valid tags has no item, also if the tags function panics.
 		_ = usercode.Run(func() {
 			if _, err := x.namesOf(key); err == nil {
@@ -65,7 +68,16 @@ func (x *Index) Translate(full string) (isItem bool) {
 			}
 		})
 	}
-	return isItem
+	return true
+}
+
+// awaitPeers is Node.AwaitPeers for a read with its own bound. It must precede the delivery of pending deletions,
+// because the fence may bring another one.
+func (x *Index) awaitPeers(ctx context.Context, r Reader) {
+	const ownBound = readthrough.Bounded | readthrough.BypassL1
+	if x.Embedded && r.asksRedis() && (r.Options.Flags&ownBound != 0 || inflight.CallOf(ctx) != nil) {
+		x.Node.AwaitPeers(ctx, x.Generations.Query(ctx, r.Options).NotBefore)
+	}
 }
 
 // localOptions returns the options for the generations of a client without Redis. Only a message ends those, so only a bound applies.

@@ -153,4 +153,6 @@ func (f *fake) Prefetch([]string)                        {}
 func (f *fake) Changes() uint64                          { return 0 }
 func (f *fake) Announce(context.Context, []string) error { return nil }
 
+func (f *fake) AwaitPeers(context.Context, localcache.Instant) {}
+
 func (f *fake) Unavailable(_ string, cause error) error { return errs.Join(errs.ErrUnavailable, cause) }

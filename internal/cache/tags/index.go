@@ -50,6 +50,7 @@ type Redis interface {
 type Node interface {
 	Invalidate(key string, cause localcache.Cause)
 	Announce(ctx context.Context, keys []string) error
+	AwaitPeers(ctx context.Context, notBefore localcache.Instant)
 	Unavailable(cache string, cause error) error
 }
 
@@ -72,6 +73,9 @@ type Index struct {
 
 	// Unpushed means that Redis sends no invalidations for the generations, and a bus does: see bus.go.
 	Unpushed bool
+
+	// Embedded means that Redis is an embedded store.
+	Embedded bool
 
 	// Watermark is that of a client without Redis, or nil if it has none.
 	Watermark func() localcache.Instant

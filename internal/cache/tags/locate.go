@@ -40,6 +40,7 @@ type Place struct {
 // LocateItem is Locate that returns a Place.
 func (x *Index) LocateItem(ctx context.Context, key string, r Reader) (place Place, err error) {
 	x.record(ctx, key)
+	x.awaitPeers(ctx, r)
 	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
 		place, err = x.locate(ctx, key, tagOptions(r.Options))
 	}
@@ -55,6 +56,7 @@ func (x *Index) LocateMany(
 	ctx context.Context, keys []string, r Reader,
 ) (locations []string, failures []error, unwritten bool) {
 	x.record(ctx, keys...)
+	x.awaitPeers(ctx, r)
 	pendingErrs := x.sendPending(ctx, keys, r.asksRedis())
 	locations, failures, _, unwritten = x.locateMany(ctx, keys, tagOptions(r.Options))
 	for i, err := range pendingErrs {
