@@ -187,6 +187,10 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	if config.RequestScoped {
 		m.Contexts.ScopeToCalls()
 	}
+	if config.DetachedRefresh {
+		advisor := &refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}
+		m.Contexts.Detach(advisor.MissedByNested)
+	}
 	if config.SourceLag > 0 {
 		m.entry.LagTTL = config.SourceLag + m.LeaseTTL()
 	}
@@ -210,7 +214,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
 		m.Refresher = &refresh.Ahead{
 			Spawn: m.Scope.Go, Refresh: m.Refresh, Loads: true, Batches: config.LoadMany != nil, Refused: &m.refused,
-			Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
+			Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}, Detached: config.DetachedRefresh,
 		}
 	} else if role.generations && !m.Node.NoRedis {
 		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true

@@ -59,7 +59,7 @@ func erase[V any](c Config[V]) erasedConfig {
 		Name: c.Name, Prefix: c.Prefix, Version: c.Version, MaxValueBytes: c.MaxValueBytes, Remove: c.Remove,
 		TTL: c.TTL, LocalTTL: c.LocalTTL, NegativeTTL: c.NegativeTTL, Jitter: c.Jitter,
 		LoadTimeout: c.LoadTimeout, MaxConcurrentLoads: c.MaxConcurrentLoads, RequestScoped: c.RequestScoped,
-		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate,
+		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate, DetachedRefresh: c.DetachedRefresh,
 		RefreshInvalidated: c.RefreshInvalidated, SourceLag: c.SourceLag, Shadow: c.Shadow, FailSafe: c.FailSafe,
 		NoMarkers: c.NoMarkers, NotFound: c.NotFound,
 	}

@@ -76,6 +76,19 @@ type Config[V any] struct {
 	// FailSafe.SoftTimeout does not apply to the reader that loads. A batch calls Load, Store or Remove for one key at a time.
 	RequestScoped bool
 
+	// DetachedRefresh keeps the context values of all requests from the loads that no reader waits for: those of RefreshAhead,
+	// StaleWhileRevalidate, RefreshInvalidated and Shadow. Set it if the loader needs only its key, and takes the tenant from
+	// that key. Default false: a refresh gets the values of the reader that started it, and shares that request's pointers.
+	// Not with RequestScoped.
+	//
+	// Such a loader gets nil for every value, including loggers, baggage and transactions, and its result is used.
+	// Its span stays in the trace of the read that caused it. Refreshes with LoadMany always share batches, and none runs
+	// inside a reader's call. Loads that a reader waits for do not change.
+	//
+	// The field cannot cover what a closure for GetFunc captures. If the loader reads a cache without the field, and that
+	// cache's loader looks up a value that the readers had, neither result is stored.
+	DetachedRefresh bool
+
 	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node, over all callers. Further calls wait,
 	// without holding a lease, until their readers' contexts end. Reads go before refreshes. Default 0: no limit.
 	//
@@ -122,8 +135,8 @@ type Config[V any] struct {
 	//
 	// One node loads for the fleet. Meanwhile all nodes serve the current value, which is as coherent as before. The result is stored
 	// only if nobody has written the key since. Items that become due together are loaded with LoadMany, if it is set and their readers
-	// agree on the context values that it reads. At most 16 refreshes run at a time. After a failed refresh, no node tries the next one
-	// for LoadTimeout plus Options.RemoteTimeout. The cost is loads of items that may never be read again.
+	// agree on the context values that it reads: see DetachedRefresh. At most 16 refreshes run at a time. After a failed refresh,
+	// no node tries the next one for LoadTimeout plus Options.RemoteTimeout. The cost is loads of items that may never be read again.
 	RefreshAhead float64
 
 	// StaleWhileRevalidate keeps an item for up to this long past its TTL, in Redis and in L1, as in RFC 5861. A read in that time
@@ -144,7 +157,8 @@ type Config[V any] struct {
 	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
 	// counts those. The cost is reads and loads of items that may never be read again.
 	//
-	// A loader that needs a value from its reader's context, such as the tenant, is left to the next reader.
+	// A loader that looks up a value of its reader's context, such as the tenant or a logger, is left to the next reader,
+	// unless DetachedRefresh is set.
 	RefreshInvalidated int
 
 	// Shadow compares a sample of hits with what the loader returns. Default: off.
@@ -346,6 +360,8 @@ func (c erasedConfig) validate(client Options) error {
 		{stale != 0 && busOnly, "StaleWhileRevalidate", stale, "needs Redis, which Options.Bus replaces: it elects the node that loads"},
 		within("StaleWhileRevalidate", stale, time.Millisecond, expiry.MaxTTL).unless(stale == 0),
 		{c.RefreshInvalidated < 0 || c.RefreshInvalidated > 10_000, "RefreshInvalidated", c.RefreshInvalidated, "must be from 0 to 10,000 a second"},
+		{c.DetachedRefresh && c.RequestScoped, "DetachedRefresh", true,
+			"conflicts with RequestScoped, which keeps every load inside a request: leave one of the two out"},
 		{c.MaxConcurrentLoads < 0, "MaxConcurrentLoads", c.MaxConcurrentLoads, "must be positive, or 0 for no limit"},
 		{c.MaxValueBytes < 0 || c.MaxValueBytes > valuecodec.MaxBytes, "MaxValueBytes", c.MaxValueBytes, "must be from 0 to 512 MB"},
 		{!(c.Jitter >= 0 && c.Jitter < 1), "Jitter", c.Jitter, "must be at least 0 and less than 1: it is a share of TTL"},

@@ -575,10 +575,11 @@ func ExampleConfig_refreshAhead() {
 	client, prefix := connect(ctx)
 	defer client.Close(ctx)
 	users := must(nearcache.New(client, nearcache.Config[string]{
-		Name:         "users",
-		Prefix:       prefix,
-		RefreshAhead: 0.9999, // at once, to keep the example short; 0.2 refreshes in the last fifth of the TTL
-		Load:         func(context.Context, string) (string, error) { return "Ada Lovelace", nil },
+		Name:            "users",
+		Prefix:          prefix,
+		RefreshAhead:    0.9999, // at once, to keep the example short; 0.2 refreshes in the last fifth of the TTL
+		DetachedRefresh: true,   // the loader needs only its key
+		Load:            func(context.Context, string) (string, error) { return "Ada Lovelace", nil },
 	}))
 
 	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")
@@ -790,6 +791,7 @@ func ExampleConfig_staleWhileRevalidate() {
 		Load:                 database{"42": "Ada"}.Name,
 		TTL:                  time.Minute,
 		StaleWhileRevalidate: time.Hour,
+		DetachedRefresh:      true, // the loader needs only its key
 	}))
 
 	fmt.Println(users.Get(ctx, "42"))
@@ -809,10 +811,11 @@ func ExampleConfig_shadow() {
 	var row atomic.Value
 	row.Store("Ada")
 	users := must(nearcache.New(client, nearcache.Config[string]{
-		Name:   "users",
-		Prefix: prefix,
-		Shadow: nearcache.Shadow{SampleRate: 1},
-		Load:   func(context.Context, string) (string, error) { return row.Load().(string), nil },
+		Name:            "users",
+		Prefix:          prefix,
+		Shadow:          nearcache.Shadow{SampleRate: 1},
+		DetachedRefresh: true, // the loader needs only its key
+		Load:            func(context.Context, string) (string, error) { return row.Load().(string), nil },
 	}))
 
 	for client.Stats().Caches["users"].Shadow.Same == 0 {
@@ -836,7 +839,8 @@ func ExampleConfig_refreshInvalidated() {
 	users := must(nearcache.New(client, nearcache.Config[string]{
 		Name:               "users",
 		Prefix:             prefix,
-		RefreshInvalidated: 100, // at most this many rereads a second
+		RefreshInvalidated: 100,  // at most this many rereads a second
+		DetachedRefresh:    true, // a loader would get no value of a request
 	}))
 
 	redisCLI(ctx, "SET", prefix+"42", `"Ada"`, "EX", "60")

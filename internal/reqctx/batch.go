@@ -3,37 +3,67 @@ package reqctx
 import (
 	"hash/maphash"
 	"slices"
-
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"sync"
 )
 
-// A Batch is the Origin of one background load for one or more readers. It has the lasting values on which they agree.
-type Batch []*Request
+// A Batch is the Origin of one background load for one or more readers. It has the lasting values on which they agree,
+// or no value at all if their cache is detached.
+type Batch struct {
+	Readers []*Request
+	Many    bool // the load is a refresh with LoadMany, so it gets no map or slice
+
+	found sync.Map // context key to value, because a loader may repeat a lookup for each item
+}
 
 // Spoiled implements Origin.
-func (b Batch) Spoiled() bool { return slices.ContainsFunc(b, (*Request).Spoiled) }
+func (b *Batch) Spoiled() bool {
+	return !b.readerless() && slices.ContainsFunc(b.Readers, (*Request).Spoiled)
+}
 
-func (b Batch) take(key any) value { return b.peek(key) }
+func (b *Batch) readerless() bool { return b.Readers[0].keys.Detached() }
 
-func (b Batch) peek(key any) value {
-	first := b[0].snapshot(key)
-	for _, r := range b[1:] {
-		if r != b[0] && !first.agrees(r.snapshot(key)) {
+func (b *Batch) take(key any) value { return b.peek(key) }
+
+func (b *Batch) peek(key any) value {
+	if !isComparable(key) {
+		return b.find(key)
+	}
+	v, ok := b.found.Load(key)
+	if !ok {
+		v, _ = b.found.LoadOrStore(key, b.find(key))
+	}
+	return v.(value)
+}
+
+func (b *Batch) find(key any) value {
+	if b.readerless() {
+		var v value
+		for _, r := range b.Readers {
+			v.kind = max(v.kind, r.peek(key).kind.withoutReader())
+		}
+		return v
+	}
+	first := b.Readers[0].peek(key)
+	for _, r := range b.Readers[1:] {
+		if r != b.Readers[0] && !first.agrees(r.peek(key)) {
 			return value{kind: unavailable}
 		}
 	}
-	return first.value
+	return first.forLoad(b.Many)
 }
 
 // Outdated reports whether loaders need more than they did when the batch was grouped by some keys.
-func (b Batch) Outdated(grouped KeySet) bool {
-	return b[0].Expected()&^grouped != 0 || slices.ContainsFunc(b, (*Request).lacksCopy)
+func (b *Batch) Outdated(grouped KeySet) bool {
+	return b.Readers[0].Expected()&^grouped != 0 || slices.ContainsFunc(b.Readers, (*Request).lacksCopy)
 }
 
 // Untried reports whether a context could not list its values, and no load has shown yet which of them to copy.
-func (b Batch) Untried() bool {
-	return !b[0].keys.loaded.Load() && slices.ContainsFunc(b, (*Request).hidesValues)
+func (b *Batch) Untried() bool {
+	return !b.Readers[0].keys.loaded.Load() && slices.ContainsFunc(b.Readers, (*Request).hidesValues)
 }
+
+// ForBatch makes the request's maps and slices end with its call. Call it before any other use of the request.
+func (r *Request) ForBatch() { r.forBatch = true }
 
 // Expected returns the keys that the next load will probably look up.
 func (r *Request) Expected() KeySet { return r.keys.expected() }
@@ -51,14 +81,18 @@ func (r *Request) Lasts(keys KeySet) bool {
 	return !r.keys.scoped.Load() && !r.lacksCopy()
 }
 
-// Connections returns those of some keys under which the request has a transaction or a connection.
-func (r *Request) Connections(keys KeySet) (found []any) {
+// Obstacles returns those of some keys under which the request has a transaction or a connection, and those under
+// which it has a map or a slice that ends with its call.
+func (r *Request) Obstacles(keys KeySet) (connections, containers []any) {
 	for _, key := range r.keys.in(keys) {
-		if r.peek(key).kind.isConnection() {
-			found = append(found, key)
+		switch of := r.peek(key).kind; {
+		case of.isConnection():
+			connections = append(connections, key)
+		case of == container && !r.keys.scoped.Load():
+			containers = append(containers, key)
 		}
 	}
-	return found
+	return connections, containers
 }
 
 // A Group is the same for requests that can probably share a Batch.
@@ -66,21 +100,21 @@ type Group uint64
 
 var groupSeed = maphash.MakeSeed()
 
-// Group hashes the values under some keys. It reports false if it is too late to compare one of them.
+// Group hashes the values under some keys. It reports false if one of them cannot be compared.
 func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
-	r.takeSnapshots()
 	var hash maphash.Hash
 	hash.SetSeed(groupSeed)
 	for i, key := range r.keys.in(keys) {
-		s := r.snapshot(key)
-		if !s.kind.counts() {
+		v := r.peek(key)
+		if !v.kind.counts() {
 			continue
 		}
-		if s.identity == nil {
+		identity := v.identity()
+		if identity == nil {
 			return 0, false
 		}
 		maphash.WriteComparable(&hash, i)
-		maphash.WriteComparable(&hash, s.identity)
+		maphash.WriteComparable(&hash, identity)
 	}
 	return Group(hash.Sum64()), true
 }
@@ -88,29 +122,9 @@ func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
 // Differences returns those of some keys under which two requests disagree.
 func (r *Request) Differences(other *Request, keys KeySet) (differing []any) {
 	for _, key := range r.keys.in(keys) {
-		if !r.snapshot(key).agrees(other.snapshot(key)) {
+		if !r.peek(key).agrees(other.peek(key)) {
 			differing = append(differing, key)
 		}
 	}
 	return differing
-}
-
-// takeSnapshots covers all learned keys, unless the caller has left.
-func (r *Request) takeSnapshots() {
-	values := lists.Map(r.keys.read.all(), r.peek)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for !r.left && len(r.snapshots) < len(values) {
-		r.snapshots = append(r.snapshots, snapshotOf(values[len(r.snapshots)]))
-	}
-}
-
-func (r *Request) snapshot(key any) snapshot {
-	r.mu.Lock()
-	taken := r.snapshots
-	r.mu.Unlock()
-	if i := slices.Index(r.keys.read.all()[:len(taken)], key); i >= 0 {
-		return taken[i]
-	}
-	return shallow(r.peek(key))
 }

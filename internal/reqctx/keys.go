@@ -13,7 +13,16 @@ type Keys struct {
 	last   atomic.Uint64 // a KeySet: what the last successful load has looked up, and the discarded ones since
 	scoped atomic.Bool   // every load ends with its caller
 	loaded atomic.Bool   // a loader has returned, so read is probably complete
+
+	missed func(key any) // nil unless the cache is detached
 }
+
+// Detach keeps the values of all requests from the cache's background loads. Call it before the first read.
+// missed gets the key of each such value that the nested load of another cache looks up.
+func (k *Keys) Detach(missed func(key any)) { k.missed = missed }
+
+// Detached reports whether Detach was called.
+func (k *Keys) Detached() bool { return k.missed != nil }
 
 // ScopeToCalls makes every load end with the call that started it.
 func (k *Keys) ScopeToCalls() { k.scoped.Store(true) }

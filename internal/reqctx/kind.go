@@ -17,22 +17,35 @@ import (
 type kind uint8
 
 const (
-	incidental  kind = iota // nil or a span: it does not decide what a loader returns
+	incidental  kind = iota // nil or a span of OpenTelemetry: it does not decide what a loader returns
 	logger                  // it decides nothing either, but a loader may fail without it
 	plain                   // it stays valid after its request
+	container               // a map or a slice in a refresh batch: the request may change it after the call
 	pooled                  // a framework reuses it for another request
 	connection              // it ends with its request, and runs one query at a time
 	transaction             // a connection whose writes may be rolled back
 	unavailable             // the request has ended without a copy of it, or the readers of a batch disagree
+	withheld                // a reader had it, but the load gets no value of any request
 )
 
 // counts reports whether such a value may decide what a loader returns.
 func (k kind) counts() bool { return k >= plain }
 
 // endsWithRequest reports whether a load may use such a value only while its caller waits.
-func (k kind) endsWithRequest() bool { return k == pooled || k.isConnection() }
+func (k kind) endsWithRequest() bool { return k == container || k == pooled || k.isConnection() }
 
 func (k kind) isConnection() bool { return k == connection || k == transaction }
+
+// isMissing reports whether a loader gets nil in place of a value that a reader may have had.
+func (k kind) isMissing() bool { return k >= unavailable }
+
+// withoutReader returns the kind of a reader's value for a load that gets none.
+func (k kind) withoutReader() kind {
+	if k == incidental || k == unavailable {
+		return k
+	}
+	return withheld
+}
 
 func kindOf(data any) kind {
 	if data == nil {
@@ -153,10 +166,10 @@ type class struct {
 }
 
 var (
-	classes        sync.Map // reflect.Type to class
-	majorVersion   = regexp.MustCompile(`/v\d+\b`)
-	incidentalName = regexp.MustCompile(`^go\.opentelemetry\.io/contrib/instrumentation/|\.[Ss]pan$`)
-	loggerName     = regexp.MustCompile(`(Logger|\.logger)$`)
+	classes      sync.Map // reflect.Type to class
+	majorVersion = regexp.MustCompile(`/v\d+\b`)
+	contribName  = regexp.MustCompile(`^go\.opentelemetry\.io/contrib/instrumentation/`)
+	loggerName   = regexp.MustCompile(`(Logger|\.logger)$`)
 )
 
 func classOf(t reflect.Type) class {
@@ -170,7 +183,7 @@ func classOf(t reflect.Type) class {
 		c.kind = listed
 	case isTransaction(t):
 		c.kind = transaction
-	case incidentalName.MatchString(c.name), t.Implements(reflect.TypeFor[trace.Span]()):
+	case contribName.MatchString(c.name), t.Implements(reflect.TypeFor[trace.Span]()):
 		c.kind = incidental
 	case loggerName.MatchString(c.name):
 		c.kind = logger

@@ -6,13 +6,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// An Origin supplies the context values of a load: a *Request, a Batch, or NoReader.
+// An Origin supplies the context values of a load: a *Request, a *Batch, or NoReader.
 type Origin interface {
 	// Spoiled reports whether its values may be wrong.
 	Spoiled() bool
+
+	// readerless reports whether it gives the load no value of a user's request.
+	readerless() bool
 
 	// peek looks up a value without any effect. take does so for a loader, whose enclosing loads then depend on it too.
 	peek(key any) value
@@ -28,6 +33,7 @@ type Load struct {
 	cancel   context.CancelCauseFunc
 	unlink   func() bool
 	deadline time.Time // of the caller, if the load is expected to end with it
+	detached bool      // the loader needs only its key, and gets no value of a request
 
 	started   atomic.Bool
 	read      atomic.Uint64 // the KeySet of the loader's lookups
@@ -49,13 +55,24 @@ type loadKey struct{}
 // Call Start just before the loader, and End in any case.
 func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, *Load) {
 	l := &Load{keys: k, origin: origin, worker: worker, ended: make(chan struct{})}
+	l.detached = k.Detached() && origin.readerless()
 	if request, ok := origin.(*Request); ok && !request.deadline.IsZero() && request.Scoped() {
 		l.deadline = request.deadline
 	}
 	ctx, cancel := background.WithCancelCause(l)
 	l.cancel = cancel
 	l.unlink = context.AfterFunc(worker, func() { cancel(background.Cause(worker)) })
+	if _, isBatch := origin.(*Batch); isBatch && l.detached {
+		ctx = withSpanOf(ctx, worker)
+	}
 	return ctx, l
+}
+
+// Cause returns a context that has only the identity of the request's span, as the parent for a detached load.
+func (r *Request) Cause() context.Context { return withSpanOf(context.Background(), r) }
+
+func withSpanOf(ctx, other context.Context) context.Context {
+	return trace.ContextWithSpanContext(ctx, trace.SpanContextFromContext(other))
 }
 
 // WithTimeout limits the loader's context. A load that ends with its caller also gets the caller's deadline, because
@@ -89,17 +106,19 @@ func (w *watched) Err() error {
 }
 
 // Start reports false if the loader must not be called, because it is cancelled or overdue, or needs a caller that
-// has left.
+// has left or a value that is withheld.
 func (l *Load) Start() bool {
 	l.started.Store(true)
 	if l.cancelled.Load() || l.overdue() {
 		l.abort()
 		return false
 	}
-	if l.keys.scoped.Load() {
+	request, hasCaller := l.origin.(*Request)
+	if l.keys.scoped.Load() && (hasCaller || !l.detached) {
 		return l.scopeToCall()
 	}
-	if request, ok := l.origin.(*Request); ok && request.isLeaving() && request.needsCaller() {
+	isTooLate := hasCaller && request.isLeaving() && request.needsCaller()
+	if isTooLate || hasCaller && !l.detached && request.readerless() && request.takeWithheld() {
 		l.abort()
 		return false
 	}
@@ -161,22 +180,35 @@ func (l *Load) Value(key any) any {
 		return l
 	case !l.started.Load():
 		return l.worker.Value(key)
+	case l.hides(key):
+		l.learn(key)
+		return nil
 	}
 	return l.take(key).data
 }
 
+// hides reports whether the loader must do without a value. Only a nested load is discarded for its lack.
+func (l *Load) hides(key any) bool { return l.detached && l.origin.peek(key).kind.isMissing() }
+
+func (l *Load) learn(key any) { l.read.Or(uint64(keyAt(l.keys.read.add(key)))) }
+
 func (l *Load) take(key any) value {
-	l.read.Or(uint64(keyAt(l.keys.read.add(key))))
+	l.learn(key)
 	v := l.origin.take(key)
 	if v.kind.isConnection() {
 		l.connected.Store(true)
+	}
+	if v.kind.isConnection() || v.kind == container {
 		l.exclusive.Store(true)
 	}
 	if v.kind.endsWithRequest() && !l.holdCaller() {
 		v = value{kind: unavailable}
 	}
-	if v.kind == unavailable {
+	if v.kind.isMissing() {
 		l.spoil() // without a cancellation, so that one load teaches all the keys
+	}
+	if v.kind == withheld && l.detached {
+		l.keys.missed(key)
 	}
 	return v
 }

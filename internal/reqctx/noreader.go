@@ -5,19 +5,21 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // Readers learn under which keys a cache's sampled readers have values, for the loads that no reader starts.
 //
-// Such a load gets a reader's logger, but no value that counts, even if all readers have had the same. The write that
-// causes the load may have changed just that value.
+// Such a load gets none of those values, even if all readers have had the same. The write that causes the load may have
+// changed just that value, and a logger has the fields of its request.
 type Readers struct {
 	Keys *Keys
 
 	mu      sync.Mutex
-	carried map[any]value // a logger, or unavailable for a value that counts
+	carried map[any]kind // withheld, for each key under which a reader had a value
+	logs    atomic.Bool  // one of those values was a logger
 }
 
 // Coverage says which keys Observe has checked in a reader's context: so many of the learned ones, or every key.
@@ -28,17 +30,16 @@ const everyKey Coverage = math.MaxInt
 // Observe notes the values of a reader.
 func (r *Readers) Observe(ctx context.Context) Coverage {
 	complete := true
-	note := func(key any, v value) { complete = r.note(key, v) && complete }
+	note := func(key any, of kind) { complete = r.note(key, of) && complete }
 	coverage := everyKey
-	if rest := walk(ctx, func(key, data any) { note(key, value{data, kindOf(data)}) }); rest != nil {
+	if rest := walk(ctx, func(key, data any) { note(key, kindOf(data)) }); rest != nil {
 		learned := r.Keys.read.all()
 		coverage = Coverage(len(learned))
 		for _, key := range learned {
 			if outer, ok := rest.(*Load); ok {
-				note(key, outer.origin.peek(key))
+				note(key, outer.origin.peek(key).kind)
 			} else {
-				data := rest.Value(key)
-				note(key, value{data, kindOf(data)})
+				note(key, kindOf(rest.Value(key)))
 			}
 		}
 	}
@@ -49,27 +50,23 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 }
 
 // note reports false if the value is unknown, or there is no room for its key.
-func (r *Readers) note(key any, v value) bool {
-	if v.kind == incidental || v.kind == unavailable {
-		return v.kind == incidental
+func (r *Readers) note(key any, of kind) bool {
+	if of.withoutReader() != withheld {
+		return of == incidental
+	}
+	if of == logger {
+		r.logs.Store(true)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	old, known := r.carried[key]
-	switch {
-	case !known && len(r.carried) >= maxKeys:
-		return false
-	case old.kind == unavailable:
-		return true
-	case v.kind.counts():
-		v = value{kind: unavailable}
+	if r.carried[key] != withheld && len(r.carried) < maxKeys {
+		lists.Put(&r.carried, copyOf(key).data, withheld)
 	}
-	lists.Put(&r.carried, copyOf(key).data, v)
-	return true
+	return r.carried[key] == withheld
 }
 
 // NoReader is the Origin of a load that no reader has started. A lookup spoils the load unless the sampled readers had
-// no value that counts either.
+// no such value either.
 type NoReader struct {
 	Readers  *Readers
 	Observed Coverage // of the readers of the load's items
@@ -77,6 +74,8 @@ type NoReader struct {
 
 // Spoiled implements Origin.
 func (NoReader) Spoiled() bool { return false }
+
+func (NoReader) readerless() bool { return true }
 
 func (n NoReader) take(key any) value { return n.peek(key) }
 
@@ -87,21 +86,24 @@ func (n NoReader) peek(key any) value {
 	}
 	n.Readers.mu.Lock()
 	defer n.Readers.mu.Unlock()
-	return n.Readers.carried[key]
+	return value{kind: n.Readers.carried[key]}
 }
 
 // Lacks reports whether a load would probably be discarded. carried are the context keys that cause that for good.
 func (n NoReader) Lacks() (lacks bool, carried []any) {
 	keys := n.Readers.Keys
-	if keys.scoped.Load() {
+	switch {
+	case keys.Detached():
+		return false, nil
+	case keys.scoped.Load():
 		return true, nil
 	}
-	for i, key := range keys.in(keys.expected()) {
-		if n.peek(key).kind != unavailable {
-			continue
-		}
-		lacks = true
-		if i < int(n.Observed) {
+	// A nil logger could end the process on a goroutine of the loader. So a reader's load must first show the lookups.
+	lacks = !keys.loaded.Load() && (n.Readers.logs.Load() || n.Observed != everyKey)
+	for _, key := range keys.in(keys.expected()) {
+		of := n.peek(key).kind
+		lacks = lacks || of.isMissing()
+		if of == withheld {
 			carried = append(carried, key)
 		}
 	}

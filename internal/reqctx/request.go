@@ -16,16 +16,16 @@ type Request struct {
 	deadline time.Time       // of the caller, or zero
 	done     <-chan struct{} // of the caller
 	outer    *Load           // the loader that makes the call, or nil
+	forBatch bool            // see ForBatch
 
-	mu        sync.Mutex
-	copies    []entry
-	snapshots []snapshot      // of the learned keys, in their order: see Group
-	covered   int             // so many of the learned keys were copied when rest was lost
-	rest      context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
-	lost      bool            // the caller has taken rest away
-	leaving   bool            // no further load may hold the caller
-	left      bool
-	holders   []*Load // the loads that must end before the caller leaves
+	mu      sync.Mutex
+	copies  []entry
+	covered int             // so many of the learned keys were copied when rest was lost
+	rest    context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
+	lost    bool            // the caller has taken rest away
+	leaving bool            // no further load may hold the caller
+	left    bool
+	holders []*Load // the loads that must end before the caller leaves
 }
 
 // Borrow returns the Request of a call. The caller must Leave before that call returns.
@@ -43,10 +43,6 @@ var noLoader Keys
 
 // Borrow is Keys.Borrow for background work that calls no loader.
 func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
-
-func (r *Request) add(key, data any) {
-	r.copies = append(r.copies, entry{key: key, value: copyOf(data)})
-}
 
 // Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
 //
@@ -73,10 +69,11 @@ func (r *Request) release() (holders []*Load) {
 	if _, ours := r.rest.(*Load); r.rest != nil && !ours {
 		learned := r.keys.read.all()
 		for _, key := range learned {
-			r.add(key, r.rest.Value(key))
+			r.copies = append(r.copies, entry{key: key, value: r.fromRest(key)})
 		}
 		r.covered = len(learned)
-		walk(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)), r.add)
+		span, _ := copyAll(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)))
+		r.copies = append(r.copies, span...)
 		r.rest, r.lost = nil, true
 	}
 	holders, r.holders = r.holders, nil
@@ -105,24 +102,38 @@ func (r *Request) find(key any) (value, *Load) {
 	case *Load:
 		return value{}, rest
 	default:
-		return copyOf(rest.Value(key)), nil
+		return r.fromRest(key), nil
 	}
 }
+
+// fromRest asks another library's context. If that wraps the context of a detached loader, nil may hide a value.
+func (r *Request) fromRest(key any) value {
+	data := r.rest.Value(key)
+	if data == nil && r.outer != nil && r.outer.hides(key) {
+		return r.outer.origin.peek(key)
+	}
+	return copyOf(data)
+}
+
+func (r *Request) readerless() bool { return r.outer != nil && r.outer.origin.readerless() }
 
 func (r *Request) peek(key any) value {
 	v, outer := r.find(key)
 	if outer != nil {
-		return outer.origin.peek(key)
+		v = outer.origin.peek(key)
 	}
-	return v
+	return v.forLoad(r.forBatch)
 }
 
 func (r *Request) take(key any) value {
 	v, outer := r.find(key)
+	isHidden := v.kind.isMissing() && r.outer != nil && r.outer.hides(key)
 	if outer != nil {
-		return outer.take(key)
+		v = outer.take(key)
+	} else if isHidden {
+		r.outer.take(key) // so that the enclosing load is discarded too
 	}
-	return v
+	return v.forLoad(r.forBatch)
 }
 
 func (r *Request) hold(l *Load) bool {
@@ -174,6 +185,16 @@ func (r *Request) Scoped() bool {
 
 // needsCaller reports whether a load that begins after the call would probably lack a value.
 func (r *Request) needsCaller() bool { return r.Scoped() || r.UsesConnection() || r.lacksCopy() }
+
+// takeWithheld reports whether a load would probably lack a withheld value. If so, it spoils the enclosing loads.
+func (r *Request) takeWithheld() bool {
+	for _, key := range r.keys.in(r.keys.expected()) {
+		if r.peek(key).kind == withheld {
+			return r.take(key).kind == withheld
+		}
+	}
+	return false
+}
 
 // hidesValues reports whether the caller's context could not list all its values.
 func (r *Request) hidesValues() bool {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"reflect"
 	"strings"
-
-	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A value is the result of a lookup.
@@ -16,7 +14,7 @@ type value struct {
 
 // lasting returns the data if they stay valid after the request, and otherwise nil.
 func (v value) lasting() any {
-	if v.kind > plain {
+	if v.kind > container {
 		return nil
 	}
 	return v.data
@@ -83,10 +81,7 @@ func copyOf(data any) value {
 	}
 	switch original := reflect.ValueOf(data); original.Kind() {
 	case reflect.String, reflect.Struct, reflect.Array, reflect.Slice:
-		clone := reflect.New(original.Type()).Elem()
-		clone.Set(original)
-		cloneStrings(clone)
-		v.data = clone.Interface()
+		v.data = cloned(original).Interface()
 	default:
 	}
 	return v
@@ -98,7 +93,19 @@ func Clone[T comparable](v T) T {
 	return v
 }
 
-// cloneStrings replaces the strings in an addressable value, also in unexported fields and in slices of strings.
+func cloned(v reflect.Value) reflect.Value {
+	own := reflect.New(v.Type()).Elem()
+	own.Set(v)
+	cloneStrings(own)
+	return own
+}
+
+// settable lifts the protection of an unexported field.
+func settable(v reflect.Value) reflect.Value {
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
+}
+
+// cloneStrings replaces the strings in an addressable value, also in unexported fields, slices of strings and baggage.
 func cloneStrings(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
@@ -111,10 +118,26 @@ func cloneStrings(v reflect.Value) {
 		for i := range v.Len() {
 			cloneStrings(v.Index(i))
 		}
+	case reflect.Interface:
+		if !v.IsNil() && v.Elem().Kind() != reflect.Pointer && v.Elem().Type().Comparable() {
+			settable(v).Set(cloned(settable(v).Elem()))
+		}
 	case reflect.Slice:
-		if v.Type().Elem().Kind() == reflect.String && v.Len() > 0 {
-			list := (*[]string)(v.Addr().UnsafePointer())
-			*list = lists.Map(*list, strings.Clone)
+		element := v.Type().Elem()
+		if v.Len() > 0 && (element.Kind() == reflect.String || element.PkgPath() == baggageMembers.PkgPath()) {
+			v = settable(v)
+			v.Set(reflect.AppendSlice(reflect.Zero(v.Type()), v).Slice3(0, v.Len(), v.Len()))
+			for i := range v.Len() {
+				cloneStrings(v.Index(i))
+			}
+		}
+	case reflect.Map:
+		if v.Type() == baggageMembers {
+			own := reflect.MakeMapWithSize(baggageMembers, v.Len())
+			for name, member := range settable(v).Seq2() {
+				own.SetMapIndex(cloned(name), cloned(member))
+			}
+			settable(v).Set(own)
 		}
 	default:
 	}

@@ -205,7 +205,11 @@ var dimensions = []dimension{
 	toggle("Shadow", 8, func(s *settings) { s.config.Shadow.SampleRate = 1 }),
 	toggle("MaxValueBytes", 6, func(s *settings) { s.config.MaxValueBytes = len(padding) }),
 	toggle("MaxConcurrentLoads", 4, func(s *settings) { s.config.MaxConcurrentLoads = 1 }),
-	toggle("RequestScoped", 8, func(s *settings) { s.config.RequestScoped = true }),
+	{
+		{"refreshes with values", 5, func(*settings) {}},
+		{"DetachedRefresh", 2, func(s *settings) { s.config.DetachedRefresh = true }},
+		{"RequestScoped", 1, func(s *settings) { s.config.RequestScoped = true }},
+	},
 	toggle("transaction", 3, func(s *settings) { s.usesTransaction = true }),
 	toggle("Clone", 5, func(s *settings) { s.config.Clone = func(v value) value { v.Copy = true; return v } }),
 	toggle("Version", 5, func(s *settings) { s.config.Version = "v2" }),

@@ -41,22 +41,25 @@ func (s *Shadow) start(ctx context.Context, hit readthrough.Hit) {
 	}
 	request := s.reads.Contexts.Borrow(ctx)
 	request.Leave()
-	if request.Scoped() {
+	values, origin := context.Context(request), reqctx.Origin(request)
+	if s.reads.Contexts.Detached() {
+		values, origin = request.Cause(), &reqctx.Batch{Readers: []*reqctx.Request{request}}
+	} else if request.Scoped() {
 		s.busy.Store(false)
 		s.counts.Skipped.Add(1)
 		return
 	}
 	own := hit // declared here, so that a skipped sample allocates nothing
 	own.Key = strings.Clone(hit.Key)
-	s.reads.Scope.Go(request, func(ctx context.Context) {
+	s.reads.Scope.Go(values, func(ctx context.Context) {
 		defer s.busy.Store(false)
-		s.compare(ctx, request, own)
+		s.compare(ctx, origin, own)
 	})
 }
 
-func (s *Shadow) compare(ctx context.Context, request *reqctx.Request, hit readthrough.Hit) {
+func (s *Shadow) compare(ctx context.Context, origin reqctx.Origin, hit readthrough.Hit) {
 	p := s.reads
-	value, err := p.FromSource(ctx, request, hit.Key, hit.Caller)
+	value, err := p.FromSource(ctx, origin, hit.Key, hit.Caller)
 	if hit.Found.Absent && errors.Is(err, errs.ErrNotFound) || !hit.Found.Absent && err == nil && p.Codec.Equal(p.Values.Of(hit.Found), value) {
 		s.counts.Same.Add(1)
 		return

@@ -40,11 +40,14 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	pl := plan{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
 	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
-	if origin != nil {
-		pl.origin = origin
-		ctx = inflight.Outside(ctx)
+	pl.origin = origin
+	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: trace.SpanContextFromContext(ctx)}
+	if origin == nil {
+		r.caller.request = p.borrowForRefresh(ctx, caller)
+	} else {
+		r.ctx = inflight.Outside(ctx)
 	}
-	p.run(ctx, pl, trace.SpanContextFromContext(ctx), batch)
+	r.runStages(batch)
 	return lists.Map(batch, func(s slot) time.Duration {
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0

@@ -57,13 +57,22 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 	if len(claimed) == 0 {
 		return nil
 	}
-	request := p.Contexts.Borrow(ctx)
+	request := p.borrowForRefresh(ctx, caller)
 	defer request.Leave()
 	p.Refresher.Schedule(request, claimed, caller)
-	if request.Scoped() && !request.UsesConnection() {
+	if !p.Contexts.Detached() && request.Scoped() && !request.UsesConnection() {
 		return claimed
 	}
 	return nil
+}
+
+// borrowForRefresh returns the request of a reader that starts a refresh.
+func (p *Pipeline) borrowForRefresh(ctx context.Context, caller Loader) *reqctx.Request {
+	request := p.Contexts.Borrow(ctx)
+	if p.LoadMany != nil && caller == nil {
+		request.ForBatch()
+	}
+	return request
 }
 
 // refreshInCall makes a reader that has all its answers wait for one loader call. Later readers refresh the rest.

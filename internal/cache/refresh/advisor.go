@@ -18,16 +18,26 @@ type Advisor struct {
 	advised sync.Map // of context keys
 }
 
+const remedy = ": set Config.DetachedRefresh if the loader needs only its key"
+
 func (a *Advisor) splitBatches(keys []any) {
-	a.advise("nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers", keys)
+	a.advise("nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers"+remedy, keys)
 }
 
 func (a *Advisor) stoppedLoads(keys []any) {
-	a.advise("nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, and only readers have it", keys)
+	a.advise("nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, and only readers have it"+remedy, keys)
 }
 
-func (a *Advisor) stoppedRefreshes(keys []any) {
-	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", keys)
+func (a *Advisor) stoppedRefreshes(connections, containers []any) {
+	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", connections)
+	a.advise("nearcache: a context value splits refresh batches, and readers wait for them: the loader reads it, "+
+		"and it is or holds a map, a slice or a function"+remedy, containers)
+}
+
+// MissedByNested reports a value whose lack has discarded a detached load.
+func (a *Advisor) MissedByNested(key any) {
+	a.advise("nearcache: a context value keeps a detached refresh from loading: the loader of another cache reads it: "+
+		"pass it to that read, or set Config.DetachedRefresh there too", []any{key})
 }
 
 func (a *Advisor) advise(message string, keys []any) {

@@ -27,11 +27,12 @@ const (
 // Ahead refreshes items that are read shortly before they expire. It starts one refresh per key at a time, however many
 // readers find the key due. It implements readthrough.Refresher. Set the exported fields before use.
 type Ahead struct {
-	Spawn   Spawn
-	Advisor Advisor
-	Loads   bool           // Refresh calls a loader
-	Batches bool           // the cache has LoadMany
-	Refused *atomic.Uint64 // counts the refreshes that maxPending prevents
+	Spawn    Spawn
+	Advisor  Advisor
+	Loads    bool           // Refresh calls a loader
+	Batches  bool           // the cache has LoadMany
+	Detached bool           // see Config.DetachedRefresh
+	Refused  *atomic.Uint64 // counts the refreshes that maxPending prevents
 
 	// Refresh is readthrough.Pipeline.Refresh.
 	Refresh func(context.Context, reqctx.Origin, []string, readthrough.Loader) (pauses []time.Duration)
@@ -58,19 +59,32 @@ type scheduled struct {
 }
 
 // Schedule implements readthrough.Refresher. A batch holds only items whose readers agree on what the loader reads.
+// A detached refresh reads nothing of theirs.
 func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader) {
-	a.schedule(request, items, load, request.Expected())
+	if !a.Detached {
+		a.schedule(request, items, load, request.Expected())
+		return
+	}
+	how := grouping{alone: true}
+	if a.usesLoadMany(load) {
+		how = grouping{delay: linger}
+	}
+	run := func(ctx context.Context, batch []scheduled) {
+		items, readers := split(batch)
+		a.refresh(ctx, readers, items, load)
+	}
+	a.add(request.Cause(), scheduled{request: request}, items, how, run)
 }
 
 // schedule assumes that the loader looks up the given context keys.
 func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader, keys reqctx.KeySet) {
 	how, ok := grouping{alone: true}, request.Lasts(keys)
-	if ok && a.Batches && load == nil {
+	if ok && a.usesLoadMany(load) {
 		how = grouping{delay: linger}
 		how.group, ok = request.Group(keys)
 	}
 	if !ok {
-		a.Advisor.stoppedRefreshes(request.Connections(keys))
+		a.Advisor.stoppedRefreshes(request.Obstacles(keys))
 		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
 	}
@@ -78,20 +92,34 @@ func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, l
 		a.Advisor.splitBatches(request.Differences(rival.request, keys&rival.keys))
 	}
 	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, load) }
-	for _, item := range items {
-		item.Key = strings.Clone(item.Key)
-		a.batcher.add(request, a.Spawn, scheduled{item, request, keys}, how, run)
+	a.add(request, scheduled{request: request, keys: keys}, items, how, run)
+}
+
+func (a *Ahead) usesLoadMany(load readthrough.Loader) bool { return a.Batches && load == nil }
+
+// add puts the items of one reader into batches.
+func (a *Ahead) add(
+	ctx context.Context, s scheduled, items []readthrough.DueItem, how grouping, run func(context.Context, []scheduled),
+) {
+	for _, s.item = range items {
+		s.item.Key = strings.Clone(s.item.Key)
+		a.batcher.add(ctx, a.Spawn, s, how, run)
 	}
+}
+
+func split(batch []scheduled) ([]readthrough.DueItem, *reqctx.Batch) {
+	items := lists.Map(batch, func(s scheduled) readthrough.DueItem { return s.item })
+	return items, &reqctx.Batch{Readers: lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request })}
 }
 
 // runBatch refreshes items. It groups them again if loaders turn out to look up further context keys.
 func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, load readthrough.Loader) {
-	items := lists.Map(batch, func(s scheduled) readthrough.DueItem { return s.item })
-	readers := reqctx.Batch(lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request }))
+	items, readers := split(batch)
+	readers.Many = a.usesLoadMany(load)
 	endTrial := a.awaitTrial(ctx, readers)
 	defer endTrial()
 	grouped := batch[0].keys
-	regroup := func(i int) { a.schedule(readers[i], items[i:i+1], load, grouped|readers[i].Expected()) }
+	regroup := func(i int) { a.schedule(batch[i].request, items[i:i+1], load, grouped|batch[i].request.Expected()) }
 	if readers.Outdated(grouped) {
 		for i := range batch {
 			regroup(i)
@@ -113,7 +141,7 @@ func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, load readthroug
 }
 
 // awaitTrial lets one refresh run at a time while the loader may get nil for a value that its readers had.
-func (a *Ahead) awaitTrial(ctx context.Context, readers reqctx.Batch) (end func()) {
+func (a *Ahead) awaitTrial(ctx context.Context, readers *reqctx.Batch) (end func()) {
 	if !a.Loads || !readers.Untried() {
 		return func() {}
 	}
@@ -132,9 +160,13 @@ func (a *Ahead) awaitTrial(ctx context.Context, readers reqctx.Batch) (end func(
 
 // Run implements readthrough.Refresher.
 func (a *Ahead) Run(ctx context.Context, items []readthrough.DueItem, load readthrough.Loader) {
+	a.refresh(ctx, nil, items, load)
+}
+
+func (a *Ahead) refresh(ctx context.Context, origin reqctx.Origin, items []readthrough.DueItem, load readthrough.Loader) {
 	pauses := make([]time.Duration, len(items))
 	defer func() { a.end(items, pauses) }()
-	pauses = a.Refresh(ctx, nil, keysOf(items), load)
+	pauses = a.Refresh(ctx, origin, keysOf(items), load)
 }
 
 func keysOf(items []readthrough.DueItem) []string {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,20 +19,17 @@ type (
 )
 
 type claims struct {
-	Roles    []string
-	metadata map[string][]string
+	Role  string
+	level int
 }
 
 func withClaims(role string) context.Context {
-	return context.WithValue(context.Background(), claimsKey{}, claims{
-		Roles:    []string{role},
-		metadata: map[string][]string{"agent": {"grpc"}, "type": {"proto"}, "zone": {"eu"}},
-	})
+	return context.WithValue(context.Background(), claimsKey{}, claims{Role: role, level: 3})
 }
 
 func roleOf(ctx context.Context) string {
 	if c, ok := ctx.Value(claimsKey{}).(claims); ok {
-		return c.Roles[0]
+		return c.Role
 	}
 	return "nobody"
 }
@@ -56,18 +52,10 @@ func newRefreshing(t *testing.T, query func(context.Context) (string, error)) *r
 	r := &refreshing{keys: Numbered("item", 40)}
 	r.Cache, r.logs = logging(t, StartMemory(t), nearcache.Config[string]{
 		TTL: time.Minute, RefreshAhead: 0.5,
-		LoadMany: func(ctx context.Context, keys []string) (map[string]string, error) {
+		LoadMany: forEachKey(func(ctx context.Context) (string, error) {
 			r.queries.Add(1)
-			row, err := query(ctx)
-			if err != nil {
-				return nil, err
-			}
-			rows := make(map[string]string)
-			for _, key := range keys {
-				rows[key] = row
-			}
-			return rows, nil
-		},
+			return query(ctx)
+		}),
 	})
 	return r
 }
@@ -265,20 +253,6 @@ func TestRereadLoadsNothingThatNeedsAReader(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestRereadGetsTheLoggerOfAReader(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		load := func(ctx context.Context, _ string) (string, error) {
-			return fmt.Sprintf("%T", ctx.Value(loggerKey{})), nil
-		}
-		stored, _ := reread(t, load, func(cache getter, key string) {
-			Check(t, errorOf(cache.Get(context.WithValue(t.Context(), loggerKey{}, slog.New(slog.DiscardHandler)), key)))
-		})
-		if stored != `"*slog.Logger"` {
-			t.Errorf("Redis holds %q", stored)
-		}
-	})
 }
 
 // All readers have had equal claims, but the invalidation may be about a change of just those.

@@ -1,0 +1,45 @@
+package reqctx
+
+import (
+	"fmt"
+	"reflect"
+	"unsafe"
+
+	"go.opentelemetry.io/otel/baggage"
+)
+
+// identity returns a comparable value that is the same for context values that a loader cannot tell apart.
+// It returns nil if that would take a look inside a map or a slice, which another goroutine may be writing.
+func (v value) identity() any {
+	switch t := reflect.TypeOf(v.data); {
+	case t == nil, isComparable(v.data):
+		return v.data
+	case t.Kind() == reflect.Func:
+		return *(*[2]unsafe.Pointer)(unsafe.Pointer(new(v.data))) // its type and the address of its closure
+	case t.Kind() == reflect.Struct && t.Field(0).Type == baggageMembers:
+		return baggageText(fmt.Sprintf("%#v", v.data)) // fmt sorts maps
+	}
+	return nil
+}
+
+// baggageMembers is the type of the immutable map in OpenTelemetry's baggage. It is internal to OpenTelemetry.
+var baggageMembers = reflect.TypeFor[baggage.Baggage]().Field(0).Type
+
+type baggageText string
+
+// forLoad returns the value as a load treats it. Only a refresh batch tells containers from plain values.
+func (v value) forLoad(isBatch bool) value {
+	if isBatch && v.kind == plain && v.identity() == nil {
+		v.kind = container
+	}
+	return v
+}
+
+// agrees reports whether two values make a loader return the same.
+func (v value) agrees(other value) bool {
+	if !v.kind.counts() && !other.kind.counts() {
+		return true
+	}
+	identity := v.identity()
+	return identity != nil && identity == other.identity()
+}
