@@ -18,7 +18,8 @@ type features struct {
 	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
 	LoadMany, GetFunc, Tags, RequestScoped                 bool
 
-	KeyTracking bool // all nodes but the first have RequireKeyTracking
+	DetachedRefresh bool // in all caches whose keys name the tenant; off with RequestScoped and Baggage
+	KeyTracking     bool // all nodes but the first have RequireKeyTracking
 
 	// The uncached service has the following features too.
 
@@ -27,9 +28,10 @@ type features struct {
 	Dataloader  bool // concurrent loads of records share a query; off with Transaction, whose queries cannot be shared
 }
 
-// refreshes reports whether a hit refreshes an item that is due. A hit refreshes nothing on a transaction.
+// refreshes reports whether a hit refreshes an item that is due. A hit refreshes nothing on a transaction,
+// but a detached refresh uses the pool.
 func (f features) refreshes() bool {
-	return (f.RefreshAhead || f.StaleWhileRevalidate) && !f.Transaction
+	return (f.RefreshAhead || f.StaleWhileRevalidate) && (!f.Transaction || f.DetachedRefresh)
 }
 
 // choose returns the framework and the features of a seed. Twelve seeds in a row pair each framework with each kind
@@ -43,7 +45,8 @@ func choose(seed int) (framework, features) {
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
 		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
-		Baggage: seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
+		DetachedRefresh: seed%5 == 2,
+		Baggage:         seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
 	}
 }
 
@@ -86,6 +89,9 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	}
 	if n.MaxConcurrentLoads {
 		config.MaxConcurrentLoads = 2
+	}
+	if n.DetachedRefresh && config.Name != "devices" { // the key of a device is a UUID
+		detach(&config)
 	}
 	tagged := n.Tags && config.Store == nil
 	if n.FailSafe && !tagged {
