@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -36,7 +37,7 @@ func describeFailure(err error) []slog.Attr {
 	if errors.Is(err, context.DeadlineExceeded) {
 		cause = "timeout"
 	}
-	return []slog.Attr{slog.String("cause", cause), slog.String("error", err.Error())}
+	return []slog.Attr{slog.String("cause", cause), slog.String("error", stdjson.RedactMismatches(err).Error())}
 }
 
 // safeError replaces an error whose methods panic: see usercode.Error. A KeyError keeps its key.

@@ -156,6 +156,13 @@ func mismatch() error {
 	return json.Unmarshal([]byte(`{"Members":{"secret":{"age":987654}}}`), new(team))
 }
 
+func TestALoadersMismatchIsLoggedWithoutData(t *testing.T) {
+	log := defaultLog(t, "", func() error { return errors.Join(errors.New(`table "teams"`), mismatch()) })
+	if hasData(log) || !strings.Contains(log, "teams") || !strings.Contains(log, "int8") {
+		t.Errorf("the log is:\n%s", log)
+	}
+}
+
 func TestPayloadsReachNoLog(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		logs, transport := new(Logs), broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()
