@@ -20,15 +20,10 @@ import (
 //
 // A refusal names no queue, AMQP cannot list queues, and the node may have died before the publisher started. So each
 // quorum queue is bound to the roster, a headers exchange, under all suffixes of its name. A probe is a mark that goes
-// to the queues with given suffixes. The probes that are refused spell the name from its random end.
+// to the queues with given suffixes. The probes that are refused spell the name: see fanout_search.go.
 
-const (
-	// nameStart precedes a name in the roster. No name contains it.
-	nameStart = "/"
-
-	// nameAlphabet has the characters of a queue's name. A search that meets no refusal ends at the last one.
-	nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyz-_.:%~" + nameStart
-)
+// nameStart precedes a name in the roster. No name contains it.
+const nameStart = "/"
 
 // A probe is the route of a mark to the queues whose names have certain suffixes.
 type probe struct {
@@ -37,6 +32,10 @@ type probe struct {
 }
 
 func (t *fanout) roster() string { return t.options.Prefix + nodeName + "roster" }
+
+func (t *fanout) rosterName(queue string) string {
+	return nameStart + strings.TrimPrefix(queue, t.options.Prefix+nodeName)
+}
 
 func (t *fanout) declareRoster(channel *amqp.Channel) error {
 	return channel.ExchangeDeclare(t.roster(), amqp.ExchangeHeaders, true, false, false, false, nil)
@@ -54,7 +53,7 @@ func suffixHeaders(suffixes []string) amqp.Table {
 
 // enroll binds the node's queue to the roster. That must precede its bindings to topics.
 func (s *session) enroll() error {
-	name := nameStart + strings.TrimPrefix(s.queue, s.options.Prefix+nodeName)
+	name := s.rosterName(s.queue)
 	suffixes := make([]string, len(name))
 	for i := range suffixes {
 		suffixes[i] = name[i:]
@@ -98,62 +97,35 @@ func (t *fanout) awaitEviction(ctx context.Context) error {
 	return background.Wait(ctx, done)
 }
 
-// evictAll deletes the queues that refuse messages. It stops at the first error: the next refusal starts it again.
+// evictAll deletes the queues that refuse messages. It stops at a failed probe: the next refusal starts it again.
 func (t *fanout) evictAll() {
 	if t.administer(t.declareRoster) != nil {
 		return
 	}
-	for evicted := make(map[string]bool); ; {
-		name, err := findRefusing(t.refuses)
-		if err != nil || name == "" || evicted[name] {
-			return
-		}
-		evicted[name] = true
-		if t.deleteQueue(t.options.Prefix+nodeName+name) != nil {
-			return
-		}
-	}
-}
-
-// findRefusing returns the name of a queue that refuses messages, or "". Each character takes at most seven probes.
-// A queue that recovers meanwhile leads the search astray, so the whole name is probed at the end.
-func findRefusing(refuses func(suffixes ...string) (bool, error)) (name string, err error) {
-	for !strings.HasPrefix(name, nameStart) {
-		var candidates []string
-		for _, character := range nameAlphabet {
-			candidates = append(candidates, string(character)+name)
-		}
-		for len(candidates) > 1 {
-			half := len(candidates) / 2
-			refused, err := refuses(candidates[:half]...)
-			switch {
-			case err != nil:
-				return "", err
-			case refused:
-				candidates = candidates[:half]
-			default:
-				candidates = candidates[half:]
+	ctx, stop := context.WithCancel(t.ctx)
+	defer stop()
+	search{
+		refuses: func(suffixes ...string) bool {
+			err := t.sendProbe(ctx, suffixes)
+			refused := errors.Is(err, errNoAck)
+			if err != nil && !refused {
+				stop()
 			}
-		}
-		name = candidates[0]
-	}
-	if refused, err := refuses(name); !refused {
-		return "", err
-	}
-	return strings.TrimPrefix(name, nameStart), nil
+			return refused
+		},
+		evict: func(name string) error {
+			return t.deleteQueue(t.options.Prefix + nodeName + strings.TrimPrefix(name, nameStart))
+		},
+	}.run(t.rosterName(t.newQueueName()))
 }
 
-// refuses reports whether a queue with one of the suffixes refuses a probe. The probe uses the channel of the frames,
-// because each channel has its own view of which queues are full.
-func (t *fanout) refuses(suffixes ...string) (bool, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, markTimeout)
+// sendProbe uses the channel of the frames, because each channel has its own view of which queues are full.
+func (t *fanout) sendProbe(ctx context.Context, suffixes []string) error {
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
 	route := &probe{roster: t.roster(), suffixes: suffixHeaders(suffixes)}
 	_, err := t.publisher.deliver(&publication{ctx: ctx, mark: rand.Text(), probe: route})
-	if errors.Is(err, errNoAck) {
-		return true, nil
-	}
-	return false, err
+	return err
 }
 
 func (t *fanout) deleteQueue(name string) error {
