@@ -35,7 +35,7 @@ type publisher struct {
 	number    atomic.Uint64
 	limit     plumbing.SizeLimit // the largest message that the broker takes; 0 until it has refused one
 	wary      atomic.Bool        // the broker has closed a channel for a missing permission
-	stalls    atomic.Int32       // links in a row that were dropped without an answer: see dropIfStalled
+	stalls    atomic.Int32       // for the next link: see silence
 }
 
 // target is where a transport's frames go.
@@ -69,7 +69,7 @@ type link struct {
 	channel   *amqp.Channel
 	requests  chan *publication
 	blocked   atomic.Pointer[string] // why the broker takes no messages at the moment
-	silence   silence
+	silence   *silence
 
 	inbox *inbox // the one that was declared last; of the goroutine of write only
 
@@ -169,6 +169,7 @@ func (p *publisher) setup(conn *connection) error {
 	if err := l.channel.Confirm(false); err != nil {
 		return err
 	}
+	l.silence = newSilence(p.stalls.Swap(0))
 	// Neither has a buffer: the client's reader hands over one answer after the other, so that a return is always seen before
 	// the confirmation of the same message.
 	returns := l.channel.NotifyReturn(make(chan amqp.Return))
@@ -199,9 +200,10 @@ func (l *link) publish(request *publication) {
 	if request.ctx.Err() != nil {
 		return // nobody waits any more, and what is tried again must not come twice for that
 	}
-	l.silence.ask()
+	exchange := l.exchangeOf(request)
+	l.silence.ask(exchange)
 	if err := l.prepare(request); err != nil {
-		l.silence.answer()
+		l.silence.answer(exchange)
 		request.outcome <- err
 		return
 	}
@@ -216,12 +218,13 @@ func (l *link) publish(request *publication) {
 	if request.mark != "" {
 		message.Type, message.MessageId = markType, request.mark
 	}
-	exchange, key := l.publisher.target.exchange(request.topic), ""
+	key := ""
 	if request.inbox != nil {
-		exchange, key, message.DeliveryMode = request.inbox.name, exchange, amqp.Transient // the broker need not write it to disk
+		key = l.publisher.target.exchange(request.topic)
+		message.DeliveryMode = amqp.Transient // the broker need not write it to disk
 	}
 	if request.probe != nil {
-		exchange, message.Headers, message.DeliveryMode = request.probe.roster, request.probe.suffixes, amqp.Transient
+		message.Headers, message.DeliveryMode = request.probe.suffixes, amqp.Transient
 	}
 	// Mandatory: a frame that reaches no queue is confirmed like any other, but returned first.
 	const mandatory, immediate = true, false
@@ -230,6 +233,17 @@ func (l *link) publish(request *publication) {
 		// The connection is broken, or the channel closed by the broker: read will know why.
 		l.conn.kill()
 	}
+}
+
+// exchangeOf returns where a publication goes.
+func (l *link) exchangeOf(request *publication) string {
+	switch {
+	case request.inbox != nil:
+		return request.inbox.name
+	case request.probe != nil:
+		return request.probe.roster
+	}
+	return l.publisher.target.exchange(request.topic)
 }
 
 // prepare declares what a topic needs, once.
@@ -332,14 +346,15 @@ func (l *link) returned(r amqp.Return) {
 }
 
 func (l *link) confirmed(c amqp.Confirmation) {
-	l.silence.answer()
-	l.publisher.stalls.Store(0)
 	l.mu.Lock()
 	request := l.pending[c.DeliveryTag]
 	delete(l.pending, c.DeliveryTag)
 	l.mu.Unlock()
+	if request == nil {
+		return
+	}
+	l.silence.answer(l.exchangeOf(request))
 	switch {
-	case request == nil:
 	case !c.Ack:
 		request.outcome <- errNoAck
 	case request.nowhere && request.inbox != nil:
