@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -144,7 +143,7 @@ func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []e
 func (t *Tombstones) setAndLog(
 	ctx context.Context, m *tombstoneBatch,
 ) (results []rueidis.RedisResult, unlogged []ttlEntry) {
-	entries, n := lists.Filter(m.ttls, t.mustLog), len(m.names)
+	entries, n, began := t.renewLog(m.ttls), len(m.names), localcache.Now()
 	keys := slices.Concat(m.names, lists.Map(entries, func(e ttlEntry) string { return ttlLogKey(e.prefix) }))
 	results = t.store.eachRepeated(ctx, "PIPELINE SET", keys, func(redis rueidis.Client, i int) rueidis.Completed {
 		if i >= n {
@@ -153,11 +152,10 @@ func (t *Tombstones) setAndLog(
 		return redis.B().Set().Key(m.names[i]).Value(rueidis.BinaryString(m.values[i].Data)).Px(m.values[i].TTL).Build()
 	})
 	for i, entry := range entries {
-		switch err := results[n+i].Error(); {
-		case reply.Is(err, reply.OutOfMemory):
+		err := results[n+i].Error()
+		t.logged.note(entry, began, err)
+		if reply.Is(err, reply.OutOfMemory) {
 			unlogged = append(unlogged, entry)
-		case err == nil || send.IsUnsupported(err):
-			t.logged.add(entry)
 		}
 	}
 	return results[:n], unlogged
