@@ -106,7 +106,7 @@ var touchScript = lua.NewScript(lua.Touch)
 // Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
 func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
 	touch := script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl))
-	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", do: touch, late: func(error) {}})
+	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", optional: true, do: touch, late: func(error) {}})
 }
 
 // each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets the key's index.
@@ -121,7 +121,7 @@ func (r *Store) each(ctx context.Context, waitForPrimary bool, operation string,
 		sent := make([]send.Operation, len(indexes))
 		replies, _ := s.Send.Each(ctx, redis, operation, len(indexes), func(redis rueidis.Client, n int) rueidis.Completed {
 			built := command(redis, indexes[n])
-			sent[n] = send.WriteOperation(built.Commands()[0])
+			sent[n] = send.OperationOf(built.Commands())
 			return built
 		})
 		for n, i := range indexes {

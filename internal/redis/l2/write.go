@@ -20,6 +20,7 @@ type keyWrite struct {
 	key, operation string
 	bytes          int  // of the values that the command carries
 	overwrites     bool // see awaitDeletesFor
+	optional       bool // see send.OptionalScripts
 	do             command
 	late           func(error) // gets the command's error, or nil, if the caller has left
 }
@@ -43,7 +44,11 @@ func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 		}
 		return err
 	})
-	sender.Refusals.Record(ctx, send.WriteOperation(w.operation), w.key, err)
+	operation := send.WriteOperation(w.operation)
+	if w.optional {
+		operation = send.OptionalScripts
+	}
+	sender.Refusals.Record(ctx, operation, w.key, err)
 	return ok, err
 }
 

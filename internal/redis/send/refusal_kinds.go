@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -29,13 +30,14 @@ func (r Refusal) String() string {
 // An Operation is what Redis refuses. Operations can be combined into a set.
 type Operation uint8
 
-// The operations. Deletions and Scripts are reported as writes.
+// The operations. Deletions and scripts are reported as writes.
 // They are kept apart because their success does not show that Redis stores values.
 const (
 	Reads Operation = 1 << iota
 	Writes
 	Deletions
-	Scripts
+	Scripts         // those that store loads
+	OptionalScripts // a denial is no Refusal, because it stops only the script's own feature
 	Connections
 )
 
@@ -50,9 +52,17 @@ func WriteOperation(command string) Operation {
 	return Writes
 }
 
+// OperationOf is WriteOperation for a whole command, which tells the scripts of EVAL apart.
+func OperationOf(command []string) Operation {
+	if command[0] == "EVAL" && command[1] != lua.Replace {
+		return OptionalScripts
+	}
+	return WriteOperation(command[0])
+}
+
 // group returns the operation under which o is reported.
 func (o Operation) group() Operation {
-	if o == Deletions || o == Scripts {
+	if o == Deletions || o == Scripts || o == OptionalScripts {
 		return Writes
 	}
 	return o

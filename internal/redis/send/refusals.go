@@ -79,6 +79,9 @@ func (f *refusal) renew(operation Operation, key, answer string, now time.Time, 
 // lift removes operations that are no longer refused.
 func (f *refusal) lift(operations Operation) { f.operations &^= operations }
 
+// concernsLoads reports false if only deletions are refused, because a load deletes nothing.
+func (f *refusal) concernsLoads() bool { return f.operations != Deletions }
+
 // exist reports whether the server refuses anything. It takes no lock.
 func (r *Refusals) exist() bool { return r.active.Load() }
 
@@ -89,7 +92,7 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 		return
 	}
 	kind := refusalKind{group: operation.group(), reason: reasonOf(err)}
-	if kind.reason == "" {
+	if kind.reason == "" || operation == OptionalScripts && IsUnsupported(err) {
 		return
 	}
 	if reply.Is(err, reply.KeyDenied) {
@@ -177,9 +180,8 @@ func (r *Refusals) Allow(group Operation) error {
 	var due []*refusal
 	for kind, found := range r.byKind {
 		switch {
-		case kind.group != group:
+		case kind.group != group || !found.concernsLoads():
 		case kind.prefix != "": // the ACL may allow other keys
-		case found.operations == Deletions: // a load deletes nothing
 		case now.Before(found.nextAttempt):
 			return &refusedError{r.describe(kind, found)}
 		default:
@@ -199,9 +201,19 @@ func (r *Refusals) describe(kind refusalKind, found *refusal) Refusal {
 	}
 }
 
-// Refuses reports whether there is a refusal of Reads, Writes or Connections. Unlike Allow, it uses up no attempt.
+// Refuses reports whether there is a refusal of Reads, or of the Writes of loads. Unlike Allow, it uses up no attempt.
 func (r *Refusals) Refuses(group Operation) bool {
-	return slices.ContainsFunc(r.Active(), func(active Refusal) bool { return active.What == group.String() })
+	if !r.exist() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for kind, found := range r.byKind {
+		if kind.group == group && found.concernsLoads() {
+			return true
+		}
+	}
+	return false
 }
 
 // Active returns the refusals that have not ended, the oldest first.

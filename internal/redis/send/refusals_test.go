@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
@@ -80,4 +81,31 @@ func TestReadsReturnSoonToAClusterThatWasDown(t *testing.T) {
 			check(t, c.Refusals.Allow(send.Reads))
 		}
 	})
+}
+
+func TestOnlyTheScriptOfLoadsStopsThem(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		command []string
+		err     error
+		stops   bool
+	}{
+		{"Replace is denied", []string{"EVAL", lua.Replace}, denied, true},
+		{"Touch is denied", []string{"EVAL", lua.Touch}, denied, false},
+		{"a note is denied", []string{"EVAL", lua.Note}, denied, false},
+		{"the TTL log is denied", []string{"EVAL", lua.LogTombstoneTTL}, denied, false},
+		{"a tombstone is denied", []string{"EVAL", lua.SetTombstone}, denied, false},
+		{"UNLINK is denied", []string{"UNLINK", "a"}, denied, false},
+		{"a note finds Redis full", []string{"EVAL", lua.Note}, full, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+				c.Refusals.Record(t.Context(), send.OperationOf(test.command), "a", test.err)
+				skips, refuses := c.Refusals.Allow(send.Writes) != nil, c.Refusals.Refuses(send.Writes)
+				if skips != test.stops || refuses != test.stops {
+					t.Errorf("loads skip Redis: %t; it refuses their writes: %t", skips, refuses)
+				}
+			})
+		})
+	}
 }
