@@ -54,7 +54,7 @@
 // [RequireBus] keeps the guarantees without tracking, for writes through this library.
 // [Degrade], [ServeStale], Config.FailSafe, Config.NoMarkers and Options.Bus alone weaken some of them.
 //
-// docs/guarantees.md has all seven guarantees, and lists their main exclusions, such as a commit without an
+// docs/guarantees.md has all eight guarantees, and lists their main exclusions, such as a commit without an
 // invalidation. docs/limits.md has the rare ones, and docs/coherence.md has the proofs.
 //
 // # Markers in Redis
