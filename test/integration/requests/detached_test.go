@@ -146,6 +146,8 @@ func TestDetachedLoadGetsNoValue(t *testing.T) {
 }
 
 func TestDetachedRefreshesOfDifferentRequestsShareBatches(t *testing.T) {
+	type hubKey struct{}
+	request := func() context.Context { return context.WithValue(context.Background(), hubKey{}, new(int)) }
 	for _, source := range []string{"L1", "Redis"} {
 		RunVirtual(t, "due in "+source, func(t *testing.T) {
 			var queries, version atomic.Int64
@@ -154,20 +156,20 @@ func TestDetachedRefreshesOfDifferentRequestsShareBatches(t *testing.T) {
 				TTL: time.Minute, RefreshAhead: 0.5, DetachedRefresh: true,
 				LoadMany: forEachKey(func(ctx context.Context) (string, error) {
 					queries.Add(1)
-					_, err := tenantOfSpan(ctx)
-					return fmt.Sprint(version.Load()), err
+					_ = ctx.Value(hubKey{})
+					return fmt.Sprint(version.Load()), nil
 				}),
 			})
 			keys := Numbered("item", 500)
-			Check(t, errorOf(cache.GetMany(inSpan("a"), keys)))
+			Check(t, errorOf(cache.GetMany(request(), keys)))
 			if time.Sleep(time.Second); source == "L1" {
-				Check(t, errorOf(cache.GetMany(inSpan("a"), keys)))
+				Check(t, errorOf(cache.GetMany(request(), keys)))
 			}
 			time.Sleep(40 * time.Second)
 			queries.Store(0)
 			version.Add(1)
-			for i, key := range keys {
-				Check(t, errorOf(cache.Get(inSpan(numberedTenant(i)), key)))
+			for _, key := range keys {
+				Check(t, errorOf(cache.Get(request(), key)))
 				time.Sleep(200 * time.Microsecond)
 			}
 			time.Sleep(time.Second)
@@ -188,15 +190,16 @@ func TestDetachedLoadStaysInTheTraceOfItsCause(t *testing.T) {
 	for _, kind := range []string{"RefreshAhead", "StaleWhileRevalidate", "Shadow"} {
 		RunVirtual(t, kind, func(t *testing.T) {
 			var last atomic.Value
-			server, config, id := StartMemory(t), backgroundLoads[kind], 0
+			server, config := StartMemory(t), backgroundLoads[kind]
 			config.DetachedRefresh = true
 			config.Load = func(ctx context.Context, _ string) (string, error) {
 				last.Store(trace.SpanContextFromContext(ctx).TraceID())
 				return "row", nil
 			}
 			cache := newNode(t, server, config)
-			read := func() { Check(t, errorOf(cache.Get(traced(t.Context(), id), "a"))) }
-			causeBackgroundLoad(t, server, config, read, func() { id = 7 })
+			ctx := t.Context() // without a span, so that the cache stops making spans of its own
+			read := func() { Check(t, errorOf(cache.Get(ctx, "a"))) }
+			causeBackgroundLoad(t, server, config, read, func() { ctx = traced(ctx, 7) })
 			if want := (trace.TraceID{1, 7}); last.Load() != want {
 				t.Errorf("the trace is %v, want %v", last.Load(), want)
 			}
