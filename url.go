@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"slices"
 	"strconv"
@@ -12,19 +13,27 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // ParseURL returns Options whose field Redis connects to the server of a URL. Add Prefixes, and pass the result to [Open].
 //
-//	redis://USER:PASSWORD@HOST:PORT/DATABASE     valkey:// is the same; only HOST is required
+//	redis://USER:PASSWORD@HOST:PORT/DATABASE     valkey:// is the same; the defaults are localhost, 6379 and 0
 //	redis://PASSWORD@HOST                        as for redis-cli; a user without a password is USER:@HOST
 //	rediss://HOST                                TLS; valkeys:// is the same
 //	redis://HOST?addr=HOST:PORT                  several nodes of a cluster
 //	redis://HOST?addr=HOST:PORT&master_set=NAME  sentinels
 //	unix:///PATH?db=DATABASE&password=PASSWORD   a Unix socket
 //
-// The parameters are those of rueidis.ParseURL, username and password. Unknown ones are ignored, such as those of other clients, or DB
-// in place of db. A misspelling of username, password, master_set, client_name, skip_verify or a timeout is an error.
+// The parameters are those of rueidis.ParseURL, username and password. A misspelling of username, password, master_set,
+// client_name, skip_verify or a timeout is an error. Unknown parameters are ignored, such as pool_size, or DB in place of db.
+//
+// URLs for go-redis work too. A timeout without a unit is in seconds, 0 is the default, and -1 (no timeout) is an error.
+// With master_name, the credentials before the @ are for the sentinels, and the parameters username and password for the primary.
+// read_timeout and the parameters that send reads to replicas have no effect, so ParseURL logs a warning to slog.Default().
+// Three forms differ from go-redis: a name alone before the @ is a password, the first of repeated parameters counts,
+// and skip_verify without a value is true.
+//
 // The scheme may have any case. White space and quotes around the URL are ignored.
 // No error quotes the URL, so none contains its password.
 //
@@ -33,7 +42,7 @@ import (
 // its own name, or if a proxy routes by SNI.
 //
 // With rediss:// and master_set, Redis.Sentinel.TLSConfig points to the same tls.Config as Redis.TLSConfig. Set it to nil for
-// plaintext sentinels. The credentials of the URL are for the primary, not for the sentinels.
+// plaintext sentinels. With master_set, the credentials of the URL are for the primary, not for the sentinels.
 func ParseURL(url string) (Options, error) {
 	redis, err := parseURL(strings.Trim(url, " \t\r\n\u00a0\ufeff"))
 	if err != nil {
@@ -43,35 +52,25 @@ func ParseURL(url string) (Options, error) {
 }
 
 func parseURL(text string) (none rueidis.ClientOption, err error) {
-	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
-		text = text[1:last]
+	u, err := splitURL(text)
+	if err != nil {
+		return none, err
 	}
-	scheme, rest, _ := strings.Cut(text, "://")
-	scheme = strings.ToLower(scheme)
-	if !slices.Contains([]string{"redis", "rediss", "valkey", "valkeys", "unix"}, scheme) {
-		return none, errors.New("it must begin with redis://, rediss:// for TLS, or unix://, as in redis://HOST:PORT")
+	query := u.Query()
+	if err := translateGoRedis(query); err != nil {
+		return none, err
 	}
-	u, err := url.Parse(text)
-	switch {
-	// An unescaped / ? or # in a password ends the host early, and leaves the @ in a later part.
-	case err != nil && strings.Contains(rest, "@"), err == nil && (scheme != "unix" || u.Host != "") && strings.Contains(u.Path+u.RawQuery+u.Fragment, "@"):
-		return none, errors.New("check HOST:PORT, and percent-encode the password: write / ? # % and @ as %2F %3F %23 %25 and %40")
-	case err != nil:
-		return none, errors.New("write redis://USER:PASSWORD@HOST:PORT/DATABASE, with a number as the port")
-	case scheme == "unix" && u.Path == "", scheme != "unix" && u.Hostname() == "":
-		return none, errors.New("it names no server: write redis://HOST:PORT or unix:///PATH")
-	}
-	option, err := rueidis.ParseURL(text)
+	u.RawQuery = query.Encode()
+	option, err := rueidis.ParseURL(u.String())
 	if err != nil {
 		fault, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "redis: "), ":") // the rest quotes the URL
-		return none, fmt.Errorf("%s: write it as in redis://HOST:PORT/0?dial_timeout=2s", fault)
+		return none, fmt.Errorf("%s: write %s", fault, cmp.Or(urlExamples[fault], "redis://HOST:PORT/0"))
 	}
 	for _, address := range option.InitAddress {
 		if err := conn.CheckAddress(address, option); err != nil {
 			return none, err
 		}
 	}
-	query := u.Query()
 	for name := range query {
 		if meant := misspelled(name); meant != "" {
 			return none, fmt.Errorf("a parameter is misspelled: write %s", meant)
@@ -80,7 +79,11 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 	if secure, _ := strconv.ParseBool(cmp.Or(query.Get("ssl"), query.Get("tls"))); secure && option.TLSConfig == nil {
 		return none, errors.New("the parameters ssl and tls do not turn TLS on: write rediss://")
 	}
-	if _, hasColon := u.User.Password(); !hasColon && !query.Has("password") {
+	_, hasColon := u.User.Password()
+	if primary := query.Get("master_name"); primary != "" && option.Sentinel.MasterSet == "" {
+		option.Sentinel = rueidis.SentinelOption{MasterSet: primary, Username: option.Username, Password: option.Password}
+		option.Username, option.Password = "", ""
+	} else if !hasColon && !query.Has("password") {
 		option.Username, option.Password = "", option.Username
 	}
 	option.Username, option.Password = cmp.Or(option.Username, query.Get("username")), cmp.Or(option.Password, query.Get("password"))
@@ -90,7 +93,93 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 	if option.Sentinel.MasterSet != "" {
 		option.Sentinel.TLSConfig, option.Sentinel.Dialer = option.TLSConfig, option.Dialer
 	}
+	warnOfIgnored(query)
 	return option, nil
+}
+
+// urlExamples are the remedies for the errors of rueidis.ParseURL that concern a parameter.
+var urlExamples = map[string]string{
+	"invalid dial timeout":  "dial_timeout=2s",
+	"invalid write timeout": "write_timeout=2s",
+	"invalid skip verify":   "skip_verify=true or skip_verify=false",
+}
+
+// splitURL is url.Parse with errors that do not quote the URL. It removes quotes, and spare slashes around the database.
+func splitURL(text string) (*url.URL, error) {
+	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
+		text = text[1:last]
+	}
+	scheme, rest, _ := strings.Cut(text, ":/") // without the slash, redis:6379 is HOST:PORT
+	scheme = strings.ToLower(scheme)
+	if !slices.Contains([]string{"redis", "rediss", "valkey", "valkeys", "unix"}, scheme) {
+		return nil, errors.New("it must begin with redis://, rediss:// for TLS, or unix://, as in redis://HOST:PORT")
+	}
+	u, err := url.Parse(text)
+	switch {
+	case err != nil && strings.Contains(rest, "@"), err == nil && hasStrayAt(u):
+		return nil, errors.New("check redis://USER:PASSWORD@HOST:PORT, and percent-encode the password: " +
+			"write / ? # % and @ as %2F %3F %23 %25 and %40")
+	case err != nil:
+		return nil, errors.New("write redis://USER:PASSWORD@HOST:PORT/DATABASE, with a number as the port")
+	case scheme == "unix" && u.Path == "":
+		return nil, errors.New("it names no server: write redis://HOST:PORT or unix:///PATH")
+	case scheme != "unix":
+		u.Path = "/" + strings.Trim(u.Path, "/")
+	}
+	return u, nil
+}
+
+// hasStrayAt reports whether an unescaped / ? or # in a password has ended the host early, and left the @ in a later part.
+func hasStrayAt(u *url.URL) bool {
+	if u.Scheme == "unix" && u.Host == "" {
+		return false
+	}
+	freeTexts := []string{"client_name", "username", "password", "master_set", "master_name", "identitySuffix"}
+	for parameter := range strings.SplitSeq(u.RawQuery, "&") {
+		if name, _, _ := strings.Cut(parameter, "="); strings.Contains(parameter, "@") && !slices.Contains(freeTexts, name) {
+			return true
+		}
+	}
+	return strings.Contains(u.Path+u.Fragment, "@")
+}
+
+// translateGoRedis rewrites the values that go-redis and rueidis spell differently.
+func translateGoRedis(query url.Values) error {
+	for _, name := range []string{"db", "dial_timeout", "write_timeout"} {
+		if query.Get(name) == "" {
+			query.Del(name)
+		}
+	}
+	for _, name := range []string{"dial_timeout", "write_timeout"} {
+		switch seconds, err := strconv.Atoi(query.Get(name)); {
+		case err != nil: // it has a unit
+		case seconds < 0:
+			return fmt.Errorf("%[1]s cannot be turned off: leave it out, or write %[1]s=30s", name)
+		default:
+			query.Set(name, strconv.Itoa(seconds)+"s")
+		}
+	}
+	if query.Get("max_retries") == "-1" {
+		query.Set("max_retries", "0")
+	}
+	return nil
+}
+
+// warnOfIgnored logs the parameters of go-redis that have no effect here, although an option would do the same.
+// They are not refused, because programs run with such URLs.
+func warnOfIgnored(query url.Values) {
+	warn := func(name, option string) {
+		usercode.Logger(slog.Default()).Warn("nearcache: a parameter of the URL is ignored",
+			slog.String("parameter", name), slog.String("remedy", "set "+option+" instead, and remove the parameter"))
+	}
+	if query.Get("read_timeout") != "" {
+		warn("read_timeout", "Options.RemoteTimeout")
+	}
+	for _, name := range []string{"read_only", "replica_only", "route_by_latency", "route_randomly"} {
+		if on, _ := strconv.ParseBool(query.Get(name)); on {
+			warn(name, "Options.Redis.ReadNodeSelector")
+		}
+	}
 }
 
 // misspelled returns the parameter from which name differs only in case or in up to two adjacent characters, or "".

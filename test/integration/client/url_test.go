@@ -2,6 +2,9 @@ package client_test
 
 import (
 	"fmt"
+	"io"
+	"log"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -23,6 +26,9 @@ func TestParseURL(t *testing.T) {
 		"redis://ada@cache?password=pw":                         `[cache:6379] "ada" "pw" 0 false false`,
 		"redis://pw@cache?username=ada":                         `[cache:6379] "ada" "pw" 0 false false`,
 		"UNIX:///run/redis@1.sock?db=3&password=pw":             `[/run/redis@1.sock] "" "pw" 3 false false`,
+		"redis://:pw@":                                          `[localhost:6379] "" "pw" 0 false false`,
+		"redis://cache?db=1&db=2&write_timeout=-1s":             `[cache:6379] "" "" 1 false false`,
+		"redis://:pw@a:1?master_set=main&master_name=other":     `[a:1] "" "pw" 0 false false`,
 		"rediss://a:1?addr=b:2&master_set=main":                 `[a:1 b:2] "" "" 0 true true`,
 		"redis://a:1?master_set=main&ssl=false&pool_timeout=1s": `[a:1] "" "" 0 false false`,
 	} {
@@ -30,6 +36,31 @@ func TestParseURL(t *testing.T) {
 		r := options.Redis
 		if got := fmt.Sprintf("%v %q %q %d %v %v", r.InitAddress, r.Username, r.Password, r.SelectDB, r.TLSConfig != nil, r.Sentinel.TLSConfig != nil); got != want || err != nil {
 			t.Errorf("%q: got %s, %v; want %s", url, got, err, want)
+		}
+	}
+}
+
+// ParseURL has no Options.Logger, so this test replaces the default logger and must not run in parallel.
+func TestParseURLWarnsOfIgnoredParametersThatMatter(t *testing.T) {
+	defer func(logger *slog.Logger, output io.Writer, flags int) {
+		slog.SetDefault(logger)
+		log.SetOutput(output)
+		log.SetFlags(flags)
+	}(slog.Default(), log.Writer(), log.Flags())
+	for query, want := range map[string]string{
+		"read_timeout=3":      "parameter=read_timeout remedy=\"set Options.RemoteTimeout",
+		"replica_only=true":   "parameter=replica_only remedy=\"set Options.Redis.ReadNodeSelector",
+		"route_randomly=1":    "parameter=route_randomly",
+		"read_only=false":     "",
+		"read_timeout=":       "",
+		"pool_size=10&flag=1": "",
+	} {
+		var logs Logs
+		slog.SetDefault(logs.Logger())
+		_, err := nearcache.ParseURL("redis://:hunter2@cache?" + query)
+		got := logs.String()
+		if err != nil || !strings.Contains(got, want) || (got == "") != (want == "") || strings.Contains(got, "hunter2") {
+			t.Errorf("%s: got %v and the log %q, want %q", query, err, got, want)
 		}
 	}
 }
@@ -54,7 +85,14 @@ func TestInvalidURLNamesTheRemedyAndNoPassword(t *testing.T) {
 		"redis://ada:hunter2:cache:6379":        "invalid host",
 		"redis://cache?pasword=hunter2":         "write password",
 		"redis://cache?masterSet=main":          "write master_set",
-		"redis://:hunter2@":                     "names no server",
+		"redis:6379":                            "must begin",
+		"redis:hunter2@cache":                   "must begin",
+		"redis://cache?dial_timeout=-1":         "dial_timeout",
+		"redis://cache?write_timeout=-1":        "write_timeout",
+		"redis://cache?write_timeout=hunter2":   "write_timeout",
+		"rediss://cache?skip_verify=hunter2":    "skip_verify",
+		"redis://cache?db=hunter2":              "database",
+		"redis://ada:12?hunter2=x@cache":        "%3F",
 		"unix://:hunter2@":                      "names no server",
 		"redis://ada:hunt/er2@cache":            "%2F",
 		"redis://hunter2/x@cache":               "%2F",
