@@ -43,6 +43,9 @@ func doctor(ctx context.Context, c *call) error {
 
 func (e *examination) examine(ctx context.Context) {
 	first := e.option.InitAddress[0]
+	for _, text := range patternNotes(e.prefixes) {
+		e.add(finding{About: first, Check: "prefix", Level: note, Text: text})
+	}
 	if e.option.Sentinel.TLSConfig != nil {
 		e.add(finding{About: first, Check: "sentinel", Level: note,
 			Text: "for sentinels with TLS, services need Options.Redis.Sentinel.TLSConfig. nearcache.ParseURL sets it, and rueidis.ParseURL does not"})

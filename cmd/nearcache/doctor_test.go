@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -37,6 +38,26 @@ func TestDoctorOfAGoodServer(t *testing.T) {
 	shows(t, "doctor-good", out, names, arguments...)
 	if strings.Contains(out, "\x1b") {
 		t.Error("colours without a terminal")
+	}
+}
+
+func TestDoctorNotesAPatternAsPrefix(t *testing.T) {
+	s, _ := start(t, redistest.Config{})
+	for prefix, noted := range map[string]bool{"user:*": true, "a*b:": false} {
+		code, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr(), "-prefix", prefix)
+		if code != exitFine || strings.Contains(out, "not a pattern") != noted {
+			t.Errorf("-prefix %s: exit code %d:\n%s", prefix, code, out)
+		}
+	}
+}
+
+func TestCommandsThatTrackWarnOfAPatternAsPrefix(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	s, _ := start(t, redistest.Config{})
+	for _, command := range []string{"watch", "prefixes"} {
+		_, _, errors := called(t, ended, nil, command, "redis://"+s.Addr(), "-prefix", "user:*")
+		says(t, errors, `"user:*"`, "not a pattern")
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -121,6 +122,9 @@ func (c *call) explainTable(key string, answers []answer[explanation]) {
 			columns[i][1] = "no such cache"
 		}
 	}
+	if !slices.ContainsFunc(answers, func(a answer[explanation]) bool { return a.err == nil }) {
+		labels = labels[:2] // the other rows would be empty
+	}
 	fmt.Fprintln(c.out, c.out.paint(bold, clean(key)))
 	c.out.columns(labels, columns)
 }
@@ -210,7 +214,7 @@ func troublesOf(answers []answer[explanation]) []string {
 		case missingCache(a.err) != "":
 			troubles = append(troubles, a.node.name+" "+missingCache(a.err))
 		case a.err != nil:
-			troubles = append(troubles, a.node.name+" does not answer: "+a.err.Error())
+			troubles = append(troubles, a.failure())
 		case e.Link.Mode == "tracking" && !e.Link.Live:
 			troubles = append(troubles, a.node.name+" receives no invalidations: its tracking connection is down")
 		case e.busDown():

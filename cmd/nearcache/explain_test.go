@@ -61,7 +61,7 @@ func TestExplainWithoutAMatchingCache(t *testing.T) {
 	} {
 		code, out, _ := called(t, bounded(t), wide, strings.Fields("explain "+arguments+" -nodes "+f.nodes)...)
 		says(t, out, want, "no such cache")
-		if code != exitProblem || strings.Contains(out, "answer") {
+		if code != exitProblem || strings.Contains(out, "answer") || strings.Contains(out, "L1 age") {
 			t.Errorf("explain %s: exit code %d:\n%s", arguments, code, out)
 		}
 	}

@@ -143,8 +143,8 @@ func TestNodesThatDoNotAnswer(t *testing.T) {
 		}
 		says(t, out,
 			"problem  "+closed+" does not answer: ", "refused",
-			stranger+"/nearcache does not answer: nearcache.InspectHandler is not mounted there: correct the path",
-			stranger+"/elsewhere does not answer: 404",
+			stranger+"/nearcache gives a wrong answer: nearcache.InspectHandler is not mounted there: correct the path",
+			stranger+"/elsewhere gives a wrong answer: 404",
 			"problem  "+other)
 		if n := strings.Count(out, "problem  "); n != 4 {
 			t.Errorf("%s: %d problems:\n%s", command, n, out)

@@ -62,6 +62,7 @@ type call struct {
 	arguments []string
 	env       func(string) string
 	out       *screen
+	stderr    io.Writer
 	json      bool
 	prefixes  texts         // none: all keys
 	secrets   secret.Keeper // the passwords for Redis
@@ -95,7 +96,10 @@ func run(ctx context.Context, arguments []string, env func(string) string, stdou
 		printUsage(stderr)
 		return exitWrongUse
 	}
-	c := &call{command: all[i], FlagSet: flag.NewFlagSet(name, flag.ContinueOnError), arguments: arguments, env: env, out: newScreen(stdout, env)}
+	c := &call{
+		command: all[i], FlagSet: flag.NewFlagSet(name, flag.ContinueOnError), arguments: arguments, env: env,
+		out: newScreen(stdout, env), stderr: stderr,
+	}
 	c.SetOutput(io.Discard) // errors are printed below
 	c.BoolVar(&c.json, "json", false, "write JSON")
 	err := c.run(ctx, c)

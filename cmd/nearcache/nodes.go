@@ -92,6 +92,14 @@ type answer[T any] struct {
 	date       time.Time // by the node's, in whole seconds; zero if it does not tell
 }
 
+// failure describes err, which is not nil.
+func (a answer[T]) failure() string {
+	if _, hasStatus := errors.AsType[*statusError](a.err); hasStatus || errors.Is(a.err, errNoHandler) {
+		return a.node.name + " gives a wrong answer: " + a.err.Error()
+	}
+	return a.node.name + " does not answer: " + a.err.Error()
+}
+
 // askNodes asks all nodes at once.
 func askNodes[T any](ctx context.Context, c *call, nodes []node, question url.Values, patience time.Duration) []answer[T] {
 	ctx, cancel := context.WithTimeout(ctx, patience)

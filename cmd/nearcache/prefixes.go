@@ -81,6 +81,7 @@ func prefixes(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+	c.warnOfPatterns()
 	fleet, err := nodes(*list)
 	if err != nil {
 		return err

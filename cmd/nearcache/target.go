@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"regexp"
@@ -16,6 +17,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -87,7 +90,7 @@ func (c *call) target(prefixUsage string) (*target, error) {
 			t.option.InitAddress = append(t.option.InitAddress, options.Redis.InitAddress...)
 		}
 	}
-	if bareName.MatchString(urls[0]) && t.option.Username == "" {
+	if bareName.MatchString(urls[0]) && t.option.Username == "" && t.option.Sentinel.Username == "" {
 		t.bare = t.option.Password
 	}
 	if password := c.env("REDISCLI_AUTH"); password != "" && (t.option.Password == "" || t.bare != "") {
@@ -96,9 +99,24 @@ func (c *call) target(prefixUsage string) (*target, error) {
 	if err := files.load(t.option.TLSConfig); err != nil {
 		return nil, err
 	}
-	t.option.Sentinel.Username, t.option.Sentinel.Password = c.env("NEARCACHE_SENTINEL_USER"), c.env("NEARCACHE_SENTINEL_PASSWORD")
+	t.option.Sentinel.Username = cmp.Or(c.env("NEARCACHE_SENTINEL_USER"), t.option.Sentinel.Username)
+	t.option.Sentinel.Password = cmp.Or(c.env("NEARCACHE_SENTINEL_PASSWORD"), t.option.Sentinel.Password)
 	t.secrets.Watch(&t.option)
 	return t, nil
+}
+
+// patternNotes has a text for each prefix that looks like a pattern.
+func patternNotes(prefixes []string) []string {
+	return lists.Map(lists.Filter(prefixes, keycodec.LooksLikePattern), func(prefix string) string {
+		return fmt.Sprintf("the prefix %q is not a pattern, so its * matches only itself: give the literal beginning of the keys", prefix)
+	})
+}
+
+// warnOfPatterns writes the patternNotes of -prefix to the standard error.
+func (c *call) warnOfPatterns() {
+	for _, text := range patternNotes(c.prefixes) {
+		fmt.Fprintf(c.stderr, "nearcache %s: %s\n", c.name, text)
+	}
 }
 
 var bareName = regexp.MustCompile(`^[^/]*//[^:/]+@`)

@@ -44,7 +44,7 @@ func (c *call) lookOn(ctx context.Context, fleet []node, keys int, period time.D
 	for _, a := range askNodes[activity](ctx, c, fleet, question, period+patience) {
 		switch {
 		case a.err != nil:
-			troubles = append(troubles, a.node.name+" does not answer: "+a.err.Error())
+			troubles = append(troubles, a.failure())
 		case a.body.For == 0:
 			troubles = append(troubles, a.node.name+" runs a release that cannot sample keys: upgrade it")
 		default:
