@@ -122,11 +122,13 @@ func (n *node) state(source *source) nodeState {
 	for _, key := range keys {
 		c := cell{Key: key, State: empty, Version: n.read[key].version, Pushes: n.evicted[key].count}
 		switch local := n.cache.Explain(looking, key).Local; {
+		case !health.Ready: // L1 may hold a load for reuse, which the page shows as a read of the loader
+			c.State = bypass
 		case local.Servable && c.Version == source.version(key):
 			c.State = held
 		case local.Servable:
 			c.State = older
-		case !health.Ready || local.Present:
+		case local.Present:
 			c.State = bypass
 		}
 		s.Cells = append(s.Cells, c)

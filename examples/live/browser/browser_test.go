@@ -221,6 +221,44 @@ func (b *tab) full() {
 	b.await("all nodes hold everything", all(".node .cell", `e.dataset.state === "held"`))
 }
 
+// watchCards checks the nodes' cards after each change of the page. It collects what is wrong in the page's variable flaws.
+func (b *tab) watchCards() {
+	value[bool](b, `window.flaws = new Set();
+		new MutationObserver(() => {
+			for (const card of document.querySelectorAll(".node .card")) {
+				const part = (selector) => card.querySelector(selector);
+				const sentence = part(".sentence").textContent;
+				if (card.matches(".silent *") && part(".age.bypassed") && !sentence.endsWith("2 s, so L1 stops serving.")) {
+					flaws.add("the card does not say why L1 stops: " + sentence);
+				}
+				if (part(".age.bypassed") && part(".pill").textContent !== "paused" && part(".cell.held")) {
+					flaws.add("an item is shown as served: " + sentence);
+				}
+				if (part(".cut").getBoundingClientRect().right > part(".title").getBoundingClientRect().right + 1) {
+					flaws.add("the button overflows beside " + part(".pill").textContent);
+				}
+				if (part(".age.bypassed") && part(".recent").textContent !== "0 %") {
+					flaws.add("hits are shown although L1 does not serve: " + sentence);
+				}
+				if (sentence.includes("go to Redis") && part(".age p .note").textContent.includes("loader")) {
+					flaws.add("reads go to Redis and to the loader: " + sentence);
+				}
+			}
+		}).observe(document.querySelector("#nodes"), { subtree: true, childList: true }); true`)
+}
+
+// saveScreenshot keeps a picture of the page among the test's artifacts, which "go test -artifacts" retains.
+func (b *tab) saveScreenshot(name string) {
+	b.t.Helper()
+	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
+	if err == nil {
+		err = os.WriteFile(filepath.Join(b.t.ArtifactDir(), name+".png"), picture, 0o600)
+	}
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
 func TestButtons(t *testing.T) {
 	b := openPage(t, startProgram(t, "-writes", "0"), "light", 1280, 1000)
 	b.full()
@@ -265,12 +303,24 @@ func TestButtons(t *testing.T) {
 	t.Run("freeze the server", func(t *testing.T) {
 		b := &tab{t, b.ctx}
 		b.full()
+		b.click("#cut-D")
+		b.await("the link is cut", text("#node-D .pill")+` === "cut off"`)
+		b.watchCards()
 		b.click("#freeze")
 		b.await("Redis is frozen", text("#redis-pill")+` === "frozen" && document.querySelector("#freeze").getAttribute("aria-pressed") === "true"`)
 		b.await("no node is certain any more", all(".node .age", `e.classList.contains("bypassed")`))
 		b.await("no memory is served", all(".node .cell", `e.dataset.state === "bypass" || e.dataset.state === "empty"`))
+		b.saveScreenshot("silent")
+		b.await("the nodes have dropped their links", all(".node", `e.classList.contains("down")`))
+		reads := value[string](b, text("#node-D .reads"))
+		b.await("the loader answers", fmt.Sprintf("%s !== %q", text("#node-D .reads"), reads))
+		b.saveScreenshot("frozen")
+		for _, flaw := range value[[]string](b, "[...flaws]") {
+			t.Error(flaw)
+		}
 		b.click("#freeze")
 		b.await("Redis runs", text("#redis-pill")+` === "running"`)
+		b.click("#cut-D")
 		b.await("all links are live", all(".node .pill", `e.textContent === "live"`))
 		b.full()
 	})

@@ -91,10 +91,17 @@ function newNode(name) {
   return node;
 }
 
+/** serves reports whether a node's L1 answers reads. */
+function serves({ live, ageMs }) {
+  return live && ageMs <= boundMs;
+}
+
 /** standing is a node's state in a few words and in a sentence. */
 function standing(node, frozen) {
   if (node.cut) {
-    return ["warn", "cut off", "down", "✕ cut", "No pushes arrive, so L1 does not serve. Reads go to Redis."];
+    return ["warn", "cut off", "down", "✕ cut", frozen
+      ? "No pushes arrive, and Redis is silent. Reads go to the loader."
+      : "No pushes arrive, so L1 does not serve. Reads go to Redis."];
   }
   if (!node.live) {
     return ["warn", "down", "down", "down", frozen
@@ -102,10 +109,10 @@ function standing(node, frozen) {
       : "The tracking connection is reconnecting. Reads go to Redis."];
   }
   if (node.ageMs > boundMs) {
-    return ["warn", "past bound", "silent", "silence", "The watermark is older than the bound, so reads fence first."];
+    return ["warn", "paused", "silent", "silence", `Redis has been silent for ${boundMs / 1000} s, so L1 stops serving.`];
   }
   if (frozen) {
-    return ["warn", "in bound", "silent", "silence", "Redis is silent. L1 serves until the bound has passed."];
+    return ["warn", "silent", "silent", "silence", "Redis is silent. L1 serves until the bound has passed."];
   }
   return ["", "live", "", "", "Every invalidation arrives, so L1 serves the reads."];
 }
@@ -125,7 +132,8 @@ function drawNode(state, frozen) {
   set(cut, state.cut ? "Reconnect" : "Cut tracking");
   cut.setAttribute("aria-label", `${cut.textContent}, node ${state.name}`); // each button has a name of its own
 
-  set($(".recent", element), state.recent < 0 ? "–" : `${Math.round(state.recent * 100)} %`);
+  const hits = serves(state) ? state.recent : 0; // recent also counts the seconds before, and loads that are reused
+  set($(".recent", element), hits < 0 ? "–" : `${Math.round(hits * 100)} %`);
   set($(".reads", element), state.reads.toLocaleString("en"));
   set($(".reconnects", element), String(state.reconnects));
 
@@ -146,9 +154,9 @@ function drawNode(state, frozen) {
 }
 
 /** staleness is how stale a node's reads can be, and what answers them. The watermark counts only while L1 serves. */
-function staleness({ live, ageMs }, frozen) {
-  if (live && ageMs <= boundMs) {
-    return { ageMs, bypassed: false, note: "since L1 was confirmed" };
+function staleness(node, frozen) {
+  if (serves(node)) {
+    return { ageMs: node.ageMs, bypassed: false, note: "since L1 was confirmed" };
   }
   if (frozen) { // a node reuses each load for as long as the bound allows
     return { ageMs: boundMs, bypassed: true, note: "at most, from the loader" };
