@@ -18,26 +18,31 @@ type comparison struct {
 	report func(kind difference, field, why string) // neither is, or has, a key or a value
 	left   int                                      // how many parts it still compares
 
-	taggable bool // the tag json:"-" would leave the current part out
+	taggable   bool // the tag json:"-" would leave the current part out
+	unexported bool // the current part is in an unexported field that came back as zero
 }
 
-// A difference says how much a part has changed.
+// A difference says how much a part has changed. A part that means the same as before has none.
 type difference uint8
 
 const (
-	harmless  difference = iota // it means the same as before, or is left out on purpose
-	converted                   // it has another type
+	converted difference = iota // it has another type
 	lost
 )
 
-func (c *comparison) lost(field, why string) { c.report(lost, field, why) }
+func (c *comparison) lost(field, why string) {
+	if c.unexported {
+		why = "the field is unexported"
+	}
+	c.report(lost, field, why)
+}
 
 func (c *comparison) compare(field string, a, b reflect.Value) {
 	if c.left--; c.left < 0 {
 		return // cycles end here, too
 	}
 	byForm := hasForm(a.Type())
-	if byForm && !c.sameForm(field, a, b) {
+	if byForm && !sameForm(a, b) {
 		c.lost(field, "it came back as another value")
 		return
 	}
@@ -94,10 +99,7 @@ func (c *comparison) compareStruct(field string, a, b reflect.Value, withPrivate
 	for i := range a.NumField() {
 		f := a.Type().Field(i)
 		if f.IsExported() && strings.Contains(string(f.Tag), `:"-"`) && b.Field(i).IsZero() {
-			if !a.Field(i).IsZero() {
-				c.report(harmless, field+"."+f.Name, "its tag leaves it out")
-			}
-			continue
+			continue // it is left out on purpose
 		}
 		if f.IsExported() || f.Anonymous || withPrivate && !a.Field(i).IsZero() {
 			c.compareField(field, f, a.Field(i), b.Field(i))
@@ -106,10 +108,11 @@ func (c *comparison) compareStruct(field string, a, b reflect.Value, withPrivate
 }
 
 func (c *comparison) compareField(parent string, f reflect.StructField, a, b reflect.Value) {
-	outer := c.taggable
+	taggable, unexported := c.taggable, c.unexported
 	c.taggable = f.IsExported() && f.Tag.Get("json") != "-"
+	c.unexported = unexported || !f.IsExported() && !f.Anonymous && b.IsZero()
 	c.compare(parent+"."+f.Name, a, b)
-	c.taggable = outer
+	c.taggable, c.unexported = taggable, unexported
 }
 
 func (c *comparison) compareBehind(field string, a, b reflect.Value) {
@@ -130,8 +133,6 @@ func (c *comparison) compareList(field string, a, b reflect.Value) {
 	switch {
 	case a.Len() != b.Len():
 		c.lost(field, "it came back with another length")
-	case a.Kind() == reflect.Slice && a.IsNil() != b.IsNil():
-		c.report(harmless, field, "one that is nil and an empty one are not told apart")
 	case a.Kind() == reflect.Slice && a.Type().Elem().Kind() == reflect.Uint8:
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {
 			c.lost(field, "it came back with other bytes")
@@ -144,17 +145,13 @@ func (c *comparison) compareList(field string, a, b reflect.Value) {
 }
 
 // sameForm compares values by what their marshalling methods return, because their fields are private.
-func (c *comparison) sameForm(field string, a, b reflect.Value) bool {
+func sameForm(a, b reflect.Value) bool {
 	if !a.CanInterface() || !b.CanInterface() {
 		return a.IsZero() == b.IsZero()
 	}
 	first, second := addressOf(a).Interface(), addressOf(b).Interface()
 	if given, ok := first.(*time.Time); ok {
-		returned := second.(*time.Time)
-		if given.Equal(*returned) && *given != *returned {
-			c.report(harmless, field, "the same instant came back without its monotonic clock reading or its location: compare with Equal")
-		}
-		return given.Equal(*returned)
+		return given.Equal(*second.(*time.Time))
 	}
 	one, err := formOf(first)
 	other, failed := formOf(second)

@@ -48,18 +48,16 @@ func (c *Codec) compare(given, returned erased.Value) {
 	a, b := given.Reflect(), returned.Reflect()
 	forms := comparison{left: maxCompared}
 	forms.report = func(kind difference, field, why string) {
-		ctx, remedy := context.Background(), "none is needed"
-		if kind != harmless {
-			ctx, remedy = usercode.Advice(ctx), "export the field with a concrete type, or set Config.Codec"
-			if forms.taggable && c.IsJSON {
-				remedy = `give the field a concrete type, tag it json:"-", or set Config.Codec`
-			}
+		remedy := "export the field with a concrete type, or set Config.Codec"
+		if forms.taggable && c.IsJSON {
+			remedy = `give the field a concrete type, tag it json:"-", or set Config.Codec`
 		}
 		if kind == lost {
 			c.fidelity.lost.Store(&field)
 		}
 		if c.fidelity.isNew(field) {
-			c.Logger.LogAttrs(ctx, slog.LevelWarn, "nearcache: the codec does not preserve part of a value; all readers get the decoded value",
+			c.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+				"nearcache: the codec does not preserve part of a value; all readers get the decoded value",
 				slog.String("cache", c.Keys.Cache), slog.String("field", field), slog.String("why", why),
 				slog.String("remedy", remedy))
 		}

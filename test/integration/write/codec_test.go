@@ -33,7 +33,7 @@ type lossy struct {
 	}
 }
 
-// Each way to a loaded value returns what the codec makes of it, with a server and without, and the log names each field that is not the same.
+// Each way to a loaded value returns what the codec makes of it, with a server and without, and the log names each field that is lost by mistake.
 func TestEveryReaderGetsOneValue(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
@@ -93,8 +93,8 @@ func TestEveryReaderGetsOneValue(t *testing.T) {
 				}
 			}
 		}
-		for _, field := range []string{".Password", ".session", ".Any[…]", ".Binary", ".Loaded", ".Nested[].Secret"} {
-			if n := strings.Count(log.String(), "lossy"+field+" "); n != 1 {
+		for field, want := range map[string]int{".session": 1, ".Any[…]": 1, ".Binary": 1, ".Password": 0, ".Loaded": 0, ".Nested[].Secret": 0} {
+			if n := strings.Count(log.String(), "lossy"+field+" "); n != want {
 				t.Errorf("%s: the log names %s %d times", name, field, n)
 			}
 		}
@@ -114,7 +114,7 @@ func TestWrittenValuesAreCompared(t *testing.T) {
 	t.Parallel()
 	type forgetful struct {
 		Name   string
-		Secret string `json:"-"`
+		secret string
 	}
 	log := new(Logs)
 	options := OptionsFor(redistest.Start(t, redistest.Config{}))
@@ -123,8 +123,8 @@ func TestWrittenValuesAreCompared(t *testing.T) {
 	for range 11 {
 		Check(t, cache.Set(t.Context(), "k", forgetful{Name: "Ada"}))
 	}
-	Check(t, cache.Set(t.Context(), "k", forgetful{Name: "Ada", Secret: "x"}))
-	if !strings.Contains(log.String(), "forgetful.Secret") {
+	Check(t, cache.Set(t.Context(), "k", forgetful{Name: "Ada", secret: "x"}))
+	if !strings.Contains(log.String(), "forgetful.secret") {
 		t.Errorf("the log does not name the field: %s", log)
 	}
 }
@@ -140,8 +140,8 @@ func TestSettleFillsComparesEveryValue(t *testing.T) {
 			for range 50 {
 				Check(t, cache.Set(t.Context(), "k", &lossy{}))
 			}
-			Check(t, cache.Set(t.Context(), "k", &lossy{Password: "x"}))
-			if logged := strings.Contains(log.String(), "lossy.Password"); logged != settle {
+			Check(t, cache.Set(t.Context(), "k", &lossy{session: 7}))
+			if logged := strings.Contains(log.String(), "lossy.session"); logged != settle {
 				t.Errorf("with SettleFills %t the log says %s", settle, log)
 			}
 		}
