@@ -3,6 +3,7 @@ package tracking
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -46,7 +47,11 @@ type LinkError struct {
 
 // Error returns the address, the step, the cause and the remedy.
 func (e *LinkError) Error() string {
-	text := fmt.Sprintf("tracking: connection to %s: %s: %v", e.Address, e.Step, e.Cause)
+	cause := fmt.Sprint(e.Cause)
+	if e.Step == "connect" { // package net repeats the address and the step
+		cause = strings.TrimPrefix(strings.TrimPrefix(cause, "dial tcp "+e.Address+": "), "connect: ")
+	}
+	text := fmt.Sprintf("tracking: connection to %s: %s: %s", e.Address, e.Step, cause)
 	if e.Advice != "" {
 		text += ": " + e.Advice
 	}

@@ -109,6 +109,8 @@ func (tc *trackingConn) enableTracking() request {
 	const step = "CLIENT TRACKING"
 	return request{step: step, command: command, check: func(value any, err error) error {
 		switch {
+		case reply.IsDenied(err):
+			return tc.noTracking(step, err, "grant the user +client|tracking")
 		case reply.IsRefusal(err):
 			return tc.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
 		case err == nil && value != "OK":
@@ -152,6 +154,10 @@ func (tc *trackingConn) handshakeError(ctx context.Context, step string, err err
 func (tc *trackingConn) helloError(err error) error {
 	switch reply.Classify(err) {
 	case reply.BadCredentials:
+		if reply.LacksPassword(err) {
+			return tc.newError("HELLO 3", ErrCredentials, reply.Shorten(err),
+				"set Options.Redis.Password, or write redis://:PASSWORD@HOST")
+		}
 		return tc.newError("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
 	case reply.NoProtocol:
 		return tc.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")

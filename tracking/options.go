@@ -161,7 +161,7 @@ func checkRedis(redis rueidis.ClientOption) error {
 	case conn.CheckAddress(redis.InitAddress[0], redis) != nil:
 		return fmt.Errorf("tracking: Options.Redis.InitAddress: %w", conn.CheckAddress(redis.InitAddress[0], redis))
 	case redis.AlwaysRESP2:
-		return fmt.Errorf("%w: Options.Redis.AlwaysRESP2 is true, and only RESP3 has pushes: clear it", ErrNoTracking)
+		return fmt.Errorf("%w: Options.Redis.AlwaysRESP2 is true, and only RESP3 has pushes: clear it, or remove protocol=2 from the URL", ErrNoTracking)
 	case redis.Sentinel.MasterSet != "":
 		return fmt.Errorf("tracking: Options.Redis.Sentinel.MasterSet is %q: a tracker follows one server: put the primary's address into InitAddress and leave Sentinel empty",
 			redis.Sentinel.MasterSet)

@@ -3,6 +3,7 @@
 package reply
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -162,6 +163,20 @@ func IsRefusal(err error) bool { return IsError(err) && !IsBusy(err) }
 
 // IsNetworkError reports whether a command got no reply. That includes a connection that the server has refused.
 func IsNetworkError(err error) bool { return err != nil && !rueidis.IsRedisNil(err) && !IsError(err) }
+
+// LacksPassword reports whether the server requires a password, and has got none.
+func LacksPassword(err error) bool {
+	text, _ := Text(err)
+	return strings.HasPrefix(text, "NOAUTH")
+}
+
+// Shorten replaces Redis's long reply to a HELLO without a password in the text of err. The result wraps err.
+func Shorten(err error) error {
+	if text, _ := Text(err); strings.HasPrefix(text, "NOAUTH HELLO") {
+		return fmt.Errorf("%.0w%s", err, strings.ReplaceAll(err.Error(), text, "NOAUTH the server requires a password"))
+	}
+	return err
+}
 
 // FirstError returns the first error that is not a nil reply.
 func FirstError(errs ...error) error {

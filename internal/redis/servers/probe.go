@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 
@@ -155,6 +156,10 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 		err = writeKey()
 	}
 	switch {
+	case reply.IsDenied(err): // a read-only user needs to do nothing, and any other gets an error at its first write
+		p.Logger.InfoContext(ctx, "nearcache: tracking is not verified: the ACL denies the test write",
+			slog.String("error", err.Error()))
+		return nil
 	case reply.IsError(err) && !reply.IsBusy(err):
 		p.Warn(ctx, "nearcache: tracking is not verified: Redis refuses the test write", err)
 		return nil

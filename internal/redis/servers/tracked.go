@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -35,14 +36,17 @@ func (tracked) outage(s *Server) (time.Time, error) {
 
 func (tracked) connect(ctx context.Context, p *Pool) error {
 	err := p.connectTracked(ctx)
-	if errors.Is(err, tracking.ErrNoTracking) && !p.Degrade {
-		return fmt.Errorf("%w; "+
-			"or set Options.Bus, and Options.Tracking to RequireBus, to keep the bound without tracking; "+
-			"or set Options.Tracking to Degrade, to run without tracking: "+
-			"with a test server such as miniredis, also set DegradedTTL to NoLocal; "+
-			"for a drop-in client, pass these options to goredis.AttachWithOptions or NewRueidisWithOptions", err)
+	if !errors.Is(err, tracking.ErrNoTracking) || p.Degrade {
+		return err
 	}
-	return err
+	alternatives := "or set Options.Tracking to RequireBus (with Options.Bus), or to Degrade (without the bound)"
+	if !reply.IsDenied(err) {
+		alternatives += "; for a test server such as miniredis, use Degrade with DegradedTTL set to NoLocal"
+		if p.PromptStart {
+			alternatives += "; pass these options to goredis.AttachWithOptions or NewRueidisWithOptions"
+		}
+	}
+	return fmt.Errorf("%w; %s", err, alternatives)
 }
 
 // connectTracked lets the tracking connection tell a cluster from a single server.

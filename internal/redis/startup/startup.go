@@ -51,7 +51,7 @@ func Diagnose(ctx context.Context, c *Options, err error) error {
 		return fmt.Errorf("%w (%w)", mismatch, err)
 	}
 	if remedy := remedyFor(err); remedy != "" && !strings.Contains(err.Error(), remedy) {
-		return fmt.Errorf("%w; %s", err, remedy)
+		return fmt.Errorf("%w; %s", reply.Shorten(err), remedy)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ func tlsMismatch(ctx context.Context, c *Options, failure error) error {
 		case config == nil && speaksTLS(ctx, c, address) && !speaksPlaintext(ctx, c, address):
 			return errs.Option(field, "nil", "must be set, because "+address+" speaks only TLS: nearcache.ParseURL sets it for rediss://")
 		case config != nil && speaksPlaintext(ctx, c, address) && !speaksTLS(ctx, c, address):
-			return errs.Option(field, "set", "must be nil, because "+address+" does not speak TLS")
+			return errs.Option(field, "set", "must be nil, because "+address+" does not speak TLS: in a URL, write redis:// in place of rediss://")
 		}
 	}
 	return nil

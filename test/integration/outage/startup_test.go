@@ -82,7 +82,7 @@ func TestStartWithoutRedisFailsOnPermanentErrors(t *testing.T) {
 		"a negative dial timeout":                {server.Addr(), option{Dialer: net.Dialer{Timeout: -1}}, "Dialer.Timeout"},
 		"a negative refresh interval":            {cluster.Addr(), option{ClusterOption: rueidis.ClusterOption{ShardsRefreshInterval: -1}}, "ShardsRefreshInterval"},
 		"a command queue that fits in no memory": {server.Addr(), option{RingScaleEachConn: 62}, "RingScaleEachConn"},
-		"TLS to a plaintext port":                {server.Addr(), option{TLSConfig: new(tls.Config), Dialer: net.Dialer{Timeout: 100 * time.Millisecond}}, "does not speak TLS"},
+		"TLS to a plaintext port":                {server.Addr(), option{TLSConfig: new(tls.Config), Dialer: net.Dialer{Timeout: 100 * time.Millisecond}}, "does not speak TLS: in a URL, write redis://"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			test.redis.InitAddress = []string{test.address}
