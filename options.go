@@ -428,7 +428,7 @@ type rule struct {
 
 // within is the rule for a duration with bounds.
 func within(field string, d, shortest, longest time.Duration) rule {
-	return rule{d < shortest || d > longest, field, d, fmt.Sprintf("must be from %v to %v", shortest, longest)}
+	return rule{d < shortest || d > longest, field, d, errs.Range(d, shortest, longest)}
 }
 
 func (r rule) unless(exempt bool) rule {

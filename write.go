@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
@@ -31,7 +32,7 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 	}
 	ttl := options[len(options)-1].ttl()
 	if ttl < expiry.MinTTL || ttl > expiry.MaxTTL {
-		return 0, fmt.Errorf("nearcache: cache %q: TTL is %v: it must be from %v to %v", cache, ttl, expiry.MinTTL, expiry.MaxTTL)
+		return 0, fmt.Errorf("nearcache: cache %q: TTL is %v: it %s", cache, ttl, errs.Range(ttl, expiry.MinTTL, expiry.MaxTTL))
 	}
 	return ttl, nil
 }
@@ -41,7 +42,7 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 //
 // After Set returns, with or without an error, no read on this node returns an older value than Redis holds. After an error
 // other than one of validation or encoding, the write may or may not have happened. If the error wraps ErrPending, the node
-// deletes the key when Redis answers again, and does not send the value again.
+// deletes the key when Redis answers again, and does not send the value again. During an outage the error matches ErrUnavailable.
 //
 // If ctx ends first, the write continues and may arrive after your next one. A cache with Config.Load or LoadMany
 // then deletes the key. In any other cache the late value stays, as with a plain client.

@@ -236,7 +236,8 @@ func (c *cache) call(
 	}
 	done := usercode.Go(func() returned {
 		value, err := c.config.compute(load.Watch(ctx), run.key.value)
-		return returned{value, usercode.Error(err, nil)}
+		timeout := errs.Timeout{Cache: c.config.Name, Function: "Compute", Option: "Timeout", Limit: c.config.Timeout}
+		return returned{value, timeout.Explain(ctx, usercode.Error(err, nil))}
 	}, func(ending *usercode.Ending) returned { return returned{err: c.node.Panicked("Compute", ending)} })
 	var r returned
 	select {

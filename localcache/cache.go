@@ -33,8 +33,8 @@ func (o Options) withDefaults() Options {
 
 func (o Options) validate() error {
 	if o.MaxBytes < smallestBudget || o.MaxBytes > largestBudget {
-		return fmt.Errorf("localcache: Options.MaxBytes is %d; it must be 0 for the default of %d, or from %d to %d",
-			o.MaxBytes, int64(defaultMaxBytes), int64(smallestBudget), int64(largestBudget))
+		return fmt.Errorf("localcache: Options.MaxBytes is %d; it counts bytes, and must be from %d MiB to %d TiB, or 0 for %d MiB",
+			o.MaxBytes, smallestBudget>>20, largestBudget>>40, defaultMaxBytes>>20)
 	}
 	return nil
 }
