@@ -2,7 +2,8 @@
 //
 //	rdb := redis.NewUniversalClient(options)                      // unchanged
 //	near, err := goredis.Attach(ctx, rdb, "user:", "product:")    // reads under these prefixes now use L1
-//	defer near.Close(ctx)
+//	...
+//	err = near.Close(shutdownCtx) // give it a deadline
 //
 // [AttachWithOptions] takes all options. [NewHook] offers the same cache to frameworks that hide their client.
 //

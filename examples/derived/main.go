@@ -42,7 +42,11 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, client.Close(ctx)) }()
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		err = errors.Join(err, client.Close(ctx))
+	}()
 
 	prices, err := nearcache.New(client, nearcache.Config[int]{Name: "prices", Prefix: prefix + "price:", TTL: time.Minute})
 	if err != nil {

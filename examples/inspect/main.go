@@ -96,7 +96,11 @@ func demonstrate(ctx context.Context, redis string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, client.Close(context.WithoutCancel(ctx))) }()
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		err = errors.Join(err, client.Close(ctx))
+	}()
 	airports, err := nearcache.New(client, nearcache.Config[string]{Name: "airports", Prefix: prefix, TTL: time.Minute})
 	if err != nil {
 		return err

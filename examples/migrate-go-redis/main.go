@@ -75,7 +75,11 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, near.Close(context.WithoutCancel(ctx))) }()
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		err = errors.Join(err, near.Close(ctx))
+	}()
 
 	after, err := try(ctx, s, other)
 	if err != nil {
