@@ -15,6 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
@@ -152,13 +154,17 @@ func (c erasedConfig) safeRemove() func(context.Context, string) error {
 	}
 }
 
-func callSource(ctx context.Context, function string, timeout time.Duration, do func(context.Context) error) (err error) {
-	ctx, cancel := background.WithTimeout(ctx, timeout)
+func callSource(caller context.Context, function string, timeout time.Duration, do func(context.Context) error) (err error) {
+	ctx, cancel := background.WithTimeout(caller, timeout)
 	defer cancel()
 	if ending := usercode.Run(func() { err = safeError(do(ctx)) }); ending != nil {
 		return panicked(function, ending)
 	}
-	return background.MaskCause(ctx, err)
+	err = background.MaskCause(ctx, err)
+	if send.Expired(caller) {
+		return err
+	}
+	return errs.Timeout{Function: function, Option: "LoadTimeout", Limit: timeout}.Explain(ctx, err)
 }
 
 func safeEntry(

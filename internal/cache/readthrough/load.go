@@ -110,7 +110,7 @@ func (r *read) callWithin(
 	}
 	began := localcache.Now()
 	done := usercode.Go(
-		func() []outcome { return r.callLoader(ctx, call, keys) },
+		func() []outcome { return r.explainTimeout(ctx, r.callLoader(ctx, call, keys)) },
 		func(ending *usercode.Ending) []outcome { return failAll(r.Node.Panicked("the loader", ending)) })
 	var sign localcache.Instant
 	if leased != 0 {
@@ -142,6 +142,16 @@ func (r *read) callWithin(
 			slog.String("cache", r.Keys.Cache), slog.Int64("stuck", stuck))
 	}
 	return failAll(fmt.Errorf("nearcache: cache %q: the loader did not return after Config.LoadTimeout (%v) and was abandoned: %w", r.Keys.Cache, r.LoadTimeout, context.DeadlineExceeded))
+}
+
+// explainTimeout names LoadTimeout in the failures of a loader that has run into it.
+// If ctx had the caller's deadline instead, the outcomes are discarded anyway.
+func (r *read) explainTimeout(ctx context.Context, outcomes []outcome) []outcome {
+	timeout := errs.Timeout{Cache: r.Keys.Cache, Function: "the loader", Option: "LoadTimeout", Limit: r.LoadTimeout}
+	for i := range outcomes {
+		outcomes[i].err = timeout.Explain(ctx, outcomes[i].err)
+	}
+	return outcomes
 }
 
 // leasedAt returns when the first of the attempts' keys holds a lease for which readers wait, or 0 for never.
