@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -99,6 +100,8 @@ type Node struct {
 
 	avoidablePushes atomic.Int64 // pushed keys that no mirror needs: see WatchPushCost
 
+	warned sync.Map // the messages of WarnOnce
+
 	opened atomic.Bool // Open has succeeded
 	closed atomic.Bool
 	done   chan struct{} // closed when Close returns
@@ -168,8 +171,13 @@ func (n *Node) connect(ctx context.Context, config Config) error {
 	if err == nil && !n.NoRedis {
 		err = n.Servers.Open(ctx)
 	}
-	if err != nil && config.StartWithoutRedis && startup.WorthWaiting(ctx, err) {
+	switch {
+	case err == nil || !startup.WorthWaiting(ctx, err):
+		return err
+	case config.StartWithoutRedis:
 		return n.Servers.OpenLater(ctx, err)
+	case errors.Is(err, errs.ErrUnavailable) && !n.NoRedis:
+		return fmt.Errorf("%w; to start while Redis is down, set Options.StartWithoutRedis", err)
 	}
 	return err
 }
@@ -232,7 +240,7 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
 	n.Servers.Suspend() // nothing is stored without protection
 	closed := make(chan error, 1)
-	go func() { closed <- errors.Join(n.Peers.Close(ctx), n.Servers.Close(ctx)) }()
+	go func() { closed <- joinNew(ctx, n.Peers.Close(ctx), n.Servers.Close(ctx)) }()
 	select {
 	case err = <-closed:
 	case <-overdue.Done():
@@ -270,9 +278,8 @@ func (n *Node) Close(ctx context.Context) error {
 	defer cancelGrace()
 	overdue, cancel := outlast(ctx, n.RemoteTimeout)
 	defer cancel()
-	err := errors.Join(
-		n.Mirrors.close(ctx),
-		n.Background.Stop(ctx),
+	stopping := joinNew(ctx, n.Mirrors.close(ctx), n.Background.Stop(ctx))
+	unfinished := errors.Join(
 		n.Work.Close(ctx, grace),
 		n.Remote.Undelivered.Close(ctx, graceOver),
 		n.Remote.Unannounced.Close(ctx, graceOver),
@@ -282,7 +289,18 @@ func (n *Node) Close(ctx context.Context) error {
 	for _, c := range n.Caches.All() {
 		c.Shutdown()
 	}
-	return errors.Join(err, n.disconnect(ctx, overdue))
+	return joinNew(ctx, unfinished, stopping, n.disconnect(ctx, overdue))
+}
+
+// joinNew adds errors to err, except those that repeat that ctx has ended.
+func joinNew(ctx context.Context, err error, others ...error) error {
+	for _, other := range others {
+		isRepeat := ctx.Err() != nil && errors.Is(err, ctx.Err()) && errors.Is(other, ctx.Err())
+		if !isRepeat {
+			err = errors.Join(err, other)
+		}
+	}
+	return err
 }
 
 // Closed reports whether Close has been called.

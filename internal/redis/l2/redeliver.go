@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 const (
@@ -258,6 +259,10 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 		return nil
 	}
 	attempt := u.Attempt("")
+	if _, limited := ctx.Deadline(); !limited {
+		attempt.Wait(ctx)
+		u.warnOfEndlessClose(ctx)
+	}
 	_ = background.Wait(ctx, ended) // the queue shows what is left
 	attempt.Wait(grace)
 	if u.hasMarkers() {
@@ -279,6 +284,22 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 		examples = append(examples, key)
 	}
 	slices.Sort(examples)
-	return fmt.Errorf("nearcache: %d invalidations are still pending, and other nodes may read stale values under %.200q: %w",
-		left, examples, cmp.Or(background.Cause(ctx), u.blocked))
+	subject := "invalidations are"
+	if left == 1 {
+		subject = "invalidation is"
+	}
+	return fmt.Errorf("nearcache: %d %s still pending, and other nodes may read stale values under %.200q: %w",
+		left, subject, examples, cmp.Or(background.Cause(ctx), u.blocked))
+}
+
+// warnOfEndlessClose logs that Close goes on waiting after an attempt has failed. Close does not wait for denied deletions.
+func (u *Undelivered) warnOfEndlessClose(ctx context.Context) {
+	u.mu.Lock()
+	left, denied := len(u.keys)+len(u.prefixes), u.blocked != nil
+	u.mu.Unlock()
+	if left > 0 && !denied && ctx.Err() == nil {
+		u.store.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: Close is waiting until Redis or the bus accepts the pending invalidations: "+
+				"give its context a deadline to limit that", slog.Int("pending", left))
+	}
 }

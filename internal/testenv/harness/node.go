@@ -102,7 +102,7 @@ func CloseNode(t testing.TB, client *nearcache.Client) {
 // CloseForbidden closes a node whose only pending work is deletions that the ACL forbids.
 func CloseForbidden(t testing.TB, client *nearcache.Client) {
 	t.Helper()
-	Mentions(t, client.Close(Bounded(t)), "NOPERM", "are still pending")
+	Mentions(t, client.Close(Bounded(t)), "NOPERM", "still pending")
 }
 
 // Fence returns when the node has applied every earlier write.

@@ -345,7 +345,7 @@ func TestLeastRights(t *testing.T) {
 			if err == nil {
 				err = everything(Bounded(t), client)
 				if left := client.Close(Bounded(t)); left != nil { // deletions that Redis has refused
-					Mentions(t, left, "NOPERM", "are still pending")
+					Mentions(t, left, "NOPERM", "still pending")
 				}
 			}
 			Mentions(t, err, named)

@@ -349,5 +349,5 @@ func TestCloseAfterItsBus(t *testing.T) {
 	if err := client.Flush(t.Context()); !errors.Is(err, broadcast.ErrClosed) {
 		t.Errorf("Flush: %v", err)
 	}
-	Mentions(t, client.Close(Bounded(t)), "are still pending", "closed")
+	Mentions(t, client.Close(Bounded(t)), "still pending", "closed")
 }

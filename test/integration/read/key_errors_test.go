@@ -109,7 +109,7 @@ func TestErrorsOfManyWrites(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	cancel()
-	Mentions(t, client.Close(ctx), "are still pending")
+	Mentions(t, client.Close(ctx), "still pending")
 }
 
 func taggedUnder(t *testing.T, client *nearcache.Client, prefix string) *nearcache.Tagged[string] {

@@ -126,7 +126,7 @@ func TestCloseDeliversADeletionQueuedDuringAFailingOne(t *testing.T) {
 	go func() { ended <- client.Close(Bounded(t)) }()
 	Eventually(t, "Close waits for the deliveries", func() bool { return extension.NodeOf(client).Remote.Undelivered.IsClosing() })
 	delivery.Release()
-	Mentions(t, <-ended, "NOPERM", "1 invalidations are still pending", "shut")
+	Mentions(t, <-ended, "NOPERM", "1 invalidation is still pending", "shut")
 	if value, there := Stored(t, server, Prefix+"open:k"); there {
 		t.Errorf("Redis still holds %q", value)
 	}
