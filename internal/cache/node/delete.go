@@ -63,10 +63,10 @@ func (d *Deleter) Clear(
 		return d.remote.Tombstones.WriteForPrefixes(ctx, func(other string) bool { return other == prefix })
 	}
 	if _, err := d.node.Servers.Every(); err != nil {
-		return 0, err
+		return 0, Uncleared(ctx, err)
 	}
 	if err := markEmptied(); err != nil {
-		return 0, err
+		return 0, Uncleared(ctx, err)
 	}
 	nested := d.node.Caches.prefixesUnder(prefix)
 	isSpared := func(key string) bool { return lists.UnderOneOf(key, nested) || l2.IsTombstone(key) }
@@ -86,9 +86,17 @@ func (d *Deleter) Clear(
 		return nil
 	}
 	if _, err := d.remote.Scanner.Sweep(ctx, &l2.Sweep{Prefix: prefix, Serial: true, Delete: unlink}); err != nil {
-		return removed, fmt.Errorf("%w; call it again to continue", err)
+		return removed, Uncleared(ctx, err)
 	}
-	return removed, errs.Join(markEmptied(), d.remote.Swept(ctx))
+	return removed, errs.Join(Uncleared(ctx, markEmptied()), d.remote.Swept(ctx))
+}
+
+// Uncleared returns the error of a Clear that has failed, or nil. The node does not repeat the Clear.
+func Uncleared(ctx context.Context, cause error) error {
+	if cause == nil {
+		return nil
+	}
+	return fmt.Errorf("%w; call it again to continue", Outage(ctx, cause, "items may be left"))
 }
 
 // unlink deletes keys of a batch and then announces them, even if ctx ends meanwhile.

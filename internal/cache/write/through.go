@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -20,7 +21,7 @@ func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value,
 	w.Storing(key, s.TTL) // the marker causes a push of its own
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
-			return err
+			return node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
 		}
 		marker = "" // a full Redis must not keep anybody from writing the source
 	}

@@ -254,16 +254,17 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 
 // dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. It returns the write's error.
 func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
+	const consequence = "the value may not be stored"
 	switch {
 	case cause == nil || !w.Supply.HasLoader():
-		return cause
+		return node.Outage(ctx, cause, consequence)
 	case !reply.IsNetworkError(cause):
-		return errs.Join(cause, w.delete(ctx, full))
+		return errs.Join(node.Outage(ctx, cause, consequence), w.delete(ctx, full))
 	case errors.Is(cause, errs.ErrClosed):
 		return errs.Pending(cause)
 	}
 	queued := w.Redis.QueueDelete(full)
-	return errs.Unaccepted(cause, queued)
+	return node.Outage(ctx, errs.Unaccepted(cause, queued), consequence)
 }
 
 // deleteAfterBreak delivers the pending deletions of writes that have only met a broken connection. Redis is probably
@@ -316,8 +317,8 @@ func (w *Writer) Touch(ctx context.Context, key string, override time.Duration) 
 	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		touched, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override))
 		if err == nil && !touched {
-			err = errs.ErrNotFound
+			return one(errs.ErrNotFound)
 		}
-		return one(err)
+		return one(node.Outage(ctx, err, "the TTL may not be set"))
 	})
 }
