@@ -130,6 +130,10 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 			NoMarkers: config.NoMarkers && !n.NoRedis,
 		})
 		m.attach(client, config, role)
+		check := m.checkWrite
+		if role.generations || role.items != nil { // a Tagged notes the user's keys itself
+			check = m.Check
+		}
 		read := m.ForUpdate
 		if config.Store != nil {
 			read = func(ctx context.Context, key string) (erased.Value, bool, l2.Reply, error) {
@@ -138,7 +142,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 		}
 		*c = cache{reads: m.Pipeline, member: m, writes: &write.Writer{
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
-			Check: m.Check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
+			Check: check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
 			NoRedis: n.NoRedis, Pushes: &n.Pushes, Supply: &m.entry.Supply,
 			LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
@@ -154,6 +158,9 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 	if !role.generations && !n.NoRedis {
 		n.WarnOfAllKeys(config.Prefix, slog.String("cache", config.Name))
 	}
+	if !role.generations {
+		n.WarnOfPattern(m.feed.itemPrefix, slog.String("cache", config.Name))
+	}
 	return nil
 }
 
@@ -165,6 +172,9 @@ type member struct {
 	tagged  *tagged // the Tagged whose items these are, or nil
 	feed    feed
 	absence *absence
+
+	prefixWarned atomic.Bool // see noteKey
+	loaderNoted  atomic.Bool // noteMiss need not say that the cache has no loader
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
@@ -184,6 +194,9 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 		m.entry.ItemKey, m.entry.Translate = m.feed.itemKey, role.items.index.Translate
 	}
 	m.Events, m.Registry = &m.feed, role.registry
+	if !role.generations {
+		m.Missed = m.noteMiss
+	}
 	if config.RequestScoped {
 		m.Contexts.ScopeToCalls()
 	}
@@ -238,6 +251,39 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 		m.Samplers = append(m.Samplers, m.hot)
 	}
 	m.Set(readthrough.Sampled, len(m.Samplers) > 0 || m.Node.OnModified != nil)
+}
+
+// noteKey warns once of a key that already has the cache's prefix.
+func (m *member) noteKey(key string) {
+	m.Node.WarnOfDoubledPrefix(key, m.feed.itemPrefix, slog.String("cache", m.Keys.Cache), &m.prefixWarned)
+}
+
+// noteMiss looks for mistakes in a read that L1 does not answer.
+//
+// A forgotten loader looks like an absent row. A cache without one may also be meant, so that is no warning.
+// The error cannot say it, because programs compare ErrNotFound with ==.
+func (m *member) noteMiss(key string) {
+	m.noteKey(m.Keys.User(key))
+	if !m.entry.Supply.HasLoader() && !m.loaderNoted.Load() && m.loaderNoted.CompareAndSwap(false, true) {
+		m.Node.Logger.Info("nearcache: a cache has no loader, so a key that Redis lacks is not found: "+
+			"set Config.Load unless the items come only from writes", slog.String("cache", m.Keys.Cache))
+	}
+}
+
+// noteWrite looks for mistakes in the keys of a write.
+func (m *member) noteWrite(keys ...string) {
+	for _, key := range keys {
+		m.noteKey(key)
+	}
+	if !m.loaderNoted.Load() {
+		m.loaderNoted.Store(true)
+	}
+}
+
+// checkWrite is Pipeline.Check for the key of a write.
+func (m *member) checkWrite(key string) error {
+	m.noteWrite(key)
+	return m.Check(key)
 }
 
 // reread reads hot keys for nobody. The next reader gets any error again.

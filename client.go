@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,6 +67,11 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 	if _, err := n.Telemetry.Observe(c.observe); err != nil {
 		return nil, errors.Join(err, n.Close(ctx))
 	}
+	if !dropIn { // a drop-in client has its own warning
+		for _, prefix := range options.Prefixes {
+			n.WarnOfPattern(prefix, slog.String("option", "Prefixes"))
+		}
+	}
 	if options.Verify.SampleRate > 0 {
 		c.verifier = audit.NewVerifier(audit.Options(options.Verify))
 		n.Background.Start(c.verifier.Run)
@@ -104,7 +110,7 @@ func (o Options) nodeConfig() node.Config {
 //
 // Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations are delivered
 // until ctx ends, and get one attempt even if ctx has ended already. The error wraps that of ctx if loads were cancelled,
-// and names the invalidations that are left.
+// and names the invalidations that are left. So give ctx a deadline: otherwise Close logs a warning, and waits as long as Redis is down.
 //
 // Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no connection
 // behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or cluster node may take

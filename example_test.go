@@ -154,6 +154,26 @@ func ExampleClient_Fence() {
 }
 
 // A key that fails does not fail the others. A missing key is no error.
+func ExampleClient_Forget() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	db := database{"42": "Ada"}
+	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix, Load: db.Name}))
+	fmt.Println(must(users.Get(ctx, "42")))
+
+	delete(db, "42")                       // first at the source
+	check(client.Forget(ctx, prefix+"42")) // Forget takes the Redis key, with its prefix
+	_, err := users.Get(ctx, "42")
+	fmt.Println(errors.Is(err, nearcache.ErrNotFound))
+	// Output:
+	// query for 42
+	// Ada
+	// query for 42
+	// true
+}
+
 func ExampleCache_GetMany() {
 	ctx := context.Background()
 	client, prefix := connect(ctx)

@@ -5,13 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
 // Invalidate evicts items on all nodes after their change was committed elsewhere: in the database, or by another program.
@@ -30,8 +33,50 @@ func (c *cache) invalidate(ctx context.Context, keys []string) error {
 
 // Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item of a
 // Tagged cache is named by its Config.Prefix followed by the key that Get takes.
+//
+// A key outside Options.Prefixes is deleted too, but the first one causes a warning, because it may lack its prefix.
 func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
+	if !relay.IsDelivery(ctx) {
+		c.warnOfForeignKeys("Client.Invalidate", keys)
+	}
 	return c.invalidate(ctx, keys, 0)
+}
+
+// warnOfForeignKeys logs that a call for Redis keys has probably got the key of an item.
+func (c *Client) warnOfForeignKeys(call string, keys []string) {
+	isForeign := func(key string) bool { return key != "" && !c.isUnderPrefix(key) }
+	if slices.ContainsFunc(keys, isForeign) {
+		c.node.WarnOnce("nearcache: a key of " + call + " is under none of the prefixes, so it names no cached item: " +
+			`pass the Redis key, which begins with the cache's prefix`)
+	}
+}
+
+// isUnderPrefix reports whether a Redis key is under Options.Prefixes, or without those under a cache's prefix.
+// It is true if the client knows no prefix.
+func (c *Client) isUnderPrefix(key string) bool {
+	if len(c.options.Prefixes) > 0 {
+		return lists.UnderOneOf(key, c.options.Prefixes)
+	}
+	for range c.node.Caches.Holders(key) {
+		return true
+	}
+	isItem := func(t *tagged) bool { return strings.HasPrefix(key, t.prefix()) }
+	return len(c.node.Caches.All()) == 0 || slices.ContainsFunc(c.taggedCaches(), isItem)
+}
+
+// warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a key.
+func (c *Client) warnOfMistakenPrefix(prefix string) {
+	covers := func(known string) bool { return strings.HasPrefix(known, prefix) }
+	coversCache := func(entry *node.Cache) bool { return covers(entry.Prefix) }
+	isWider := slices.ContainsFunc(c.options.Prefixes, covers) || slices.ContainsFunc(c.node.Caches.All(), coversCache)
+	switch {
+	case keycodec.LooksLikePattern(prefix):
+		c.node.WarnOnce("nearcache: the prefix of InvalidatePrefix is not a pattern, so its * matches only itself: " +
+			"give the literal beginning of the keys")
+	case !isWider && !c.isUnderPrefix(prefix):
+		c.node.WarnOnce("nearcache: the prefix of InvalidatePrefix is outside the client's prefixes, " +
+			"so it covers no cached item: begin it with the cache's prefix")
+	}
 }
 
 // invalidate leaves deletion markers for at least goneTTL.
@@ -74,7 +119,8 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 }
 
 // InvalidatePrefix deletes every Redis key that begins with prefix, and evicts it on all nodes. Use it after a table was
-// truncated or restored. It scans all keys of each server, so it takes time.
+// truncated or restored. It scans all keys of each server, so it takes time. The prefix is not a pattern:
+// "user:*" matches only keys that contain the *, and causes a warning.
 //
 // This node flushes all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all its items. Other nodes also
 // drop their fail-safe values of the caches that this client has. What Invalidate says about ctx and errors applies.
@@ -86,6 +132,9 @@ func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 		return ErrClosed
 	}
 	defer c.node.End()
+	if !relay.IsDelivery(ctx) {
+		c.warnOfMistakenPrefix(prefix)
+	}
 	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
@@ -98,9 +147,10 @@ func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 // forgottenFor is how long Redis keeps the deletion markers of Forget, for nodes that are cut off meanwhile.
 const forgottenFor = 30 * 24 * time.Hour
 
-// Forget erases every copy of items, for example for a person who asks to be forgotten. That covers Redis, L1 on all nodes, and
-// their fail-safe values. Running loads and refreshes are not stored. The keys are those of Invalidate. Delete the data at its
-// source first, because the next read loads it again.
+// Forget erases every copy of the items with these Redis keys, prefix included: "user:42" for the item "42" under "user:".
+// Use it for a person who asks to be forgotten. It covers Redis, L1 on all nodes, and their fail-safe values. Running loads and
+// refreshes are not stored. Delete the data at its source first, because the next read loads it again.
+// What [Client.Invalidate] says about keys applies.
 //
 // When Forget returns nil, Redis holds nothing of the items, and no node returns them for longer than its Options.MaxStaleness.
 // Only a node that is cut off from Redis may still return a last good value. Once it reaches Redis again, it checks what was
@@ -112,6 +162,7 @@ const forgottenFor = 30 * 24 * time.Hour
 // FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of their tags, which stay in
 // Redis until they expire. To delete those, Forget scans all keys of each server.
 func (c *Client) Forget(ctx context.Context, keys ...string) error {
+	c.warnOfForeignKeys("Forget", keys)
 	err := c.invalidate(ctx, keys, forgottenFor)
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrInvalidKey) || c.options.withoutRedis() {
 		return err
@@ -145,7 +196,8 @@ func (c *Client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 // or may not survive. Config.Remove is not called. With RequireBus, all nodes also flush L1.
 //
 // Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how many keys it
-// removed, also with an error. Call it again to continue.
+// removed, also with an error. Call it again to continue. During an outage the error matches [ErrUnavailable].
+// The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix].
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	return c.core.clear(ctx, options)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
@@ -112,8 +113,11 @@ func (t *tagged) close(ctx context.Context) error {
 }
 
 func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
-	if err := t.index.InvalidateAll(ctx); err != nil || t.index.Redis == nil {
+	switch err := t.index.InvalidateAll(ctx); {
+	case t.index.Redis == nil || errors.Is(err, ErrClosed):
 		return 0, err
+	case err != nil:
+		return 0, t.items.writeFailure("clear", nil, node.Uncleared(ctx, err))
 	}
 	return t.items.clear(ctx, options)
 }
@@ -252,7 +256,7 @@ func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, opt
 func (t *tagged) put(
 	ctx context.Context, keys []string, values []erased.Value, options []WriteOption, do func([]string, []erased.Value, time.Duration) ([]error, error),
 ) ([]error, error) {
-	ttl, err := t.beforeWrite(options)
+	ttl, err := t.beforeWrite(options, keys...)
 	if err != nil {
 		return nil, err
 	}
@@ -274,7 +278,8 @@ func (t *tagged) put(
 }
 
 // beforeWrite returns the TTL override of the options, or why nothing can be written.
-func (t *tagged) beforeWrite(options []WriteOption) (time.Duration, error) {
+func (t *tagged) beforeWrite(options []WriteOption, keys ...string) (time.Duration, error) {
+	t.items.member.noteWrite(keys...)
 	ttl, err := ttlOverride(t.items.name(), options)
 	return ttl, cmp.Or(err, t.items.reads.Scope.Err())
 }
@@ -287,7 +292,7 @@ func (t *tagged) maxTTL(location string, value erased.Value, override time.Durat
 func (t *tagged) update(
 	ctx context.Context, key string, change write.Change, options []WriteOption,
 ) (value erased.Value, err error) {
-	ttl, err := t.beforeWrite(options)
+	ttl, err := t.beforeWrite(options, key)
 	if err != nil {
 		return value, err
 	}
@@ -312,7 +317,7 @@ func (t *tagged) update(
 }
 
 func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) error {
-	ttl, err := t.beforeWrite(options)
+	ttl, err := t.beforeWrite(options, key)
 	if err != nil {
 		return err
 	}
@@ -328,6 +333,7 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 
 // deleteAs names the operation in its error.
 func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
+	t.items.member.noteWrite(keys...)
 	failures, err := t.delete(ctx, keys)
 	return t.items.writeFailure(operation, err, failureOfKeys(keys, failures))
 }
@@ -373,7 +379,8 @@ func (t *tagged) erase(ctx context.Context, keys []string) error {
 		return len(location) > tags.LocationBytes && erased[tags.KeyOf(location)]
 	})
 	if err != nil {
-		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w", t.items.name(), err)
+		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w",
+			t.items.name(), node.Outage(ctx, err, "the scan has failed"))
 	}
 	return nil
 }

@@ -181,6 +181,8 @@ type mirror struct {
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table         // changed under mu
 
+	prefixWarned atomic.Bool // see notFound
+
 	node       *node.Node
 	member     node.Mirror
 	keys       keycodec.Space
@@ -259,6 +261,7 @@ func (m *mirror) open(ctx context.Context, client *nearcache.Client, config eras
 		return err
 	}
 	n.WarnOfAllKeys(config.Prefix, slog.String("mirror", config.Name))
+	n.WarnOfPattern(config.Prefix, slog.String("mirror", config.Name))
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
 	*m = mirror{
 		node: n, keys: keys, values: config.values,

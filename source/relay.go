@@ -117,7 +117,7 @@ func Start(outbox Outbox, target Target, options Options) (*Relay, error) {
 	if outbox == nil || target == nil || target == (*nearcache.Client)(nil) {
 		return nil, errors.New("source: Start: the outbox or the target is nil: pass the results of postgres.Open and nearcache.Open")
 	}
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(relay.Delivering(context.Background()))
 	r := &Relay{outbox: outbox, target: target, options: options, cancel: cancel, ended: make(chan struct{})}
 	if client := extension.RelayClientOf(target); client != nil {
 		r.member, r.router = client.Join(), newRouter(r, client)

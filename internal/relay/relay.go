@@ -99,3 +99,13 @@ type Status struct {
 	Unclaimed int
 	Problems  []string
 }
+
+type deliveryKey struct{}
+
+// Delivering marks the context of a relay. Its keys come from a database that other services share.
+func Delivering(ctx context.Context) context.Context {
+	return context.WithValue(ctx, deliveryKey{}, true)
+}
+
+// IsDelivery reports whether ctx derives from the result of Delivering.
+func IsDelivery(ctx context.Context) bool { return ctx.Value(deliveryKey{}) != nil }

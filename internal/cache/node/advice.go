@@ -1,22 +1,60 @@
 package node
 
+// This file logs calls that are probably mistakes. None is refused, because a program may mean it.
+// No line contains a key.
+
 import (
 	"context"
 	"log/slog"
 	"strings"
+	"sync/atomic"
+	"unicode"
 
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // AllKeys is documented in the root package.
 const AllKeys = "\x00all keys"
 
-// WarnOfAllKeys logs a prefix that begins with AllKeys. It is not refused, because programs may have stored data under it.
-// owner names the cache or the mirror.
+// WarnOfAllKeys logs a prefix that begins with AllKeys. owner names the cache or the mirror.
 func (n *Node) WarnOfAllKeys(prefix string, owner slog.Attr) {
 	if strings.HasPrefix(prefix, AllKeys) {
 		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: AllKeys is taken literally in Config.Prefix, so other programs' keys and deletions are missed: "+
 				"keep AllKeys in Options.Prefixes, and make one cache or mirror for each real prefix", owner)
 	}
+}
+
+// WarnOfPattern logs a configured prefix that looks like a pattern. owner names the cache, the mirror or the option.
+func (n *Node) WarnOfPattern(prefix string, owner slog.Attr) {
+	if keycodec.LooksLikePattern(prefix) {
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: a prefix is not a pattern, so its * matches only itself: give the literal beginning of the keys",
+			owner, slog.String("prefix", prefix))
+	}
+}
+
+// WarnOnce logs a message, unless this node has logged it before.
+func (n *Node) WarnOnce(message string) {
+	if _, repeated := n.warned.LoadOrStore(message, true); !repeated {
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message)
+	}
+}
+
+// WarnOfDoubledPrefix logs a key that begins with the prefix of its cache or mirror, unless warned is set. It then sets
+// warned. Hits must not call it.
+func (n *Node) WarnOfDoubledPrefix(key, prefix string, owner slog.Attr, warned *atomic.Bool) {
+	if strings.HasPrefix(key, prefix) && !warned.Load() && isDistinct(prefix) && warned.CompareAndSwap(false, true) {
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: a key begins with the prefix, which is then added a second time: pass keys without Config.Prefix",
+			owner, slog.String("prefix", prefix))
+	}
+}
+
+// isDistinct reports whether a prefix has a word and a separator. Keys begin with "u" or "/" by chance.
+func isDistinct(prefix string) bool {
+	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
+	isSeparator := func(r rune) bool { return !inWord(r) }
+	return strings.ContainsFunc(prefix, inWord) && strings.ContainsFunc(prefix, isSeparator)
 }

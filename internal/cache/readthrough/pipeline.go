@@ -94,7 +94,8 @@ type Hooks struct {
 	FailSafe  FailSafe
 	Refresher Refresher
 	Registry  Registry
-	Samplers  []Sampler // called while the flag Sampled is on
+	Samplers  []Sampler        // called while the flag Sampled is on
+	Missed    func(key string) // is told of each key that L1 does not answer; unlike Events, it may block
 }
 
 // Events receives what users can subscribe to. No method may block.
