@@ -234,7 +234,7 @@ func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
 		if m.Node.Servers.Capabilities().RegistersKeys {
 			m.Expiry.RefreshAhead = tags.RegisteredRenewal
 		}
-		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Refused: &m.refused}
+		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Batches: true, Detached: true, Refused: &m.refused}
 	}
 	if client.verifier != nil {
 		m.Samplers = append(m.Samplers, &audit.Verify{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})

@@ -59,20 +59,35 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 
 // Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
 func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ Loader) (pauses []time.Duration) {
-	return lists.Map(keys, func(key string) time.Duration {
-		if p.Scope.Err() != nil {
-			return 0
+	if p.Scope.Err() != nil {
+		return make([]time.Duration, len(keys))
+	}
+	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
+	p.run(inflight.Outside(ctx), plan{asksRedis: true, batch: len(keys) > 1}, trace.SpanContextFromContext(ctx), batch)
+	if ctx.Err() != nil { // the flights may still run
+		return make([]time.Duration, len(keys))
+	}
+	var due []int
+	for i, s := range batch {
+		o := &s.flight.Data.outcome
+		if o.err == nil && p.due(s.Key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, s.Key) == nil {
+			due = append(due, i)
 		}
-		o := p.runOne(inflight.Outside(ctx), plan{asksRedis: true}, key)
-		if o.err == nil && p.due(key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, key) == nil {
-			if extended, _ := p.Node.Remote.Touch(ctx, p.Keys.Full(key), p.Expiry.TTL); extended {
-				_ = p.Node.Remote.Announce(ctx, []string{p.Keys.Full(key)}) // it is queued after a failure
-				p.View.Invalidate(p.View.Key(key), localcache.Local)        // a bus does not bring a node its own announcement
-				return 0
-			}
+	}
+	pauses = slices.Repeat([]time.Duration{time.Hour}, len(keys))
+	full := lists.Map(lists.Pick(keys, due), p.Keys.Full)
+	var extended []string
+	for n, renewed := range p.Node.Remote.RenewGenerations(ctx, full, p.Expiry.TTL) {
+		if renewed {
+			extended = append(extended, full[n])
+			pauses[due[n]] = 0
+			p.View.Invalidate(batch[due[n]].Hash, localcache.Local) // a bus does not bring a node its own announcement
 		}
-		return time.Hour
-	})
+	}
+	if len(extended) > 0 {
+		_ = p.Node.Remote.Announce(ctx, extended) // it is queued after a failure
+	}
+	return pauses
 }
 
 // Reread reads items into L1 for no reader. Without loads, it only asks Redis.

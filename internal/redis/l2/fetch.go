@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -29,6 +30,8 @@ type Store struct {
 	Pending     Pending
 
 	Registrations Registrations
+
+	deniedRenewalLog ratelimit.Limit
 }
 
 // A Config holds the dependencies of a Store. Every field is required.

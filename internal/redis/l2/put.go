@@ -109,6 +109,24 @@ func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touch
 	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", optional: true, do: touch, late: func(error) {}})
 }
 
+// deniedRenewalLogGap is how often the log says that RenewGenerations lacks its permissions.
+const deniedRenewalLogGap = 10 * time.Minute
+
+// RenewGenerations is Touch for the generations of tags, in as few round trips as their number allows.
+func (r *Store) RenewGenerations(ctx context.Context, keys []string, ttl time.Duration) (renewed []bool) {
+	touch := func(redis rueidis.Client, i int) rueidis.Completed {
+		return redis.B().Eval().Script(lua.Touch).Numkeys(1).Key(keys[i]).Arg(ReservedPrefix, milliseconds(ttl)).Build()
+	}
+	return lists.Map(r.each(ctx, false, "PIPELINE EVAL", keys, touch), func(result rueidis.RedisResult) bool {
+		n, err := result.AsInt64()
+		if send.IsUnsupported(err) && r.deniedRenewalLog.Allow(deniedRenewalLogGap) {
+			r.Warn(ctx, "nearcache: tags cannot be renewed, so their items are loaded again every 30 days: "+
+				"grant the user +eval +getrange +pexpire", err)
+		}
+		return n == 1
+	})
+}
+
 // each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets the key's index.
 // With waitForPrimary, it waits while the address leads to no primary. Leases do not wait, because a load can go on without one.
 func (r *Store) each(ctx context.Context, waitForPrimary bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
