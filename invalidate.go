@@ -118,8 +118,8 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 	return items, indexes
 }
 
-// InvalidatePrefix deletes every Redis key that begins with prefix, and evicts it on all nodes. Use it after a table was
-// truncated or restored. It scans all keys of each server, so it takes time. The prefix is not a pattern:
+// InvalidatePrefix deletes every Redis key that begins with prefix, of any type and any program, and evicts it on all nodes.
+// Use it after a table was truncated or restored. It scans all keys of each server, so it takes time. The prefix is not a pattern:
 // "user:*" matches only keys that contain the *, and causes a warning.
 //
 // This node flushes all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all its items. Other nodes also
@@ -184,14 +184,14 @@ func (c *Client) Forget(ctx context.Context, keys ...string) error {
 // items changed, for example after an import. After it returns, with or without an error, no read on this node gets a value that
 // was fetched or loaded before.
 //
-// Redis keeps its items. To invalidate those on all nodes, delete them in Redis. The exception is a client without Redis
-// on a bus with nodes that have Redis: those delete all items of their caches that have a loader.
+// Redis keeps its items. To invalidate those on all nodes, delete them in Redis.
 //
 // The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also wraps [ErrPending],
 // and this node keeps trying.
 func (c *Client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 
-// Clear removes all items of the cache from Redis, and so from every node. It scans each server for the prefix and unlinks the
+// Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of any
+// type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the
 // keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written meanwhile may
 // or may not survive. Config.Remove is not called. With RequireBus, all nodes also flush L1.
 //
