@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -262,9 +263,13 @@ func (m *member) noteKey(key string) {
 //
 // A forgotten loader looks like an absent row. A cache without one may also be meant, so that is no warning.
 // The error cannot say it, because programs compare ErrNotFound with ==.
-func (m *member) noteMiss(key string) {
+func (m *member) noteMiss(key string, err error) {
 	m.noteKey(m.Keys.User(key))
-	if !m.entry.Supply.HasLoader() && !m.loaderNoted.Load() && m.loaderNoted.CompareAndSwap(false, true) {
+	if m.entry.Supply.HasLoader() || m.loaderNoted.Load() {
+		return
+	}
+	hasFoundNothing := errors.Is(err, ErrNotFound) && m.Counts.RemoteHits.Load() == 0
+	if hasFoundNothing && m.loaderNoted.CompareAndSwap(false, true) {
 		m.Node.Logger.Info("nearcache: a cache has no loader, so a key that Redis lacks is not found: "+
 			"set Config.Load unless the items come only from writes", slog.String("cache", m.Keys.Cache))
 	}

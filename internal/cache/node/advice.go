@@ -48,7 +48,7 @@ func (n *Node) WarnOfDoubledPrefix(key, prefix string, owner slog.Attr, warned *
 	if strings.HasPrefix(key, prefix) && !warned.Load() && isDistinct(prefix) && warned.CompareAndSwap(false, true) {
 		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: a key begins with the prefix, which is then added a second time: pass keys without Config.Prefix",
-			owner, slog.String("prefix", prefix))
+			owner)
 	}
 }
 

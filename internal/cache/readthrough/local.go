@@ -102,9 +102,6 @@ func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []slot) (
 			s.setAnswer(Result{Err: background.Cause(ctx)})
 		default:
 			p.Events.Miss(s.Key)
-			if p.Missed != nil {
-				p.Missed(s.Key)
-			}
 			missing++
 		}
 		if pl.inputs != nil && (s.answer.Stale || errs.Failure(s.answer.Err) != nil) {

@@ -128,5 +128,6 @@ func (p *Pipeline) readMany(ctx context.Context, pl plan, q Query, batch []slot)
 		p.warm(ctx, pl, span.SpanContext(), batch)
 	}
 	p.reportStale(span, batch)
+	p.reportMisses(batch)
 	span.End(firstFailure(batch))
 }

@@ -94,8 +94,10 @@ type Hooks struct {
 	FailSafe  FailSafe
 	Refresher Refresher
 	Registry  Registry
-	Samplers  []Sampler        // called while the flag Sampled is on
-	Missed    func(key string) // is told of each key that L1 does not answer; unlike Events, it may block
+	Samplers  []Sampler // called while the flag Sampled is on
+
+	// Missed is told of each key that L1 did not answer, with the error of its read. It runs on the reader's goroutine.
+	Missed func(key string, err error)
 }
 
 // Events receives what users can subscribe to. No method may block.

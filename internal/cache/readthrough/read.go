@@ -93,6 +93,7 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 		p.runSlot(ctx, &pl, span.SpanContext(), s)
 		p.serveStale(ctx, &pl, q, batch[:])
 		p.reportStale(span, batch[:])
+		p.reportMisses(batch[:])
 		span.End(errs.Failure(s.answer.Err))
 	} else if s.answer.Stale {
 		p.reportStaleHits(ctx, batch[:])
@@ -101,6 +102,15 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 		s.answer.Err = p.handOut(ctx, q, s.answer.Err)
 	}
 	return s.answer
+}
+
+// reportMisses passes the misses of an answered batch to the hook Missed.
+func (p *Pipeline) reportMisses(batch []slot) {
+	for i := range batch {
+		if s := &batch[i]; s.Result != localcache.Hit && p.Missed != nil {
+			p.Missed(s.Key, s.answer.Err)
+		}
+	}
 }
 
 // handOut returns the error of one key for its reader. A loader may pass any such error on, and its own cache may take that for an absence.
