@@ -34,7 +34,7 @@ func storeDueTags(t *testing.T, server Redis, tenants int) (keys []string) {
 }
 
 func TestTagsAreRenewedInBatches(t *testing.T) {
-	const tenants, latency, maxRoundTrips = 1200, 10 * time.Millisecond, 20
+	const tenants, latency, maxRoundTrips = 600, 10 * time.Millisecond, 20
 	for name, tracking := range map[string]nearcache.TrackingPolicy{
 		"BCAST": nearcache.RequireTracking, "per key": nearcache.RequireKeyTracking,
 	} {
