@@ -7,8 +7,9 @@
 // with the process. So use it only for a service that runs as one process. Several processes need Redis, or
 // nearcache.Options.Bus without a store.
 //
-// Beside a bus, the store deletes the items that other nodes announce, if their cache has a loader. It keeps old values
-// while the bus is late, after a lost message, and after another node's Clear or InvalidatePrefix. So Open logs a warning.
+// A store beside a bus needs nearcache.RequireBus or Degrade. It deletes the items that other nodes announce, if their
+// cache has a loader. It keeps old values while the bus is late, after a lost message, and after another node's Clear or
+// InvalidatePrefix. So Open logs a warning.
 //
 // Every nearcache.Config behaves as with Redis, and so do tags, mirrors and derived values. The store knows only the
 // string commands and scripts that those need. It answers other commands of a drop-in client with an error.

@@ -213,9 +213,10 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
 		switch {
-		case err != nil && w.Supply.HasLoader(): // the value may still arrive
+		case !w.Supply.Configured: // Redis may hold the only copy
+		case err != nil: // the value may still arrive
 			w.Redis.QueueDelete(full)
-		case err == nil && w.Supply.Configured: // the value may have undone that caller's next write
+		default: // the value may have undone that caller's next write
 			_ = w.delete(context.Background(), full) // it is queued after a failure
 		}
 	})
@@ -229,21 +230,29 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 
 func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	var failures Failures
-	left := ctx.Done()
+	left := ctx.Done() // the write must not use ctx after its caller has left
+	hasLeft := func() bool {
+		select {
+		case <-left:
+			return true
+		default:
+			return false
+		}
+	}
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.PutMany(lasting, full, settings)
-		for i, err := range failures {
-			failures[i] = w.dropUnwritten(lasting, full[i], err)
+		if !hasLeft() || w.Supply.Configured { // otherwise Redis may hold the only copies
+			for i, err := range failures {
+				failures[i] = w.dropUnwritten(lasting, full[i], err)
+			}
+			w.deleteAfterBreak(lasting, full, failures)
 		}
-		w.deleteAfterBreak(lasting, full, failures)
-		select {
-		case <-left: // readers may have fetched the old values since
+		if hasLeft() { // readers may have fetched the old values since
 			if w.Supply.Configured { // the values may have undone the caller's next write
 				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // it is queued after a failure
 			}
 			w.Node.Overwritten(full...)
 			_ = w.Node.Announce(lasting, full) // it is queued after a failure
-		default:
 		}
 		return nil
 	}); err != nil {

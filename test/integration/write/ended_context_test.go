@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 func endedContext(t *testing.T) context.Context {
@@ -134,4 +135,30 @@ func TestEndedWriteThroughKeepsItsItem(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantStored(t, server, "old")
 	})
+}
+
+// Redis executes the write after its caller has left, and the reply never arrives.
+func TestAbandonedWriteWithoutAReplyKeepsTheOnlyCopy(t *testing.T) {
+	t.Parallel()
+	type cache = *nearcache.Cache[string]
+	for name, write := range map[string]func(context.Context, cache) error{
+		"Set":     func(ctx context.Context, c cache) error { return c.Set(ctx, "k", "late") },
+		"SetMany": func(ctx context.Context, c cache) error { return c.SetMany(ctx, map[string]string{"k": "late"}) },
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			carts := StringCache(t, Open(t, OptionsFor(server)), nil)
+			_, err := carts.GetFunc(t.Context(), "k", Always("empty"))
+			Check(t, err)
+			Check(t, write(t.Context(), carts)) // it opens the connection
+			server.Do(t, "SET", Prefix+"k", "old")
+
+			server.DelayReplies(time.Minute)
+			_ = leaveAfter(t, 50*time.Millisecond, func(ctx context.Context) error { return write(ctx, carts) })
+			server.DelayReplies(0)
+			server.Cut(memoryredis.Data)
+			time.Sleep(time.Minute)
+			wantStored(t, server, "late")
+		})
+	}
 }
