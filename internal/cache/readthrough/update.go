@@ -82,7 +82,8 @@ func (p *Pipeline) ForStore(
 			}
 			caughtUp = localcache.Now().Add(commits.Next())
 		}
-		if !loaded && p.Codec.KeepsAll(held.Data) {
+		rounded := !loaded && exists && p.Codec.Rounds(value, held.Data)
+		if !loaded && !rounded && p.Codec.KeepsAll(held.Data) {
 			return value, exists, held, nil
 		}
 		if err := p.awaitSource(ctx, caughtUp); err != nil {
@@ -106,7 +107,7 @@ func (p *Pipeline) undamaged(ctx context.Context, key string) (value erased.Valu
 	if !exists {
 		return value, false, held, err
 	}
-	if part := p.Codec.Damage(value); part != "" {
+	if part := p.Codec.Damage(value, held.Data); part != "" {
 		err = fmt.Errorf("%w: cache %q: update: the codec loses %s, so Config.Store could erase it: "+
 			"set Config.Load, or a Config.Codec that keeps it", errs.ErrInvalidValue, p.Keys.Cache, part)
 	}

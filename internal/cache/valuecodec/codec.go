@@ -99,11 +99,16 @@ func (c *Codec) TooLarge(data []byte) bool {
 	if c.MaxBytes == 0 {
 		return false
 	}
+	return len(c.own(data)) > c.MaxBytes
+}
+
+// own returns the cache's own version of what Redis holds, or nil.
+func (c *Codec) own(data []byte) []byte {
 	own, ok := c.typed(data)
 	if !ok {
 		own, _ = ofVersion(data, c.Version)
 	}
-	return len(own) > c.MaxBytes
+	return own
 }
 
 // encode also returns the data if the error only says that they cannot be stored.

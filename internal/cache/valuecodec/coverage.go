@@ -202,8 +202,8 @@ func (c *Codec) KeepsAll(data []byte) bool {
 	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
 }
 
-// Damage names a part of a decoded value that the codec is known to have lost, or returns "".
-func (c *Codec) Damage(decoded erased.Value) string {
+// Damage names a part that the codec is known to have lost of a value decoded from stored, or returns "".
+func (c *Codec) Damage(decoded erased.Value, stored []byte) string {
 	if lost := c.fidelity.lost.Load(); lost != nil {
 		return *lost
 	}
@@ -216,6 +216,9 @@ func (c *Codec) Damage(decoded erased.Value) string {
 	}
 	if gaps.dynamic != "" && gaps.ownMethods == "" && anyWritten(decoded.Reflect(), rounded) {
 		return "a large number in " + gaps.dynamic
+	}
+	if c.Rounds(decoded, stored) {
+		return "the last digits of a large number"
 	}
 	return gaps.omitted
 }
