@@ -7,6 +7,7 @@ import (
 	"net"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -30,12 +31,15 @@ func Redact(t reflect.Type, err error) error {
 }
 
 // RedactMismatches is Redact for an error of other code, such as a loader, whose quotes may name a table or a host.
-// It changes only the text of each json.UnmarshalTypeError in err.
+// It changes only the text of each json.UnmarshalTypeError in err, and of each error of encoding/json/v2.
 func RedactMismatches(err error) error {
 	text := fmt.Sprint(err)
 	walk(err, func(part error) {
 		if mismatch, ok := part.(*json.UnmarshalTypeError); ok { //nolint:errorlint // walk unwraps
 			text = redactMismatch(nil, text, mismatch)
+		}
+		if slices.Contains(v2Errors, reflect.TypeOf(part)) {
+			text = strings.ReplaceAll(text, fmt.Sprint(part), Redact(nil, part).Error())
 		}
 	})
 	return withText(err, text)

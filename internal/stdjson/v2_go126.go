@@ -6,6 +6,7 @@ package stdjson
 
 import (
 	"encoding"
+	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"reflect"
 )
@@ -18,3 +19,6 @@ var (
 	v2MarshalText   = Methods{reflect.TypeFor[encoding.TextAppender]()}
 	v2UnmarshalJSON = Methods{reflect.TypeFor[json.UnmarshalerFrom]()}
 )
+
+// v2Errors are the errors of encoding/json/v2 that show map keys and values.
+var v2Errors = []reflect.Type{reflect.TypeFor[*json.SemanticError](), reflect.TypeFor[*jsontext.SyntacticError]()}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
+	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
@@ -156,4 +157,40 @@ func TestErrorsOfJSONV2HaveNoData(t *testing.T) {
 		}})
 		wantNoData(t, errorOf(cache.Get(t.Context(), "1")), "int8")
 	})
+}
+
+type optionV2[T any] struct{ Content T }
+
+func (o optionV2[T]) MarshalJSONTo(e *jsontext.Encoder) error {
+	return jsonv2.MarshalEncode(e, o.Content)
+}
+
+func (o *optionV2[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return jsonv2.UnmarshalDecode(d, &o.Content)
+}
+
+func TestUpdateRefusesRoundingByTheMethodsOfGo127(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		type row struct{ V optionV2[map[string]any] }
+		wantRoundingRefused[row](t, `{"V":{"id":9007199254740993}}`)
+		wantSaved[row](t, `{"V":{"id":9007199254740991}}`, "9007199254740991")
+	})
+}
+
+func TestALoadersErrorOfJSONV2IsLoggedWithoutData(t *testing.T) {
+	for input, cause := range map[string]string{
+		`{"secret":"x"}`:          "int8",
+		`{"secret":987654}`:       "int8",
+		`{"secret":1,"secret":2}`: "duplicate",
+		`{"secret":§}`:            "invalid character",
+	} {
+		t.Run(cause, func(t *testing.T) {
+			log := defaultLog(t, "", func() error {
+				return fmt.Errorf(`table "teams": %w`, jsonv2.Unmarshal([]byte(input), new(map[string]int8)))
+			})
+			if hasData(log) || !strings.Contains(log, "teams") || !strings.Contains(log, cause) {
+				t.Errorf("the log is:\n%s", log)
+			}
+		})
+	}
 }
