@@ -78,13 +78,13 @@ func (r *Request) Lasts(keys KeySet) bool {
 			return false
 		}
 	}
-	return !r.keys.scoped.Load() && !r.lacksCopy()
+	return !r.Scoped() && !r.lacksCopy()
 }
 
-// Obstacles returns those of some keys under which the request has a transaction or a connection, and those under
+// Obstacles returns the learned keys under which the request has a transaction or a connection, and those under
 // which it has a map or a slice that ends with its call.
-func (r *Request) Obstacles(keys KeySet) (connections, containers []any) {
-	for _, key := range r.keys.in(keys) {
+func (r *Request) Obstacles() (connections, containers []any) {
+	for _, key := range r.keys.read.all() {
 		switch of := r.peek(key).kind; {
 		case of.isConnection():
 			connections = append(connections, key)

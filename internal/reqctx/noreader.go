@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
@@ -19,7 +18,7 @@ type Readers struct {
 
 	mu      sync.Mutex
 	carried map[any]kind // withheld, for each key under which a reader had a value
-	logs    atomic.Bool  // one of those values was a logger
+	loggers keyList      // those of the keys under which the value was a logger
 }
 
 // Coverage says which keys Observe has checked in a reader's context: so many of the learned ones, or every key.
@@ -55,7 +54,7 @@ func (r *Readers) note(key any, of kind) bool {
 		return of == incidental
 	}
 	if of == logger {
-		r.logs.Store(true)
+		r.loggers.add(key)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,9 +97,14 @@ func (n NoReader) Lacks() (lacks bool, carried []any) {
 	case keys.scoped.Load():
 		return true, nil
 	}
-	// A nil logger could end the process on a goroutine of the loader. So a reader's load must first show the lookups.
-	lacks = !keys.loaded.Load() && (n.Readers.logs.Load() || n.Observed != everyKey)
-	for _, key := range keys.in(keys.expected()) {
+	// A nil logger could end the process on a goroutine of the loader. So a reader's load must first show the lookups,
+	// and one lookup of a logger counts for good.
+	loggers := n.Readers.loggers.all()
+	lacks = !keys.loaded.Load() && (len(loggers) > 0 || n.Observed != everyKey)
+	for i, key := range keys.read.all() {
+		if keys.expected()&keyAt(i) == 0 && !slices.Contains(loggers, key) {
+			continue
+		}
 		of := n.peek(key).kind
 		lacks = lacks || of.isMissing()
 		if of == withheld {

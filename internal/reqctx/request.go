@@ -82,7 +82,12 @@ func (r *Request) release() (holders []*Load) {
 }
 
 // Value returns nil in place of a value that ends with the request. Only a Load can take such a value.
-func (r *Request) Value(key any) any { return r.peek(key).lasting() }
+func (r *Request) Value(key any) any {
+	if v := r.peek(key); v.kind <= container {
+		return v.data
+	}
+	return nil
+}
 
 // find returns a value, or else the enclosing load that has it.
 func (r *Request) find(key any) (value, *Load) {
@@ -180,7 +185,8 @@ func (r *Request) Scoped() bool {
 			return true
 		}
 	}
-	return r.keys.scoped.Load()
+	// A batch in the background would get nil for a container, and the loader might panic.
+	return r.keys.scoped.Load() || r.forBatch && r.mayUse(func(k kind) bool { return k == container })
 }
 
 // needsCaller reports whether a load that begins after the call would probably lack a value.
@@ -217,10 +223,13 @@ func (r *Request) UsesConnection() bool {
 }
 
 // HoldsConnection reports whether the request's loads may use its own transaction or connection.
-// Until the cache's first load has returned, any such value in the context counts.
-func (r *Request) HoldsConnection() bool {
-	return r.UsesConnection() || !r.keys.loaded.Load() && r.anyOutward(func(r *Request) bool {
-		return slices.ContainsFunc(r.copies, func(e entry) bool { return e.value.kind.isConnection() })
+func (r *Request) HoldsConnection() bool { return r.mayUse(kind.isConnection) }
+
+// mayUse reports whether any load has looked up such a value. Before the first load, all of the context's values count.
+func (r *Request) mayUse(is func(kind) bool) bool {
+	wasUsed := slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return is(r.peek(key).kind) })
+	return wasUsed || !r.keys.loaded.Load() && r.anyOutward(func(caller *Request) bool {
+		return slices.ContainsFunc(caller.copies, func(e entry) bool { return is(e.value.forLoad(r.forBatch).kind) })
 	})
 }
 

@@ -12,14 +12,6 @@ type value struct {
 	kind kind
 }
 
-// lasting returns the data if they stay valid after the request, and otherwise nil.
-func (v value) lasting() any {
-	if v.kind > container {
-		return nil
-	}
-	return v.data
-}
-
 func isComparable(data any) bool {
 	t := reflect.TypeOf(data)
 	if t == nil || !t.Comparable() {

@@ -84,7 +84,7 @@ func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, l
 		how.group, ok = request.Group(keys)
 	}
 	if !ok {
-		a.Advisor.stoppedRefreshes(request.Obstacles(keys))
+		a.Advisor.stoppedRefreshes(request.Obstacles())
 		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
 	}

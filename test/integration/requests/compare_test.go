@@ -218,9 +218,13 @@ func TestBatchWithAContainerStaysInsideItsCall(t *testing.T) {
 				if strings.HasSuffix(variant, "gives up") {
 					timeout, want = patience, "old"
 				}
-				for range 2 { // a new node first learns that the loader reads the container
+				for range 2 {
 					w.read(cache, "k", "new", timeout)
 					time.Sleep(7 * time.Second)
+				}
+				if variant == "new node" { // only its second refresh knows that the loader reads the container, and warns
+					time.Sleep(25 * time.Second)
+					w.read(cache, "k", "new", timeout)
 				}
 				stored, _ := Stored(t, server, Prefix+"k")
 				if stored != `"`+want+`"` || strings.Count(logs.String(), namesTheField) != 1 {
