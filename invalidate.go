@@ -37,17 +37,21 @@ func (c *cache) invalidate(ctx context.Context, keys []string) error {
 // A key outside Options.Prefixes is deleted too, but the first one causes a warning, because it may lack its prefix.
 func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
 	if !relay.IsDelivery(ctx) {
-		c.warnOfForeignKeys("Client.Invalidate", keys)
+		c.warnOfMistakenKeys("Client.Invalidate", keys)
 	}
 	return c.invalidate(ctx, keys, 0)
 }
 
-// warnOfForeignKeys logs that a call for Redis keys has probably got the key of an item.
-func (c *Client) warnOfForeignKeys(call string, keys []string) {
+// warnOfMistakenKeys logs that a call for Redis keys has probably got the key of an item, or a pattern.
+func (c *Client) warnOfMistakenKeys(call string, keys []string) {
 	isForeign := func(key string) bool { return key != "" && !c.isUnderPrefix(key) }
 	if slices.ContainsFunc(keys, isForeign) {
 		c.node.WarnOnce("nearcache: a key of " + call + " is under none of the prefixes, so it names no cached item: " +
 			`pass the Redis key, which begins with the cache's prefix`)
+	}
+	if slices.ContainsFunc(keys, keycodec.LooksLikePattern) {
+		c.node.WarnOnce("nearcache: a key of " + call + " is not a pattern, so its * matches only itself: " +
+			"name each key, or use InvalidatePrefix")
 	}
 }
 
@@ -162,7 +166,7 @@ const forgottenFor = 30 * 24 * time.Hour
 // FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of their tags, which stay in
 // Redis until they expire. To delete those, Forget scans all keys of each server.
 func (c *Client) Forget(ctx context.Context, keys ...string) error {
-	c.warnOfForeignKeys("Forget", keys)
+	c.warnOfMistakenKeys("Forget", keys)
 	err := c.invalidate(ctx, keys, forgottenFor)
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrInvalidKey) || c.options.withoutRedis() {
 		return err

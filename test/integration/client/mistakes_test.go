@@ -82,6 +82,20 @@ func TestRedisKeyOutsideThePrefixesIsLoggedOnce(t *testing.T) {
 	}
 }
 
+func TestPatternAsRedisKeyIsLogged(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, server, logs := openLogged(t, nil)
+		Check(t, client.Forget(t.Context(), Prefix+"a*b"))
+		wantWarnings(t, logs)
+		server.Do(t, "SET", Prefix+"*", "meant literally")
+		Check(t, client.Forget(t.Context(), Prefix+"*"))
+		wantWarnings(t, logs, "a key of Forget is not a pattern")
+		if value, ok := Stored(t, server, Prefix+"*"); ok {
+			t.Errorf("Redis holds %q", value)
+		}
+	})
+}
+
 // The guess is wrong here: the program means another program's key.
 func TestRedisKeyOutsideThePrefixesIsStillDeleted(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
