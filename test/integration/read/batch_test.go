@@ -179,7 +179,7 @@ func TestLoadManyOnceInTheFleet(t *testing.T) {
 				if (node+reader)%2 == 0 {
 					slices.Reverse(mine)
 				}
-				items, err := cache.GetMany(t.Context(), mine)
+				items, err := cache.GetMany(Bounded(t), mine)
 				if err != nil || len(items) != keys {
 					t.Errorf("%d items, %v", len(items), err)
 				}

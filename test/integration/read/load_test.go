@@ -59,7 +59,7 @@ func TestLoadOnceForAllReadersOfAFleet(t *testing.T) {
 		})
 		for range readers {
 			working.Go(func() {
-				if value, err := cache.Get(t.Context(), "k"); value != "loaded" || err != nil {
+				if value, err := cache.Get(Bounded(t), "k"); value != "loaded" || err != nil {
 					t.Errorf("%q, %v", value, err)
 				}
 			})
@@ -101,7 +101,7 @@ func TestLoadOnceForNodesThatComeTogether(t *testing.T) {
 		}
 		return args, true
 	})
-	first, second := Reading(t.Context(), caches[0], "k"), Reading(t.Context(), caches[1], "k")
+	first, second := Reading(Bounded(t), caches[0], "k"), Reading(Bounded(t), caches[1], "k")
 	for _, answers := range []<-chan Answer{first, second} {
 		if a := Receive(t, "a read ends", answers); a.Value != "load 1" || a.Err != nil {
 			t.Errorf("%+v", a)
@@ -152,7 +152,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		server, stop, holder, waiter, waiting, _ := start(t)
 		first := Reading(t.Context(), holder, "k")
 		Receive(t, "the loader runs", stop.Reached)
-		second := Reading(t.Context(), waiter, "k")
+		second := Reading(Bounded(t), waiter, "k")
 		Eventually(t, "the other node waits", func() bool { return StatsOf(waiting).LeaseWaits > 0 })
 		server.Do(t, "SET", Prefix+"k", "written")
 		if a := Receive(t, "the waiting read ends while the loader still runs", second); a.Value != "written" || a.Err != nil {
@@ -172,7 +172,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		server, stop, holder, waiter, waiting, loads := start(t)
 		first := Reading(t.Context(), holder, "k")
 		Receive(t, "the loader runs", stop.Reached)
-		second := Reading(t.Context(), waiter, "k")
+		second := Reading(Bounded(t), waiter, "k")
 		Eventually(t, "the other node waits", func() bool { return StatsOf(waiting).LeaseWaits > 0 })
 		server.Do(t, "DEL", Prefix+"k")
 		if a := Receive(t, "the other node loads", second); a.Value != "loaded k" || a.Err != nil || loads.Load() != 1 {
@@ -193,7 +193,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		waiter := StringCache(t, waiting, func(context.Context, string) (string, error) { return "loaded twice", nil })
 		first := Reading(t.Context(), holder, "k")
 		Receive(t, "the loader runs", stop.Reached)
-		second := Reading(t.Context(), waiter, "k")
+		second := Reading(Bounded(t), waiter, "k")
 		Eventually(t, "the other node waits", func() bool { return StatsOf(waiting).LeaseWaits > 0 })
 		proxy.RefuseLinks(true)
 		AwaitDown(t, waiting)
