@@ -39,7 +39,10 @@ func (h *history) mayBeTainted(m *computation) bool {
 	// If one tag is stale and another cannot be read, the loader answers. The item is then not marked as stale.
 	staleTag := h.of(m.key.Cache).tagged && h.options.StaleLimit > 0 &&
 		h.affected(m.node, m.began.at, m.ended.at, with(dataStalls, cut)...)
-	return inherits || staleTag || h.degraded() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
+	readsStale := slices.ContainsFunc(h.calls, func(c *call) bool { // m.input is only one side of a diamond
+		return c.within == m && slices.ContainsFunc(c.reads, func(r *read) bool { return r.stale })
+	})
+	return inherits || readsStale || staleTag || h.degraded() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
 		// An absence is stale if its loader has read a stale value, but a read does not report that.
 		return h.of(m.key.Cache).mayBeStale(r) || !r.found && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
 			return l.node == r.node && l.staleInput && h.mayShare(r, l)

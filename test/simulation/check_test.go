@@ -300,6 +300,16 @@ var nearMisses = []struct {
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
 		func(h *history, _ []*read) { h.computations[0].ended = never },
 	}},
+	{"no input of a diamond is stale", "one computation per key", derivedReader, mutant{
+		staleSideOfADiamond,
+		func(h *history, _ []*read) {
+			for _, c := range h.calls {
+				for _, r := range c.reads {
+					r.stale = false
+				}
+			}
+		},
+	}},
 	{"a private computation has overtaken nothing", "one computation per key", derivedReader, mutant{
 		scenario{options: []string{"derived"}, steps: []step{
 			{do: get, key: absentKey, level: 2},

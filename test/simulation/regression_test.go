@@ -8,8 +8,19 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
+// In staleSideOfADiamond, a fresh read computes again beside another reader, because its second input was stale.
+var staleSideOfADiamond = scenario{options: []string{"ServeStale", "derived"}, steps: []step{
+	{do: getItem, level: 2, side: 1},
+	{after: 20 * ms, do: getItem, level: 2, side: 1},
+	{do: delayPushes, lasts: 1500 * ms},
+	{after: 60 * ms, do: untrack, lasts: 1500 * ms},
+	{do: getItem, level: 2, side: 2, bound: fresh},
+	{do: getItem, level: 2, side: 2},
+}}
+
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"the second input of a diamond is stale": staleSideOfADiamond,
 	"a nested read overtakes a delayed computation": {options: []string{"RequireBus without Redis", "MaxStaleness 400ms", "RemoteTimeout 200ms", "FailReads", "MaxAge 1s", "NegativeTTL", "LocalTTL", "Codec", "derived"}, steps: []step{
 		{after: 20 * ms, do: getItem, level: 3, side: 1, repeat: 2, every: 100 * ms},
 		{after: 300 * ms, do: cutBus, lasts: 1500 * ms},
