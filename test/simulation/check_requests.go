@@ -51,10 +51,20 @@ func (h *history) mayLoadForTransaction(l *load, i item) bool {
 	if slices.ContainsFunc(l.transaction.reads, meetsLoad) {
 		return true
 	}
-	return slices.ContainsFunc(t.reads, func(r *read) bool { return r.call != l.caller && r.overlaps(from, to) }) ||
+	meets := func(r *read) bool { return r.call != l.caller && (r.overlaps(from, to) || h.leftQueued(r, l)) }
+	return slices.ContainsFunc(t.reads, meets) ||
 		slices.ContainsFunc(t.loads, func(other *load) bool {
 			return other != l && other.overlaps(from, to+h.margin())
 		})
+}
+
+// leftQueued reports whether a read has left its key in a queue that has not moved until a load began.
+func (h *history) leftQueued(r *read, l *load) bool {
+	holdsQueue := func(other *load) bool {
+		sameQueue := other.node == r.node && other.cache == r.cache && other.caller == r.call
+		return sameQueue && other.began.before(r.ended) && l.wanted() <= other.ended.at
+	}
+	return r.left && r.node == l.node && r.ended.before(l.began) && slices.ContainsFunc(h.loads, holdsQueue)
 }
 
 // checkTransaction judges the queries on the transaction of a read, and the time that the read spent without one.

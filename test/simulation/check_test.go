@@ -368,6 +368,9 @@ var nearMisses = []struct {
 		}},
 		loadAgain(1),
 	}},
+	{"the queue has moved before the transaction", "one load per key", cacheReader, mutant{
+		queuedBehindAnOrphan, func(h *history, _ []*read) { h.loads[1].ended.at -= 300 * ms },
+	}},
 	{"a transaction that has met nobody", "one load per key", cacheReader, mutant{
 		scenario{[]string{"transaction"}, []step{{do: get, inTransaction: true}, {after: 200 * ms, do: get}}},
 		loadAgain(1),

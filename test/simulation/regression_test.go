@@ -18,9 +18,19 @@ var staleSideOfADiamond = scenario{options: []string{"ServeStale", "derived"}, s
 	{do: getItem, level: 2, side: 2},
 }}
 
+// In queuedBehindAnOrphan, a reader in a transaction makes its own query, because its key waits in a queue.
+var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurrentLoads", "transaction"}, steps: []step{
+	{do: getItem, key: 12},
+	{after: 300 * ms, do: crawlSource, lasts: 15 * ms},
+	{do: getMany, keys: 4, deadline: 100 * ms},
+	{after: 310 * ms, do: getItem, key: 1, inTransaction: true},
+	{after: 300 * ms, do: getItem, key: 1},
+}}
+
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
-	"the second input of a diamond is stale": staleSideOfADiamond,
+	"the second input of a diamond is stale":                      staleSideOfADiamond,
+	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
 	"a nested read overtakes a delayed computation": {options: []string{"RequireBus without Redis", "MaxStaleness 400ms", "RemoteTimeout 200ms", "FailReads", "MaxAge 1s", "NegativeTTL", "LocalTTL", "Codec", "derived"}, steps: []step{
 		{after: 20 * ms, do: getItem, level: 3, side: 1, repeat: 2, every: 100 * ms},
 		{after: 300 * ms, do: cutBus, lasts: 1500 * ms},
