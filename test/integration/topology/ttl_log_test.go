@@ -26,7 +26,7 @@ func TestDeleteBesideAStalledTTLLog(t *testing.T) {
 	Check(t, err)
 	log := l2.CompanionKey(prefix+l2.GoneSuffix+l2.EveryKey, l2.ReservedPrefix+"ttls")
 	ownerOf := func(full string) *redistest.Server {
-		owner, err := n.Owner(t.Context(), int(tracking.Slot(full)))
+		owner, err := n.Owner(t.Context(), tracking.Slot(full))
 		Check(t, err)
 		return owner
 	}
