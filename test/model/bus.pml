@@ -1,6 +1,6 @@
 /*
  * The staleness bound over a bus: one key, other nodes that write and announce it, a broker that orders the topic, and one node with RequireBus.
- * See docs/coherence.md.
+ * See docs/design/coherence.md.
  *
  * A write counts once the library has acknowledged it, so an instant is the newest version acknowledged by then. The store is Redis or the source.
  *

@@ -1,5 +1,5 @@
 /*
- * One key that Redis holds, and the readers of one node: monotonic reads while fetches overlap, as docs/coherence.md describes them
+ * One key that Redis holds, and the readers of one node: monotonic reads while fetches overlap, as docs/design/coherence.md describes them
  * under "Shared fetches". Requests and replies overtake each other, and pushes are late. A value is the number of writes that produced it.
  *
  * The macros that take away one precaution each are listed in test/model/check, with the property that then fails.

@@ -1,5 +1,5 @@
 /*
- * One key, one server, and one node with RequireKeyTracking. See "Per-key tracking" in docs/coherence.md.
+ * One key, one server, and one node with RequireKeyTracking. See "Per-key tracking" in docs/design/coherence.md.
  *
  * A read on the tracking connection registers the key. The next write is pushed, and ends the registration. Heartbeats and
  * fills are single steps here, because protocol.pml checks their parts. Values and instants count writes, as they do there.

@@ -1,6 +1,6 @@
 /*
  * One key that Redis does not hold, its source, two nodes that load it, and a writer: who may load, and where the result may go,
- * as docs/coherence.md describes it. The source's value is the number of writes to it. The writer changes the source, then deletes the
+ * as docs/design/coherence.md describes it. The source's value is the number of writes to it. The writer changes the source, then deletes the
  * key or sets it to the new value, and the write is acknowledged with that.
  *
  * What L1 does with a value is the matter of protocol.pml, and so are pushes that are late. Of it there is only this here: a reader may

@@ -1,5 +1,5 @@
 /*
- * One key, one server, one node: pushes, heartbeat, fence, fill, read, shared fetch and own write, as docs/coherence.md
+ * One key, one server, one node: pushes, heartbeat, fence, fill, read, shared fetch and own write, as docs/design/coherence.md
  * describes them. What runs on a goroutine, a connection or a queue of its own is a process or a channel of its own here, and
  * every access to what they share is a step of its own; the checker tries every order.
  *

@@ -1,6 +1,6 @@
 /*
  * A link to a replica, and beats: how a node learns how far behind its primary the link is. One key, two servers that are the
- * primary in turn, one replica, one node, and up to two writers of beats. See docs/coherence.md.
+ * primary in turn, one replica, one node, and up to two writers of beats. See docs/design/coherence.md.
  *
  * As in protocol.pml, an instant is the number of writes executed by then, and so is a value. What L1 does with tokens is shown
  * there: here a value is read and kept in one step. The clock of each writer of beats is off by another amount.

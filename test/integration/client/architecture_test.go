@@ -20,17 +20,17 @@ const (
 	module = "github.com/go-nearcache/nearcache"
 )
 
-// docs/architecture.md names files, and every one of them exists.
+// docs/design/architecture.md names files, and every one of them exists.
 func TestArchitectureNamesFilesThatExist(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(root + "/docs/architecture.md")
+	page, err := os.ReadFile(root + "/docs/design/architecture.md")
 	Check(t, err)
 	named := 0
 	exists := func(path string) {
 		t.Helper()
 		named++
 		if _, err := os.Stat(filepath.Join(root, path)); err != nil {
-			t.Errorf("docs/architecture.md names %s: %v", path, err)
+			t.Errorf("docs/design/architecture.md names %s: %v", path, err)
 		}
 	}
 	for _, code := range regexp.MustCompile("`([\\w/.-]+\\.go)`").FindAllStringSubmatch(string(page), -1) {
@@ -44,10 +44,10 @@ func TestArchitectureNamesFilesThatExist(t *testing.T) {
 	}
 }
 
-// A package imports only from the lower rows of the diagram in docs/architecture.md, which lists every package of the product.
+// A package imports only from the lower rows of the diagram in docs/design/architecture.md, which lists every package of the product.
 func TestImportsPointDown(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(root + "/docs/architecture.md")
+	page, err := os.ReadFile(root + "/docs/design/architecture.md")
 	Check(t, err)
 	_, diagram, _ := strings.Cut(string(page), "```text\n")
 	diagram, _, _ = strings.Cut(diagram, "\n```")
