@@ -37,7 +37,7 @@ func TestArchitectureNamesFilesThatExist(t *testing.T) {
 		exists(code[1])
 	}
 	for _, link := range regexp.MustCompile(`\]\(([^):#]+)`).FindAllStringSubmatch(string(page), -1) {
-		exists(strings.TrimPrefix("docs/"+link[1], "docs/../"))
+		exists(path.Join("docs/design", link[1]))
 	}
 	if named < 20 {
 		t.Errorf("only %d names were found", named)
