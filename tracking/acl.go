@@ -10,8 +10,8 @@ import (
 // aclStep is the command that shows whether the user may read the tracked keys.
 const aclStep = "MGET"
 
-// filtersPushes reports whether the server omits keys that the user may not read from its pushes, as Redis 8.10 and later do. On such
-// a server, revoking a permission stops the invalidations of keys that the program still caches.
+// filtersPushes reports whether the server omits keys that the user may not read from its pushes, as Redis 8.10 and
+// later do. On such a server, revoking a permission stops the invalidations of keys that the program still caches.
 func (s Server) filtersPushes() bool {
 	if s.Product != "redis" {
 		return false
@@ -23,8 +23,9 @@ func (s Server) filtersPushes() bool {
 	return err1 == nil && err2 == nil && (first > 8 || first == 8 && second >= 10)
 }
 
-// aclKeys returns the keys whose permissions show that the user may read everything under the prefixes. A pattern that
-// matches a bare prefix and ends in a star matches all its keys. The second key exposes a pattern without that star.
+// aclKeys returns the keys to read as a test that the ACL lets the user read everything under the prefixes. For "user:"
+// they are "user:" and "user:\x00". An ACL pattern that matches the bare prefix and ends in * matches every key under
+// the prefix. The second key is denied if the pattern lacks that *.
 func aclKeys(prefixes []string) []string {
 	var keys []string
 	for _, prefix := range prefixes {
@@ -36,13 +37,15 @@ func aclKeys(prefixes []string) []string {
 	return keys
 }
 
-// aclRequest reads the ACL keys, which need not exist. A cluster node checks the ACL before it checks the slots.
+// aclRequest reads the keys of aclKeys, and fails if the ACL denies them. The keys need not exist. Any other refusal,
+// such as CROSSSLOT, passes the test, because a cluster node checks the ACL before it checks the slots.
 func (tc *trackingConn) aclRequest() request {
 	command := append([]string{aclStep}, tc.aclKeys...)
 	return request{step: aclStep, command: command, check: func(value any, err error) error {
 		switch {
 		case reply.IsDenied(err):
-			return tc.noTracking(aclStep, err, "grant the user +mget and read access to all keys under the prefixes (%R~prefix*): this server sends invalidations only for readable keys")
+			return tc.noTracking(aclStep, err, "grant the user +mget and read access to all keys under the prefixes "+
+				"(%R~prefix*): this server sends invalidations only for readable keys")
 		case reply.IsRefusal(err):
 			return nil
 		}
@@ -51,7 +54,7 @@ func (tc *trackingConn) aclRequest() request {
 	}}
 }
 
-// avoidStoredKeys replaces the ACL keys that exist, so that heartbeats do not transfer their values.
+// avoidStoredKeys renames each test key that happens to exist, so that later heartbeats do not transfer its value.
 func (tc *trackingConn) avoidStoredKeys(mgetReply any) {
 	values, _ := mgetReply.([]any)
 	for i := range min(len(values), len(tc.aclKeys)) {

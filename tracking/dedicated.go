@@ -18,7 +18,7 @@ import (
 // A dedicatedConn is one RESP3 connection to one server. It has no retry,
 // no background PING and no automatic reconnect.
 type dedicatedConn struct {
-	readsKeys bool // it also carries the reads of a keyHandler
+	readsKeys bool // per-key tracking: the connection also carries the reads of a keyHandler
 
 	client    rueidis.Client
 	dedicated rueidis.DedicatedClient
@@ -26,7 +26,8 @@ type dedicatedConn struct {
 	failure   *LinkError // why the connection could not be set up
 	secrets   secret.Keeper
 
-	// renew is due at renewAt, which is zero if the credentials do not expire. It returns empty credentials if there are no new ones.
+	// renew fetches new credentials, and returns empty ones if there are none. It should be called at renewAt, which is
+	// zero if the credentials do not expire.
 	renew   func() rueidis.AuthCredentials
 	renewAt time.Time
 }
@@ -34,12 +35,15 @@ type dedicatedConn struct {
 // errNoPipeline makes rueidis skip the shared pipeline connections that NewClient opens.
 var errNoPipeline = errors.New("tracking: no connection for pipelining is wanted")
 
-// connect dials redis.InitAddress[0] and lets rueidis send HELLO with the credentials. If HELLO fails, the next command fails.
+// connect dials redis.InitAddress[0] and lets rueidis send HELLO with the credentials. If HELLO fails, the next command
+// fails.
 //
-// The end of ctx closes the socket until detach is called, so ctx bounds connect and all commands until then. detach reports false
-// if ctx has closed the socket. onError is called at least once when the socket fails or is closed. It runs on the goroutine that
-// detects this, before rueidis does.
-func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption, onError func(error)) (detach func() bool) {
+// Until the caller calls detach, the end of ctx closes the socket, so ctx limits the dial and the handshake. detach
+// reports false if ctx has already closed the socket. onError is called at least once when the socket fails or is
+// closed. onError runs on the goroutine that detects the failure, before rueidis sees the error.
+func (c *dedicatedConn) connect(
+	ctx context.Context, redis rueidis.ClientOption, onError func(error),
+) (detach func() bool) {
 	redis = usercode.Redis(redis)
 	c.secrets.Watch(&redis)
 	address := redis.InitAddress[0]
@@ -49,23 +53,23 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 		Password:           redis.Password,
 		ClientName:         redis.ClientName,
 		ClientNoEvict:      redis.ClientNoEvict,
-		ClientSetInfo:      rueidis.DisableClientSetInfo, // needs its own ACL permission
+		ClientSetInfo:      rueidis.DisableClientSetInfo, // CLIENT SETINFO needs its own ACL permission
 		ReadBufferEachConn: redis.ReadBufferEachConn,
 
 		ForceSingleClient:   true,
 		PipelineMultiplex:   -1,
 		BlockingPoolSize:    1,
-		RingScaleEachConn:   3, // at most three commands are queued: a round trip, and two that rueidis sends when closing
+		RingScaleEachConn:   3, // at most three commands are queued: a heartbeat, and two that rueidis sends on Close
 		WriteBufferEachConn: 4096,
 		DisableCache:        true,
-		DisableRetry:        true, // a retry would put a second command in flight
+		DisableRetry:        true, // a retry would make two heartbeats overlap
 	}
 	if c.readsKeys {
 		option.SelectDB, option.ClientNoTouch = redis.SelectDB, redis.ClientNoTouch
 		option.RingScaleEachConn, option.WriteBufferEachConn = readRingScale, 32<<10
 	}
 	option.Dialer.Timeout = redis.Dialer.Timeout
-	option.Dialer.KeepAlive = -1 // disables rueidis's background PING, which would also be a second command in flight
+	option.Dialer.KeepAlive = -1 // disables rueidis's background PING, which could overlap a heartbeat
 
 	if redis.AuthCredentialsFn != nil {
 		option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
@@ -75,16 +79,17 @@ func (c *dedicatedConn) connect(ctx context.Context, redis rueidis.ClientOption,
 			}
 			c.renewAt = credentials.RefreshAfter
 			c.renew = func() rueidis.AuthCredentials {
-				renewed, _ := redis.AuthCredentialsFn(about) // conn.ShareCredentials handles failed renewals
+				renewed, _ := redis.AuthCredentialsFn(about) // conn.ShareCredentials logs and retries a failure
 				return renewed
 			}
-			// rueidis never refreshes a dedicated connection, and treats one that is already due as expired.
+			// Hide the expiry from rueidis. It never renews the credentials of a dedicated connection, and treats the
+			// connection as expired if the renewal is already due. Type renewal does the renewing.
 			credentials.RefreshAfter = time.Time{}
 			return credentials, err
 		}
 	}
 	detach = func() bool { return true }
-	var dedicating atomic.Bool // earlier dials are for pipelining
+	var dedicating atomic.Bool // false while NewClient dials its shared connections, which are refused
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
 		if !dedicating.Load() {
 			return nil, errNoPipeline
@@ -162,10 +167,11 @@ type response struct {
 	err   error
 }
 
-// doMulti sends several requests in one round trip. Use it only before detach: the end of ctx closes the socket, which ends the wait.
+// doMulti sends several requests in one round trip. Use it only before connect's detach is called, because doMulti
+// relies on the end of ctx closing the socket.
 //
-// With ctx itself, rueidis would discard the replies that have arrived, and hide which one is missing. It therefore gets openGrace
-// to detect the closed socket.
+// rueidis does not get ctx itself. When ctx ended, rueidis would discard the replies that have arrived, and the error
+// could not name the unanswered command. Its context ends openGrace later, so it first sees the closed socket.
 func (c *dedicatedConn) doMulti(ctx context.Context, requests []request) []response {
 	commands := make(rueidis.Commands, len(requests))
 	for i, req := range requests {
@@ -192,13 +198,14 @@ func (c *dedicatedConn) doMulti(ctx context.Context, requests []request) []respo
 	return responses
 }
 
-// receive starts the goroutine that reads the connection and passes pushes to onPush. Until then, rueidis reads only while a command
-// waits for its reply, and drops pushes. onPush(nil) means a null push or the end of the connection.
+// receive starts the goroutine that reads the connection and passes pushes to onPush. Until then, rueidis reads only
+// while a command waits for its reply, and drops pushes. onPush(nil) means a null push or the end of the connection.
 func (c *dedicatedConn) receive(onPush func(keys []rueidis.RedisMessage)) {
 	c.dedicated.SetOnInvalidations(onPush)
 }
 
-// discard closes the connection and waits for rueidis to release it. The socket closes first, or rueidis would wait for a last reply.
+// discard closes the connection and waits for rueidis to release it. The socket is closed first, because rueidis would
+// otherwise wait for a last reply from a server that may be dead.
 func (c *dedicatedConn) discard() {
 	if c.socket != nil {
 		_ = c.socket.Close()
@@ -211,12 +218,13 @@ func (c *dedicatedConn) discard() {
 	}
 }
 
-// A socket reports a broken connection immediately, on the goroutine that detects it. rueidis reports it only after its cleanup.
+// A socket is a net.Conn that calls onError as soon as a read or write fails, on the same goroutine. rueidis reports a
+// broken connection only after its own cleanup, and the cache would go on serving until then.
 type socket struct {
 	net.Conn
 	onError  func(error)
 	closed   atomic.Bool
-	received atomic.Int64           // bytes
+	received atomic.Int64           // the number of bytes read so far
 	first    atomic.Pointer[string] // the bytes of the first Read: the start of the reply to HELLO
 }
 
@@ -233,7 +241,8 @@ func (s *socket) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write fails after Close. rueidis's writer exits only at its first failed write after Close, and would otherwise wait forever.
+// Write always fails after Close, even if the underlying connection would accept the bytes. rueidis's writer goroutine
+// exits only at a failed write, and would otherwise leak.
 func (s *socket) Write(b []byte) (int, error) {
 	if s.closed.Load() {
 		return 0, net.ErrClosed
@@ -245,12 +254,14 @@ func (s *socket) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close bypasses TLS, because close_notify would wait for a peer that may be gone. Only the first call waits for the socket to close.
+// Close bypasses TLS, because close_notify would wait for a peer that may be gone. Only the first call waits for the
+// socket to close.
 func (s *socket) Close() error {
 	if !s.closed.CompareAndSwap(false, true) {
 		return nil
 	}
-	// This package reports its own reason before it closes. rueidis closes without one, after a message that it cannot parse.
+	// onError keeps only the first reason, and this package reports its reason before it calls Close. So errUnreadable
+	// counts only if rueidis closes the socket, which it does after a message that it cannot parse.
 	s.onError(errUnreadable)
 	if secure, ok := s.Conn.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn().Close()

@@ -2,8 +2,9 @@ package tracking
 
 import "github.com/redis/rueidis"
 
-// onPush passes the keys of one push to the handler. It runs on the goroutine that reads the connection. keys is nil for a null
-// push, and at the end of the connection, which is then already down.
+// onPush passes the keys of one push to the handler. It runs on the goroutine that reads the connection. keys is nil
+// for a push without keys, as after FLUSHALL. rueidis also passes nil when the connection ends, but the connection is
+// down by then, so the handler is not called.
 func (tc *trackingConn) onPush(keys []rueidis.RedisMessage) {
 	if len(keys) == 0 {
 		tc.deliver(Handler.Flush)
@@ -21,7 +22,7 @@ func (tc *trackingConn) onPush(keys []rueidis.RedisMessage) {
 	}
 	for i := range keys {
 		key, err := keys[i].ToString()
-		if err != nil { // the key is unknown if its name is not a string
+		if err != nil { // the name is not a string, so any key may have changed
 			tc.deliver(Handler.Flush)
 			return
 		}
@@ -31,8 +32,8 @@ func (tc *trackingConn) onPush(keys []rueidis.RedisMessage) {
 	}
 }
 
-// deliverKey passes one key to the handler, and reports whether that was allowed. Locking per key costs about 40 ns. In return, a
-// loss detected elsewhere is reported after one key instead of after a hundred thousand.
+// deliverKey passes one key to the handler, and returns false if the connection is not live. It locks once per key,
+// which costs about 40 ns. In return, Handler.Lost waits for one key instead of a push of 100,000 keys.
 func (tc *trackingConn) deliverKey(key string) bool {
 	tc.tracker.delivery.Lock()
 	defer tc.tracker.delivery.Unlock()
@@ -52,8 +53,9 @@ func (tc *trackingConn) deliver(call func(Handler)) {
 	}
 }
 
-// mayDeliver reports whether the handler may be called. The caller holds the delivery lock. Delivery stops once the connection is
-// down, even if fail is still waiting for the lock. Pushes that arrive before the connection is live are dropped.
+// mayDeliver reports whether the handler may be called. The caller holds tracker.delivery. Delivery stops once the
+// connection is down, even if fail is still waiting for the lock. A push that arrives before the connection is live is
+// dropped, and recorded in missedPush.
 func (tc *trackingConn) mayDeliver() bool {
 	tc.missedPush = tc.missedPush || !tc.live
 	return tc.live && !tc.isDown()

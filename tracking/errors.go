@@ -11,21 +11,23 @@ import (
 )
 
 var (
-	// ErrNoTracking means that the server, a proxy or the user's ACL does not allow tracking. The [LinkError] that wraps it names
-	// the failed command and the remedy. A retry does not help.
+	// ErrNoTracking means that the server, a proxy or the user's ACL does not allow tracking. The [LinkError] that
+	// wraps it names the failed command and the remedy. A retry does not help.
 	ErrNoTracking = errs.Sentinel("tracking: the server sends no invalidations to this client")
 
-	// ErrNotPrimary means that the server is a replica or a sentinel. Its pushes do not reflect what the primary has acknowledged.
+	// ErrNotPrimary means that the server is a replica or a sentinel. Its pushes do not reflect what the primary has
+	// acknowledged.
 	ErrNotPrimary = errs.Sentinel("tracking: the server is not a primary")
 
-	// ErrClusterNode means that the server is a cluster node and [Options.Topology] is not set. Slots could move away unnoticed.
+	// ErrClusterNode means that the server is a cluster node and [Options.Topology] is not set. Slots could move away
+	// unnoticed.
 	ErrClusterNode = errs.Sentinel("tracking: the server is a node of a cluster")
 
 	// ErrCredentials means that the server refused the user name and password.
 	ErrCredentials = errs.Sentinel("tracking: the server refused the credentials")
 
-	// ErrLinkDown means that there is no tracking connection at the moment: the server is unreachable, does not reply, or has closed
-	// the connection. The tracker retries until it is closed.
+	// ErrLinkDown means that there is no tracking connection at the moment: the server is unreachable, does not reply,
+	// or has closed the connection. The tracker retries until it is closed.
 	ErrLinkDown = errs.Sentinel("tracking: the connection is down")
 
 	// ErrClosed means that the tracker has been closed.
@@ -35,11 +37,12 @@ var (
 	ErrProbeRefused = errs.Sentinel("tracking: the probe's key could not be written")
 )
 
-// A LinkError explains why a tracking connection could not be opened or was dropped. It wraps the cause and one of ErrNoTracking,
-// ErrNotPrimary, ErrClusterNode, ErrCredentials, ErrProbeRefused and ErrLinkDown. It contains no password.
+// A LinkError explains why a tracking connection could not be opened or was dropped. It wraps the cause and one of
+// ErrNoTracking, ErrNotPrimary, ErrClusterNode, ErrCredentials, ErrProbeRefused and ErrLinkDown. It contains no
+// password.
 type LinkError struct {
 	Address string // the server's address, as configured
-	Step    string // the command, or "connect", "connection", "heartbeat", "AuthCredentialsFn", "probe", "doubt", "prefixes"
+	Step    string // the command, or connect, connection, heartbeat, AuthCredentialsFn, probe, doubt or prefixes
 	Kind    error  // one of this package's Err variables
 	Cause   error  // the error from the server, the network or the context
 	Advice  string // the remedy; may be empty
@@ -70,7 +73,8 @@ func noReplyError(timeout time.Duration, option string) error {
 	return fmt.Errorf("no reply within %v (Options.%s)", timeout, option)
 }
 
-// A deadlineNamer is a Handler of the root package. Its users set Options.Deadline through an option with another name.
+// A deadlineNamer is a Handler that names the option to mention in timeout errors. nearcache's handler implements it,
+// because nearcache's users set RemoteTimeout and never see Options.Deadline.
 type deadlineNamer interface {
 	DeadlineOption() string
 }

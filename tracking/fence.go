@@ -9,9 +9,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A fenceQueue holds the callers of Fence. Round trips are numbered from 1 in the order in which they start. A caller that arrives
-// after n have started is released when a round trip later than n is confirmed. That takes two round trips, both started after the
-// caller arrived. Callers that arrive between the same two round trips form one group.
+// A fenceQueue holds the callers of Fence until two heartbeats that started after their call have been answered.
+// Heartbeats are numbered from 1. A caller that arrives after n have started is released when the reply to n+2 confirms
+// n+1. Callers that arrive between the same two heartbeats form one group.
+//
+// A heartbeat that is already in flight must not count. Otherwise:
+//
+//  1. The server answers heartbeat n, and the reply is on its way.
+//  2. The server acknowledges SET k, and the writer calls Fence.
+//  3. The reply to heartbeat n+1 overtakes the push for k.
+//  4. Fence returns, and the caller reads the old value of k.
 type fenceQueue struct {
 	wakeup background.Signal // tells heartbeatLoop that a caller may be waiting
 
@@ -21,11 +28,11 @@ type fenceQueue struct {
 }
 
 type fenceGroup struct {
-	after uint64 // how many round trips had started when the group formed
+	after uint64 // how many heartbeats had started when the group formed
 	done  chan struct{}
 }
 
-// begin returns the number of the round trip that is about to start.
+// begin returns the number of the heartbeat that is about to start.
 func (f *fenceQueue) begin() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -33,7 +40,7 @@ func (f *fenceQueue) begin() uint64 {
 	return f.started
 }
 
-// join adds a caller, and returns a channel that is closed on its release.
+// join adds a caller of Fence, and returns a channel that is closed when the fence is complete.
 func (f *fenceQueue) join() <-chan struct{} {
 	f.mu.Lock()
 	if last := len(f.groups) - 1; last >= 0 && f.groups[last].after == f.started {
@@ -48,7 +55,7 @@ func (f *fenceQueue) join() <-chan struct{} {
 	return done
 }
 
-// release releases the callers that arrived before the confirmed round trip started.
+// release completes the fences that were called before the heartbeat with the number confirmed started.
 func (f *fenceQueue) release(confirmed uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -66,13 +73,14 @@ func (f *fenceQueue) pending() bool {
 	return len(f.groups) > 0
 }
 
-// Fence returns nil once every write that the server acknowledged before the call has been passed to the handler. It takes two
-// round trips on the tracking connection, both started after the call. Simultaneous callers share them, and callers that arrive
-// while they are in flight wait for later ones. With Options.Replica and Options.Position, it takes three.
+// Fence returns nil once every write that the server acknowledged before the call has been passed to the handler. It
+// takes two round trips on the tracking connection, both started after the call. Simultaneous callers share them, and
+// callers that arrive while they are in flight wait for later ones. With Options.Replica and Options.Position, it takes
+// three.
 //
-// If the connection is down or goes down, Fence returns an error that wraps [ErrLinkDown] as soon as Handler.Lost has returned.
-// It returns [ErrClosed] if the tracker is closed, and the cause of ctx if ctx ends first. After an error, the writes may still
-// have been delivered.
+// If the connection is down or goes down, Fence returns an error that wraps [ErrLinkDown] as soon as Handler.Lost has
+// returned. It returns [ErrClosed] if the tracker is closed, and the cause of ctx if ctx ends first. After an error,
+// the writes may or may not have been delivered.
 func (t *Tracker) Fence(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return background.Cause(ctx)

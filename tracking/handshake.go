@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// open connects, enables tracking, and verifies tracking and the server's role. The returned connection is not live yet.
+// open connects, enables tracking, and verifies tracking and the server's role. The returned connection is not live
+// yet.
 func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
 	ctx, cancel := withTimeout(ctx, t.options.Redis.Dialer.Timeout, "Redis.Dialer.Timeout")
 	defer cancel()
@@ -32,8 +33,15 @@ func (t *Tracker) open(ctx context.Context) (*trackingConn, error) {
 	return tc, nil
 }
 
-// handshake turns a new connection into a tracking connection. The order matters: the reader must run before the first push can
-// arrive. All prefixes are sent once, in one command, on a new connection.
+// handshake turns a new connection into a tracking connection. It sends all prefixes in one command, and they never
+// change on this connection.
+//
+// The order of the steps matters. The reader starts before CLIENT TRACKING is sent, because rueidis drops pushes until
+// then. The change counter is read after CLIENT TRACKING. Otherwise:
+//
+//  1. INFO reports an unchanged counter.
+//  2. A client writes k, which causes no push yet.
+//  3. Tracking starts and the handler resumes, with the old value of k.
 func (tc *trackingConn) handshake(ctx context.Context) error {
 	if failure := tc.conn.failure; failure != nil {
 		return failure
@@ -50,12 +58,16 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 		return tc.noTracking("HELLO 3", err, "connect to a Redis or Valkey server, or to a proxy that speaks RESP3")
 	}
 	if hello.mode == modeCluster && tc.tracker.options.Topology == nil && !tc.tracker.options.Replica {
-		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"), "open a new client for the cluster; a tracker of your own needs tracking.Options.Topology")
+		return tc.newError("HELLO 3", ErrClusterNode, errors.New("the server is a node of a cluster"),
+			"open a new client for the cluster; a tracker of your own needs tracking.Options.Topology")
 	}
 	if hello.protocol != 3 {
-		return tc.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol), "connect to the server itself: the proxy before it does not speak RESP3")
+		return tc.noTracking("HELLO 3", fmt.Errorf("protocol %d in the reply", hello.protocol),
+			"connect to the server itself: the proxy before it does not speak RESP3")
 	}
-	tc.server = Server{Address: tc.address(), Product: hello.product, Version: hello.version, Connection: hello.connection}
+	tc.server = Server{
+		Address: tc.address(), Product: hello.product, Version: hello.version, Connection: hello.connection,
+	}
 
 	tc.conn.receive(tc.onPush)
 	requests := []request{tc.enableTracking(), tc.verifyTracking()}
@@ -79,8 +91,9 @@ func (tc *trackingConn) handshake(ctx context.Context) error {
 	return tc.sendAll(ctx, requests)
 }
 
-// sendAll sends requests in one round trip, and returns the error of the first check that fails. If the last reply is missing, that
-// is the error, whatever the other replies say: when a proxy drops a reply, the following replies shift into its place.
+// sendAll sends requests in one round trip, and returns the error of the first check that fails. If the last reply is
+// missing, sendAll reports that instead, as a temporary failure. A proxy may have dropped a reply, so the checks may
+// have seen the replies to other commands.
 func (tc *trackingConn) sendAll(ctx context.Context, requests []request) error {
 	responses := tc.conn.doMulti(ctx, requests)
 	last := responses[len(responses)-1].err
@@ -112,15 +125,18 @@ func (tc *trackingConn) enableTracking() request {
 		case reply.IsDenied(err):
 			return tc.noTracking(step, err, "grant the user +client|tracking")
 		case reply.IsRefusal(err):
-			return tc.noTracking(step, err, "use Redis 6.2 or later, or Valkey, without a proxy that blocks the command, and grant the user +client|tracking")
+			return tc.noTracking(step, err, "use Redis 6.2 or later, or Valkey, "+
+				"without a proxy that blocks the command, and grant the user +client|tracking")
 		case err == nil && value != "OK":
-			return tc.noTracking(step, fmt.Errorf("the reply is not OK: %s", excerpt(value)), "connect to the server itself, without a proxy")
+			return tc.noTracking(step, fmt.Errorf("the reply is not OK: %s", excerpt(value)),
+				"connect to the server itself, without a proxy")
 		}
 		return err
 	}}
 }
 
-// verifyTracking checks the server's own view of the connection.
+// verifyTracking asks the server whether it really tracks this connection as requested. A proxy may answer OK to CLIENT
+// TRACKING without that effect.
 func (tc *trackingConn) verifyTracking() request {
 	const step = "CLIENT TRACKINGINFO"
 	return request{step: step, command: []string{"CLIENT", "TRACKINGINFO"}, check: func(value any, err error) error {
@@ -158,11 +174,13 @@ func (tc *trackingConn) helloError(err error) error {
 			return tc.newError("HELLO 3", ErrCredentials, reply.Shorten(err),
 				"set Options.Redis.Password, or write redis://:PASSWORD@HOST")
 		}
-		return tc.newError("HELLO 3", ErrCredentials, err, "correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
+		return tc.newError("HELLO 3", ErrCredentials, err,
+			"correct Options.Redis.Username and Password, or what AuthCredentialsFn returns")
 	case reply.NoProtocol:
 		return tc.noTracking("HELLO 3", err, "connect to the server itself: the proxy before it does not speak RESP3")
 	case reply.UnknownCommand:
-		return tc.noTracking("HELLO 3", err, "use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
+		return tc.noTracking("HELLO 3", err,
+			"use Redis 6.2 or later, or Valkey, without a proxy that does not speak RESP3")
 	}
 	return tc.transient("HELLO 3", err, "")
 }

@@ -15,9 +15,10 @@ import (
 // busyRetryDelay is the delay before a retry on a busy server, unless the heartbeat interval is shorter.
 const busyRetryDelay = 20 * time.Millisecond
 
-// A heartbeat is a round trip, with what the server had reported before it was sent. The reply to the next heartbeat
-// confirms it: every write executed before it was sent has then been pushed (fact 3 of docs/coherence.md). That need
-// not hold for a write that only its own reply reports.
+// A heartbeat records one periodic round trip, with the change counter and the position that were known before it was
+// sent. The reply to the next heartbeat confirms it: every write executed before it was sent has been pushed by then. A
+// write that only the heartbeat's own reply reports may still lack its push, so the fields hold the earlier values. See
+// fact 3 of https://github.com/go-nearcache/nearcache/blob/main/docs/design/coherence.md.
 type heartbeat struct {
 	number   uint64
 	sent     time.Time
@@ -25,8 +26,8 @@ type heartbeat struct {
 	position Position
 }
 
-// heartbeatLoop makes one round trip per heartbeat, and back-to-back round trips while a fence waits. Between round trips it renews
-// the credentials when they are due. It returns when the connection is down.
+// heartbeatLoop makes one round trip per heartbeat, and back-to-back round trips while a fence waits. Between round
+// trips it renews the credentials when they are due. It returns when the connection is down.
 func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
 	interval := tc.tracker.options.Heartbeat
 	timer := time.NewTimer(interval)
@@ -67,9 +68,16 @@ func (tc *trackingConn) heartbeatLoop(ctx context.Context) {
 	}
 }
 
-// sendHeartbeat requests the role or, every second time in a cluster, CLUSTER SLOTS. The server has thus reported both at or after
-// each watermark, and a fence checks both. If the ACL filters pushes, the ACL check also runs every second time. When the slots or
-// the position need that round trip, the ACL check directly follows the role instead.
+// sendHeartbeat sends the command of one heartbeat. Any two heartbeats in a row, and so every fence, check all that can
+// stop invalidations without a push: the role, a cluster's slots, and the ACL on a server that filters pushes.
+// Otherwise:
+//
+//  1. A failover demotes the server, or a slot moves away. The connection stays open.
+//  2. A client writes k at the new owner, and this server pushes nothing in time.
+//  3. Heartbeats still succeed, so the watermark passes the write while the old value of k is cached.
+//
+// The role alternates with CLUSTER SLOTS in a cluster, and otherwise with the ACL check, if there is one. With
+// Options.Topology or Options.Position, the ACL check has no turn of its own, and directly follows the role.
 func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
 	if tc.aclDue {
 		tc.aclDue = false
@@ -94,8 +102,8 @@ func (tc *trackingConn) sendHeartbeat(ctx context.Context) error {
 	return nil
 }
 
-// roundTrip sends a heartbeat, and retries on a busy server until Options.Deadline. The reply confirms all writes before the start
-// of the previous round trip.
+// roundTrip sends a heartbeat, and retries on a busy server until Options.Deadline. The reply confirms all writes
+// before the start of the previous round trip.
 func (tc *trackingConn) roundTrip(ctx context.Context) error {
 	options := &tc.tracker.options
 	ctx, cancel := tc.withDeadline(ctx)
@@ -139,12 +147,15 @@ func (tc *trackingConn) heartbeatError(ctx context.Context, err error) error {
 	return tc.transient(conn.StepHeartbeat, err, "")
 }
 
-// confirm records a completed round trip, and advances the watermark to the start of the previous one.
+// confirm records an answered heartbeat, and advances the watermark to the start of the previous heartbeat. The start
+// of the current heartbeat would be too late, because its reply can overtake a push: see the package comment.
 func (tc *trackingConn) confirm(current heartbeat) {
 	options := &tc.tracker.options
 	previous, fenced := tc.answered, tc.answered.number
 	if options.Replica && options.Position != nil {
-		fenced = tc.confirmed.number // a fence also waits for a position that was requested after its call
+		// A replica's reported position is one heartbeat older than the watermark. A fence takes a third round trip, so
+		// that the position, too, was requested after the call.
+		fenced = tc.confirmed.number
 	}
 	tc.confirmed, tc.answered = previous, current
 	tc.took[current.number%uint64(len(tc.took))] = max(time.Since(current.sent), 1)
@@ -158,12 +169,14 @@ func (tc *trackingConn) confirm(current heartbeat) {
 		}
 		tc.confirmCounter(previous.counter)
 		h.Confirm(previous.sent)
-		tc.fences.release(fenced) // under the lock, so that a fence cannot succeed on a lost connection
+		// Release under the delivery lock, so that a fence cannot succeed after Handler.Lost.
+		tc.fences.release(fenced)
 	})
 }
 
-// watermarkPosition returns the position for Options.Position. A replica's is the last one received before the
-// watermark. A primary's is the first one requested at or after the watermark, which replicas reach soonest.
+// watermarkPosition returns the replication position to report with the watermark. A replica's position must not be
+// ahead of its pushes, so it is the last one received before the watermark. A primary's position must include every
+// write before the watermark. It is the first one requested at or after the watermark, which replicas reach soonest.
 func (tc *trackingConn) watermarkPosition() Position {
 	switch {
 	case tc.tracker.options.Replica:

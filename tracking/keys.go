@@ -14,8 +14,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A keyHandler is a Handler of the root package that tracks single keys instead of prefixes. It reads those keys on the
-// tracking connection itself. With REDIRECT, a registration would end silently when the reading connection closes.
+// A keyHandler is nearcache's Handler for per-key tracking (RequireKeyTracking). The server then pushes only the keys
+// that a connection has read, so the handler reads on the tracking connection itself. Reading on another connection
+// with CLIENT TRACKING REDIRECT would be unsafe:
+//
+//  1. The other connection reads k, and the value is cached.
+//  2. That connection closes, and the server stops tracking k without any push.
+//  3. A client writes k. Heartbeats still succeed, and the old value is served.
 type keyHandler interface {
 	// ReadOn receives each connection just before Handler.Live.
 	ReadOn(conn.KeyTracking)
@@ -26,7 +31,8 @@ func (o *Options) tracksKeys() bool {
 	return ok
 }
 
-// rueidis ignores the caller's context while its ring is full, so reads use at most half of it.
+// rueidis queues a connection's commands in a ring of 1<<readRingScale entries, and ignores the caller's context while
+// the ring is full. So unanswered reads may fill only half of the ring.
 const (
 	readRingScale = 9
 	maxUnanswered = 1 << (readRingScale - 1)
@@ -34,13 +40,13 @@ const (
 
 var errBacklog = errors.New("tracking: the connection has too many unanswered reads")
 
-// A backlog numbers the reads of a connection. Replies come in order, so each one also settles the earlier reads,
-// whose callers may have left.
+// A backlog counts the unanswered reads on a connection with per-key tracking. A caller that has timed out never sees
+// its reply. But replies come in order, so each reply also marks all earlier reads as answered.
 type backlog struct {
 	mu       sync.Mutex
 	sent     uint64
 	answered uint64
-	overdue  uint64 // the connection is late until this read is answered
+	overdue  uint64 // isLate is true until the read with this number is answered
 }
 
 // add returns the number of a read that is about to be sent, unless the backlog is full.
@@ -94,8 +100,9 @@ func (tc *trackingConn) Read(ctx context.Context, commands ...rueidis.Completed)
 	return results
 }
 
-// AllowsMGET implements conn.KeyTracking. Before 7.0, Redis puts the push of an expired key inside the reply to MGET
-// (fact 17 of docs/coherence.md). An unknown version counts as an old one.
+// AllowsMGET implements conn.KeyTracking. Before 7.0, Redis can put the push for an expired key inside the reply to
+// MGET, which corrupts the reply. An unknown version counts as an old one. See fact 17 of
+// https://github.com/go-nearcache/nearcache/blob/main/docs/design/coherence.md.
 func (tc *trackingConn) AllowsMGET() bool {
 	first, _, _ := strings.Cut(tc.server.Version, ".")
 	major, _ := strconv.Atoi(first)
@@ -117,8 +124,8 @@ func (tc *trackingConn) Progress() conn.Progress {
 	return conn.Progress{Sent: sent, Answered: answered, Bytes: tc.conn.socket.received.Load()}
 }
 
-// withDeadline returns the context for one round trip on a live connection. Its reply may wait behind those of large
-// reads, so the deadline restarts while they arrive.
+// withDeadline returns the context for one round trip on a live connection. With per-key tracking, the reply may be
+// queued behind large values, so the deadline restarts while their bytes keep arriving.
 func (tc *trackingConn) withDeadline(parent context.Context) (context.Context, context.CancelFunc) {
 	options := &tc.tracker.options
 	if !options.tracksKeys() {

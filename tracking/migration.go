@@ -9,12 +9,17 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// While a slot migrates, its new keys are created at the target. The owner pushes nothing for them, and CLUSTER SLOTS
-// does not change. Only the owner's CLUSTER NODES shows the migration.
+// While a cluster slot migrates, a cached not-found result can become stale without a push:
+//
+//  1. The slot's owner reports that k does not exist, and the node caches that result.
+//  2. A migration begins, and a client creates k. New keys are created at the migration's target.
+//  3. The owner pushes nothing, and CLUSTER SLOTS does not change.
+//
+// Only the owner's CLUSTER NODES shows the migration, so heartbeats send that command too.
 
-// A slotWatcher is the root package's Handler for a primary of a cluster. It receives the topology and the slots that
-// migrate from the server: before Live, and after each change. No confirmed watermark is later than that report.
-// If the server refuses CLUSTER NODES, no slot counts as migrating.
+// A slotWatcher is nearcache's Handler for a primary of a cluster. SlotsChanged receives the topology and the slots
+// that are migrating away from the server: before Live, and after each change. The handler learns of a change before
+// the watermark passes it. If the server refuses CLUSTER NODES, no slot counts as migrating.
 type slotWatcher interface {
 	SlotsChanged(topology Topology, migrating []int)
 
@@ -28,10 +33,14 @@ func (tc *trackingConn) watchesMigrations() bool {
 	return ok && !tc.nodesRefused && watcher.WantsMigrations()
 }
 
-// migrationsRequest reads the migrating slots. It must precede the request for the slots, which then shows a migration
-// that has ended in between.
+// migrationsRequest reads the slots that are migrating away. It must be sent before CLUSTER SLOTS. Otherwise:
+//
+//  1. CLUSTER SLOTS lists a migrating slot as the server's own.
+//  2. The migration ends.
+//  3. CLUSTER NODES shows no migration, so the heartbeat misses that the slot has left.
 func (tc *trackingConn) migrationsRequest(migrating *[]int) request {
-	return request{step: "CLUSTER NODES", command: []string{"CLUSTER", "NODES"}, check: func(value any, err error) error {
+	command := []string{"CLUSTER", "NODES"}
+	return request{step: "CLUSTER NODES", command: command, check: func(value any, err error) error {
 		if reply.IsRefusal(err) {
 			tc.nodesRefused = true // the next connection tries again
 			return nil

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// CheckPrefixes requires at least one prefix, and rejects a prefix that is empty, repeated, or begins with another. The error names
-// the prefix. The server also refuses overlapping prefixes, but up to Redis 7.4 and Valkey 9.0 it then replies twice, which breaks
-// every client. Such prefixes must therefore never be sent.
+// CheckPrefixes requires at least one prefix, and rejects a prefix that is empty, repeated, or begins with another. The
+// error names the prefix. The server also refuses overlapping prefixes. But up to Redis 7.4 and Valkey 9.0 it then
+// replies twice, so later replies reach the wrong commands. Overlapping prefixes must therefore never be sent.
 func CheckPrefixes(prefixes []string) error {
 	if len(prefixes) == 0 {
 		return errors.New("tracking: no prefixes: name the prefixes of the keys to track, such as \"user:\"")
@@ -19,7 +19,8 @@ func CheckPrefixes(prefixes []string) error {
 	sorted := slices.Sorted(slices.Values(prefixes))
 	for i, prefix := range sorted {
 		if prefix == "" {
-			return errors.New("tracking: a prefix is empty: it would push every write on the server; name the prefixes of the keys to track")
+			return errors.New("tracking: a prefix is empty: it would push every write on the server; " +
+				"name the prefixes of the keys to track")
 		}
 		if i == 0 {
 			continue
@@ -29,7 +30,8 @@ func CheckPrefixes(prefixes []string) error {
 		case prefix == before:
 			return fmt.Errorf("tracking: prefix %q is given twice: drop one", prefix)
 		case strings.HasPrefix(prefix, before):
-			return fmt.Errorf("tracking: prefix %q begins with prefix %q: drop %q, which the other covers", prefix, before, prefix)
+			return fmt.Errorf("tracking: prefix %q begins with prefix %q: drop %q, which the other covers",
+				prefix, before, prefix)
 		}
 	}
 	return nil
@@ -38,14 +40,15 @@ func CheckPrefixes(prefixes []string) error {
 // errPrefixes is the reason for dropping a connection that tracks outdated prefixes.
 var errPrefixes = errors.New("other prefixes are to be followed")
 
-// Follow replaces [Options.Prefixes]. A connection's prefixes are set only once, so a live connection is dropped as if it had
-// failed, and the next one tracks the new prefixes. What the old connection has delivered remains correct.
+// Follow replaces [Options.Prefixes]. A connection's prefixes are set only once, so a live connection is dropped as if
+// it had failed, and the next one tracks the new prefixes. What the old connection has delivered remains correct.
 //
-// When Follow returns, the handler has been told of the loss, and no live connection has the old prefixes. A [Handler] must not
-// call Follow. An error means invalid prefixes: see [CheckPrefixes].
+// When Follow returns, the handler has been told of the loss, and no live connection has the old prefixes. A [Handler]
+// must not call Follow. An error means invalid prefixes: see [CheckPrefixes].
 func (t *Tracker) Follow(prefixes []string) error {
 	if t.options.All {
-		return errors.New("tracking: Follow: Options.All is set, and the tracker follows every key: open another one for some prefixes")
+		return errors.New("tracking: Follow: Options.All is set, and the tracker follows every key: " +
+			"open another one for some prefixes")
 	}
 	if err := CheckPrefixes(prefixes); err != nil {
 		return err

@@ -19,27 +19,29 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// Probe verifies that writes under prefix cause invalidations. It opens its own tracking connection, sets and deletes a key on
-// another connection, in the database SelectDB, and fences. Every client that tracks the prefix receives a push for
-// "<prefix>nearcache:probe:<random>". In a cluster, the server must own the slot of some such key.
+// Probe verifies that writes under prefix cause invalidations. It opens its own tracking connection, sets and deletes a
+// key on another connection, in the database SelectDB, and fences. Every client that tracks the prefix receives a push
+// for "<prefix>nearcache:probe:<random>". In a cluster, the server must own the slot of some such key.
 //
-// No other client sees the key if the user may run DEL, and EVAL or MULTI. Otherwise the key has a TTL of one millisecond.
+// No other client sees the key if the user may run DEL, and EVAL or MULTI. Otherwise the key has a TTL of one
+// millisecond.
 //
 // Probe returns nil if the invalidation arrived. Otherwise the error wraps
 //
 //   - an error of [Open];
-//   - [ErrProbeRefused] if the key could not be written: the ACL denies it, or the server is read-only or out of memory;
-//   - [ErrNoTracking] if all commands succeeded but no push arrived. A proxy then drops pushes, or routes the two connections to
-//     different servers.
+//   - [ErrProbeRefused] if the key could not be written: the ACL denies it, or the server is read-only or out of
+//     memory;
+//   - [ErrNoTracking] if all commands succeeded but no push arrived. A proxy then drops pushes, or routes the two
+//     connections to different servers.
 func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error {
 	handler := &probeHandler{key: prefix + "nearcache:probe:" + rand.Text()}
 	options := Options{
 		Redis: redis, Prefixes: []string{prefix}, Handler: handler,
-		Deadline: rueidis.DefaultDialTimeout, // no cache depends on this connection, so a late result is better than none
+		Deadline: rueidis.DefaultDialTimeout, // generous, because no cache depends on this connection
 	}
 	t, err := Open(ctx, options)
 	if errors.Is(err, ErrClusterNode) {
-		var first sync.Once // runs before any push is delivered
+		var first sync.Once // moves the key into one of the node's slots, before any push is delivered
 		options.Topology = func(topology Topology) { first.Do(func() { handler.key = topology.ownKey(handler.key) }) }
 		t, err = Open(ctx, options)
 	}
@@ -61,13 +63,14 @@ func Probe(ctx context.Context, redis rueidis.ClientOption, prefix string) error
 		return err
 	}
 	if handler.lost.Load() {
-		return downError(t.Status().LastError) // a new connection proves nothing
+		return downError(t.Status().LastError) // the push may have been lost with the connection
 	}
 	if !handler.invalidated.Load() {
 		return &LinkError{
 			Address: t.options.Redis.InitAddress[0], Step: "probe", Kind: ErrNoTracking,
-			Cause:  fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
-			Advice: "connect to the server itself: the proxy before it does not pass pushes on, or leads to several servers",
+			Cause: fmt.Errorf("CLIENT TRACKING was accepted, but a write under %q caused no invalidation", prefix),
+			Advice: "connect to the server itself: " +
+				"the proxy before it does not pass pushes on, or leads to several servers",
 		}
 	}
 	return nil
@@ -95,7 +98,8 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 	}
 	if database := t.options.Redis.SelectDB; database != 0 {
 		if _, err := c.do(ctx, "SELECT", strconv.Itoa(database)); err != nil {
-			return t.probeError(ctx, c, "SELECT "+strconv.Itoa(database), err, "correct Redis.SelectDB", "grant the user +select and the database")
+			return t.probeError(ctx, c, "SELECT "+strconv.Itoa(database), err,
+				"correct Redis.SelectDB", "grant the user +select and the database")
 		}
 	}
 	err := probe.Write(key, func(commands ...[]string) []error {
@@ -105,12 +109,19 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 	if err == nil {
 		return nil
 	}
-	return t.probeError(ctx, c, "SET "+key, err, "let the server accept writes", "grant the user +set and the keys under the prefix, or do without the probe")
+	return t.probeError(ctx, c, "SET "+key, err, "let the server accept writes",
+		"grant the user +set and the keys under the prefix, or do without the probe")
 }
 
-// probeError explains why a command of writeProbe has failed, with the advice for a refusal or for a denial by the ACL.
-func (t *Tracker) probeError(ctx context.Context, c *dedicatedConn, step string, err error, ifRefused, ifDenied string) error {
-	failure := &LinkError{Address: t.options.Redis.InitAddress[0], Step: step, Kind: ErrLinkDown, Cause: c.secrets.Redact(causeOf(ctx, err))}
+// probeError explains why a command of writeProbe has failed. ifDenied is the advice for a denial by the ACL, and
+// ifRefused the advice for any other refusal.
+func (t *Tracker) probeError(
+	ctx context.Context, c *dedicatedConn, step string, err error, ifRefused, ifDenied string,
+) error {
+	failure := &LinkError{
+		Address: t.options.Redis.InitAddress[0], Step: step, Kind: ErrLinkDown,
+		Cause: c.secrets.Redact(causeOf(ctx, err)),
+	}
 	if reply.IsRefusal(err) {
 		failure.Kind, failure.Advice = ErrProbeRefused, ifRefused
 		if reply.IsDenied(err) {
@@ -120,14 +131,14 @@ func (t *Tracker) probeError(ctx context.Context, c *dedicatedConn, step string,
 	return failure
 }
 
-// A probeHandler waits for one key.
+// A probeHandler records whether the invalidation of Probe's key has arrived.
 type probeHandler struct {
 	key         string
 	invalidated atomic.Bool
 	lost        atomic.Bool
 }
 
-// Invalidate looks for the key.
+// Invalidate records a push for the probe's key, and ignores other keys.
 func (p *probeHandler) Invalidate(key string) {
 	if key == p.key {
 		p.invalidated.Store(true)

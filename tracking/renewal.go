@@ -11,8 +11,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A renewal replaces the expiring credentials of a live connection. AUTH changes only the connection's user: tracking stays on, and
-// no push is lost, as it could be in a reconnect. conn.ShareCredentials decides when. Only heartbeatLoop calls its methods.
+// A renewal replaces the expiring credentials of a live connection by sending AUTH on it. Tracking stays on, so no push
+// is lost, as it could be in a reconnect. conn.ShareCredentials decides when a renewal is due. Only heartbeatLoop calls
+// the methods.
 type renewal struct {
 	owner   *trackingConn
 	timer   *time.Timer // nil if the credentials do not expire
@@ -40,15 +41,15 @@ func (r *renewal) stop() {
 	}
 }
 
-// fetch waits for new credentials on its own goroutine. At most one such goroutine runs, because the timer is reset only after the
-// result has been used.
+// fetch gets new credentials on a separate goroutine, so that a slow AuthCredentialsFn delays no heartbeat. At most one
+// such goroutine runs, because the timer is reset only after the result has been used.
 func (r *renewal) fetch() {
 	renew := r.owner.conn.renew
 	r.owner.tracker.work.Go(func() { r.results <- renew() })
 }
 
-// authenticate sends new credentials, if there are any. If the server refuses them, the old ones still work. An error means that the
-// connection is lost.
+// authenticate sends new credentials, if there are any. If the server refuses them, the old ones still work. An error
+// means that the connection is lost.
 func (tc *trackingConn) authenticate(ctx context.Context, r *renewal, c rueidis.AuthCredentials) error {
 	if c.Username != "" || c.Password != "" {
 		ctx, cancel := tc.withDeadline(ctx)

@@ -10,9 +10,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-// rueidis decodes a reply as string, int64, float64, bool, error, []any, map[string]any or nil.
+// The parsers in this file take a reply as rueidis decodes it: string, int64, float64, bool, error, []any,
+// map[string]any or nil.
 
-// helloReply describes the server and the connection.
+// A helloReply holds the fields of the reply to HELLO that describe the server and the connection.
 type helloReply struct {
 	product    string // "redis", "valkey"
 	version    string
@@ -77,7 +78,8 @@ func checkTracking(value any, prefixes []string) error {
 	return nil
 }
 
-// checkKeyTracking returns an error unless a reply of CLIENT TRACKINGINFO shows that every read registers its keys.
+// checkKeyTracking returns an error unless a reply of CLIENT TRACKINGINFO shows that the server tracks every key that
+// the connection reads.
 func checkKeyTracking(value any) error {
 	fields, err := asMap(value)
 	if err != nil {

@@ -9,13 +9,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A replicaChecker is the root package's Handler for a replica. It receives the INFO sections "replication" and "stats" on every
-// round trip, before the reply confirms anything. An error drops the connection.
+// A replicaChecker is nearcache's Handler for a replica. CheckReplica receives the INFO sections "replication" and
+// "stats" with every check of the role, before the watermark advances. An error drops the connection.
 type replicaChecker interface {
 	CheckReplica(info string) error
 }
 
-// roleCommands returns the commands that can report the role and any other required fields, the preferred first.
+// roleCommands returns the commands that can report the role and any other required fields, in order of preference. On
+// Valkey 9 with I/O threads, ROLE can make the server drop pending replies and pushes, so it is avoided there.
 func (tc *trackingConn) roleCommands() []string {
 	if _, checks := tc.tracker.options.Handler.(replicaChecker); checks {
 		return []string{"INFO replication stats", "INFO"} // Redis 6.2 accepts at most one section
@@ -26,15 +27,18 @@ func (tc *trackingConn) roleCommands() []string {
 	switch {
 	case !reply.RoleDropsOutput(tc.server.Product, tc.server.Version):
 		return []string{"ROLE", "INFO replication", helloForRole}
-	case tc.conn.readsKeys: // after a dropped reply, a read would receive the value of another key
+	case tc.conn.readsKeys: // never ROLE: after a dropped reply, a read would receive the value of another key
 		return []string{"INFO replication", helloForRole}
-	default: // the dropped output includes the reply of ROLE, so the heartbeat fails and confirms nothing
+	default: // ROLE is a safe last resort: its own reply is dropped too, so the watermark does not advance
 		return []string{"INFO replication", helloForRole, "ROLE"}
 	}
 }
 
-// helloForRole is for a user who may run neither ROLE nor INFO. A server answers HELLO while a script runs and pushes are held back,
-// so its reply confirms nothing. PING follows it in the same round trip, and a busy server refuses that.
+// helloForRole reports the role to a user who may run neither ROLE nor INFO. PING follows it in the same round trip,
+// because a busy server refuses PING. With HELLO alone:
+//
+//  1. A long script starts. The server holds back its pushes, but still answers HELLO.
+//  2. Two heartbeats succeed, and the watermark passes a write whose push has not been sent.
 const helloForRole = "HELLO 3"
 
 // roleRequest checks that the server has the expected role.
@@ -80,7 +84,9 @@ func (tc *trackingConn) checkRole(step string, value any) error {
 	if options.Position != nil {
 		r, ok := reply.ParseReplication(value)
 		if !ok || r.History == "" {
-			return tc.noTracking(step, fmt.Errorf("reply of INFO does not say the role, master_replid or the offset: %s", excerpt(value)), advice)
+			return tc.noTracking(step,
+				fmt.Errorf("reply of INFO does not say the role, master_replid or the offset: %s", excerpt(value)),
+				advice)
 		}
 		tc.position = Position{History: r.History, Offset: r.Offset, Source: r.Source}
 	}

@@ -29,7 +29,7 @@ type SlotRange struct {
 // A Node is a server of a cluster.
 type Node struct {
 	ID      string
-	Address string // host:port, for the same kind of connection as the query used: TLS or plaintext
+	Address string // host:port; the TLS port if the query used TLS, and otherwise the plaintext port
 }
 
 // Slots is the number of slots in a cluster.
@@ -42,9 +42,9 @@ func (t Topology) Equal(other Topology) bool {
 	})
 }
 
-// AskTopology queries one server for the topology of its cluster, on a separate connection. It uses the same fields of redis as
-// [Open] and returns the same errors, except that it accepts a replica. If the server is not a cluster node, the error wraps
-// [ErrNoTracking].
+// AskTopology queries one server for the topology of its cluster, on a separate connection. It uses the same fields of
+// redis as [Open] and returns the same errors, except that it accepts a replica. If the server is not a cluster node,
+// the error wraps [ErrNoTracking].
 func AskTopology(ctx context.Context, redis rueidis.ClientOption) (Topology, error) {
 	options := Options{Redis: redis}.withDefaults()
 	if err := checkRedis(options.Redis); err != nil {
@@ -107,7 +107,8 @@ func (tc *trackingConn) nodeIDFrom(subcommand string, find func(value string) st
 		text, _ := value.(string)
 		id := find(text)
 		if id == "" {
-			return tc.noTracking(step, fmt.Errorf("the reply is not an id: %s", excerpt(value)), "connect to a node of the cluster itself")
+			return tc.noTracking(step, fmt.Errorf("the reply is not an id: %s", excerpt(value)),
+				"connect to a node of the cluster itself")
 		}
 		if want := tc.tracker.options.Node; want != "" && want != id {
 			return tc.transient(step, fmt.Errorf("the node at this address is %s and not %s", id, want), "")
@@ -119,7 +120,7 @@ func (tc *trackingConn) nodeIDFrom(subcommand string, find func(value string) st
 
 // ownID returns the ID of the node with the flag "myself" in a reply of CLUSTER NODES, or "".
 func ownID(nodes string) string {
-	for line := range strings.Lines(strings.TrimPrefix(nodes, "txt:")) { // RESP3 names the format of a verbatim string
+	for line := range strings.Lines(strings.TrimPrefix(nodes, "txt:")) { // RESP3 prefixes verbatim strings with txt:
 		if fields := strings.Fields(line); len(fields) > 2 && slices.Contains(strings.Split(fields[2], ","), "myself") {
 			return fields[0]
 		}

@@ -14,20 +14,25 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A Tracker keeps a tracking connection to one server, and reconnects until it is closed. It is safe for concurrent use.
+// A Tracker keeps a tracking connection to one server, and reconnects until it is closed. It is safe for concurrent
+// use.
 type Tracker struct {
 	options Options
 	ctx     context.Context // ends when the tracker is closed
 	cancel  context.CancelCauseFunc
-	work    sync.WaitGroup // run, and connections that are closing
+	work    sync.WaitGroup // counts the goroutines: run, renewals, and those that close connections
 	stopped chan struct{}  // closed when work is done
 
-	// delivery is held during every call of the handler, so calls are serialized and none comes from a lost connection. Nothing
-	// else that can block runs under it.
+	// delivery is held during every call of the handler, so calls are serialized and none comes from a lost connection.
+	// Nothing else that can block runs under it. Without the lock:
+	//
+	//  1. A heartbeat is answered, and its goroutine finds the connection live.
+	//  2. The socket fails, and another goroutine calls Handler.Lost.
+	//  3. The first goroutine calls Handler.Confirm, although the handler was told that pushes may be missing.
 	delivery   sync.Mutex
 	current    atomic.Pointer[trackingConn] // the live connection, or nil
-	prefixes   []string                     // to track; guarded by delivery, and never changed in place
-	checkpoint checkpoint                   // of the last connection; guarded by delivery
+	prefixes   []string                     // the prefixes to track; guarded by delivery, never changed in place
+	checkpoint checkpoint                   // lets the next connection resume; guarded by delivery
 
 	mu     sync.Mutex
 	status Status
@@ -43,23 +48,41 @@ type Server struct {
 
 // Status is the state of a tracker at one moment.
 type Status struct {
-	Live       bool          // the tracking connection is live
-	Epoch      uint64        // how many connections have been live; a new one never continues an old one
-	AsOf       time.Time     // the watermark: every write acknowledged before it has been passed to the handler; zero if not Live
-	Answered   time.Time     // when the last answered heartbeat was sent; zero if not Live, or until a heartbeat has advanced AsOf
-	Server     Server        // the server of the live connection, or of the last one
-	Reconnects uint64        // how many connections have been live after the first
-	Since      time.Time     // when Live last changed
-	RoundTrip  time.Duration // the shortest of the last few round trips; 0 before the first
-	LastError  error         // why the last connection was lost or the last attempt failed, or nil; a reconnect does not clear it
+	// Live reports whether the tracking connection is live.
+	Live bool
+
+	// Epoch is the number of connections that have been live. It identifies the current one for [Tracker.Doubt].
+	Epoch uint64
+
+	// AsOf is the watermark: every write acknowledged before it has been passed to the handler. It is zero if not Live.
+	AsOf time.Time
+
+	// Answered is when the last answered heartbeat was sent. It is zero if not Live, and until a heartbeat has advanced
+	// AsOf.
+	Answered time.Time
+
+	// Server describes the server of the live connection, or of the last one.
+	Server Server
+
+	// Reconnects is the number of connections that have been live after the first.
+	Reconnects uint64
+
+	// Since is when Live last changed.
+	Since time.Time
+
+	// RoundTrip is the shortest of the last few round trips. It is 0 before the first.
+	RoundTrip time.Duration
+
+	// LastError is why the last connection was lost or the last attempt failed, or nil. A reconnect does not clear it.
+	LastError error
 }
 
-// Open opens the first tracking connection, and returns after Handler.Live has returned. It makes one attempt, bounded by ctx and by
-// Options.Redis.Dialer.Timeout. If the attempt fails, Open returns a [*LinkError] and leaves nothing running. ctx bounds only Open:
-// the tracker runs until [Tracker.Close].
+// Open opens the first tracking connection, and returns after Handler.Live has returned. It makes one attempt, bounded
+// by ctx and by Options.Redis.Dialer.Timeout. If the attempt fails, Open returns a [*LinkError] and leaves nothing
+// running. ctx bounds only Open: the tracker runs until [Tracker.Close].
 //
-// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrCredentials] or [ErrLinkDown], and the cause of ctx if ctx ended the attempt.
-// Other errors name an invalid option.
+// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrCredentials] or [ErrLinkDown], and the cause of ctx if ctx ended
+// the attempt. Other errors name an invalid option.
 func Open(ctx context.Context, options Options) (*Tracker, error) {
 	options = options.withDefaults()
 	if err := options.validate(); err != nil {
@@ -68,7 +91,9 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 	if options.All {
 		options.Prefixes = []string{""}
 	}
-	options.Redis = conn.ShareCredentials(options.Redis, conn.Renewal{MinBackoff: options.MinBackoff, MaxBackoff: options.MaxBackoff, Logger: options.Logger})
+	options.Redis = conn.ShareCredentials(options.Redis, conn.Renewal{
+		MinBackoff: options.MinBackoff, MaxBackoff: options.MaxBackoff, Logger: options.Logger,
+	})
 	t := &Tracker{options: options, prefixes: options.Prefixes, stopped: make(chan struct{})}
 	t.status.Server.Address = options.Redis.InitAddress[0]
 	t.status.Since = time.Now()
@@ -99,7 +124,7 @@ func Open(ctx context.Context, options Options) (*Tracker, error) {
 // openGrace is how long Open waits after its context has ended for a dial function that ignores contexts.
 const openGrace = 500 * time.Millisecond
 
-// await returns the result of the first attempt.
+// await returns the result of the first connection attempt. It waits at most openGrace after ctx has ended.
 func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 	select {
 	case err := <-opened:
@@ -107,18 +132,19 @@ func (t *Tracker) await(ctx context.Context, opened <-chan error) error {
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-opened: // this error names the step
+	case err := <-opened: // better than the cause of ctx, because it names the step that was interrupted
 		return err
 	case <-time.After(openGrace):
 		return background.Cause(ctx)
 	}
 }
 
-// Close stops the tracker. A live connection first reports Lost with [ErrClosed]. After Close has returned nil, the handler is no
-// longer called and nothing is left running, except a call of AuthCredentialsFn that blocks. A second call waits in the same way.
+// Close stops the tracker. A live connection first reports Lost with [ErrClosed]. After Close has returned nil, the
+// handler is no longer called and nothing is left running, except a call of AuthCredentialsFn that blocks. A second
+// call waits in the same way.
 //
-// Close returns the cause of ctx if ctx ends first, because a connection cannot be closed or because a handler or a dial function
-// blocks. The shutdown then continues in the background.
+// Close returns the cause of ctx if ctx ends first, because a connection cannot be closed or because a handler or a
+// dial function blocks. The shutdown then continues in the background.
 func (t *Tracker) Close(ctx context.Context) error {
 	t.cancel(ErrClosed)
 	select {
@@ -129,12 +155,12 @@ func (t *Tracker) Close(ctx context.Context) error {
 	}
 }
 
-// Doubt drops the connection that is live in this [Status.Epoch], as if it had failed, and the tracker reconnects. Call it with
-// evidence of a missing push, such as a write that was acknowledged before a fence but not delivered by its end. The tracker
-// cannot detect that by itself.
+// Doubt drops the connection with the given [Status.Epoch] as if it had failed, and the tracker reconnects. Call it
+// with evidence of a missing push, such as a write that was acknowledged before a fence but not delivered by its end.
+// The tracker cannot detect a missing push by itself.
 //
-// Handler.Lost has been called when Doubt returns. If that connection is no longer live, Doubt does nothing. A Handler must not
-// call Doubt.
+// Handler.Lost has been called when Doubt returns. If that connection is no longer live, Doubt does nothing. A Handler
+// must not call Doubt.
 func (t *Tracker) Doubt(epoch uint64, evidence error) {
 	t.delivery.Lock()
 	tc := t.current.Load()
@@ -151,7 +177,7 @@ func (t *Tracker) Status() Status {
 	defer t.mu.Unlock()
 	status := t.status
 	if tc := t.current.Load(); tc == nil || tc.isDown() {
-		// The status records a loss only after the handler has been told, and the handler may be busy.
+		// The connection may be down while fail still waits for the handler, and t.status is updated only afterwards.
 		status.Live, status.AsOf, status.Answered = false, time.Time{}, time.Time{}
 	}
 	return status
@@ -178,22 +204,27 @@ func (t *Tracker) run(opened chan<- error) {
 			failures++
 			t.recordFailure(err)
 			if t.ctx.Err() == nil && repeats.Logs(err.Error()) {
-				logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: no connection; will try again", slog.Any("error", err))
+				logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: no connection; will try again",
+					slog.Any("error", err))
 			}
 			continue
 		}
 		began := time.Now()
 		logger.LogAttrs(t.ctx, slog.LevelInfo, "tracking: connection is live",
-			slog.String("product", tc.server.Product), slog.String("version", tc.server.Version), slog.Int64("connection", tc.server.Connection))
+			slog.String("product", tc.server.Product), slog.String("version", tc.server.Version),
+			slog.Int64("connection", tc.server.Connection))
 		tc.heartbeatLoop(t.ctx)
-		tc.fail(tc.err) // waits for a concurrent fail: the handler must get Lost before the next connection is live
+		// Wait for a fail that runs on another goroutine. Otherwise the next connection could call Handler.Live first,
+		// and the late Handler.Lost would stop the cache although a connection is live.
+		tc.fail(tc.err)
 		t.discard(tc)
 		if errors.Is(tc.err, ErrClosed) {
 			logger.LogAttrs(t.ctx, slog.LevelInfo, "tracking: connection is closed")
 			return
 		}
 		if repeats.Reset(); repeats.Logs(tc.err.Error()) {
-			logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again", slog.Any("error", tc.err))
+			logger.LogAttrs(t.ctx, slog.LevelWarn, "tracking: connection is lost; will try again",
+				slog.Any("error", tc.err))
 		}
 		failures++
 		if time.Since(began) > t.options.MaxBackoff {
@@ -202,8 +233,8 @@ func (t *Tracker) run(opened chan<- error) {
 	}
 }
 
-// backoff returns the delay before the next attempt: zero without failures, and otherwise random up to a limit that doubles with
-// each failure. The full jitter keeps a fleet that has lost its server from reconnecting all at once.
+// backoff returns the delay before the next attempt: zero without failures, and otherwise random up to a limit that
+// doubles with each failure. The full jitter keeps a fleet that has lost its server from reconnecting all at once.
 func (t *Tracker) backoff(failures int) time.Duration {
 	if failures == 0 {
 		return 0
@@ -233,7 +264,8 @@ func (t *Tracker) recordLost(err error) {
 	t.status.LastError = err
 }
 
-// recordWatermark records a new watermark, the start of the round trip that confirmed it, and the shortest recent round trip.
+// recordWatermark records a new watermark, the start of the round trip that confirmed it, and the shortest recent round
+// trip.
 func (t *Tracker) recordWatermark(asOf, answered time.Time, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

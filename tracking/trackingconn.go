@@ -11,43 +11,43 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A trackingConn is one tracking connection, from the dial until it is dropped. Its state goes from new to live to down, or from
-// new to down, and never back. Each reconnect creates a new trackingConn.
+// A trackingConn is one tracking connection, from the dial until it is dropped. Its state goes from new to live to
+// down, or from new to down, and never back. Each reconnect creates a new trackingConn.
 type trackingConn struct {
 	tracker  *Tracker
 	prefixes []string // the tracked prefixes
 	conn     *dedicatedConn
 	server   Server
 	fences   fenceQueue
-	reads    backlog // of a keyHandler
+	reads    backlog // the unanswered reads, with per-key tracking
 	node     string  // the server's cluster node ID, if Options.Topology is set
 
 	// These fields belong to the goroutine that opens the connection and then runs heartbeatLoop.
-	topology     Topology      // the latest
-	migrating    []int         // the latest, for a slotWatcher
+	topology     Topology      // from the last CLUSTER SLOTS
+	migrating    []int         // the slots that are migrating away, from the last CLUSTER NODES
 	nodesRefused bool          // the server has refused CLUSTER NODES
 	slotsDue     bool          // the next heartbeat requests the slots
 	filtered     bool          // the server filters pushes by the user's ACL
 	aclKeys      []string      // the keys that the ACL check reads
 	aclDue       bool          // the next heartbeat checks the ACL
-	position     Position      // the latest, if Options.Position is set
+	position     Position      // from the last INFO, if Options.Position is set
 	refusedRoles int           // how many of roleCommands the server has refused
-	counter      changeCounter // the latest, if Options.Resumed is set
+	counter      changeCounter // from the last INFO, if Options.Resumed is set
 	counterDue   time.Time     // when to read the counter again
 	opened       time.Time     // just before CLIENT TRACKING was sent
 
 	failOnce sync.Once
-	down     chan struct{} // closed first by fail
-	reported chan struct{} // closed last by fail, when the handler knows
-	err      error         // the reason; readable once down is closed
+	down     chan struct{} // closed when fail begins
+	reported chan struct{} // closed when fail ends, after Handler.Lost has returned
+	err      error         // why the connection was dropped; readable once down is closed
 
 	// These fields are guarded by tracker.delivery.
 	live       bool // between Live and Lost
 	missedPush bool // a push arrived before the connection was live, and was dropped
 
 	// Only heartbeatLoop uses these fields.
-	answered  heartbeat        // the last completed round trip
-	confirmed heartbeat        // the one before it
+	answered  heartbeat        // the last heartbeat that got its reply
+	confirmed heartbeat        // the heartbeat before answered; its start is the watermark
 	took      [8]time.Duration // durations of the most recent round trips
 }
 
@@ -59,6 +59,10 @@ func (tc *trackingConn) goLive() error {
 	if tc.isDown() {
 		return tc.err
 	}
+	// Follow drops only a live connection. Without this check:
+	//  1. The handshake sends the old prefixes.
+	//  2. Follow sets new prefixes, finds no live connection, and returns.
+	//  3. This connection becomes live, and writes under the new prefixes cause no push.
 	if !slices.Equal(tc.prefixes, t.prefixes) {
 		return tc.transient(conn.StepPrefixes, errPrefixes, "")
 	}
@@ -104,22 +108,26 @@ func (tc *trackingConn) fail(err error) {
 		if tc.live {
 			tc.live = false
 			t.options.Handler.Lost(err)
-			t.recordLost(err) // first: a caller that finds no current connection reads the reason from the status
+			// Record the reason first, because a Fence that finds no current connection reads it from the status.
+			t.recordLost(err)
 			t.current.Store(nil)
 		}
 	})
 }
 
-// A request is a command with a check of its reply. An error from check that is not a LinkError is still unclassified.
+// A request is a command with a check of its reply. check returns a LinkError if it knows the kind of failure. The
+// caller treats any other error as temporary.
 type request struct {
 	step    string
 	command []string
 	check   func(value any, err error) error
 
-	// then is a command without arguments that follows in the same round trip, and must succeed too. Only send supports it.
+	// then is a command without arguments that follows in the same round trip, and must succeed too. Only send supports
+	// it.
 	then string
 
-	// fallback returns the request to send if the server refuses the command to this user, if there is one. It may be nil.
+	// fallback may be nil. If the server refuses the command, fallback returns another request to try, such as INFO for
+	// ROLE, or false.
 	fallback func(refusal error) (request, bool)
 }
 
@@ -156,7 +164,9 @@ func (tc *trackingConn) check(ctx context.Context, req request, a response) erro
 func (tc *trackingConn) address() string { return tc.tracker.options.Redis.InitAddress[0] }
 
 func (tc *trackingConn) newError(step string, kind, cause error, advice string) *LinkError {
-	return &LinkError{Address: tc.address(), Step: step, Kind: kind, Cause: tc.conn.secrets.Redact(cause), Advice: advice}
+	return &LinkError{
+		Address: tc.address(), Step: step, Kind: kind, Cause: tc.conn.secrets.Redact(cause), Advice: advice,
+	}
 }
 
 func (tc *trackingConn) noTracking(step string, cause error, advice string) *LinkError {
