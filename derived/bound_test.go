@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // Each level is computed shortly before the bound of the level below ends.
@@ -23,7 +23,7 @@ func TestBoundDoesNotAddUpOverLevels(t *testing.T) {
 		}
 		keep(t, s.pages, "a", "1")
 		Fence(t, s.client)
-		s.Freeze(memoryredis.Links)
+		s.Freeze(memory.Links)
 		s.write(t, "a", "new")
 		written := time.Now()
 		for _, level := range levels[1:] {
@@ -101,8 +101,8 @@ func TestHungConnectionDelaysAComputationNoLongerThanTheBound(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		s := newSite(t, func(o *nearcache.Options) { o.RemoteTimeout = time.Minute }, nil)
 		keep(t, s.pages, "a", "1")
-		s.Freeze(memoryredis.Links)
-		defer s.Freeze(memoryredis.None)
+		s.Freeze(memory.Links)
+		defer s.Freeze(memory.None)
 		Check(t, s.items.Set(t.Context(), "a", "new"))
 		began := time.Now()
 		if want(t, s.pages, "a", "new"); time.Since(began) > Bound+time.Millisecond {
@@ -129,14 +129,14 @@ func TestPendingDeletionInvalidates(t *testing.T) {
 		source := NewSource(map[string]string{"x": "old"})
 		s := newSite(t, nil, func(c *nearcache.Config[string]) { c.Load = source.Load })
 		keep(t, s.pages, "x", "old")
-		s.Refuse(memoryredis.Data)
-		s.Cut(memoryredis.Data)
+		s.Refuse(memory.Data)
+		s.Cut(memory.Data)
 		source.Set("x", "new")
 		if err := s.items.Delete(t.Context(), "x"); !errors.Is(err, nearcache.ErrPending) {
 			t.Fatal(err)
 		}
 		want(t, s.pages, "x", "new")
-		s.Refuse(memoryredis.None)
+		s.Refuse(memory.None)
 		want(t, s.pages, "x", "new")
 	})
 }
@@ -164,13 +164,13 @@ func TestFlushesInvalidate(t *testing.T) {
 }
 
 func (s *site) disconnect(t *testing.T) {
-	s.Refuse(memoryredis.Links)
-	s.Cut(memoryredis.Links)
+	s.Refuse(memory.Links)
+	s.Cut(memory.Links)
 	AwaitDown(t, s.client)
 }
 
 func (s *site) reconnect(t *testing.T) {
-	s.Refuse(memoryredis.None)
+	s.Refuse(memory.None)
 	AwaitReady(t, s.client)
 	time.Sleep(time.Second) // for the refill
 }

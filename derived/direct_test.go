@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/adapter"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // The tests in this file compare a derived read with direct reads of its inputs.
@@ -24,8 +24,8 @@ func dropInPages(t *testing.T, s *site) *pageCache {
 }
 
 func (s *site) stopRedis(t *testing.T) {
-	s.Refuse(memoryredis.All)
-	s.Cut(memoryredis.All)
+	s.Refuse(memory.All)
+	s.Cut(memory.All)
 	AwaitDown(t, s.client)
 }
 
@@ -104,8 +104,8 @@ func TestAWriteOfATaggedInputIsSeenBeforeTheTagsPush(t *testing.T) {
 		if inputs := pages.Explain("7/a").Inputs; len(inputs) != 3 {
 			t.Errorf("want the item and two tags as inputs: %q", inputs)
 		}
-		server.Freeze(memoryredis.Links)
-		defer server.Freeze(memoryredis.None)
+		server.Freeze(memory.Links)
+		defer server.Freeze(memory.None)
 		Check(t, other.InvalidateTag(t.Context(), "tenant:7"))
 		Check(t, items.Set(t.Context(), "7/a", "written"))
 		wantHit(t, pages, "8/a", "0 8/a")

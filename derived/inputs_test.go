@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 func TestEveryKindOfReadIsAnInput(t *testing.T) {
@@ -153,12 +153,12 @@ func TestPendingDeletionOfATaggedInput(t *testing.T) {
 		items := NewTagged(t, client, nearcache.Config[string]{Codec: nearcache.String(), Load: source.Load})
 		pages := newPages(t, client, "pages", joining(items))
 		keep(t, pages, "7/a", "0 7/a")
-		server.Refuse(memoryredis.Data)
-		server.Cut(memoryredis.Data)
+		server.Refuse(memory.Data)
+		server.Cut(memory.Data)
 		source.Now.Add(1)
 		Mentions(t, items.Delete(t.Context(), "7/a"), "pending")
 		wantUnkept(t, pages, "7/a", "1 7/a", "")
-		server.Refuse(memoryredis.None)
+		server.Refuse(memory.None)
 		time.Sleep(time.Minute)
 		keep(t, pages, "7/a", "1 7/a")
 	})
@@ -293,14 +293,14 @@ func TestValuesThatNothingWouldInvalidateAreNotKept(t *testing.T) {
 	})
 	RunVirtual(t, "Redis does not store it", func(t *testing.T) {
 		s := newSite(t, nil, func(c *nearcache.Config[string]) { c.Load = Always("loaded") })
-		s.Refuse(memoryredis.Data)
-		s.Cut(memoryredis.Data)
+		s.Refuse(memory.Data)
+		s.Cut(memory.Data)
 		wantUnkept(t, s.pages, "x", "loaded", "not stored")
 	})
 	RunVirtual(t, "Compute ignores a failed read", func(t *testing.T) {
 		s := newSite(t, nil, nil)
-		s.Refuse(memoryredis.Data)
-		s.Cut(memoryredis.Data)
+		s.Refuse(memory.Data)
+		s.Cut(memory.Data)
 		wantUnkept(t, s.pages, "a", "?", "could not be read")
 	})
 	RunVirtual(t, "Compute ignores a failed load", func(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/mirror"
 )
@@ -87,12 +87,12 @@ func TestComputationBetweenAPushAndTheMirrorsRead(t *testing.T) {
 	for key, expected := range map[string]string{"a": "3", "all": "23"} {
 		RunVirtual(t, key, func(t *testing.T) {
 			s, _, pages := mirroredSite(t, 0, nil)
-			s.Freeze(memoryredis.Data)
+			s.Freeze(memory.Data)
 			s.write(t, "a", "3")
 			deliver()
 			first := reading(t.Context(), pages, key)
 			time.Sleep(Bound / 10)
-			s.Freeze(memoryredis.None)
+			s.Freeze(memory.None)
 			<-first
 			time.Sleep(Bound)
 			wantHit(t, pages, key, expected)
@@ -190,9 +190,9 @@ func TestAValueIsReturnedWheneverItsMirrorAnswers(t *testing.T) {
 			return func() { load.Release(); loading.Wait() }
 		},
 		"a changed key cannot be read": func(t *testing.T, s *site) func() {
-			s.Freeze(memoryredis.Data)
+			s.Freeze(memory.Data)
 			s.write(t, "a", "1")
-			return func() { s.Freeze(memoryredis.None) }
+			return func() { s.Freeze(memory.None) }
 		},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -219,8 +219,8 @@ func TestAValueIsReturnedWheneverItsMirrorAnswers(t *testing.T) {
 func TestAStaleMirrorAnswersAComputationAtOnce(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		s, _, pages := mirroredSite(t, time.Hour, nil)
-		s.Freeze(memoryredis.All)
-		defer s.Freeze(memoryredis.None)
+		s.Freeze(memory.All)
+		defer s.Freeze(memory.None)
 		time.Sleep(time.Minute)
 		began := time.Now()
 		if item, err := pages.GetItem(t.Context(), "a+b"); err != nil || item.Value != "12" || !item.Stale || time.Since(began) > 0 {

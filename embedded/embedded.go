@@ -27,7 +27,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/cache/node"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // DefaultMaxBytes is the default of Options.MaxBytes.
@@ -68,7 +68,7 @@ func newStore(maxBytes int64) (dial func() (net.Conn, error)) {
 		err := fmt.Errorf("embedded: Options.MaxBytes is %d: it must be at least 1 MiB, or 0 for the default", maxBytes)
 		return func() (net.Conn, error) { return nil, err }
 	}
-	server := memoryredis.New()
+	server := memory.New()
 	server.LimitMemory(maxBytes)
 	server.LimitTrackedKeys(int(maxBytes / bytesPerTrackedKey))
 	return func() (net.Conn, error) {
@@ -88,7 +88,7 @@ type connection struct {
 
 func (c connection) RemoteAddr() net.Addr { return c.store }
 
-type store struct{ *memoryredis.Server }
+type store struct{ *memory.Server }
 
 func (store) Network() string { return "memory" }
 func (store) String() string  { return "memory" }

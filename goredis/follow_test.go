@@ -14,7 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -22,9 +22,9 @@ import (
 
 // A host is an in-memory Redis with a peer address. go-redis and nearcache reach it on separate routes.
 type host struct {
-	*memoryredis.Server
+	*memory.Server
 	address      *net.TCPAddr
-	client, near *memoryredis.Route
+	client, near *memory.Route
 }
 
 type peered struct {
@@ -39,7 +39,7 @@ func withHosts(t *testing.T, test func(t *testing.T, newHost func(port int, valu
 	virtualtime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has goroutines that sleep after Close
 		test(t, func(port int, value string) *host {
-			h := &host{Server: memoryredis.New(), address: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}}
+			h := &host{Server: memory.New(), address: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}}
 			t.Cleanup(h.Close)
 			h.client, h.near = h.NewRoute(), h.NewRoute()
 			h.client.SetLatency(time.Millisecond)
@@ -55,7 +55,7 @@ func (h *host) set(t *testing.T, key, value string) {
 	check(t, err)
 }
 
-func (h *host) dial(route *memoryredis.Route) (net.Conn, error) {
+func (h *host) dial(route *memory.Route) (net.Conn, error) {
 	conn, err := route.Dial()
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func afterAMove(t *testing.T, test func(move)) {
 }
 
 // disconnect ends go-redis's connections, as it does itself after a failover or ConnMaxLifetime.
-func (m move) disconnect() { m.old.client.Cut(memoryredis.All) }
+func (m move) disconnect() { m.old.client.Cut(memory.All) }
 
 func TestClientThatOnlyHitsFollowsAMove(t *testing.T) {
 	afterAMove(t, func(m move) {
@@ -165,7 +165,7 @@ func TestClientThatStaysKeepsItsHits(t *testing.T) {
 // A client that cannot say where it is gets no hits beyond the bound, although tracking is live.
 func TestUnansweredChecksEndHits(t *testing.T) {
 	afterAMove(t, func(m move) {
-		m.old.client.Freeze(memoryredis.All)
+		m.old.client.Freeze(memory.All)
 		time.Sleep(maxStaleness + time.Millisecond)
 		m.want(m.Context(), "new")
 	})
@@ -191,7 +191,7 @@ func TestTypedCacheFollowsAFailoverClient(t *testing.T) {
 				t.Errorf("read %q, %v; want %q", got, err, want)
 			}
 			target.Store(next)
-			old.client.Cut(memoryredis.All)
+			old.client.Cut(memory.All)
 		}
 	})
 }
@@ -206,10 +206,10 @@ func TestServeStaleEndsWithAMove(t *testing.T) {
 		options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, time.Hour
 		b := bubble{T: t, rdb: rdb, near: attachWithOptions(t, rdb, options)}
 		untilHit(t, b.near, func() { b.want(t.Context(), "old") })
-		old.refuse(memoryredis.All)
+		old.refuse(memory.All)
 		time.Sleep(time.Minute)
 		b.want(t.Context(), "old")
-		next.near.Refuse(memoryredis.All)
+		next.near.Refuse(memory.All)
 		target.Store(next)
 		time.Sleep(5 * time.Second)
 		b.want(t.Context(), "new")

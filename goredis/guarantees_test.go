@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -24,8 +24,8 @@ const maxStaleness = nearcache.DefaultMaxStaleness
 // A bubble is an attached client of an in-memory Redis. Its L1 holds "old" under "test:k".
 type bubble struct {
 	*testing.T
-	server *memoryredis.Server
-	route  *memoryredis.Route
+	server *memory.Server
+	route  *memory.Route
 	rdb    *redis.Client
 	near   *goredis.Near
 }
@@ -33,7 +33,7 @@ type bubble struct {
 func inBubble(t *testing.T, test func(bubble)) {
 	virtualtime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has goroutines that sleep after Close
-		b := bubble{T: t, server: memoryredis.New()}
+		b := bubble{T: t, server: memory.New()}
 		t.Cleanup(b.server.Close)
 		b.route = b.server.NewRoute()
 		b.route.SetLatency(time.Millisecond)
@@ -78,12 +78,12 @@ func (b bubble) want(ctx context.Context, want string) {
 func TestGoRedisBoundedStaleness(t *testing.T) {
 	for want, change := range map[string][]string{"new": {"SET", "test:k", "new"}, "": {"DEL", "test:k"}} {
 		inBubble(t, func(b bubble) {
-			b.route.Freeze(memoryredis.Links)
+			b.route.Freeze(memory.Links)
 			b.outside(change[0], change[1:]...)
 			b.want(b.Context(), "old")
 			time.Sleep(maxStaleness)
 			b.want(b.Context(), want)
-			b.route.Freeze(memoryredis.None)
+			b.route.Freeze(memory.None)
 			untilHit(b, b.near, func() { b.want(b.Context(), want) })
 		})
 	}
@@ -118,10 +118,10 @@ func TestGoRedisNoStaleFill(t *testing.T) {
 		reading.Go(func() { b.want(b.Context(), "overtaken") })
 		<-arrived
 		synctest.Wait() // the reply is on its way
-		b.route.Freeze(memoryredis.Data)
+		b.route.Freeze(memory.Data)
 		b.outside("SET", "test:k", "new")
 		check(b, b.near.Client().Fence(b.Context()))
-		b.route.Freeze(memoryredis.None)
+		b.route.Freeze(memory.None)
 		reading.Wait()
 		b.want(b.Context(), "new")
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // largeValue would be cheaper to confirm than to fetch, if a fence took no time.
@@ -74,9 +74,9 @@ func TestPopularPartsOfOneKey(t *testing.T) {
 }
 
 // lateInvalidations keep a write from L1 until a fence ends, or for good.
-var lateInvalidations = map[string]func(*memoryredis.Route){
-	"delayed": func(r *memoryredis.Route) { r.DelayLinks(time.Millisecond) },
-	"frozen":  func(r *memoryredis.Route) { r.Freeze(memoryredis.Links) },
+var lateInvalidations = map[string]func(*memory.Route){
+	"delayed": func(r *memory.Route) { r.DelayLinks(time.Millisecond) },
+	"frozen":  func(r *memory.Route) { r.Freeze(memory.Links) },
 }
 
 func TestLargeReplyStaysInOrder(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -71,8 +71,8 @@ func TestHungServerCostsOneTimeout(t *testing.T) {
 		clone := rdb.WithTimeout(timeout)
 		_, err := goredis.AttachTo(b.near.Client(), clone)
 		check(b, err)
-		b.route.Freeze(memoryredis.All)
-		defer b.route.Freeze(memoryredis.None)
+		b.route.Freeze(memory.All)
+		defer b.route.Freeze(memory.None)
 		for _, key := range []string{"test:other", "test:k"} {
 			began := time.Now()
 			if err := clone.Get(b.Context(), key).Err(); err == nil || time.Since(began) > timeout*3/2 {

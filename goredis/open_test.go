@@ -14,7 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -22,9 +22,9 @@ func TestAttachWithOptions(t *testing.T) {
 	inBubble(t, func(b bubble) {
 		b.rdb = redis.NewClient(b.options())
 		defer b.rdb.Close()
-		b.route.Refuse(memoryredis.All)
+		b.route.Refuse(memory.All)
 		b.near = attachWithOptions(b.T, b.rdb, nearcache.Options{Prefixes: []string{"test:*"}, MaxStaleness: time.Minute, StartWithoutRedis: true})
-		b.route.Refuse(memoryredis.None)
+		b.route.Refuse(memory.None)
 		time.Sleep(5 * time.Second)
 		untilHit(b, b.near, func() { b.want(b.Context(), "old") })
 		if got := b.near.Client().MaxStaleness(); got != time.Minute {
@@ -39,8 +39,8 @@ func TestStartRetriesAsGoRedis(t *testing.T) {
 		withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
 			h := newHost(1, "old")
 			rdb, options := dialing(t, func() *host { return h })
-			h.refuse(memoryredis.All)
-			defer time.AfterFunc(outage, func() { h.refuse(memoryredis.None) }).Stop()
+			h.refuse(memory.All)
+			defer time.AfterFunc(outage, func() { h.refuse(memory.None) }).Stop()
 			near, err := goredis.AttachWithOptions(t.Context(), rdb, options)
 			if !errors.Is(err, want) {
 				t.Errorf("an outage of %v: %v", outage, err)
@@ -78,7 +78,7 @@ func TestAbandonedPingLosesItsCallersValues(t *testing.T) {
 		ctx, giveUp := context.WithCancel(context.WithValue(t.Context(), key{}, "request"))
 		defer giveUp()
 		h := newHost(1, "old")
-		h.refuse(memoryredis.All)
+		h.refuse(memory.All)
 		rdb, options := dialing(t, func() *host { return h })
 		returned, seen := make(chan struct{}), make(chan any, 2)
 		rdb.AddHook(processHook(func(ctx context.Context, _ redis.Cmder) error {
@@ -167,7 +167,7 @@ func (r *redirecting) DialHook(redis.DialHook) redis.DialHook {
 func TestDialHookIsNamed(t *testing.T) {
 	withHosts(t, func(t *testing.T, newHost func(int, string) *host) {
 		nobody, h := newHost(1, ""), newHost(2, "old")
-		nobody.refuse(memoryredis.All)
+		nobody.refuse(memory.All)
 		rdb, _ := dialing(t, func() *host { return nobody })
 		rdb.AddHook(&redirecting{to: h})
 		if _, err := goredis.Attach(t.Context(), rdb, "test:"); err == nil || !strings.Contains(err.Error(), "DialHook") || !strings.Contains(err.Error(), "DialCtxFn") {

@@ -12,12 +12,12 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // overwriteUnseen writes "new" to "test:k" while no invalidation arrives.
 func (b bubble) overwriteUnseen() {
-	b.route.Freeze(memoryredis.Links)
+	b.route.Freeze(memory.Links)
 	b.outside("SET", "test:k", "new")
 	b.want(b.Context(), "old")
 }
@@ -167,7 +167,7 @@ func TestFencesWithoutHitsStop(t *testing.T) {
 func TestOtherKeysCostNoHits(t *testing.T) {
 	inBubble(t, func(b bubble) {
 		ctx := b.Context()
-		b.route.Freeze(memoryredis.Links)
+		b.route.Freeze(memory.Links)
 		before := hits(b.near)
 		b.rdb.Set(ctx, "test:other", "nx", 0)
 		b.rdb.Get(ctx, "test:other")
@@ -222,7 +222,7 @@ func TestHitAfterAMissInOnePipeline(t *testing.T) {
 func TestValueThatChangesBack(t *testing.T) {
 	inBubble(t, func(b bubble) {
 		ctx := b.Context()
-		b.route.Freeze(memoryredis.Links)
+		b.route.Freeze(memory.Links)
 		for _, value := range []string{"longer", "old"} {
 			b.outside("SET", "test:k", value)
 			if value == "old" {
@@ -239,7 +239,7 @@ func TestMGetAnswersFromOneMoment(t *testing.T) {
 	for _, secondIsHeld := range []bool{false, true} {
 		inBubble(t, func(b bubble) {
 			ctx := b.Context()
-			b.route.Freeze(memoryredis.Links)
+			b.route.Freeze(memory.Links)
 			b.outside("MSET", "test:k", "new", "test:second", "new")
 			if secondIsHeld {
 				check(b, b.rdb.Get(ctx, "test:second").Err())

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/session"
 )
 
@@ -95,8 +95,8 @@ func (r testRing) wantShares(near *goredis.Near, servers int) {
 	}
 }
 
-func (h *host) refuse(kinds memoryredis.Connections) {
-	for _, route := range []*memoryredis.Route{h.client, h.near} {
+func (h *host) refuse(kinds memory.Connections) {
+	for _, route := range []*memory.Route{h.client, h.near} {
 		route.Refuse(kinds)
 		route.Cut(kinds)
 	}
@@ -191,12 +191,12 @@ func TestRingWithAServerDown(t *testing.T) {
 	for name, downFor := range map[string]time.Duration{"unnoticed by go-redis": 0, "unlisted": time.Second} {
 		t.Run(name, func(t *testing.T) {
 			inRing(t, 2, func(r testRing) {
-				r.b.refuse(memoryredis.All)
+				r.b.refuse(memory.All)
 				time.Sleep(downFor)
 				near := r.attach()
 				time.Sleep(time.Second)
 				key := r.overwriteUnseen(near, r.a)
-				r.b.refuse(memoryredis.None)
+				r.b.refuse(memory.None)
 				if time.Sleep(100 * time.Millisecond); r.Len() < 2 {
 					r.Fatal("the server is not back while the invalidation is late")
 				}
@@ -205,7 +205,7 @@ func TestRingWithAServerDown(t *testing.T) {
 				r.overwriteUnseen(near, r.b) // it gets hits
 
 				clients := near.Clients()
-				r.b.refuse(memoryredis.All)
+				r.b.refuse(memory.All)
 				time.Sleep(5 * time.Second)
 				if r.wantShares(near, 2); near.Clients()[1] != clients[1] {
 					r.Error("a server that is only down has lost its client")
@@ -221,15 +221,15 @@ func TestRingRefusals(t *testing.T) {
 		if _, err := goredis.AttachWithOptions(r.Context(), r.Ring, r.options); !errors.Is(err, nearcache.ErrNoTracking) {
 			r.Errorf("one server without tracking: %v", err)
 		}
-		r.a.refuse(memoryredis.All)
-		r.b.refuse(memoryredis.All)
+		r.a.refuse(memory.All)
+		r.b.refuse(memory.All)
 		if _, err := goredis.AttachWithOptions(r.Context(), r.Ring, r.options); !errors.Is(err, nearcache.ErrUnavailable) {
 			r.Errorf("no server: %v", err)
 		}
 		time.Sleep(time.Second)
 		r.options.StartWithoutRedis = true
 		near := r.attach()
-		r.a.refuse(memoryredis.None)
+		r.a.refuse(memory.None)
 		time.Sleep(5 * time.Second)
 		r.overwriteUnseen(near, r.a) // it gets hits
 	})

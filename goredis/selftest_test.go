@@ -10,8 +10,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 func TestThisVersionPassesTheSelfTest(t *testing.T) {
@@ -55,7 +55,7 @@ func TestUnknownVersion(t *testing.T) {
 					for range 3 {
 						b.want(b.Context(), "old")
 					}
-					b.route.Freeze(memoryredis.Links)
+					b.route.Freeze(memory.Links)
 					b.outside("SET", "test:k", "new")
 					if got, err := indirect[path](b, b.Context()).Result(); got != want {
 						b.Errorf("read %q, %v, want %q", got, err, want)
@@ -92,7 +92,7 @@ func TestUnknownVersionStillReportsWrites(t *testing.T) {
 				writer := redis.NewClient(b.options())
 				defer writer.Close()
 				add(b, writer)
-				b.route.Freeze(memoryredis.Links)
+				b.route.Freeze(memory.Links)
 				check(b, writer.Set(b.Context(), "test:k", "new", 0).Err())
 				b.want(b.Context(), "new")
 			})

@@ -7,7 +7,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -64,7 +64,7 @@ func TestWriteThroughAnotherClient(t *testing.T) {
 
 func TestWriteToAnotherServerWithTheSameAddressCostsNoHit(t *testing.T) {
 	inBubble(t, func(b bubble) {
-		elsewhere := memoryredis.New()
+		elsewhere := memory.New()
 		b.Cleanup(elsewhere.Close)
 		other := redis.NewClient(bubble{route: elsewhere.NewRoute()}.options())
 		attachAnother(b, other)

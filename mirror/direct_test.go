@@ -11,8 +11,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/session"
 )
@@ -22,13 +22,13 @@ const timeout = nearcache.DefaultRemoteTimeout
 // stallScan leaves the mirror with a gap that no scan closes, until the test enables SCAN again.
 func (f *fixture) stallScan() {
 	f.redis.Server.Disable("SCAN")
-	f.redis.Cut(memoryredis.Links)
+	f.redis.Cut(memory.Links)
 	f.do("SET", "other:k", "v") // so that the next connection cannot resume
 }
 
 func (f *fixture) refuseLinks() {
-	f.redis.Refuse(memoryredis.Links)
-	f.redis.Cut(memoryredis.Links)
+	f.redis.Refuse(memory.Links)
+	f.redis.Cut(memory.Links)
 }
 
 // within checks that do takes at most some virtual time.
@@ -44,7 +44,7 @@ func TestGetAsksRedisWhileTheCopyCannotAnswer(t *testing.T) {
 	for name, fault := range map[string]func(*fixture){
 		"scan":      (*fixture).stallScan,
 		"link down": (*fixture).refuseLinks,
-		"link hung": func(f *fixture) { f.redis.Freeze(memoryredis.Links) },
+		"link hung": func(f *fixture) { f.redis.Freeze(memory.Links) },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			f := start(t, items{"k": "old", "deleted": "v"})
@@ -70,7 +70,7 @@ func TestGetAsksRedisWhileTheCopyCannotAnswer(t *testing.T) {
 			if n, err := f.Len(t.Context()); !errors.Is(err, nearcache.ErrUnavailable) {
 				t.Errorf("Len: %d, %v", n, err)
 			}
-			f.redis.Freeze(memoryredis.None)
+			f.redis.Freeze(memory.None)
 		})
 	}
 }
@@ -181,7 +181,7 @@ func TestASessionReadsItsWritesWhileTheLinkIsDown(t *testing.T) {
 		f.want("added", "new")
 		f.want("k", "new")
 
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		time.Sleep(10 * time.Second)
 		atOnce(t, func() { f.wantAll(items{"k": "new", "added": "new"}) })
 	})
@@ -200,8 +200,8 @@ func TestAFenceDoesNotMakeStaleReadsWaitForAScan(t *testing.T) {
 			f.want("added", "new")
 		})
 
-		f.redis.Freeze(memoryredis.Data)
-		defer f.redis.Freeze(memoryredis.None)
+		f.redis.Freeze(memory.Data)
+		defer f.redis.Freeze(memory.None)
 		wantStale := func() {
 			if item, err := f.GetItem(t.Context(), "other"); !errors.Is(err, nearcache.ErrNotFound) || !item.Stale {
 				t.Errorf("%+v, %v", item, err)
@@ -226,7 +226,7 @@ func TestInvalidatingAnotherPrefixConcernsNoMirror(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = f.wantError("k", nearcache.ErrUnavailable)
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		time.Sleep(10 * time.Second)
 		f.wantAll(items{})
 	})
@@ -238,7 +238,7 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		f := start(t, items{"revoked": "yes"})
 		f.refuseLinks()
 		time.Sleep(2 * bound)
-		f.redis.Freeze(memoryredis.Data)
+		f.redis.Freeze(memory.Data)
 		buffer := []byte("revoked")
 		ctx, cancel := context.WithTimeout(t.Context(), timeout/10)
 		defer cancel()
@@ -249,7 +249,7 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		time.AfterFunc(timeout/10, func() { // the next read is waiting for the fetch of the first
 			defer close(reused)
 			copy(buffer, "allowed")
-			f.redis.Freeze(memoryredis.None)
+			f.redis.Freeze(memory.None)
 		})
 		f.want("revoked", "yes")
 		<-reused

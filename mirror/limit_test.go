@@ -8,8 +8,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
@@ -35,15 +35,15 @@ func TestReplacingAListThatFitsIsNoOverflow(t *testing.T) {
 	for name, replace := range map[string]func(f *fixture, add, remove func()){
 		"deletions first": func(_ *fixture, add, remove func()) { remove(); add() },
 		"late pushes of the deletions": func(f *fixture, add, remove func()) {
-			f.redis.Freeze(memoryredis.Data)
+			f.redis.Freeze(memory.Data)
 			add()
 			settle()
 			f.redis.DelayLinks(100 * time.Millisecond)
 			remove()
-			f.redis.Freeze(memoryredis.None)
+			f.redis.Freeze(memory.None)
 		},
 		"a flush": func(f *fixture, add, _ func()) { f.do("FLUSHALL"); add() },
-		"a gap":   func(f *fixture, add, remove func()) { f.redis.Cut(memoryredis.Links); remove(); add() },
+		"a gap":   func(f *fixture, add, remove func()) { f.redis.Cut(memory.Links); remove(); add() },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			f := filled(t, before)
@@ -83,7 +83,7 @@ func TestWritesToAnotherDatabaseAreNoOverflow(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		f := filled(t, items{"k": "v"})
 		bytes, w, other := f.Stats().Bytes, watchOf(t, f.Mirror, func() {}), f.redis.Client(t)
-		f.redis.Freeze(memoryredis.Data)
+		f.redis.Freeze(memory.Data)
 		commands := rueidis.Commands{other.B().Select().Index(1).Build()}
 		for _, key := range Numbered(Prefix+strings.Repeat("x", 10_000), 150) {
 			commands = append(commands, other.B().Set().Key(key).Value("v").Build())
@@ -98,7 +98,7 @@ func TestWritesToAnotherDatabaseAreNoOverflow(t *testing.T) {
 		f.set("unmarked", "v")
 		f.do("DEL", Prefix+"k")
 		settle()
-		f.redis.Freeze(memoryredis.None)
+		f.redis.Freeze(memory.None)
 		time.Sleep(2 * bound)
 		atOnce(t, func() { f.wantAll(items{"unmarked": "v"}) })
 		if w.want(t, items{"unmarked": "v"}); f.Stats().Scans != 2 {

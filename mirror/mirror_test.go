@@ -15,8 +15,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/session"
@@ -97,8 +97,8 @@ func TestThePrefixIsNoPattern(t *testing.T) {
 
 func TestTheBoundCoversAPushThatIsNotApplied(t *testing.T) {
 	for name, fault := range map[string]func(*fixture){
-		"hung read":   func(f *fixture) { f.redis.Freeze(memoryredis.Data) },
-		"failed read": func(f *fixture) { f.redis.Refuse(memoryredis.Data); f.redis.Cut(memoryredis.Data) },
+		"hung read":   func(f *fixture) { f.redis.Freeze(memory.Data) },
+		"failed read": func(f *fixture) { f.redis.Refuse(memory.Data); f.redis.Cut(memory.Data) },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			f := start(t, items{"changed": "old", "same": "v"})
@@ -118,8 +118,8 @@ func TestTheBoundCoversAPushThatIsNotApplied(t *testing.T) {
 			if held, err := list(t.Context(), f.Mirror); !maps.Equal(held, items{"changed": failed, "added": failed, "same": "v"}) {
 				t.Errorf("All: %v, %v", held, err)
 			}
-			f.redis.Freeze(memoryredis.None)
-			f.redis.Refuse(memoryredis.None)
+			f.redis.Freeze(memory.None)
+			f.redis.Refuse(memory.None)
 			time.Sleep(5 * time.Second)
 			atOnce(t, func() { f.wantAll(items{"changed": "new", "added": "new", "same": "v"}) })
 		})
@@ -171,8 +171,8 @@ func TestALaterWriteIsWithinTheBoundAfterABarrier(t *testing.T) {
 			f := start(t, items{"k": "old"})
 			Check(t, barrier(f.client, t.Context()))
 			settle()
-			f.redis.Freeze(memoryredis.Data)
-			defer f.redis.Freeze(memoryredis.None)
+			f.redis.Freeze(memory.Data)
+			defer f.redis.Freeze(memory.None)
 			f.set("k", "new")
 			settle()
 			atOnce(t, func() { f.want("k", "old") })
@@ -187,8 +187,8 @@ func TestAPushForAnExpiringKeyKeepsItsAge(t *testing.T) {
 		f.redis.SetLatency(100 * time.Millisecond)
 		f.set("k", "old", "PX", "3000")
 		time.Sleep(2850 * time.Millisecond)
-		f.redis.Freeze(memoryredis.Data)
-		defer f.redis.Freeze(memoryredis.None)
+		f.redis.Freeze(memory.Data)
+		defer f.redis.Freeze(memory.None)
 		f.set("k", "new")
 		time.Sleep(bound + time.Millisecond)
 		_ = f.wantError("k", nearcache.ErrUnavailable)
@@ -210,8 +210,8 @@ func TestALoaderSeesEarlierWritesOrStoresNothing(t *testing.T) {
 		}})
 		f.set("in:k", "new")
 		Want(t, outer, "1", "new")
-		f.redis.Refuse(memoryredis.Links)
-		f.redis.Cut(memoryredis.Links)
+		f.redis.Refuse(memory.Links)
+		f.redis.Cut(memory.Links)
 		time.Sleep(2 * bound)
 		if item, err := outer.GetItem(t.Context(), "2"); !item.Stale || err != nil {
 			t.Errorf("%+v, %v", item, err)
@@ -245,7 +245,7 @@ func TestReadYourWritesThroughACacheOnTheSamePrefix(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = f.wantError("k", nearcache.ErrUnavailable)
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		time.Sleep(10 * time.Second)
 		f.wantAll(items{})
 	})
@@ -318,7 +318,7 @@ func TestAnOutageFailsReadsOnceTheBoundHasPassed(t *testing.T) {
 			time.Sleep(bound)
 			f.wantDown(nearcache.ErrUnavailable)
 			f.want("k", "old", nearcache.MaxStaleness(time.Minute))
-			f.redis.Refuse(memoryredis.None)
+			f.redis.Refuse(memory.None)
 			Check(t, f.redis.Resume())
 			time.Sleep(10 * time.Second)
 			f.wantAll(items{"k": "new", "added": "new"})
@@ -364,8 +364,8 @@ func TestAStaleAgeIncludesTheWait(t *testing.T) {
 		written := time.Now()
 		Fence(t, f.client)
 		<-decoding.Reached
-		f.redis.Freeze(memoryredis.Data)
-		defer f.redis.Freeze(memoryredis.None)
+		f.redis.Freeze(memory.Data)
+		defer f.redis.Freeze(memory.None)
 		if item, err := f.GetItem(t.Context(), "k"); err != nil || item.Value != "old" || item.Age < wait || item.Age < time.Since(written) {
 			t.Errorf("%+v, %v at %v after the write", item, err, time.Since(written))
 		}
@@ -409,8 +409,8 @@ func TestOnlyAGapNeedsAScan(t *testing.T) {
 				t.Fatalf("%+v", f.Stats())
 			}
 		}
-		after(func() { f.redis.Cut(memoryredis.Links) }, 1, items{"k": "v", "same": "v"})
-		after(func() { f.redis.Cut(memoryredis.Links); f.set("k", "new") }, 2, items{"k": "new", "same": "v"})
+		after(func() { f.redis.Cut(memory.Links) }, 1, items{"k": "v", "same": "v"})
+		after(func() { f.redis.Cut(memory.Links); f.set("k", "new") }, 2, items{"k": "new", "same": "v"})
 		if seen := w.want(t, items{"k": "new", "same": "v"}); seen != 3 {
 			t.Errorf("the watcher got %d results", seen)
 		}
@@ -444,11 +444,11 @@ func TestAnAnnouncedExtensionIsNoAbsence(t *testing.T) {
 		f := start(t, nil)
 		f.set("k", "v", "PX", "2000")
 		time.Sleep(1900 * time.Millisecond)
-		f.redis.Freeze(memoryredis.Data)
+		f.redis.Freeze(memory.Data)
 		f.do("PEXPIRE", Prefix+"k", "60000")
 		time.Sleep(200 * time.Millisecond)
 		f.want("k", "v")
-		f.redis.Freeze(memoryredis.None)
+		f.redis.Freeze(memory.None)
 	})
 }
 
@@ -539,8 +539,8 @@ func TestTheByteLimitFailsClearlyAndRecovers(t *testing.T) {
 	for name, grow := range map[string]func(*fixture){
 		"values": func(f *fixture) { f.set("k0", strings.Repeat("x", 30_000)) },
 		"pending keys": func(f *fixture) {
-			f.redis.Freeze(memoryredis.Data)
-			defer f.redis.Freeze(memoryredis.None) // they count once the mirror has read them
+			f.redis.Freeze(memory.Data)
+			defer f.redis.Freeze(memory.None) // they count once the mirror has read them
 			for key := range numbered(1000, "") {
 				f.set(key, "v")
 			}
@@ -698,7 +698,7 @@ func TestNewSurvivesAReconnectLateInALongScan(t *testing.T) {
 		}
 		client := Open(t, OptionsFor(f.redis))
 		time.AfterFunc(2*time.Second, func() {
-			f.redis.Cut(memoryredis.Links)
+			f.redis.Cut(memory.Links)
 			_, _ = f.redis.Server.Do("SET", "unrelated", "v") // so that the connection cannot resume
 		})
 		f.Mirror = open(t, client, slowCodec)
@@ -738,7 +738,7 @@ func TestStartWithoutRedis(t *testing.T) {
 		options.StartWithoutRedis = true
 		f.Mirror = open(t, Open(t, options), staleFor(time.Hour))
 		f.wantDown(nearcache.ErrUnavailable)
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		time.Sleep(10 * time.Second)
 		f.wantAll(items{"k": "v"})
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/mirror"
@@ -36,7 +36,7 @@ func TestANodeServesOnlyOnceItsMirrorHasLoaded(t *testing.T) {
 		f.wantServing(false)
 
 		f.redis.Server.Disable("SCAN")
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		time.Sleep(10 * time.Second)
 		if h := f.client.Health(); !h.Ready || h.Serving || !strings.Contains(h.Reason, `mirror "copy" has not loaded`) {
 			t.Fatalf("%+v", h)
@@ -111,7 +111,7 @@ func TestAScanDoesNotReportTheOutageBeforeIt(t *testing.T) {
 		f.set("k", "new")
 		time.Sleep(2 * bound)
 		decoding.Arm()
-		f.redis.Refuse(memoryredis.None)
+		f.redis.Refuse(memory.None)
 		<-decoding.Reached
 		_, err := f.Len(t.Context())
 		Mentions(t, err, "being scanned")

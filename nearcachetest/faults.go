@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // Faults is a proxy that injects faults between a client and its server. Set nearcache.Options.Redis.DialCtxFn to its
@@ -114,7 +114,7 @@ var (
 // Dial connects to a server as rueidis would: over TLS if config is not nil, over a Unix socket if the address is a path. It is a
 // nearcache.Options.Redis.DialCtxFn. In the options of [Redis.NewClient], it connects to that Redis instead.
 func (f *Faults) Dial(ctx context.Context, address string, dialer *net.Dialer, config *tls.Config) (net.Conn, error) {
-	if server, ok := ctx.Value(inMemory{}).(*memoryredis.Server); ok {
+	if server, ok := ctx.Value(inMemory{}).(*memory.Server); ok {
 		return f.connect(address, server.Dial)
 	}
 	network := "tcp"

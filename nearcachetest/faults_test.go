@@ -10,7 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -20,7 +20,7 @@ import (
 // A node reaches the in-memory Redis through faults, and has "old" in its L1 under "a".
 type node struct {
 	faults *nearcachetest.Faults
-	server *memoryredis.Server
+	server *memory.Server
 	client *nearcache.Client
 	cache  *nearcache.Cache[string]
 }
@@ -29,7 +29,7 @@ type node struct {
 func withNode(t *testing.T, test func(*testing.T, *node)) {
 	t.Parallel()
 	virtualtime.Test(t, func(t *testing.T) {
-		n := &node{server: memoryredis.New()}
+		n := &node{server: memory.New()}
 		t.Cleanup(n.server.Close)
 		n.faults = nearcachetest.NewFaults(t)
 		redis := rueidis.ClientOption{InitAddress: []string{"memory"}, DialCtxFn: n.faults.DialMemory(n.server)}

@@ -10,19 +10,19 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // A Redis is an in-memory server. Make it with [NewRedis]. Writes, tags, leases and expiry work as in production.
 //
 // It supports string commands and tracking, and answers other commands with an error. To test clusters, replicas, ACLs
 // or memory limits, use a real server.
-type Redis struct{ server *memoryredis.Server }
+type Redis struct{ server *memory.Server }
 
 // NewRedis returns an empty Redis that ends with the test.
 func NewRedis(t testing.TB) *Redis {
 	t.Helper()
-	server := memoryredis.New()
+	server := memory.New()
 	t.Cleanup(server.Close)
 	return &Redis{server}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
@@ -137,7 +137,7 @@ func TestRedisNeedsValidOptions(t *testing.T) {
 // A command that waits for Redis must not stop the clock of a bubble. If it does, this test hangs.
 func TestTimePassesWhileAWriteWaits(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		server := memoryredis.New()
+		server := memory.New()
 		t.Cleanup(server.Close)
 		route := server.NewRoute()
 		route.SetLatency(time.Millisecond)

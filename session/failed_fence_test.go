@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/session"
 )
 
@@ -22,9 +22,9 @@ func beginDisconnected(t *testing.T, client *nearcache.Client) {
 	}
 }
 
-func disconnect(t *testing.T, client *nearcache.Client, route *memoryredis.Route) {
-	route.Refuse(memoryredis.Links)
-	route.Cut(memoryredis.Links)
+func disconnect(t *testing.T, client *nearcache.Client, route *memory.Route) {
+	route.Refuse(memory.Links)
+	route.Cut(memory.Links)
 	AwaitDown(t, client)
 }
 
@@ -86,7 +86,7 @@ func TestL1DoesNotResumeFromBeforeAFailedFence(t *testing.T) {
 				shake()
 			}
 		})
-		route.Cut(memoryredis.Links)
+		route.Cut(memory.Links)
 		<-handshake.Done()
 		time.Sleep(pushDelay / 2)
 		server.Do(t, "SET", Prefix+"k", "new")

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/session"
 )
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { Main(exampletest.With(m, exampletest.Redis)) }
 const pushDelay = 100 * time.Millisecond
 
 // openNode opens a node whose invalidations arrive late.
-func openNode(t *testing.T, server *Memory) (*nearcache.Client, *memoryredis.Route) {
+func openNode(t *testing.T, server *Memory) (*nearcache.Client, *memory.Route) {
 	route := server.Server.NewRoute()
 	route.SetLatency(10 * time.Microsecond)
 	options := OptionsFor(server)
@@ -265,8 +265,8 @@ func TestTheBoundReplacesAFenceThatHangs(t *testing.T) {
 		cache := StringCache(t, client, nil)
 		Check(t, cache.Set(t.Context(), "k", "old"))
 		Warm(t, cache, "k", "old")
-		server.Freeze(memoryredis.Links)
-		defer server.Freeze(memoryredis.None)
+		server.Freeze(memory.Links)
+		defer server.Freeze(memory.None)
 		server.Do(t, "SET", Prefix+"k", "new")
 		began := time.Now()
 		_, err := newGuard(t, session.Options{}, client).Begin(t.Context(), "300")
@@ -280,8 +280,8 @@ func TestTheBoundReplacesAFenceThatHangs(t *testing.T) {
 func TestAFailedFenceIsReportedAndServedByDefault(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client, route := openNode(t, StartMemory(t))
-		route.Refuse(memoryredis.Links)
-		route.Cut(memoryredis.Links)
+		route.Refuse(memory.Links)
+		route.Cut(memory.Links)
 		AwaitDown(t, client)
 		request := httptest.NewRequest(http.MethodGet, "/", nil)
 		request.Header.Set(session.Header, "1000")

@@ -14,9 +14,9 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // silence is an answer that is not given.
@@ -122,7 +122,7 @@ func (f *fakeServer) serve(c *fakeConnection) {
 	defer c.Close()
 	r := bufio.NewReader(c)
 	for {
-		command, err := memoryredis.ReadCommand(r)
+		command, err := memory.ReadCommand(r)
 		if err != nil {
 			return
 		}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
@@ -76,7 +76,7 @@ func (a *mirrorAudit) stallRescan() jury {
 			time.Sleep(time.Until(healed))
 		}
 	})
-	a.server.Cut(memoryredis.Links)
+	a.server.Cut(memory.Links)
 	return a.removeAndFence()
 }
 

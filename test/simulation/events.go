@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 const (
@@ -28,8 +28,8 @@ func (w *world) happen(s step) {
 		time.Sleep(s.lasts)
 		end()
 	}
-	kinds := map[action]memoryredis.Connections{
-		freeze: memoryredis.All, freezeLink: memoryredis.Links, freezeData: memoryredis.Data, cut: memoryredis.All, cutLink: memoryredis.Links,
+	kinds := map[action]memory.Connections{
+		freeze: memory.All, freezeLink: memory.Links, freezeData: memory.Data, cut: memory.All, cutLink: memory.Links,
 	}[s.do]
 	switch s.do {
 	case delayPushes:
@@ -43,11 +43,11 @@ func (w *world) happen(s step) {
 		drop := func(on bool) { n.route.DropPushes(on); n.busRoute.drop(on) }
 		hold(n.id, func() { drop(true) }, func() { drop(false) })
 	case freeze, freezeLink, freezeData:
-		stall := func(c memoryredis.Connections) {
+		stall := func(c memory.Connections) {
 			n.route.Freeze(c)
-			n.busRoute.freeze(c == memoryredis.All || c == memoryredis.Links)
+			n.busRoute.freeze(c == memory.All || c == memory.Links)
 		}
-		hold(n.id, func() { stall(kinds) }, func() { stall(memoryredis.None) })
+		hold(n.id, func() { stall(kinds) }, func() { stall(memory.None) })
 	case cut, cutLink:
 		begin := func() {
 			n.route.Refuse(kinds)
@@ -57,7 +57,7 @@ func (w *world) happen(s step) {
 				w.startCaller(func() { w.overflowQueue(n) })
 			}
 		}
-		hold(n.id, begin, func() { n.route.Refuse(memoryredis.None); n.busRoute.mend(!s.trimmed) })
+		hold(n.id, begin, func() { n.route.Refuse(memory.None); n.busRoute.mend(!s.trimmed) })
 	case fillRedis:
 		w.beginEvent(refusal, everyNode)
 		hold(everyNode, func() { w.redisServer.SetFull(true) }, func() { w.redisServer.SetFull(false) })

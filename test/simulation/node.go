@@ -14,14 +14,14 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/session"
 )
 
 // A node is one process of the fleet.
 type node struct {
 	id        int
-	route     *memoryredis.Route
+	route     *memory.Route
 	busRoute  *busRoute      // it carries the bus only under RequireBus
 	bus       *broadcast.Bus // nil without one
 	client    *nearcache.Client
@@ -92,8 +92,8 @@ func (w *world) openNode(id int) (err error) {
 	}
 	if options.StartWithoutRedis && id == 0 {
 		defer w.beginEvent(cut, id)()
-		n.route.Refuse(memoryredis.All)
-		defer n.route.Refuse(memoryredis.None)
+		n.route.Refuse(memory.All)
+		defer n.route.Refuse(memory.None)
 	}
 	if n.client, err = nearcache.Open(w.ctx, options); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -33,7 +33,7 @@ func (w *world) of(cache int) *world { return &world{w.settings.of(cache), w.sta
 // A stage is the state of a world.
 type stage struct {
 	*recorder
-	redisServer    *memoryredis.Server
+	redisServer    *memory.Server
 	network        *broadcast.Network
 	counterNetwork *broadcast.Network // has no faults
 	fleet          []*node
@@ -56,7 +56,7 @@ func run(t *testing.T, s scenario) (h *history) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w := &world{settings, &stage{
 			recorder: newRecorder(settings), ctx: ctx,
-			redisServer: memoryredis.New(), network: broadcast.NewNetwork(broadcast.NetworkOptions{}), counterNetwork: broadcast.NewNetwork(broadcast.NetworkOptions{}),
+			redisServer: memory.New(), network: broadcast.NewNetwork(broadcast.NetworkOptions{}), counterNetwork: broadcast.NewNetwork(broadcast.NetworkOptions{}),
 			source: source{rows: map[item]row{}, replaced: map[item]replacement{}, lastVersion: initialVersion},
 		}}
 		h = w.h

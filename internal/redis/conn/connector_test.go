@@ -13,7 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
@@ -21,17 +21,17 @@ import (
 type dialFunc = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error)
 
 // virtual runs a test in virtual time, with a route to an in-memory server. The test fails if it leaves a goroutine.
-func virtual(t *testing.T, body func(*testing.T, *memoryredis.Route)) {
+func virtual(t *testing.T, body func(*testing.T, *memory.Route)) {
 	virtualtime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has goroutines that sleep after Close
-		server := memoryredis.New()
+		server := memory.New()
 		t.Cleanup(server.Close)
 		body(t, server.NewRoute())
 	})
 }
 
 // slowDial returns a dial function that ignores its context.
-func slowDial(route *memoryredis.Route, takes time.Duration, dials *atomic.Int32) dialFunc {
+func slowDial(route *memory.Route, takes time.Duration, dials *atomic.Int32) dialFunc {
 	return func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
 		dials.Add(1)
 		time.Sleep(takes)
@@ -75,10 +75,10 @@ var calls = map[string]struct {
 }
 
 // forEachCall runs a test for each of calls. open makes a client with one shared connection.
-func forEachCall(t *testing.T, body func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error)) {
+func forEachCall(t *testing.T, body func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error)) {
 	for name, call := range calls {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T, route *memoryredis.Route) {
+			virtual(t, func(t *testing.T, route *memory.Route) {
 				body(t, route, func(dial dialFunc) *Pinned {
 					return newGuard(t, "memory", func(o *Options) {
 						o.Redis.DialCtxFn, o.Redis.PipelineMultiplex, o.Redis.Dialer.Timeout = dial, -1, 10*time.Second
@@ -95,7 +95,7 @@ func forEachCall(t *testing.T, body func(t *testing.T, route *memoryredis.Route,
 
 // The dial and each round trip of the handshake outlast a caller. The connection is made once, and serves a later caller.
 func TestSlowConnectionServesLaterCallers(t *testing.T) {
-	forEachCall(t, func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
+	forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
 		var dials, sets atomic.Int32
 		route.Observe(func(command []string) {
 			switch command[0] {
@@ -123,7 +123,7 @@ func TestSlowConnectionServesLaterCallers(t *testing.T) {
 }
 
 func TestHangingDialEndsWithDialerTimeout(t *testing.T) {
-	forEachCall(t, func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
+	forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
 		var dials atomic.Int32
 		hanging := slowDial(route, 30*time.Second, new(atomic.Int32))
 		g := open(func(ctx context.Context, address string, dialer *net.Dialer, config *tls.Config) (net.Conn, error) {
@@ -145,7 +145,7 @@ func TestHangingDialEndsWithDialerTimeout(t *testing.T) {
 }
 
 func TestPanicInADialFailsTheCall(t *testing.T) {
-	forEachCall(t, func(t *testing.T, _ *memoryredis.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
+	forEachCall(t, func(t *testing.T, _ *memory.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
 		g := open(func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { panic("no certificate") })
 		if err := call(t.Context(), g.Client()); !NotSent(err) || !strings.Contains(err.Error(), "no certificate") {
 			t.Error(err)
@@ -157,7 +157,7 @@ func TestPanicInADialFailsTheCall(t *testing.T) {
 func TestCloseDuringEachPhaseOfADial(t *testing.T) {
 	for _, after := range []time.Duration{500 * time.Millisecond, 1500 * time.Millisecond, 2500 * time.Millisecond} {
 		t.Run(after.String(), func(t *testing.T) {
-			forEachCall(t, func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
+			forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call func(context.Context, rueidis.Client) error) {
 				route.Observe(func(command []string) {
 					if command[0] == "HELLO" {
 						time.Sleep(time.Second)
@@ -179,12 +179,12 @@ func TestCloseDuringEachPhaseOfADial(t *testing.T) {
 
 // A client of a cluster or of sentinels also dials on its own goroutines. The test does so through the wrapped client.
 func TestCloseEndsAHandshakeOfRueidisItself(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		option := route.Option()
 		option.ForceSingleClient, option.DisableCache, option.PipelineMultiplex = false, true, -1
 		client, err := NewClient(option)
 		testutil.Check(t, err)
-		route.Cut(memoryredis.Data)
+		route.Cut(memory.Data)
 		dedicated, release := client.Dedicate()
 		route.SetLatency(100 * time.Millisecond)
 		time.AfterFunc(50*time.Millisecond, client.Close)
@@ -204,7 +204,7 @@ func TestCloseEndsAHandshakeOfRueidisItself(t *testing.T) {
 
 // rueidis panics if Redis answers its UNSUBSCRIBE with BUSY. Plain rueidis sends none after a blocking command.
 func TestExclusiveConnectionsNeverUnsubscribe(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.Observe(func(command []string) {
 			if command[0] == "UNSUBSCRIBE" {
 				t.Error("UNSUBSCRIBE was sent")
@@ -216,7 +216,7 @@ func TestExclusiveConnectionsNeverUnsubscribe(t *testing.T) {
 }
 
 func TestConnectionThatFallsSilentAfterItsHandshakeIsReplaced(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		var pings atomic.Int32
 		route.Observe(func(command []string) {
 			if command[0] == "PING" && pings.Add(1) == 1 {
@@ -233,11 +233,11 @@ func TestConnectionThatFallsSilentAfterItsHandshakeIsReplaced(t *testing.T) {
 }
 
 func TestCloseWaitsOnceForASilentServer(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(10 * time.Millisecond)
 		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) })
 		burst(t.Context(), t, g.Client(), 4)
-		route.Freeze(memoryredis.Data)
+		route.Freeze(memory.Data)
 		_ = within(t, closeGrace, func(context.Context) error { g.CloseWithin(context.Background()); return nil })
 	})
 }
@@ -258,7 +258,7 @@ func burst(ctx context.Context, t *testing.T, client rueidis.Client, n int) {
 }
 
 func TestIdleConnectionsClose(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(10 * time.Millisecond)
 		var dials atomic.Int32
 		client := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, &dials) }).Client()
@@ -279,7 +279,7 @@ func TestIdleConnectionsClose(t *testing.T) {
 
 // The first reads take 600 ms with their handshakes. The reads beyond the limit cannot wait for that, and share a connection.
 func TestExclusiveConnectionsAreLimited(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(100 * time.Millisecond)
 		var dials atomic.Int32
 		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn, o.Redis.PipelineMultiplex = slowDial(route, 0, &dials), -1 })

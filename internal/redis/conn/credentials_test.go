@@ -13,7 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -68,7 +68,7 @@ func newClient(t *testing.T, option rueidis.ClientOption) rueidis.Client {
 }
 
 // countAuth counts the AUTH commands with a password.
-func countAuth(route *memoryredis.Route, password string) *atomic.Int32 {
+func countAuth(route *memory.Route, password string) *atomic.Int32 {
 	var n atomic.Int32
 	route.Observe(func(command []string) {
 		if command[0] == "AUTH" && command[len(command)-1] == password {
@@ -79,7 +79,7 @@ func countAuth(route *memoryredis.Route, password string) *atomic.Int32 {
 }
 
 func TestClientsShareCredentialsAndOneRenewal(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(time.Millisecond)
 		var tokens tokenService
 		tokens.say(token("", "first", time.Minute))
@@ -111,7 +111,7 @@ func TestFailedRenewalKeepsConnections(t *testing.T) {
 		"RefreshAfter in the past": {token("", "first", -time.Hour), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T, route *memoryredis.Route) {
+			virtual(t, func(t *testing.T, route *memory.Route) {
 				var tokens tokenService
 				var dials atomic.Int32
 				tokens.say(token("", "first", time.Second))
@@ -139,7 +139,7 @@ func TestFailedRenewalKeepsConnections(t *testing.T) {
 }
 
 func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(time.Millisecond)
 		var tokens tokenService
 		tokens.say(func() (rueidis.AuthCredentials, error) { return rueidis.AuthCredentials{Password: "once"}, nil })
@@ -154,7 +154,7 @@ func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			return rueidis.AuthCredentials{}, nil
 		})
-		route.Cut(memoryredis.All)
+		route.Cut(memory.All)
 		time.Sleep(3 * time.Second) // rueidis drops the broken connections
 		read := func(ctx context.Context) error { return getExclusive(ctx, client) }
 		if err := within(t, 300*time.Millisecond, read); !errors.Is(err, context.DeadlineExceeded) {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -461,7 +461,7 @@ func TestALinkIsGivenNoConnectionWithAnswersToCome(t *testing.T) {
 
 // A connection that a caller had no time to wait for says nothing of the server.
 func TestAHurriedCallerMakesNoTrouble(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, time.Second, new(atomic.Int32)) })
 		if err := within(t, 10*time.Millisecond, func(ctx context.Context) error { return getExclusive(ctx, g.Client()) }); !errors.Is(err, context.DeadlineExceeded) || !NotSent(err) {
 			t.Errorf("%v, want that there was no time", err)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -35,7 +35,7 @@ func changeContexts(p *Pinned, change func(context.Context) context.Context) {
 type callFunc = func(context.Context, rueidis.Client) error
 
 func TestDialOutlivesItsCallerIfRueidisWrapsTheContext(t *testing.T) {
-	forEachCall(t, func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call callFunc) {
+	forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call callFunc) {
 		var dials atomic.Int32
 		p := open(slowDial(route, time.Second, &dials))
 		changeContexts(p, func(ctx context.Context) context.Context { return struct{ context.Context }{ctx} })
@@ -52,7 +52,7 @@ func TestDialOutlivesItsCallerIfRueidisWrapsTheContext(t *testing.T) {
 }
 
 func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
-	forEachCall(t, func(t *testing.T, route *memoryredis.Route, open func(dialFunc) *Pinned, call callFunc) {
+	forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call callFunc) {
 		dial := slowDial(route, 0, new(atomic.Int32))
 		right, wrong := open(dial), open(dial)
 		wrong.onTrackingDial(&conn{server: ID{Run: "another server"}}, nil)
@@ -67,7 +67,7 @@ func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
 }
 
 func TestPoolCountsDedicatedConnectionsButNotThoseOfRueidisItself(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		p := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) })
 		c := p.current.Load().redis.(*connector)
 		_, release := c.Dedicate()

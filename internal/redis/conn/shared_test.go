@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
@@ -25,7 +25,7 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 		t.Run(phase, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has goroutines that sleep after Close
-				server := memoryredis.New()
+				server := memory.New()
 				t.Cleanup(server.Close)
 				route := server.NewRoute()
 				var writes atomic.Int32
@@ -38,7 +38,7 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 					o.Redis.DialCtxFn, o.Redis.PipelineMultiplex = route.Option().DialCtxFn, -1
 				}).Client()
 				testutil.Check(t, set(t.Context(), client, "first"))
-				route.Cut(memoryredis.All)
+				route.Cut(memory.All)
 				time.Sleep(time.Second)
 				route.SetLatency(latency)
 
@@ -59,7 +59,7 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 }
 
 func TestOnlyConcurrentCommandsDialFurtherSharedConnections(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memoryredis.Route) {
+	virtual(t, func(t *testing.T, route *memory.Route) {
 		const connections = 4
 		route.SetLatency(time.Millisecond)
 		var dials atomic.Int32

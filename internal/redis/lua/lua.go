@@ -1,4 +1,4 @@
-// Package lua holds the text of the scripts that packages l2 and probe run. Package memoryredis recognizes each script by this exact text and imitates it in
+// Package lua holds the text of the scripts that packages l2 and probe run. Package memory recognizes each script by this exact text and imitates it in
 // Go. Its tests compare the imitation with a real server, so change both together.
 package lua
 

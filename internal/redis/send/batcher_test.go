@@ -13,7 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -21,7 +21,7 @@ import (
 func TestGatheredCommandsGetTheirOwnReplies(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
-		server := memoryredis.New()
+		server := memory.New()
 		defer server.Close()
 		route := server.NewRoute()
 		route.SetLatency(time.Millisecond)
@@ -54,7 +54,7 @@ func TestGatheredCommandsGetTheirOwnReplies(t *testing.T) {
 func TestBatchesShareOneConnection(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
-		server := memoryredis.New()
+		server := memory.New()
 		defer server.Close()
 		option := server.NewRoute().Option()
 		dial, dials := option.DialCtxFn, 0
@@ -86,7 +86,7 @@ func TestBatchesToADistantServerWaitForOneHandshakeAtMost(t *testing.T) {
 	const roundTrip, interval, calls = 100 * time.Millisecond, time.Millisecond, 400
 	virtualtime.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
-		server := memoryredis.New()
+		server := memory.New()
 		defer server.Close()
 		route := server.NewRoute()
 		route.SetLatency(roundTrip / 2)

@@ -11,11 +11,11 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/settings"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -40,10 +40,10 @@ func check(t *testing.T, err error) {
 }
 
 // withClient runs a test in virtual time. The client's password is an ordinary word, and its tracking connection counts as down.
-func withClient(t *testing.T, test func(*testing.T, *send.Client, *memoryredis.Route, *router)) {
+func withClient(t *testing.T, test func(*testing.T, *send.Client, *memory.Route, *router)) {
 	virtualtime.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // rueidis has goroutines that sleep after Close
-		server := memoryredis.New()
+		server := memory.New()
 		defer server.Close()
 		route, routes, secrets := server.NewRoute(), new(router), new(secret.Keeper)
 		secrets.Add("command")
@@ -64,7 +64,7 @@ func withClient(t *testing.T, test func(*testing.T, *send.Client, *memoryredis.R
 }
 
 func TestTimeoutOpensTheCircuitUntilAReply(t *testing.T) {
-	withClient(t, func(t *testing.T, c *send.Client, route *memoryredis.Route, routes *router) {
+	withClient(t, func(t *testing.T, c *send.Client, route *memory.Route, routes *router) {
 		_, err := c.Set(t.Context(), "k", []byte("v"), time.Hour)
 		check(t, err)
 		route.SetLatency(2 * timeout)
@@ -86,7 +86,7 @@ func TestTimeoutOpensTheCircuitUntilAReply(t *testing.T) {
 }
 
 func TestOnceFollowsARedirection(t *testing.T) {
-	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, routes *router) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, routes *router) {
 		routes.redirector = struct{ rueidis.Client }{}
 		direct, err := c.Once(t.Context(), "SET", func(_ context.Context, redis rueidis.Client) error {
 			if redis == routes.redirector {
@@ -101,7 +101,7 @@ func TestOnceFollowsARedirection(t *testing.T) {
 }
 
 func TestRedactedRefusalIsRecordedAndEnds(t *testing.T) {
-	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 		c.Refusals.Record(t.Context(), send.Writes, "k", c.Secrets.Redact(reply.HandshakeError("OOM command not allowed")))
 		active := c.Refusals.Active()
 		if len(active) != 1 || active[0].Reason != "memory" || strings.Contains(active[0].Answer, "command") {

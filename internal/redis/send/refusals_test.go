@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 const (
@@ -37,7 +37,7 @@ func TestWhichSuccessEndsARefusal(t *testing.T) {
 		{"a denied key, then its cache", keyDenied, send.Reads, send.Reads, "a2", true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+			withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 				c.Refusals.Record(t.Context(), test.refused, "a", test.err)
 				c.Refusals.Record(t.Context(), test.succeeded, test.key, nil)
 				if active := c.Refusals.Active(); (len(active) == 0) != test.ends {
@@ -49,7 +49,7 @@ func TestWhichSuccessEndsARefusal(t *testing.T) {
 }
 
 func TestRecheckEndsEachRefusal(t *testing.T) {
-	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 		for _, err := range []error{full, busy, denied, keyDenied} {
 			for _, operation := range []send.Operation{send.Reads, send.Writes, send.Deletions, send.Scripts} {
 				c.Refusals.Record(t.Context(), operation, "a", err)
@@ -63,7 +63,7 @@ func TestRecheckEndsEachRefusal(t *testing.T) {
 }
 
 func TestDeniedDeletionsDoNotStopLoads(t *testing.T) {
-	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 		c.Refusals.Record(t.Context(), send.Deletions, "a", denied)
 		check(t, c.Refusals.Allow(send.Writes))
 	})
@@ -71,7 +71,7 @@ func TestDeniedDeletionsDoNotStopLoads(t *testing.T) {
 
 func TestReadsReturnSoonToAClusterThatWasDown(t *testing.T) {
 	const down = reply.HandshakeError("CLUSTERDOWN The cluster is down")
-	withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+	withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 		for range 20 {
 			c.Refusals.Record(t.Context(), send.Reads, "a", down)
 			if c.Refusals.Allow(send.Reads) == nil {
@@ -99,7 +99,7 @@ func TestOnlyTheScriptOfLoadsStopsThem(t *testing.T) {
 		{"a note finds Redis full", []string{"EVAL", lua.Note}, full, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withClient(t, func(t *testing.T, c *send.Client, _ *memoryredis.Route, _ *router) {
+			withClient(t, func(t *testing.T, c *send.Client, _ *memory.Route, _ *router) {
 				c.Refusals.Record(t.Context(), send.OperationOf(test.command), "a", test.err)
 				skips, refuses := c.Refusals.Allow(send.Writes) != nil, c.Refusals.Refuses(send.Writes)
 				if skips != test.stops || refuses != test.stops {

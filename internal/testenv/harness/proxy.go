@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A Proxy is a network between nodes and a server that a test can disturb. It recognizes invalidation links by the CLIENT TRACKING that they
@@ -201,7 +201,7 @@ func (c *proxied) forwardRequests() {
 	defer c.forget()
 	from := bufio.NewReader(c.Client)
 	for {
-		args, err := memoryredis.ReadCommand(from)
+		args, err := memory.ReadCommand(from)
 		if err != nil {
 			return
 		}

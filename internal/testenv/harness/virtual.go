@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
@@ -71,8 +71,8 @@ func StartRedis(t testing.TB) Redis {
 
 // A Memory is an in-memory Redis with an address. Nodes connect over its Route. Do, Command and Client do not, so faults leave them alone.
 type Memory struct {
-	*memoryredis.Route
-	Server  *memoryredis.Server
+	*memory.Route
+	Server  *memory.Server
 	address string
 
 	mu    sync.Mutex
@@ -84,7 +84,7 @@ const hop = 10 * time.Microsecond
 
 // StartMemory starts an in-memory server that ends with the test.
 func StartMemory(t testing.TB) *Memory {
-	server := memoryredis.New()
+	server := memory.New()
 	t.Cleanup(server.Close)
 	m := &Memory{Route: server.NewRoute(), Server: server, calls: make(map[string]int)}
 	m.SetLatency(hop)
@@ -146,26 +146,26 @@ func (m *Memory) Do(t testing.TB, args ...string) rueidis.RedisMessage {
 
 // Pause freezes all connections.
 func (m *Memory) Pause() error {
-	m.Freeze(memoryredis.All)
+	m.Freeze(memory.All)
 	return nil
 }
 
 // Resume ends Pause.
 func (m *Memory) Resume() error {
-	m.Freeze(memoryredis.None)
+	m.Freeze(memory.None)
 	return nil
 }
 
 // Kill resets all connections and refuses new ones.
 func (m *Memory) Kill() {
-	m.Refuse(memoryredis.All)
-	m.Cut(memoryredis.All)
+	m.Refuse(memory.All)
+	m.Cut(memory.All)
 }
 
 // Restart is Kill, after which the server accepts connections again and is empty.
 func (m *Memory) Restart(context.Context) error {
 	m.Kill()
-	defer m.Refuse(memoryredis.None)
+	defer m.Refuse(memory.None)
 	_, err := m.Server.Do("FLUSHALL")
 	return err
 }

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // refused is taken from the services' documentation. A name without a subcommand stands for all subcommands.
@@ -125,7 +125,7 @@ func (p *Proxy) ownReply(words []string) []byte {
 
 func (s *session) forwardRequests() {
 	for from := bufio.NewReader(s.Client); ; {
-		words, err := memoryredis.ReadCommand(from)
+		words, err := memory.ReadCommand(from)
 		if err != nil || len(words) == 0 {
 			return
 		}

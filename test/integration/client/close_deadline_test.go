@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // Whatever waits for a frozen server, Close returns within RemoteTimeout after its context has ended.
@@ -36,7 +36,7 @@ func TestCloseKeepsItsDeadline(t *testing.T) {
 				Reading(brief, cache, "slow")
 				Receive(t, "the loader runs", stop.Reached)
 			}
-			server.Freeze(memoryredis.All)
+			server.Freeze(memory.All)
 			if busy {
 				Mentions(t, cache.Set(brief, "a", "v"), "deadline")
 				Mentions(t, cache.Delete(brief, "b"), "pending")
@@ -52,7 +52,7 @@ func TestCloseKeepsItsDeadline(t *testing.T) {
 			if busy {
 				Mentions(t, err, "loads were still running", "still pending")
 			}
-			server.Freeze(memoryredis.None)
+			server.Freeze(memory.None)
 			if time.Sleep(time.Millisecond); server.Open() != 0 {
 				t.Errorf("%d connections are still open", server.Open())
 			}

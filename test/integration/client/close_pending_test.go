@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A worker is a node with both kinds of caches.
@@ -109,13 +109,13 @@ func TestTheLastAttemptOfCloseIsBrief(t *testing.T) {
 		limit time.Duration
 	}{
 		"refused": {(*Memory).Kill, nearcache.DefaultRemoteTimeout / 2},
-		"frozen":  {func(m *Memory) { m.Freeze(memoryredis.All) }, nearcache.DefaultRemoteTimeout},
+		"frozen":  {func(m *Memory) { m.Freeze(memory.All) }, nearcache.DefaultRemoteTimeout},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server, ended := StartMemory(t), endedContext(t)
 			w := startWorker(t, server, nil, NewSource(nil))
 			c.fault(server)
-			defer server.Freeze(memoryredis.None)
+			defer server.Freeze(memory.None)
 			Mentions(t, w.tagged.Delete(ended, "7/k"), "pending")
 			Mentions(t, w.tagged.InvalidateAll(ended), "pending")
 			began := time.Now()

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -55,8 +55,8 @@ func TestRueidisReadsInOrder(t *testing.T) {
 			options.MaxBytes = 1 << 20
 			_, client := Wrapped(t, options)
 			warmGet(t, client, key, "old")
-			server.Freeze(memoryredis.Links)
-			defer server.Freeze(memoryredis.None)
+			server.Freeze(memory.Links)
+			defer server.Freeze(memory.None)
 			server.Do(t, "MSET", key, large, Prefix+"second", "new")
 			if _, hit := cachedGet(t, client, key); !hit {
 				t.Fatal("the invalidation has arrived")
@@ -85,8 +85,8 @@ func TestStalledFillDoesNotTurnAKeyBack(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		Fence(t, near)
 
-		server.Freeze(memoryredis.Links)
-		defer server.Freeze(memoryredis.None)
+		server.Freeze(memory.Links)
+		defer server.Freeze(memory.None)
 		server.Do(t, "SET", key, "new")
 		Check(t, client.Do(t.Context(), client.B().Get().Key(key).Build()).Error())
 		if _, held := replies.Deliver(miss, &dropin.Reply{Message: &old, Shard: miss.Server.Shard}, arrived); held == nil {
@@ -247,7 +247,7 @@ func TestRueidisHonorsDisableRetry(t *testing.T) {
 			var attempts atomic.Int64
 			server.Observe(func(command []string) {
 				if command[0] == "GET" && attempts.Add(1) == 1 {
-					server.Cut(memoryredis.Data)
+					server.Cut(memory.Data)
 				}
 			})
 			err := client.DoCache(t.Context(), client.B().Get().Key(Prefix+"k").Cache(), time.Hour).NonRedisError()

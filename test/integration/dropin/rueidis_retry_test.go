@@ -13,8 +13,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -86,7 +86,7 @@ func TestRueidisRetriesThroughARestart(t *testing.T) {
 			client := open(OptionsFor(server).Redis)
 			server.Kill()
 			server.Server.SetLoading(true)
-			time.AfterFunc(3*time.Second, func() { server.Refuse(memoryredis.None) })
+			time.AfterFunc(3*time.Second, func() { server.Refuse(memory.None) })
 			time.AfterFunc(6*time.Second, func() { server.Server.SetLoading(false) })
 			Check(t, call(t.Context(), client))
 		})

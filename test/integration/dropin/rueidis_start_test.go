@@ -13,8 +13,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -49,8 +49,8 @@ func TestNewRueidisStartsWhereRueidisDoes(t *testing.T) {
 	t.Parallel()
 	for name, disturb := range map[string]func(*Memory, *rueidis.ClientOption){
 		"the tracking connection breaks": func(server *Memory, _ *rueidis.ClientOption) {
-			server.Refuse(memoryredis.Links)
-			time.AfterFunc(3*time.Second, func() { server.Refuse(memoryredis.None) })
+			server.Refuse(memory.Links)
+			time.AfterFunc(3*time.Second, func() { server.Refuse(memory.None) })
 		},
 		"Redis loads its data": func(server *Memory, option *rueidis.ClientOption) {
 			option.ForceSingleClient = true // so rueidis sends no command that is refused
@@ -58,8 +58,8 @@ func TestNewRueidisStartsWhereRueidisDoes(t *testing.T) {
 			time.AfterFunc(10*time.Second, func() { server.Server.SetLoading(false) })
 		},
 		"Redis is frozen": func(server *Memory, _ *rueidis.ClientOption) {
-			server.Freeze(memoryredis.All)
-			time.AfterFunc(3*time.Second, func() { server.Freeze(memoryredis.None) })
+			server.Freeze(memory.All)
+			time.AfterFunc(3*time.Second, func() { server.Freeze(memory.None) })
 		},
 		"a token arrives just before the timeout": func(server *Memory, option *rueidis.ClientOption) {
 			server.SetLatency(10 * time.Millisecond)
@@ -92,8 +92,8 @@ func TestNewRueidisGivesUp(t *testing.T) {
 		after   time.Duration
 	}{
 		"Redis is down":                {(*Memory).Kill, 0},
-		"Redis never answers":          {func(server *Memory) { server.Freeze(memoryredis.All) }, rueidis.DefaultDialTimeout},
-		"no tracking connection lasts": {func(server *Memory) { server.Refuse(memoryredis.Links) }, rueidis.DefaultDialTimeout},
+		"Redis never answers":          {func(server *Memory) { server.Freeze(memory.All) }, rueidis.DefaultDialTimeout},
+		"no tracking connection lasts": {func(server *Memory) { server.Refuse(memory.Links) }, rueidis.DefaultDialTimeout},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
@@ -154,10 +154,10 @@ func TestRueidisReadsOfALoaderAreFresh(t *testing.T) {
 			cache := NewCache(t, node, nearcache.Config[string]{
 				Name: "pages", Prefix: Prefix + "page:", Codec: nearcache.String(),
 				Load: func(ctx context.Context, _ string) (string, error) {
-					server.Freeze(memoryredis.Links)
-					defer server.Freeze(memoryredis.None)
+					server.Freeze(memory.Links)
+					defer server.Freeze(memory.None)
 					server.Do(t, "SET", retriedKey, "new")
-					cut := sync.OnceFunc(func() { server.Cut(memoryredis.Data) })
+					cut := sync.OnceFunc(func() { server.Cut(memory.Data) })
 					server.Observe(func(command []string) {
 						if command[0] == "GET" || command[0] == "MGET" {
 							cut()

@@ -7,8 +7,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 const key = Prefix + "k"
@@ -52,12 +52,12 @@ func TestRueidisBoundedStaleness(t *testing.T) {
 	for want, change := range map[string][]string{"new": {"SET", key, "new"}, absent: {"DEL", key}} {
 		RunVirtual(t, change[0], func(t *testing.T) {
 			d := newDropIn(t)
-			d.server.Freeze(memoryredis.Links)
+			d.server.Freeze(memory.Links)
 			d.server.Do(t, change...)
 			wantReply(t, d.cached(t), "old")
 			time.Sleep(maxStaleness)
 			wantReply(t, d.cached(t), want)
-			d.server.Freeze(memoryredis.None)
+			d.server.Freeze(memory.None)
 			AwaitReady(t, d.node)
 			wantReply(t, d.cached(t), want)
 		})
@@ -91,7 +91,7 @@ func TestRueidisMonotonicReads(t *testing.T) {
 	})
 	RunVirtual(t, "DoCache is not older than an earlier Do", func(t *testing.T) {
 		d := newDropIn(t)
-		d.server.Freeze(memoryredis.Links)
+		d.server.Freeze(memory.Links)
 		d.server.Do(t, "SET", key, "new")
 		wantReply(t, d.Do(Bounded(t), d.B().Get().Key(key).Build()), "new")
 		wantReply(t, d.cached(t), "new")

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -126,9 +126,9 @@ func TestLatePushIsNoDifference(t *testing.T) {
 		server := StartMemory(t)
 		client := Open(t, OptionsFor(server))
 		Warm(t, StringCache(t, client, loadKey), "k", "k")
-		server.Freeze(memoryredis.Links)
+		server.Freeze(memory.Links)
 		server.Do(t, "DEL", Prefix+"k")
-		time.AfterFunc(100*time.Millisecond, func() { server.Freeze(memoryredis.None) })
+		time.AfterFunc(100*time.Millisecond, func() { server.Freeze(memory.None) })
 		answer := AskHandler(t, nearcache.InspectHandler(client), "cache=test&key=k").Body.String()
 		if !strings.Contains(answer, `"servable":true`) || strings.Contains(answer, "comparison") {
 			t.Error(answer)

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -250,7 +250,7 @@ func TestVerifyRaisesNoFalseAlarm(t *testing.T) {
 					}
 					switch i % 50 {
 					case 10 * (node + 1):
-						route.Cut(memoryredis.Links)
+						route.Cut(memory.Links)
 					case 45:
 						_ = outsider.Do(ctx, outsider.B().Flushall().Build()).Error()
 					}
@@ -389,14 +389,14 @@ func TestVerifyWithoutAnAnswer(t *testing.T) {
 			Want(t, v.Cache, "k", "of k")
 			return v.Stats().Coherent > 0
 		})
-		v.Server.(*Memory).Refuse(memoryredis.Data)
-		v.Server.(*Memory).Cut(memoryredis.Data)
+		v.Server.(*Memory).Refuse(memory.Data)
+		v.Server.(*Memory).Cut(memory.Data)
 		before := v.Stats().Unresolved
 		Eventually(t, "comparisons fail", func() bool {
 			Want(t, v.Cache, "k", "of k")
 			return v.Stats().Unresolved > before
 		})
-		v.Server.(*Memory).Refuse(memoryredis.None)
+		v.Server.(*Memory).Refuse(memory.None)
 		v.Proxy.Hold(DataReplies)
 		for range 100 {
 			Want(t, v.Cache, "k", "of k")

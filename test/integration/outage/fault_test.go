@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -209,9 +209,9 @@ func TestWhichFailuresPauseReads(t *testing.T) {
 		fail   func(*Memory)
 		pauses bool
 	}{
-		"a broken connection": {func(m *Memory) { m.Cut(memoryredis.Data) }, false},
+		"a broken connection": {func(m *Memory) { m.Cut(memory.Data) }, false},
 		"a failed dial":       {(*Memory).Kill, true},
-		"a timeout":           {func(m *Memory) { m.Freeze(memoryredis.Data) }, true},
+		"a timeout":           {func(m *Memory) { m.Freeze(memory.Data) }, true},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
@@ -220,8 +220,8 @@ func TestWhichFailuresPauseReads(t *testing.T) {
 			OneConnection(&options)
 			client := Open(t, options)
 			cache := StringCache(t, client, nil)
-			server.Refuse(memoryredis.Links)
-			server.Cut(memoryredis.Links)
+			server.Refuse(memory.Links)
+			server.Cut(memory.Links)
 			AwaitDown(t, client)
 
 			server.SetLatency(time.Millisecond)
@@ -236,7 +236,7 @@ func TestWhichFailuresPauseReads(t *testing.T) {
 			} else {
 				Want(t, cache, "k", "v")
 			}
-			server.Refuse(memoryredis.None) // for Close
+			server.Refuse(memory.None) // for Close
 			Check(t, server.Resume())
 		})
 	}

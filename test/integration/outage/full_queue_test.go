@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // The figures are those of docs/limits.md.
@@ -50,7 +50,7 @@ func TestQueueAtItsLimit(t *testing.T) {
 			t.Errorf("the log has %v", log.Messages(t))
 		}
 
-		server.Refuse(memoryredis.None)
+		server.Refuse(memory.None)
 		Eventually(t, "the queue is empty", func() bool { return client.Health().Undelivered.Since.IsZero() })
 		for key, want := range map[string]string{"0": "", "499999": "", "42:cart": "kept"} {
 			if value, _ := Stored(t, server, Prefix+key); value != want {

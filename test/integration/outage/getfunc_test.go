@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A funcCache is a Cache or a Tagged.
@@ -57,7 +57,7 @@ func (n funcNode) cutOff(t *testing.T, do func()) {
 	n.server.Kill()
 	AwaitDown(t, n.client)
 	do()
-	n.server.Refuse(memoryredis.None)
+	n.server.Refuse(memory.None)
 	AwaitReady(t, n.client)
 	Eventually(t, "the queue is empty", func() bool { return n.client.Health().Undelivered.Since.IsZero() })
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // The push of Open's first probe is lost, and the link is replaced before the probe's write is answered.
@@ -25,7 +25,7 @@ func TestAProbeThatIsLostWithItsLinkIsRepeated(t *testing.T) {
 				server.DropPushes(false)
 				return
 			}
-			server.Cut(memoryredis.Links)
+			server.Cut(memory.Links)
 			time.Sleep(500 * time.Millisecond)
 		})
 		client, err := nearcache.Open(t.Context(), OptionsFor(server))

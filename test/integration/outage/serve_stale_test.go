@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // A servingNode serves on after a loss, and reads nothing again before refilling says so.
@@ -153,7 +153,7 @@ func TestServeStaleIsNotForALinkThatMissedWrites(t *testing.T) {
 		Fence(t, client)
 		Warm(t, cache, "k", "old")
 
-		server.Refuse(memoryredis.Links) // the next link waits until pushes arrive again
+		server.Refuse(memory.Links) // the next link waits until pushes arrive again
 		server.DropPushes(true)
 		server.Do(t, "SET", Prefix+"k", "new")
 		written := time.Now()
@@ -163,7 +163,7 @@ func TestServeStaleIsNotForALinkThatMissedWrites(t *testing.T) {
 
 		stop.Arm()
 		server.DropPushes(false)
-		server.Refuse(memoryredis.None)
+		server.Refuse(memory.None)
 		Receive(t, "the item is read again", stop.Reached)
 		AwaitPast(written.Add(Bound))
 		Want(t, cache, "k", "new")

@@ -16,8 +16,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -96,8 +96,8 @@ func TestOpenOutlastsAStall(t *testing.T) {
 			var commands atomic.Int32
 			server.Observe(func([]string) {
 				if commands.Add(1) == nth+1 {
-					server.Freeze(memoryredis.All)
-					time.AfterFunc(5*time.Second, func() { server.Freeze(memoryredis.None) })
+					server.Freeze(memory.All)
+					time.AfterFunc(5*time.Second, func() { server.Freeze(memory.None) })
 				}
 			})
 			var logs Logs
@@ -137,7 +137,7 @@ func TestOpenFailsIfTheServerHangsAtTheProbe(t *testing.T) {
 		server := StartMemory(t)
 		server.Observe(func(command []string) {
 			if isProbe(command) {
-				server.Freeze(memoryredis.All)
+				server.Freeze(memory.All)
 			}
 		})
 		if client, err := nearcache.Open(t.Context(), OptionsFor(server)); err == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // Some web frameworks hand out strings whose bytes belong to the next request once the handler has returned.
@@ -76,14 +76,14 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		client := Open(t, OptionsFor(redis))
 		tagged := NewTagged(t, client, nearcache.Config[string]{})
 		Check(t, tagged.Set(t.Context(), a, "item "+a))
-		redis.Refuse(memoryredis.Links | memoryredis.Data)
-		redis.Cut(memoryredis.Links | memoryredis.Data)
+		redis.Refuse(memory.Links | memory.Data)
+		redis.Cut(memory.Links | memory.Data)
 		borrowing(func(key string) {
 			if err := tagged.Delete(t.Context(), key); !errors.Is(err, nearcache.ErrPending) {
 				t.Fatalf("the deletion is not pending: %v", err)
 			}
 		})
-		redis.Refuse(memoryredis.None)
+		redis.Refuse(memory.None)
 		time.Sleep(time.Minute)
 		if value, err := tagged.Get(t.Context(), a); !errors.Is(err, nearcache.ErrNotFound) {
 			t.Errorf("the deleted item is %q, %v", value, err)
@@ -99,14 +99,14 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 			client := Open(t, OptionsFor(redis))
 			redis.Do(t, "SET", Prefix+"a", "deleted")
 			redis.Do(t, "SET", Prefix+"b", "kept")
-			redis.Refuse(memoryredis.Links | memoryredis.Data)
-			redis.Cut(memoryredis.Links | memoryredis.Data)
+			redis.Refuse(memory.Links | memory.Data)
+			redis.Cut(memory.Links | memory.Data)
 			buffer := []byte(Prefix + "a")
 			if err := invalidate(client, t.Context(), rueidis.BinaryString(buffer)); !errors.Is(err, nearcache.ErrPending) {
 				t.Fatalf("the deletion is not pending: %v", err)
 			}
 			copy(buffer, Prefix+"b")
-			redis.Refuse(memoryredis.None)
+			redis.Refuse(memory.None)
 			time.Sleep(time.Minute)
 			for key, want := range map[string]string{"a": "", "b": "kept"} {
 				if value, _ := Stored(t, redis, Prefix+key); value != want {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // callsToRedis returns calls that each wait for Redis.
@@ -48,18 +48,18 @@ func callsToRedis(t *testing.T, options nearcache.Options) map[string]func(conte
 // Commands and dials go on after their caller has given up. They must not use its context, which may be pooled.
 func TestSlowRedisLeavesTheContextAlone(t *testing.T) {
 	const slow = 5 * patience
-	faults := map[string]func(route *memoryredis.Route, dialTime *atomic.Int64){
-		"slow replies": func(route *memoryredis.Route, _ *atomic.Int64) { route.SetLatency(slow) },
-		"slow handshakes": func(route *memoryredis.Route, _ *atomic.Int64) {
-			route.Cut(memoryredis.Data)
+	faults := map[string]func(route *memory.Route, dialTime *atomic.Int64){
+		"slow replies": func(route *memory.Route, _ *atomic.Int64) { route.SetLatency(slow) },
+		"slow handshakes": func(route *memory.Route, _ *atomic.Int64) {
+			route.Cut(memory.Data)
 			route.SetLatency(slow)
 		},
-		"slow dials": func(route *memoryredis.Route, dialTime *atomic.Int64) {
-			route.Cut(memoryredis.Data)
+		"slow dials": func(route *memory.Route, dialTime *atomic.Int64) {
+			route.Cut(memory.Data)
 			dialTime.Store(int64(slow))
 		},
-		"slow dials, also for tracking": func(route *memoryredis.Route, dialTime *atomic.Int64) {
-			route.Cut(memoryredis.All)
+		"slow dials, also for tracking": func(route *memory.Route, dialTime *atomic.Int64) {
+			route.Cut(memory.All)
 			dialTime.Store(int64(slow))
 		},
 	}

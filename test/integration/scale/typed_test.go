@@ -16,8 +16,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 type config = nearcache.Config[string]
@@ -269,14 +269,14 @@ func TestOutage(t *testing.T) {
 			if err := c.cache.DeleteMany(r.Context(), r.keys); !errors.Is(err, nearcache.ErrPending) {
 				return fmt.Errorf("want ErrPending, got %w", err)
 			}
-			r.server.Refuse(memoryredis.None)
+			r.server.Refuse(memory.None)
 			time.Sleep(10 * time.Second)
 			return nil
 		}, c.holds(0))
 		r.put(c.present)
 		r.step("Warm", c.warm, c.inL1)
 		r.step("refill", func() error {
-			r.server.Cut(memoryredis.All)
+			r.server.Cut(memory.All)
 			r.redis("SET", "untracked", "changed")
 			time.Sleep(10 * time.Second)
 			return nil

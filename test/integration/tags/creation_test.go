@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -53,7 +53,7 @@ func runPairs(t *testing.T, body func(*testing.T, *pair)) {
 		for name, read := range taggedReads {
 			RunVirtual(t, mode+"/"+name, func(t *testing.T) {
 				p := &pair{taggedRead: read, server: StartMemory(t)}
-				open := func(route *memoryredis.Route) *nearcache.Tagged[string] {
+				open := func(route *memory.Route) *nearcache.Tagged[string] {
 					options := OptionsFor(p.server)
 					options.Redis.DialCtxFn = route.Option().DialCtxFn
 					track(&options)

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -108,8 +108,8 @@ func TestTaggedWritesUnderFailReads(t *testing.T) {
 		client := Open(t, options)
 		tagged := NewTagged(t, client, nearcache.Config[string]{})
 		Check(t, tagged.Set(t.Context(), "7/1", "a"))
-		server.Refuse(memoryredis.Links)
-		server.Cut(memoryredis.Links)
+		server.Refuse(memory.Links)
+		server.Cut(memory.Links)
 		AwaitDown(t, client)
 
 		Check(t, tagged.Delete(t.Context(), "7/1"))
@@ -121,7 +121,7 @@ func TestTaggedWritesUnderFailReads(t *testing.T) {
 			t.Errorf("a read: %v", err)
 		}
 
-		server.Refuse(memoryredis.None)
+		server.Refuse(memory.None)
 		AwaitReady(t, client)
 		WantTagged(t, tagged, "8/1", "bc")
 		if value, err := tagged.Get(t.Context(), "7/1"); !errors.Is(err, nearcache.ErrNotFound) {

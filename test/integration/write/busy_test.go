@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 // idleAndBusy runs a test on an idle node, and on one that batches its writes. The key "k" holds "old".
@@ -60,9 +60,9 @@ func leaveAfter(t *testing.T, deadline time.Duration, write func(context.Context
 
 func TestSetGoesOnWithoutItsCaller(t *testing.T) {
 	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
-		server.Freeze(memoryredis.Data)
+		server.Freeze(memory.Data)
 		_ = leaveAfter(t, 50*time.Millisecond, func(ctx context.Context) error { return cache.Set(ctx, "k", "new") })
-		server.Freeze(memoryredis.None)
+		server.Freeze(memory.None)
 		time.Sleep(time.Second)
 		wantStored(t, server, "new")
 		Want(t, cache, "k", "new")
@@ -81,12 +81,12 @@ func TestScriptGoesOnWithoutItsCaller(t *testing.T) {
 
 func TestDeleteGoesOnWithoutItsCallerAndSparesTheNextWrite(t *testing.T) {
 	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
-		server.Freeze(memoryredis.Data)
+		server.Freeze(memory.Data)
 		err := leaveAfter(t, 50*time.Millisecond, func(ctx context.Context) error { return cache.Delete(ctx, "k") })
 		if !errors.Is(err, nearcache.ErrPending) {
 			t.Errorf("Delete returned %v, want ErrPending", err)
 		}
-		server.Freeze(memoryredis.None)
+		server.Freeze(memory.None)
 		Check(t, cache.Set(t.Context(), "k", "new"))
 		time.Sleep(time.Minute / 2)
 		wantStored(t, server, "new")
@@ -95,14 +95,14 @@ func TestDeleteGoesOnWithoutItsCallerAndSparesTheNextWrite(t *testing.T) {
 
 func TestDeleteTimesOutOnceAndIsDeliveredLater(t *testing.T) {
 	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
-		server.Freeze(memoryredis.Data)
+		server.Freeze(memory.Data)
 		began := time.Now()
 		err := cache.Delete(t.Context(), "k")
 		if took := time.Since(began); took != nearcache.DefaultRemoteTimeout || !errors.Is(err, nearcache.ErrPending) {
 			t.Errorf("Delete returned %v after %v, want ErrPending after RemoteTimeout", err, took)
 		}
-		server.Cut(memoryredis.Data)
-		server.Freeze(memoryredis.None)
+		server.Cut(memory.Data)
+		server.Freeze(memory.None)
 		time.Sleep(5 * time.Second)
 		wantStored(t, server, "")
 	})
@@ -110,7 +110,7 @@ func TestDeleteTimesOutOnceAndIsDeliveredLater(t *testing.T) {
 
 func TestDeleteIsRepeatedOnABrokenConnection(t *testing.T) {
 	idleAndBusy(t, func(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
-		time.AfterFunc(500*time.Microsecond, func() { server.Cut(memoryredis.Data) })
+		time.AfterFunc(500*time.Microsecond, func() { server.Cut(memory.Data) })
 		Check(t, cache.Delete(t.Context(), "k"))
 		wantStored(t, server, "")
 	})

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 )
 
 func endedContext(t *testing.T) context.Context {
@@ -156,7 +156,7 @@ func TestAbandonedWriteWithoutAReplyKeepsTheOnlyCopy(t *testing.T) {
 			server.DelayReplies(time.Minute)
 			_ = leaveAfter(t, 50*time.Millisecond, func(ctx context.Context) error { return write(ctx, carts) })
 			server.DelayReplies(0)
-			server.Cut(memoryredis.Data)
+			server.Cut(memory.Data)
 			time.Sleep(time.Minute)
 			wantStored(t, server, "late")
 		})

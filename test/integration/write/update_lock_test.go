@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -61,7 +61,7 @@ func incrementing(ctx context.Context, cache *nearcache.Cache[int64]) <-chan err
 }
 
 // openOn opens a node whose connections take a route of their own.
-func openOn(t *testing.T, server *Memory) (*nearcache.Client, *memoryredis.Route) {
+func openOn(t *testing.T, server *Memory) (*nearcache.Client, *memory.Route) {
 	route := server.Server.NewRoute()
 	route.SetLatency(10 * time.Microsecond)
 	return Open(t, nearcache.Options{Prefixes: []string{Prefix}, Redis: route.Option()}), route
@@ -122,9 +122,9 @@ func TestUpdateAfterAnUnfinishedUpdate(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		Check(t, other.Invalidate(t.Context(), "n"))
 		Want(t, other, "n", 0)
-		route.Refuse(memoryredis.All)
-		route.Cut(memoryredis.All)
-		defer route.Refuse(memoryredis.None)
+		route.Refuse(memory.All)
+		route.Cut(memory.All)
+		defer route.Refuse(memory.None)
 		if err := <-first; !errors.Is(err, nearcache.ErrPending) {
 			t.Errorf("the first update returned %v", err)
 		}

@@ -1,4 +1,4 @@
-package memoryredis
+package memory
 
 import (
 	"container/list"

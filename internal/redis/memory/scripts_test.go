@@ -1,4 +1,4 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"crypto/sha1"
@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -43,7 +43,7 @@ func TestScriptsInMemory(t *testing.T) {
 
 		lua.LogTombstoneTTL: func(string) []string { return []string{pick("20", "300"), pick("15", "900")} },
 	}
-	for _, script := range memoryredis.ScriptTexts() {
+	for _, script := range memory.ScriptTexts() {
 		sha := fmt.Sprintf("%x", sha1.Sum([]byte(script)))
 		_, _ = p.do(t, "EVALSHA", sha, "0") // NOSCRIPT
 		replies := map[any]bool{}
@@ -79,7 +79,7 @@ func TestEveryScriptIsImitated(t *testing.T) {
 			texts = append(texts, text)
 		}
 	}
-	if slices.Sort(texts); !slices.Equal(texts, memoryredis.ScriptTexts()) {
-		t.Errorf("package lua has %d scripts, and %d are imitated: add the new one to scripts.go", len(texts), len(memoryredis.ScriptTexts()))
+	if slices.Sort(texts); !slices.Equal(texts, memory.ScriptTexts()) {
+		t.Errorf("package lua has %d scripts, and %d are imitated: add the new one to scripts.go", len(texts), len(memory.ScriptTexts()))
 	}
 }

@@ -1,4 +1,4 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"github.com/redis/rueidis"
 	"go.uber.org/goleak"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -86,7 +86,7 @@ type pair struct {
 }
 
 func newPair(t *testing.T) *pair {
-	server := memoryredis.New()
+	server := memory.New()
 	t.Cleanup(server.Close)
 	redis := redistest.Start(t, redistest.Config{})
 	p := &pair{memory: connect(t, "memory", server.NewRoute().Option()), original: connect(t, "real", redis.ClientOption())}

@@ -1,4 +1,4 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"math/rand/v2"
@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -61,7 +61,7 @@ func TestAnswersAsRedisDoes(t *testing.T) {
 			answered[strings.ToUpper(command[0])] = true
 		}
 	}
-	for _, name := range memoryredis.CommandNames() {
+	for _, name := range memory.CommandNames() {
 		if !answered[name] && !slices.Contains(comparedElsewhere, name) {
 			t.Errorf("%s was never compared with a real server", name)
 		}
@@ -140,7 +140,7 @@ func TestLivesEnd(t *testing.T) {
 	t.Run("memory", func(t *testing.T) {
 		virtualtime.Test(t, func(t *testing.T) {
 			t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has a goroutine that sleeps after Close
-			server := memoryredis.New()
+			server := memory.New()
 			t.Cleanup(server.Close)
 			s := connect(t, "memory", server.NewRoute().Option())
 			write(t, s)
@@ -160,7 +160,7 @@ func TestLivesEnd(t *testing.T) {
 // What it does not know is refused with the way out.
 func TestRefuses(t *testing.T) {
 	t.Parallel()
-	server := memoryredis.New()
+	server := memory.New()
 	conn, err := server.Dial()
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"math/rand/v2"

@@ -1,16 +1,16 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"strconv"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // Removals move other keys between slots, and shrink the indexes.
 func TestScanFindsEveryKeyThatStays(t *testing.T) {
 	const keys = 35_000
-	server := memoryredis.New()
+	server := memory.New()
 	defer server.Close()
 	do := func(name string, args ...string) any {
 		reply, err := server.Do(name, args...)

@@ -1,9 +1,9 @@
-// Package memoryredis is an in-memory Redis, for package embedded and for tests. It implements what nearcache uses: strings with TTLs,
+// Package memory is an in-memory Redis, for package embedded and for tests. It implements what nearcache uses: strings with TTLs,
 // eviction, tracking by prefix and by key, and the scripts of package lua. It opens no socket, so it runs in a testing/synctest bubble.
 // A [Route] injects network faults.
 //
 // The tests of this package send every command and script to a real server too, and compare replies, pushes and counters.
-package memoryredis
+package memory
 
 import (
 	"container/list"

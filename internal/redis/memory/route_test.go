@@ -1,4 +1,4 @@
-package memoryredis_test
+package memory_test
 
 import (
 	"bufio"
@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
-	"github.com/go-nearcache/nearcache/internal/testenv/memoryredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
@@ -24,7 +24,7 @@ type rawClient struct {
 	from *bufio.Reader
 }
 
-func dial(t *testing.T, route *memoryredis.Route) rawClient {
+func dial(t *testing.T, route *memory.Route) rawClient {
 	t.Helper()
 	conn, err := route.Dial()
 	testutil.Check(t, err)
@@ -59,8 +59,8 @@ func TestRoute(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	type fixture struct {
-		server     *memoryredis.Server
-		route      *memoryredis.Route
+		server     *memory.Server
+		route      *memory.Route
 		data, link rawClient
 	}
 	for name, test := range map[string]func(*testing.T, fixture){
@@ -85,13 +85,13 @@ func TestRoute(t *testing.T) {
 			f.data.expect(t, '+', 30*ms)
 		},
 		"a frozen connection delivers its commands after it was closed": func(t *testing.T, f fixture) {
-			f.route.Freeze(memoryredis.Data)
+			f.route.Freeze(memory.Data)
 			f.data.send("SET k v")
 			f.data.expectError(t, os.ErrDeadlineExceeded)
 			testutil.Check(t, f.data.Close())
 			f.link.send("GET k")
 			f.link.expect(t, '_', 0)
-			f.route.Freeze(memoryredis.None)
+			f.route.Freeze(memory.None)
 			f.link.expect(t, '>', 0)
 			synctest.Wait()
 			if value, err := f.server.Do("GET", "k"); value != "v" || f.route.Open() != 1 {
@@ -101,16 +101,16 @@ func TestRoute(t *testing.T) {
 		"a cut loses the commands in transit": func(t *testing.T, f fixture) {
 			f.route.SetLatency(ms)
 			f.data.send("SET k v")
-			f.route.Cut(memoryredis.Data)
+			f.route.Cut(memory.Data)
 			f.data.expectError(t, syscall.ECONNRESET)
 			f.link.expectError(t, os.ErrDeadlineExceeded)
 		},
 		"refusals leave existing connections alone": func(t *testing.T, f fixture) {
-			f.route.Refuse(memoryredis.Links)
+			f.route.Refuse(memory.Links)
 			second := dial(t, f.route)
 			second.send(startTracking)
 			second.expectError(t, syscall.ECONNRESET)
-			f.route.Refuse(memoryredis.All)
+			f.route.Refuse(memory.All)
 			if _, err := f.route.Dial(); !errors.Is(err, syscall.ECONNREFUSED) {
 				t.Errorf("Dial: %v", err)
 			}
@@ -134,7 +134,7 @@ func TestRoute(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
-				server := memoryredis.New()
+				server := memory.New()
 				defer server.Close()
 				route := server.NewRoute()
 				f := fixture{server, route, dial(t, route), dial(t, route)}
