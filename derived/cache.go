@@ -103,7 +103,7 @@ type cache struct {
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
 	contexts   reqctx.Keys
-	demand     inflight.Demand
+	demand     inflight.ReaderCounts
 	keySizes   heapsize.Sizer
 	valueSizes heapsize.Sizer
 	watch      *readonly.Watch[localcache.Key] // nil outside nearcachetest

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A backlog chooses the orphans that would keep a slow source from recovering.
+// A shedder chooses the orphans that would keep a slow source from recovering.
 //
 // A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
 // readers, and no call has succeeded in time since: in the usual time, or while a reader still waited. Each new call then
@@ -17,7 +17,7 @@ import (
 // slow on a healthy source too, so a key loses only one call that way.
 //
 // Without shedding, all reads of TestOverload/slow-source still fail after the source has recovered.
-type backlog struct {
+type shedder struct {
 	orphans list.List // of *demanded that may be cancelled, oldest first
 	running int       // the number of calls between Begin and end
 
@@ -45,79 +45,79 @@ const (
 	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
 	decay = 8
 
-	// maxSpared is how many keys a backlog remembers at least.
+	// maxSpared is how many keys a shedder remembers at least.
 	maxSpared = 4096
 )
 
 // add takes a call that has lost its last reader.
-func (b *backlog) add(c *demanded) {
-	if !c.counted && c.began >= b.prompt {
+func (s *shedder) add(c *runningCall) {
+	if !c.counted && c.began >= s.prompt {
 		c.counted = true
-		b.late++
+		s.late++
 	}
-	if !slices.ContainsFunc(c.keys, b.spares) {
-		c.place = b.orphans.PushBack(c)
+	if !slices.ContainsFunc(c.keys, s.spares) {
+		c.place = s.orphans.PushBack(c)
 	}
 }
 
 // victim returns the orphan that a new call replaces, or nil.
-func (b *backlog) victim() *demanded {
-	if b.coupled || b.orphans.Len() == 0 {
+func (s *shedder) victim() *runningCall {
+	if s.coupled || s.orphans.Len() == 0 {
 		return nil
 	}
-	c := b.orphans.Front().Value.(*demanded)
-	fallenBehind := b.late >= minLate && b.overdue(c)
-	overtaken := b.orphans.Len() >= manyOrphans && b.last > 0 && localcache.Now().Sub(c.began) > 2*b.last
+	c := s.orphans.Front().Value.(*runningCall)
+	fallenBehind := s.late >= minLate && s.overdue(c)
+	overtaken := s.orphans.Len() >= manyOrphans && s.last > 0 && localcache.Now().Sub(c.began) > 2*s.last
 	if !fallenBehind && !overtaken {
 		return nil
 	}
 	for _, key := range c.keys {
-		b.spare(key)
+		s.spare(key)
 	}
 	return c
 }
 
-func (b *backlog) overdue(c *demanded) bool {
-	return b.usual > 0 && localcache.Now().Sub(c.began) > 2*b.usual
+func (s *shedder) overdue(c *runningCall) bool {
+	return s.usual > 0 && localcache.Now().Sub(c.began) > 2*s.usual
 }
 
 // finished learns from a call that has succeeded.
-func (b *backlog) finished(c *demanded) {
-	overdue := b.overdue(c)
+func (s *shedder) finished(c *runningCall) {
+	overdue := s.overdue(c)
 	if overdue && c.wanted == 0 {
 		return
 	}
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
-	b.last, b.late = took, 0
+	s.last, s.late = took, 0
 	if overdue { // its reader may have waited through a queue, so the usual time must not follow it
 		return
 	}
 	// In a growing queue, each call takes little longer than the last one. The usual time must not follow that.
-	mayHaveQueued := c.ahead >= minLate && b.orphans.Len() >= minLate
-	if !mayHaveQueued || b.usual == 0 {
-		b.learn(c, took)
+	mayHaveQueued := c.ahead >= minLate && s.orphans.Len() >= minLate
+	if !mayHaveQueued || s.usual == 0 {
+		s.learn(c, took)
 	}
-	b.prompt = c.began
+	s.prompt = c.began
 	for _, key := range c.keys {
-		delete(b.spared, key)
-		delete(b.sparedBefore, key)
+		delete(s.spared, key)
+		delete(s.sparedBefore, key)
 	}
 }
 
 // learn adapts the usual time. Overlapping calls lower it only once, because they may have joined one query late.
-func (b *backlog) learn(c *demanded, took time.Duration) {
-	if c.began >= b.lowered {
-		b.usual -= b.usual / decay
-		b.lowered = c.began.Add(took)
+func (s *shedder) learn(c *runningCall, took time.Duration) {
+	if c.began >= s.lowered {
+		s.usual -= s.usual / decay
+		s.lowered = c.began.Add(took)
 	}
-	b.usual = max(b.usual, took)
+	s.usual = max(s.usual, took)
 }
 
-func (b *backlog) spares(key localcache.Key) bool { return b.spared[key] || b.sparedBefore[key] }
+func (s *shedder) spares(key localcache.Key) bool { return s.spared[key] || s.sparedBefore[key] }
 
-func (b *backlog) spare(key localcache.Key) {
-	if len(b.spared) >= maxSpared {
-		b.spared, b.sparedBefore = nil, b.spared
+func (s *shedder) spare(key localcache.Key) {
+	if len(s.spared) >= maxSpared {
+		s.spared, s.sparedBefore = nil, s.spared
 	}
-	lists.Put(&b.spared, key, true)
+	lists.Put(&s.spared, key, true)
 }

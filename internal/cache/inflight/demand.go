@@ -10,28 +10,28 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Demand is the account of a cache's readers. It cancels a loader call without a reader, an orphan, in two cases:
+// ReaderCounts is the account of a cache's readers. It cancels a loader call without a reader, an orphan, in two cases:
 //
 //   - Nothing would keep its result.
 //   - It is overdue, and a later call needs the source: see MakeRoom.
 //
 // The zero value is ready.
-type Demand struct {
-	mu       sync.Mutex
-	accounts map[localcache.Key]*account
-	backlog  *backlog // nil before the first call
+type ReaderCounts struct {
+	mu      sync.Mutex
+	byKey   map[localcache.Key]*keyCounts
+	shedder *shedder // nil before the first call
 }
 
-// An account has the readers and the loader calls of one key.
-type account struct {
-	waiting   int // readers inside their calls
-	lingering int // readers that have a stale answer, and still want the load
-	calls     []*demanded
+// A keyCounts has the readers and the loader calls of one key.
+type keyCounts struct {
+	waiting int // readers inside their calls
+	leaving int // readers that have a stale answer, and still want the load
+	calls   []*runningCall
 }
 
-func (a *account) wanted() bool { return a != nil && a.waiting+a.lingering > 0 }
+func (counts *keyCounts) wanted() bool { return counts != nil && counts.waiting+counts.leaving > 0 }
 
-type demanded struct {
+type runningCall struct {
 	keys      []localcache.Key
 	cancel    func()
 	began     localcache.Instant
@@ -41,26 +41,26 @@ type demanded struct {
 	place     *list.Element // among the orphans, or nil
 	expiry    *time.Timer   // of an orphan; may be nil
 	cancelled bool
-	counted   bool // in backlog.late
+	counted   bool // in shedder.late
 }
 
-// Join adds a waiting reader of some keys, who must Leave or Linger.
-func (d *Demand) Join(keys ...localcache.Key) {
-	d.change(keys, func(a *account) { a.waiting++ })
+// Join adds a waiting reader of some keys, who must Leave or LeaveAfter.
+func (rc *ReaderCounts) Join(keys ...localcache.Key) {
+	rc.change(keys, func(counts *keyCounts) { counts.waiting++ })
 }
 
 // Leave removes a waiting reader.
-func (d *Demand) Leave(keys ...localcache.Key) {
-	d.change(keys, func(a *account) { a.waiting-- })
+func (rc *ReaderCounts) Leave(keys ...localcache.Key) {
+	rc.change(keys, func(counts *keyCounts) { counts.waiting-- })
 }
 
-// Linger is Leave for a reader whose loads stay wanted for a while.
-func (d *Demand) Linger(while time.Duration, keys ...localcache.Key) {
-	d.change(keys, func(a *account) {
-		a.waiting--
-		a.lingering++
+// LeaveAfter is Leave for a reader whose loads stay wanted for a while.
+func (rc *ReaderCounts) LeaveAfter(while time.Duration, keys ...localcache.Key) {
+	rc.change(keys, func(counts *keyCounts) {
+		counts.waiting--
+		counts.leaving++
 	})
-	time.AfterFunc(while, func() { d.change(keys, func(a *account) { a.lingering-- }) })
+	time.AfterFunc(while, func() { rc.change(keys, func(counts *keyCounts) { counts.leaving-- }) })
 }
 
 // Readers describes the readers of a key.
@@ -70,94 +70,94 @@ type Readers struct {
 }
 
 // Of returns the readers of a key.
-func (d *Demand) Of(key localcache.Key) Readers {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	a := d.accounts[key]
-	if a == nil {
+func (rc *ReaderCounts) Of(key localcache.Key) Readers {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	counts := rc.byKey[key]
+	if counts == nil {
 		return Readers{}
 	}
-	return Readers{Waiting: a.waiting > 0, Wanted: a.wanted()}
+	return Readers{Waiting: counts.waiting > 0, Wanted: counts.wanted()}
 }
 
 // change applies a change to the account of each key, and tells the key's calls if it gains or loses its readers.
-func (d *Demand) change(keys []localcache.Key, apply func(*account)) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
 	for _, key := range keys {
-		a := d.open(key)
-		was := a.wanted()
-		apply(a)
-		for _, c := range a.calls {
-			switch is := a.wanted(); {
+		counts := rc.open(key)
+		was := counts.wanted()
+		apply(counts)
+		for _, c := range counts.calls {
+			switch is := counts.wanted(); {
 			case is && !was:
 				c.wanted++
-				d.adopt(c)
+				rc.adopt(c)
 			case was && !is:
 				c.wanted--
-				d.orphanIfUnwanted(c)
+				rc.orphanIfUnwanted(c)
 			}
 		}
-		d.closeIfIdle(key, a)
+		rc.closeIfIdle(key, counts)
 	}
-	if len(d.accounts) == 0 && len(keys) > keptFlights {
-		d.accounts = nil // a map does not shrink
+	if len(rc.byKey) == 0 && len(keys) > keptFlights {
+		rc.byKey = nil // a map does not shrink
 	}
 }
 
-func (d *Demand) open(key localcache.Key) *account {
-	a := d.accounts[key]
-	if a == nil {
-		a = new(account)
-		lists.Put(&d.accounts, key, a)
+func (rc *ReaderCounts) open(key localcache.Key) *keyCounts {
+	counts := rc.byKey[key]
+	if counts == nil {
+		counts = new(keyCounts)
+		lists.Put(&rc.byKey, key, counts)
 	}
-	return a
+	return counts
 }
 
-func (d *Demand) closeIfIdle(key localcache.Key, a *account) {
-	if !a.wanted() && len(a.calls) == 0 {
-		delete(d.accounts, key)
+func (rc *ReaderCounts) closeIfIdle(key localcache.Key, counts *keyCounts) {
+	if !counts.wanted() && len(counts.calls) == 0 {
+		delete(rc.byKey, key)
 	}
 }
 
 // Begin adds a call for some distinct keys, until end is called. A result that comes after keptUntil serves no later reader.
 // cancel must not block, and may be called at once.
-func (d *Demand) Begin(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) (end func(succeeded bool)) {
-	c := &demanded{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.backlog == nil {
-		d.backlog = new(backlog)
+func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) (end func(succeeded bool)) {
+	c := &runningCall{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.shedder == nil {
+		rc.shedder = new(shedder)
 	}
-	c.ahead = d.backlog.running
-	d.backlog.running++
+	c.ahead = rc.shedder.running
+	rc.shedder.running++
 	for _, key := range keys {
-		a := d.open(key)
-		a.calls = append(a.calls, c)
-		if a.wanted() {
+		counts := rc.open(key)
+		counts.calls = append(counts.calls, c)
+		if counts.wanted() {
 			c.wanted++
 		}
 	}
-	d.orphanIfUnwanted(c)
-	return func(succeeded bool) { d.end(c, succeeded) }
+	rc.orphanIfUnwanted(c)
+	return func(succeeded bool) { rc.end(c, succeeded) }
 }
 
-func (d *Demand) end(c *demanded, succeeded bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (rc *ReaderCounts) end(c *runningCall, succeeded bool) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
 	for _, key := range c.keys {
-		a := d.accounts[key]
-		a.calls = slices.DeleteFunc(a.calls, func(other *demanded) bool { return other == c })
-		d.closeIfIdle(key, a)
+		counts := rc.byKey[key]
+		counts.calls = slices.DeleteFunc(counts.calls, func(other *runningCall) bool { return other == c })
+		rc.closeIfIdle(key, counts)
 	}
-	d.adopt(c)
-	d.backlog.running--
+	rc.adopt(c)
+	rc.shedder.running--
 	if succeeded && !c.cancelled {
-		d.backlog.finished(c)
+		rc.shedder.finished(c)
 	}
 }
 
-func (d *Demand) orphanIfUnwanted(c *demanded) {
+func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
 	if c.wanted > 0 || c.cancelled {
 		return
 	}
@@ -170,13 +170,13 @@ func (d *Demand) orphanIfUnwanted(c *demanded) {
 	if c.keptUntil != localcache.Never {
 		c.expiry = time.AfterFunc(c.keptUntil.Sub(now), c.cancel)
 	}
-	d.backlog.add(c)
+	rc.shedder.add(c)
 }
 
 // adopt ends the time in which a call is an orphan.
-func (d *Demand) adopt(c *demanded) {
+func (rc *ReaderCounts) adopt(c *runningCall) {
 	if c.place != nil {
-		d.backlog.orphans.Remove(c.place)
+		rc.shedder.orphans.Remove(c.place)
 		c.place = nil
 	}
 	if c.expiry != nil {
@@ -184,15 +184,15 @@ func (d *Demand) adopt(c *demanded) {
 	}
 }
 
-// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see backlog.
-func (d *Demand) MakeRoom() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.backlog == nil {
+// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see shedder.
+func (rc *ReaderCounts) MakeRoom() {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.shedder == nil {
 		return
 	}
-	if c := d.backlog.victim(); c != nil {
-		d.adopt(c)
+	if c := rc.shedder.victim(); c != nil {
+		rc.adopt(c)
 		c.cancelled = true
 		c.cancel()
 	}
@@ -200,20 +200,20 @@ func (d *Demand) MakeRoom() {
 
 // CancelledFromOutside follows a call that has failed with the cancellation of another context. If MakeRoom may have
 // caused that, through a singleflight or a dataloader, it cancels no further call.
-func (d *Demand) CancelledFromOutside() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if b := d.backlog; b != nil && len(b.spared) > 0 {
-		b.coupled = true
+func (rc *ReaderCounts) CancelledFromOutside() {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if s := rc.shedder; s != nil && len(s.spared) > 0 {
+		s.coupled = true
 	}
 }
 
 // Usual returns how long a loader call takes on the healthy source. It is 0 until a call has succeeded.
-func (d *Demand) Usual() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.backlog == nil {
+func (rc *ReaderCounts) Usual() time.Duration {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.shedder == nil {
 		return 0
 	}
-	return d.backlog.usual
+	return rc.shedder.usual
 }

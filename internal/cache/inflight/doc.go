@@ -19,7 +19,7 @@
 // it first reads again. In the other order it could miss the end of the lease. Unless another fetch has overtaken it, it takes a new token before
 // each further read, so its result fills L1.
 //
-// A load finishes for later readers although its own have left, unless Demand cancels it. A load that still waits in a
+// A load finishes for later readers although its own have left, unless ReaderCounts cancels it. A load that still waits in a
 // batch's queue, or for
 // MaxConcurrentLoads, is dropped once nobody waits for it.
 //

@@ -15,9 +15,9 @@ type MissPredictor struct {
 
 // A guess is what a key probably holds.
 type guess struct {
-	holds  content
-	due    uint32 // pushes of this node's commands that are still to come
-	echoes Echoes
+	holds content
+	due   uint32 // pushes of this node's commands that are still to come
+	own   OwnInvalidations
 }
 
 type content uint32
@@ -40,15 +40,15 @@ func (p *MissPredictor) get(k localcache.Key) guess {
 	if word>>7 != tagOf(k) {
 		return guess{}
 	}
-	return guess{content(word >> 2 & 3), word & maxDue, Echoes(word >> 4 & 7)}
+	return guess{content(word >> 2 & 3), word & maxDue, OwnInvalidations(word >> 4 & 7)}
 }
 
 func (p *MissPredictor) set(k localcache.Key, holds content, due uint32) {
-	p.put(k, guess{holds, due, p.get(k).echoes})
+	p.put(k, guess{holds, due, p.get(k).own})
 }
 
 func (p *MissPredictor) put(k localcache.Key, g guess) {
-	p.slots[k.Part(len(p.slots))].Store(tagOf(k)<<7 | uint32(g.echoes)<<4 | uint32(g.holds)<<2 | min(g.due, maxDue))
+	p.slots[k.Part(len(p.slots))].Store(tagOf(k)<<7 | uint32(g.own)<<4 | uint32(g.holds)<<2 | min(g.due, maxDue))
 }
 
 // Invalidated records an invalidation, and whether it evicted an entry from L1.

@@ -40,7 +40,7 @@ func (r *read) endDemand() {
 	if deadline, ok := r.ctx.Deadline(); ok {
 		rest = min(rest, time.Until(deadline))
 	}
-	demand.Linger(rest, keys...)
+	demand.LeaveAfter(rest, keys...)
 }
 
 // awaited reports whether a reader is waiting for a flight's key.

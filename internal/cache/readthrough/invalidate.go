@@ -15,7 +15,7 @@ func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted
 		markOverwritten(p.loads.Running(k))
 	}
 	p.Counts.Changes.Add(1)
-	isEcho := p.Node.MissPredictor.TakeEcho(k, cause)
+	isEcho := p.Node.MissPredictor.TakeExcludedFromStats(k, cause)
 	if isEcho {
 		evicted = p.View.Discard(k)
 	} else {

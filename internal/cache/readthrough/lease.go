@@ -221,9 +221,9 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 		switch r.plan.lease {
 		case toFill:
 			l.Marker = r.newLease(ctx, keys)
-			r.Node.MissPredictor.Expect(a.Key, inflight.LoadEchoes)
+			r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.LoadInvalidations)
 		case toRefresh:
-			r.Node.MissPredictor.Expect(r.View.Key(electionPrefix+a.Data.key), inflight.ElectionEchoes)
+			r.Node.MissPredictor.ExcludeFromStats(r.View.Key(electionPrefix+a.Data.key), inflight.ElectionInvalidations)
 			return l2.Lease{Key: r.Keys.Full(electionPrefix + a.Data.key), Marker: l2.NewLease("")}
 		case toUpdate:
 			l.Marker = l2.NewWriteMarker(r.Node.Telemetry.TraceParent(ctx))
@@ -246,7 +246,7 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 		switch l := leases[i]; {
 		case !l.Acquired:
 			a.refusal = l.Err
-			r.Node.MissPredictor.Expect(a.Key, inflight.NoEchoes)
+			r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
 		case r.plan.lease == toRefresh:
 			a.election, a.refusal = &election{right: l}, unregistered
 		default:

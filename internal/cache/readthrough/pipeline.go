@@ -139,7 +139,7 @@ type Pipeline struct {
 	flights  inflight.Table[job]
 	loads    inflight.Loads[sharedResult]
 	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
-	demand   inflight.Demand
+	demand   inflight.ReaderCounts
 	nextSign atomic.Int64 // see keepAlive
 	waiters  inflight.Waiters
 	itemSize send.ItemSize // of the values in Redis

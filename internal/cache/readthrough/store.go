@@ -246,13 +246,13 @@ func (r *read) storeRefreshed(ctx context.Context, a *attempt) {
 		return
 	}
 	data, ttl := r.remoteForm(a, &l2.Reply{State: l2.Missing})
-	r.Node.MissPredictor.Expect(a.Key, inflight.RefreshEchoes)
+	r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
 	a.stored = a.election.replace(ctx, r.Node.Remote, data, ttl)
 	if a.stored {
 		r.Node.Invalidate(a.election.key, localcache.Local)
 		_ = r.Node.Remote.Announce(ctx, []string{a.election.key}) // it is queued after a failure
 	} else {
-		r.Node.MissPredictor.Expect(a.Key, inflight.NoEchoes)
+		r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
 		r.noteUnstored(a.Key, nil)
 	}
 }
@@ -369,7 +369,7 @@ func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 		switch result := r.Values.fill(r.View, f.Key, f.Token, record, o.value, deadline, f.Data.bytes); result {
 		case localcache.Filled:
 			f.Data.replaces = false
-			r.Node.MissPredictor.Expect(f.Key, inflight.NoEchoes)
+			r.Node.MissPredictor.ExcludeFromStats(f.Key, inflight.NoInvalidations)
 			r.names.Add(f.Data.key, names.At(int64(localcache.Now())))
 			return
 		case localcache.FillInvalidated:

@@ -97,7 +97,7 @@ func (r *read) sendUnmarked(
 		default:
 			r.keepUnstored(a, a.result.entry, began)
 		}
-		r.Node.MissPredictor.Expect(a.Key, inflight.NoEchoes)
+		r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
 		r.noteUnstored(a.Key, s.Err)
 	}
 	r.undoStores(ctx, outdated)
@@ -112,7 +112,7 @@ func (r *read) unmarkedStore(a *attempt) l2.Replacement {
 	if !a.absent {
 		s.Data, s.TTL = r.remoteForm(a, &l2.Reply{State: l2.Missing})
 	}
-	r.Node.MissPredictor.Expect(a.Key, inflight.RefreshEchoes)
+	r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
 	return s
 }
 

@@ -46,7 +46,7 @@ var faults = []fault{
 	{"contract 4: a load ends with its last reader", "internal/cache/inflight/demand.go",
 		"if now >= c.keptUntil", "OLD || PLANTED"},
 	{"contract 4: a backlog is not shed", "internal/cache/inflight/backlog.go",
-		"if b.coupled", "OLD || PLANTED"},
+		"if s.coupled", "OLD || PLANTED"},
 	{"contract 5: readers share a dataloader's cancellation", pipeline + "answer.go",
 		"if j.outcome.foreign.Retries(", "if !PLANTED && j.outcome.foreign.Retries("},
 	{"contract 6: a transaction waits for another load", pipeline + "connection.go",
