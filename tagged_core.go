@@ -139,7 +139,7 @@ func (t *tagged) reader(options []ReadOption, hasLoader bool) tags.Reader {
 type unwrittenOption struct{}
 
 func (unwrittenOption) apply(o readthrough.Options) readthrough.Options {
-	o.Flags |= readthrough.Unwritten
+	o.Flags |= readthrough.KnownMiss
 	return o
 }
 
@@ -198,7 +198,7 @@ func (t *tagged) locateMany(
 	reader := t.reader(t.pinBypass(options), false)
 	locations, failures, unwritten := t.index.LocateMany(ctx, keys, reader)
 	if unwritten {
-		reader.Options.Flags |= readthrough.Unwritten
+		reader.Options.Flags |= readthrough.KnownMiss
 	}
 	located = locations[:0]
 	for i, err := range failures {

@@ -79,7 +79,7 @@ func (r *read) awaitSlot(
 			leader = nil
 		}
 		flights = r.leaveToOthers(flights, watch)
-		if r.deserted() && !slices.ContainsFunc(flights, r.awaited) {
+		if r.abandoned() && !slices.ContainsFunc(flights, r.awaited) {
 			return flights, errDeclined
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 // answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
 // restarts is how often the read has already started over.
-func (r *read) answer(batch []slot, restarts int) (again bool) {
+func (r *read) answer(batch []keyRead, restarts int) (again bool) {
 	r.waiting = waiting{batch: batch, restarts: restarts, budget: r.plan.budget}
 	defer func() { r.waiting = waiting{} }()
 	var joined []*flight
@@ -49,7 +49,7 @@ func (r *read) answer(batch []slot, restarts int) (again bool) {
 			}
 		}
 	}
-	failedForAnother := func(s slot) bool { return r.failedForAnother(&s) }
+	failedForAnother := func(s keyRead) bool { return r.failedForAnother(&s) }
 	if !again || !r.caller.reclaimed && !slices.ContainsFunc(batch, failedForAnother) {
 		return again
 	}
@@ -80,13 +80,13 @@ func (r *read) maySteal(f *flight) bool {
 // retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
 // loaded in its own transaction, or passed its cancellation to the loader.
 // The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
-func (r *read) retries(s *slot) bool {
-	j := &s.flight.Data
-	if j.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
+func (r *read) retries(s *keyRead) bool {
+	fs := &s.flight.Data
+	if fs.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
 		last := r.FailSafe.Peek(s.Hash)
 		return last.Value.Empty() || !r.mayPause(last)
 	}
-	if j.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
+	if fs.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
 		// A leader that still waits has lost its flight to another batch, which then gave up.
 		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
@@ -94,12 +94,12 @@ func (r *read) retries(s *slot) bool {
 	if r.failedForAnother(s) {
 		return true
 	}
-	if j.outcome.foreign.Retries(r.waiting.restarts, r.plan.call != nil) {
+	if fs.outcome.foreign.Retries(r.waiting.restarts, r.plan.call != nil) {
 		return r.plan.priority != inflight.Background && !send.Expired(r.ctx)
 	}
-	lacksTTL := j.outcome.withoutTTL && r.plan.inputs != nil
-	needsLoad := j.outcome.expired || j.outcome.err != nil && !j.outcome.absent
-	return !s.leads && (lacksTTL || needsLoad && j.loaderless && r.plan.loads())
+	lacksTTL := fs.outcome.withoutTTL && r.plan.inputs != nil
+	needsLoad := fs.outcome.expired || fs.outcome.err != nil && !fs.outcome.absent
+	return !s.leads && (lacksTTL || needsLoad && fs.loaderless && r.plan.loads())
 }
 
 // maxLinks is how many links of a span the OpenTelemetry SDK keeps by default.
@@ -117,7 +117,7 @@ func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 
 // waiting is the state of the answer stage. Only the caller's goroutine uses it.
 type waiting struct {
-	batch     []slot
+	batch     []keyRead
 	restarts  int
 	budget    budget        // the instants that are still to come
 	checked   chan struct{} // closed when DropDeleted has returned; nil until it is started
@@ -135,21 +135,21 @@ func (r *read) waitAll(ctx context.Context, led bool) {
 	}
 }
 
-// isOpen reports whether a slot has no answer, and its flight or its second load may still bring one.
-func (r *read) isOpen(s *slot) bool {
+// isOpen reports whether a slot has no answer, and its flight or its hedged load may still bring one.
+func (r *read) isOpen(s *keyRead) bool {
 	switch {
 	case r.settle(s):
 		return false
 	case r.flights.Done(s.flight) != nil:
 		return true
 	}
-	secondRuns := s.second != nil && r.flights.Done(s.second) != nil
-	return secondRuns && !r.succeeded(s.flight) && !r.retries(s)
+	hedgeRuns := s.hedge != nil && r.flights.Done(s.hedge) != nil
+	return hedgeRuns && !r.succeeded(s.flight) && !r.retries(s)
 }
 
 // wait returns once the slot is no longer open, or is left to loadRest.
-func (r *read) wait(ctx context.Context, s *slot) {
-	r.demandAll()
+func (r *read) wait(ctx context.Context, s *keyRead) {
+	r.joinReaders()
 	f := s.flight
 	steals := func() bool { return !s.leads && r.maySteal(f) && ctx.Err() == nil }
 	if steals() && !r.serial() {
@@ -158,7 +158,7 @@ func (r *read) wait(ctx context.Context, s *slot) {
 	ctx, release := f.Watch(ctx)
 	defer release()
 	for {
-		first, second, changed := r.flights.Done(f), r.secondDone(s), r.Contexts.Learned()
+		first, hedge, changed := r.flights.Done(f), r.hedgeDone(s), r.Contexts.Learned()
 		if !r.isOpen(s) {
 			return
 		}
@@ -176,7 +176,7 @@ func (r *read) wait(ctx context.Context, s *slot) {
 		}
 		select {
 		case <-first:
-		case <-second:
+		case <-hedge:
 		case <-moved:
 		case <-changed:
 		case <-r.waiting.proven:
@@ -191,16 +191,16 @@ func (r *read) wait(ctx context.Context, s *slot) {
 	}
 }
 
-// secondDone returns a channel that the end of a slot's second load closes, or nil if none runs.
-func (r *read) secondDone(s *slot) <-chan struct{} {
-	if s.second == nil {
+// hedgeDone returns a channel that the end of a slot's hedged load closes, or nil if none runs.
+func (r *read) hedgeDone(s *keyRead) <-chan struct{} {
+	if s.hedge == nil {
 		return nil
 	}
-	return r.flights.Done(s.second)
+	return r.flights.Done(s.hedge)
 }
 
 // spend does what the budget has planned for now, while the read waits for a slot.
-func (r *read) spend(s *slot) {
+func (r *read) spend(s *keyRead) {
 	b, now := &r.waiting.budget, localcache.Now()
 	switch b.next() {
 	case b.check:
@@ -211,20 +211,20 @@ func (r *read) spend(s *slot) {
 			r.fallBackOverdue()
 		}
 	default:
-		b.postponeSecond(now)
-		r.considerSecond(now)
+		b.postponeHedge(now)
+		r.considerHedge(now)
 	}
 }
 
 // giveUp ends the wait for a slot when the reader's context has ended.
-func (r *read) giveUp(ctx context.Context, s *slot) {
+func (r *read) giveUp(ctx context.Context, s *keyRead) {
 	if r.settle(s) || r.flights.Done(s.flight) == nil || r.takeUnstored(s, r.progressOf(s)) {
 		return
 	}
 	if r.waiting.budget.fallBack != 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		r.fallBackOverdue() // this goroutine was held up past both deadlines
 	}
-	ended := r.withSecondFailure(s, background.Cause(ctx))
+	ended := r.withHedgeFailure(s, background.Cause(ctx))
 	if !r.plan.shared {
 		r.end(s.flight, outcome{err: ended}) // nobody else wants the result
 	} else if !s.answered {

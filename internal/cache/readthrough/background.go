@@ -25,8 +25,8 @@ import (
 
 // runOne reads one key without a look at L1, and returns how its flight ended.
 func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
-	s := slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}}
-	p.runSlot(ctx, &pl, trace.SpanContextFromContext(ctx), &s)
+	s := keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}}
+	p.runSingle(ctx, &pl, trace.SpanContextFromContext(ctx), &s)
 	return s.flight.Data.outcome
 }
 
@@ -39,7 +39,7 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	}
 	pl := plan{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
-	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
+	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	pl.origin = origin
 	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: trace.SpanContextFromContext(ctx)}
 	if origin == nil {
@@ -48,7 +48,7 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 		r.ctx = inflight.Outside(ctx)
 	}
 	r.runStages(batch)
-	return lists.Map(batch, func(s slot) time.Duration {
+	return lists.Map(batch, func(s keyRead) time.Duration {
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0
 		}
@@ -62,7 +62,7 @@ func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _
 	if p.Scope.Err() != nil {
 		return make([]time.Duration, len(keys))
 	}
-	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
+	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	p.run(inflight.Outside(ctx), plan{asksRedis: true, batch: len(keys) > 1}, trace.SpanContextFromContext(ctx), batch)
 	if ctx.Err() != nil { // the flights may still run
 		return make([]time.Duration, len(keys))
@@ -98,7 +98,7 @@ func (p *Pipeline) Reread(ctx context.Context, keys []string, origin reqctx.Orig
 	if !loads {
 		pl.dropLoads()
 	}
-	batch := lists.Map(keys, func(key string) slot { return slot{Lookup: p.Look(key, q)} })
+	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: p.Look(key, q)} })
 	missing := p.local(ctx, &pl, q, batch)
 	if missing > 0 {
 		p.run(ctx, pl, trace.SpanContext{}, batch)
@@ -107,15 +107,15 @@ func (p *Pipeline) Reread(ctx context.Context, keys []string, origin reqctx.Orig
 
 // warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.
 // The fence lets those pushes arrive first.
-func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, batch []slot) {
-	batch = lists.Filter(batch, func(s slot) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
-	owners := lists.Set(lists.Map(batch, func(s slot) *servers.Server { return p.owner(s.Key) }))
+func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
+	batch = lists.Filter(batch, func(s keyRead) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
+	owners := lists.Set(lists.Map(batch, func(s keyRead) *servers.Server { return p.owner(s.Key) }))
 	live := lists.Filter(slices.Collect(maps.Keys(owners)), func(s *servers.Server) bool { return s.Shard.Live() && !s.Degraded() })
 	_ = servers.InParallel(live, func(s *servers.Server) error { return s.FenceForRead(ctx) }) // a failure costs only fills
-	var lacking []slot
+	var lacking []keyRead
 	for _, s := range batch {
 		if _, held := p.View.FilledAt(s.Hash); !held && ctx.Err() == nil {
-			lacking = append(lacking, slot{Lookup: Lookup{Key: s.Key, Hash: s.Hash}})
+			lacking = append(lacking, keyRead{Lookup: Lookup{Key: s.Key, Hash: s.Hash}})
 		}
 	}
 	pl.dropLoads()
@@ -165,10 +165,10 @@ func (p *Pipeline) needsName(key string, added names.Time) bool {
 
 // Refill rereads entries that L1 held before the server's tracking connection was lost. It implements refill.Cache.
 func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
-	batch := make([]slot, 0, len(items))
+	batch := make([]keyRead, 0, len(items))
 	for _, item := range items {
 		if p.needsName(item.Name, item.Added) {
-			batch = append(batch, slot{Lookup: Lookup{Key: item.Name, Hash: item.Key}})
+			batch = append(batch, keyRead{Lookup: Lookup{Key: item.Name, Hash: item.Key}})
 		}
 	}
 	pl := plan{asksRedis: true, fillsL1: true, batch: true, refill: from}

@@ -18,10 +18,10 @@ type budget struct {
 	// lastMoment is the latest fallBack that still meets the caller's deadline.
 	lastMoment localcache.Instant
 
-	// second is when the read next considers a second load: see second.go.
-	second localcache.Instant
+	// hedge is when the read next considers a hedged load: see second.go.
+	hedge localcache.Instant
 
-	// half is when the read has used half its time. From then on, it considers a second load after each interval.
+	// half is when the read has used half its time. From then on, it considers a hedged load after each interval.
 	half     localcache.Instant
 	interval time.Duration
 
@@ -33,18 +33,18 @@ type terms struct {
 	began, deadline localcache.Instant // deadline is 0 if there is none
 	softTimeout     time.Duration      // 0 if none applies
 	fallsBack       bool               // fail-safe may answer
-	mayLoadAgain    bool               // the read has a loader, and could use a second load
-	patient         bool               // a reader waits, and has no deadline or only that of an enclosing load
+	mayLoadAgain    bool               // the read has a loader, and could use a hedged load
+	noOwnDeadline   bool               // a reader waits, and has no deadline or only that of an enclosing load
 }
 
 // deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
 const deadlineMargin = 20 * time.Millisecond
 
-// A patient read first looks for a dead node after patientWait, and then after each patientInterval.
+// A patient read first looks for a dead node after deadNodeWait, and then after each deadNodeInterval.
 // The wait spares the source if a node only stalls for a moment.
 const (
-	patientWait     = time.Second
-	patientInterval = 500 * time.Millisecond
+	deadNodeWait     = time.Second
+	deadNodeInterval = 500 * time.Millisecond
 )
 
 func budgetOf(t terms) (b budget) {
@@ -57,9 +57,9 @@ func budgetOf(t terms) (b budget) {
 			b.half, b.interval = t.began.Add(whole/2), max(whole/20, time.Millisecond)
 		}
 	}
-	b.second = b.half
-	if t.mayLoadAgain && t.patient {
-		b.second = earlier(b.half, t.began.Add(patientWait))
+	b.hedge = b.half
+	if t.mayLoadAgain && t.noOwnDeadline {
+		b.hedge = earlier(b.half, t.began.Add(deadNodeWait))
 	}
 	if t.softTimeout > 0 {
 		soft = t.began.Add(t.softTimeout)
@@ -74,23 +74,23 @@ func budgetOf(t terms) (b budget) {
 }
 
 // next returns the first instant of the budget, or 0.
-func (b *budget) next() localcache.Instant { return earlier(cmp.Or(b.check, b.fallBack), b.second) }
+func (b *budget) next() localcache.Instant { return earlier(cmp.Or(b.check, b.fallBack), b.hedge) }
 
 // pastHalf reports whether the read has a deadline, and has used half its time.
 func (b *budget) pastHalf(now localcache.Instant) bool { return b.half != 0 && now >= b.half }
 
-// postponeSecond plans when the read considers a second load again.
-func (b *budget) postponeSecond(now localcache.Instant) {
+// postponeHedge plans when the read considers a hedged load again.
+func (b *budget) postponeHedge(now localcache.Instant) {
 	if b.pastHalf(now) {
-		b.second = now.Add(b.interval)
+		b.hedge = now.Add(b.interval)
 	} else {
-		b.second = earlier(b.half, now.Add(patientInterval))
+		b.hedge = earlier(b.half, now.Add(deadNodeInterval))
 	}
 }
 
 // interrupts reports whether the reader may act on a slow fetch that begins now, before that has timed out.
-func (b *budget) interrupts(now localcache.Instant, patience, timeout time.Duration) bool {
-	mayLoad := b.half != 0 && b.half.Sub(now) < timeout && b.deadline.Sub(now) > patience
+func (b *budget) interrupts(now localcache.Instant, hedgeDelay, timeout time.Duration) bool {
+	mayLoad := b.half != 0 && b.half.Sub(now) < timeout && b.deadline.Sub(now) > hedgeDelay
 	return b.fallBack != 0 || mayLoad
 }
 

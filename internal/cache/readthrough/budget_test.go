@@ -17,30 +17,30 @@ func TestBudget(t *testing.T) {
 		return began.Add(d)
 	}
 	for name, test := range map[string]struct {
-		timeout, soft             time.Duration
-		fallsBack, loads, patient bool
-		check, fallBack, second   time.Duration
-		first                     time.Duration
+		timeout, soft                   time.Duration
+		fallsBack, loads, noOwnDeadline bool
+		check, fallBack, hedge          time.Duration
+		first                           time.Duration
 	}{
 		"no reader":                     {loads: true},
 		"no reader, fail-safe":          {loads: true, fallsBack: true},
-		"no deadline":                   {loads: true, patient: true, second: 1000 * ms, first: 1000 * ms},
-		"no deadline, no loader":        {patient: true},
-		"nested in a long load":         {timeout: 9000 * ms, loads: true, patient: true, second: 1000 * ms, first: 1000 * ms},
-		"nested in a short load":        {timeout: 1000 * ms, loads: true, patient: true, second: 500 * ms, first: 500 * ms},
+		"no deadline":                   {loads: true, noOwnDeadline: true, hedge: 1000 * ms, first: 1000 * ms},
+		"no deadline, no loader":        {noOwnDeadline: true},
+		"nested in a long load":         {timeout: 9000 * ms, loads: true, noOwnDeadline: true, hedge: 1000 * ms, first: 1000 * ms},
+		"nested in a short load":        {timeout: 1000 * ms, loads: true, noOwnDeadline: true, hedge: 500 * ms, first: 500 * ms},
 		"no loader":                     {timeout: 1000 * ms},
-		"deadline":                      {timeout: 1000 * ms, loads: true, second: 500 * ms, first: 500 * ms},
+		"deadline":                      {timeout: 1000 * ms, loads: true, hedge: 500 * ms, first: 500 * ms},
 		"SoftTimeout without fail-safe": {soft: 100 * ms, loads: true},
 		"SoftTimeout":                   {soft: 100 * ms, fallsBack: true, check: 50 * ms, fallBack: 100 * ms, first: 50 * ms},
 		"fail-safe": {
-			timeout: 1000 * ms, fallsBack: true, loads: true, check: 490 * ms, fallBack: 980 * ms, second: 500 * ms, first: 490 * ms,
+			timeout: 1000 * ms, fallsBack: true, loads: true, check: 490 * ms, fallBack: 980 * ms, hedge: 500 * ms, first: 490 * ms,
 		},
 		"fail-safe, short deadline": {
-			timeout: 100 * ms, fallsBack: true, loads: true, check: 45 * ms, fallBack: 90 * ms, second: 50 * ms, first: 45 * ms,
+			timeout: 100 * ms, fallsBack: true, loads: true, check: 45 * ms, fallBack: 90 * ms, hedge: 50 * ms, first: 45 * ms,
 		},
 		"SoftTimeout before the deadline": {
 			timeout: 1000 * ms, soft: 100 * ms, fallsBack: true, loads: true,
-			check: 50 * ms, fallBack: 100 * ms, second: 500 * ms, first: 50 * ms,
+			check: 50 * ms, fallBack: 100 * ms, hedge: 500 * ms, first: 50 * ms,
 		},
 		"SoftTimeout after the deadline": {
 			timeout: 100 * ms, soft: 1000 * ms, fallsBack: true, check: 45 * ms, fallBack: 90 * ms, first: 45 * ms,
@@ -48,10 +48,10 @@ func TestBudget(t *testing.T) {
 	} {
 		b := budgetOf(terms{
 			began: began, deadline: after(test.timeout), softTimeout: test.soft, fallsBack: test.fallsBack, mayLoadAgain: test.loads,
-			patient: test.patient,
+			noOwnDeadline: test.noOwnDeadline,
 		})
-		got := [...]localcache.Instant{b.check, b.fallBack, b.second, b.next()}
-		want := [...]localcache.Instant{after(test.check), after(test.fallBack), after(test.second), after(test.first)}
+		got := [...]localcache.Instant{b.check, b.fallBack, b.hedge, b.next()}
+		want := [...]localcache.Instant{after(test.check), after(test.fallBack), after(test.hedge), after(test.first)}
 		if got != want {
 			t.Errorf("%s: check, fallBack, second and the first instant are %v, want %v", name, got, want)
 		}

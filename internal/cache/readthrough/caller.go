@@ -15,8 +15,8 @@ import (
 // a framework may reuse that for another request.
 type caller struct {
 	// Only the caller's goroutine writes these: see demand.go.
-	batch         []slot // nil once its keys are demanded
-	demanded      []localcache.Key
+	batch         []keyRead // nil once its keys are demanded
+	joined        []localcache.Key
 	answeredEarly bool // by fail-safe, while a flight still runs
 	reclaimed     bool // the read's loads may no longer use the caller's connection: see connection.go
 
@@ -50,14 +50,14 @@ func (r *read) origin() reqctx.Origin {
 // leave is the last step on the caller's goroutine.
 func (r *read) leave() {
 	c := &r.caller
-	defer r.endDemand()
+	defer r.leaveReaders()
 	if c.stayedAlone() {
 		return
 	}
 	c.request.Leave() // first, because it may wait for a query that nothing must cancel
 	c.end(background.Cause(r.ctx))
-	if r.second != nil {
-		r.second.caller.end(background.Cause(r.ctx))
+	if r.hedgeRead != nil {
+		r.hedgeRead.caller.end(background.Cause(r.ctx))
 	}
 }
 

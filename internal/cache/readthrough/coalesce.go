@@ -22,30 +22,30 @@ import (
 )
 
 // A flight is the fetch and, if needed, the load of one key.
-type flight = inflight.Flight[job]
+type flight = inflight.Flight[flightState]
 
-// A job is the pipeline's state of a flight.
-type job struct {
+// A flightState is the pipeline's state of a flight.
+type flightState struct {
 	// These never change.
 	key        string            // a copy, because the caller may reuse its memory before the flight ends
 	span       trace.SpanContext // of the leader
 	loaderless bool              // the leader has no loader
-	first      *status           // of the flight beside which this is a second load, or nil
+	first      *status           // of the flight beside which this is a hedged load, or nil
 	stealable  bool              // the load may wait in the leader's queue behind other loader calls
 
 	// These belong to the goroutine that currently drives the flight.
-	from     *servers.Server
-	beganAt  uint64        // when it took its token: see Pipeline.clock
-	maxTTL   time.Duration // in L1
-	replaces bool          // L1 holds an older entry of the key, which a late watermark could make servable again
-	reply    l2.Reply      // what Redis held at the last fetch
-	step     step          // what follows from the reply
-	presumed bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
-	unasked  bool          // Redis was not asked, because the key was missing a moment ago: see leaseUnwritten
-	entry    expiry.Entry  // of the fetched value: see decode
-	bytes    int64         // that the value references: see examine
-	clipped  int64         // bytes of capacity that readonly.Clip has hidden from examine
-	previous erased.Value  // the value that a refresh replaces
+	from          *servers.Server
+	beganAt       uint64        // when it took its token: see Pipeline.clock
+	maxTTL        time.Duration // in L1
+	replaces      bool          // L1 holds an older entry of the key, which a late watermark could make servable again
+	reply         l2.Reply      // what Redis held at the last fetch
+	step          step          // what follows from the reply
+	predictedMiss bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
+	knownMiss     bool          // Redis was not asked, because the key was missing a moment ago: see leaseKnownMisses
+	entry         expiry.Entry  // of the fetched value: see decode
+	bytes         int64         // that the value references: see examine
+	clipped       int64         // bytes of capacity that readonly.Clip has hidden from examine
+	previous      erased.Value  // the value that a refresh replaces
 
 	waited  bool   // it has waited aside: see await
 	awaited *claim // the last load of this process that it waited for
@@ -85,7 +85,7 @@ type outcome struct {
 
 // start gives each open slot a flight, and fetches those that this read leads.
 // The flights of one round trip begin just before it is sent, so no other reader waits for a key that has not been requested.
-func (r *read) start(batch []slot) {
+func (r *read) start(batch []keyRead) {
 	var led []*flight
 	limit, sent := 0, false
 	for i := range batch {
@@ -120,11 +120,11 @@ func (r *read) start(batch []slot) {
 // and waits only to pace further round trips.
 func (r *read) send(flights []*flight, more bool) {
 	b, now := &r.plan.budget, localcache.Now()
-	if !b.interrupts(now, r.patience(), r.Node.RemoteTimeout) {
+	if !b.interrupts(now, r.hedgeDelay(), r.Node.RemoteTimeout) {
 		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
 		return
 	}
-	r.demandAll()
+	r.joinReaders()
 	done := make(chan struct{})
 	r.detach(flights, func(ctx context.Context) {
 		defer close(done)
@@ -135,7 +135,7 @@ func (r *read) send(flights []*flight, more bool) {
 	}
 	acts := earlier(cmp.Or(b.check, b.fallBack), b.half)
 	if acts == b.half {
-		acts = max(acts, now.Add(r.patience()))
+		acts = max(acts, now.Add(r.hedgeDelay()))
 	}
 	select {
 	case <-done:
@@ -145,17 +145,17 @@ func (r *read) send(flights []*flight, more bool) {
 }
 
 // coalesce joins the running flight of a key if the plan allows it, and otherwise begins one.
-func (r *read) coalesce(s *slot) {
+func (r *read) coalesce(s *keyRead) {
 	// A nested load must keep its priority, or it could wait for the slot of the loader that waits for it. So with a limit, a nested
 	// read joins no flight, and no other read takes over its flights. It still shares loads.
 	apart, joinBound := r.plan.Nested && r.Limiter.Max > 0, r.plan.NotBefore
 	if apart {
 		joinBound = localcache.Never
 	}
-	prepare := func(j *job) {
-		j.key, j.span, j.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
-		j.status.current.since = localcache.Now()
-		j.loaderless, j.stealable = !r.plan.loads(), r.queue.long && !apart
+	prepare := func(fs *flightState) {
+		fs.key, fs.span, fs.beganAt = strings.Clone(s.Key), r.span, r.clock.Load()
+		fs.status.current.since = localcache.Now()
+		fs.loaderless, fs.stealable = !r.plan.loads(), r.queue.long && !apart
 	}
 	name := inflight.Name{Key: s.Hash}
 	var from *servers.Server
@@ -182,10 +182,10 @@ func (r *read) coalesce(s *slot) {
 		prepare(&f.Data)
 		s.flight, s.leads = f, true
 	}
-	j := &s.flight.Data
-	j.from, j.maxTTL = from, r.maxLocalTTL(from)
+	fs := &s.flight.Data
+	fs.from, fs.maxTTL = from, r.maxLocalTTL(from)
 	if r.plan.remembers {
-		j.lastGood.Store(r.FailSafe.Token(s.Hash))
+		fs.lastGood.Store(r.FailSafe.Token(s.Hash))
 	}
 }
 
@@ -195,7 +195,7 @@ func (p *Pipeline) publish(f *flight, o outcome) bool {
 	if o.reply != nil && (o.err == nil || o.absent) {
 		content = o.reply.Content()
 	}
-	return p.flights.Publish(f, content, func(j *job) { j.outcome = o })
+	return p.flights.Publish(f, content, func(fs *flightState) { fs.outcome = o })
 }
 
 // end publishes the outcome and removes the flight.

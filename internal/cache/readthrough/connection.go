@@ -21,7 +21,7 @@ func (r *read) loadsOnConnection() bool {
 
 // waitsForOthers reports whether a slot's flight depends on somebody else's load. Otherwise the channel is closed
 // when that may have changed.
-func (r *read) waitsForOthers(s *slot) (bool, <-chan struct{}) {
+func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {
 	p, changed := s.flight.Data.status.watch()
 	if s.leads {
 		isStolen := p.state == loading && p.loader != r
@@ -32,7 +32,7 @@ func (r *read) waitsForOthers(s *slot) (bool, <-chan struct{}) {
 
 // loadRest loads the slots that still wait for others, once the reader's connection is idle.
 func (r *read) loadRest() {
-	var rest []*slot
+	var rest []*keyRead
 	for i := range r.waiting.batch {
 		if s := &r.waiting.batch[i]; !s.answered && r.flights.Done(s.flight) != nil {
 			rest = append(rest, s)
@@ -45,7 +45,7 @@ func (r *read) loadRest() {
 
 // loadOpenAlone loads all slots without an answer, in place of starting over.
 func (r *read) loadOpenAlone() {
-	var open []*slot
+	var open []*keyRead
 	for i := range r.waiting.batch {
 		if s := &r.waiting.batch[i]; !s.answered {
 			open = append(open, s)
@@ -54,25 +54,25 @@ func (r *read) loadOpenAlone() {
 	r.answerAlone(open)
 }
 
-func (r *read) answerAlone(open []*slot) {
+func (r *read) answerAlone(open []*keyRead) {
 	for i, own := range r.loadAlone(open, r.plan.fallsBack) {
-		open[i].answerBeside(own.answer)
+		open[i].answerEarly(own.answer)
 	}
 }
 
-// secondInCall is startSecond for a reader whose loads must not overlap. After a failure, the first flight may still answer.
-func (r *read) secondInCall(hindered []*slot) {
+// hedgeInCall is startHedge for a reader whose loads must not overlap. After a failure, the first flight may still answer.
+func (r *read) hedgeInCall(delayed []*keyRead) {
 	if r.borrow().Busy() {
 		return
 	}
-	for i, own := range r.loadAlone(hindered, false) {
-		hindered[i].second = own.flight
+	for i, own := range r.loadAlone(delayed, false) {
+		delayed[i].hedge = own.flight
 	}
 }
 
 // failedForAnother reports whether the ended flight of an open slot has failed in another request's transaction.
 // Its other readers then load alone, because in an outage they would fail one after another.
-func (r *read) failedForAnother(s *slot) bool {
+func (r *read) failedForAnother(s *keyRead) bool {
 	if s.answered || !r.plan.loads() || r.plan.origin != nil {
 		return false
 	}
@@ -81,15 +81,15 @@ func (r *read) failedForAnother(s *slot) bool {
 }
 
 // loadAlone loads the keys of some slots inside the caller's call, without Redis. It returns a new slot for each.
-// A second load that already runs may still answer first.
-func (r *read) loadAlone(open []*slot, fallsBack bool) []slot {
+// A hedged load that already runs may still answer first.
+func (r *read) loadAlone(open []*keyRead, fallsBack bool) []keyRead {
 	r.borrow().Reclaim()
 	r.caller.reclaimed = true
 	pl := r.plan
-	pl.second, pl.shared, pl.lease, pl.fillsL1, pl.remembers, pl.inputs = true, false, noLease, false, false, nil
+	pl.hedged, pl.shared, pl.lease, pl.fillsL1, pl.remembers, pl.inputs = true, false, noLease, false, false, nil
 	pl.fallsBack = fallsBack
 	pl.budget = r.budgetOf(r.ctx, &pl)
-	own := lists.Map(open, func(s *slot) slot { return slot{Lookup: s.Lookup, second: s.second} })
+	own := lists.Map(open, func(s *keyRead) keyRead { return keyRead{Lookup: s.Lookup, hedge: s.hedge} })
 	r.run(r.ctx, pl, r.span, own)
 	return own
 }

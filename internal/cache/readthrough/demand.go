@@ -9,42 +9,42 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// demandAll makes the caller a reader of the keys that it is about to wait for, or whose load it is about to start.
+// joinReaders makes the caller a reader of the keys that it is about to wait for, or whose load it is about to start.
 // The first call is on the caller's goroutine, and later ones do nothing.
-func (r *read) demandAll() {
+func (r *read) joinReaders() {
 	c := &r.caller
 	if c.batch == nil || !r.plan.waits() || r.plan.priority == inflight.Background {
 		return
 	}
 	for i := range c.batch {
 		if s := &c.batch[i]; !s.answered {
-			c.demanded = append(c.demanded, s.Hash)
+			c.joined = append(c.joined, s.Hash)
 		}
 	}
 	c.batch = nil
-	r.demand.Join(c.demanded...)
+	r.readerCounts.Join(c.joined...)
 }
 
 // endDemand follows the caller's answers. A caller that fail-safe has answered counts as a reader until its deadline,
 // because its loads are meant to go on.
-func (r *read) endDemand() {
-	keys, demand := r.caller.demanded, &r.demand
+func (r *read) leaveReaders() {
+	keys, counts := r.caller.joined, &r.readerCounts
 	if len(keys) == 0 {
 		return
 	}
 	if !r.caller.answeredEarly {
-		demand.Leave(keys...)
+		counts.Leave(keys...)
 		return
 	}
 	rest := r.LeaseTTL()
 	if deadline, ok := r.ctx.Deadline(); ok {
 		rest = min(rest, time.Until(deadline))
 	}
-	demand.LeaveAfter(rest, keys...)
+	counts.LeaveAfter(rest, keys...)
 }
 
 // awaited reports whether a reader is waiting for a flight's key.
-func (p *Pipeline) awaited(f *flight) bool { return p.demand.Of(f.Key).Waiting }
+func (p *Pipeline) awaited(f *flight) bool { return p.readerCounts.Of(f.Key).Waiting }
 
 // cancelIfUnwanted lets a loader call be cancelled once it has no reader, until end is called.
 func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(succeeded bool)) {
@@ -55,7 +55,7 @@ func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(su
 	for _, a := range attempts {
 		keptUntil = max(keptUntil, r.keptUntil(a))
 	}
-	return r.demand.Begin(lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key }), keptUntil, cancel)
+	return r.readerCounts.Begin(lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key }), keptUntil, cancel)
 }
 
 // keptUntil returns until when the result of a load that begins now would serve later readers, or 0.
@@ -63,7 +63,7 @@ func (r *read) keptUntil(a *attempt) localcache.Instant {
 	switch {
 	case r.plan.lease == toUpdate:
 		return 0
-	case r.plan.second:
+	case r.plan.hedged:
 		var until localcache.Instant
 		a.Data.first.whileAtLease(func() { until = localcache.Now().Add(r.Node.MaxStaleness) })
 		return until

@@ -94,13 +94,13 @@ func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Load
 
 // refreshFetched starts a background refresh if a fetched value is already due.
 func (r *read) refreshFetched(f *flight) {
-	j := &f.Data
+	fs := &f.Data
 	hasReader := r.plan.foreground && r.plan.origin == nil
 	wanted := hasReader || r.Extends // a refill also adds a registration, which only the extension ends
-	if !wanted || !r.due(j.key, &j.reply) || !r.refreshes(r.plan.caller) {
+	if !wanted || !r.due(fs.key, &fs.reply) || !r.refreshes(r.plan.caller) {
 		return
 	}
-	if item := (DueItem{j.key, f.Key, r.refreshAt(j.key, &j.reply)}); r.Refresher.Claim(item) {
+	if item := (DueItem{fs.key, f.Key, r.refreshAt(fs.key, &fs.reply)}); r.Refresher.Claim(item) {
 		r.Refresher.Schedule(r.borrow(), []DueItem{item}, r.plan.caller)
 	}
 }

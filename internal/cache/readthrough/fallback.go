@@ -81,7 +81,7 @@ func (r *read) staysForLoad() bool {
 }
 
 // fallbackReason returns why a last good value is the better answer for a slot, or nil.
-func (r *read) fallbackReason(s *slot) error {
+func (r *read) fallbackReason(s *keyRead) error {
 	if r.settle(s) {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (r *read) checkDeletions() {
 // fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows,
 // and longer for a value that needs a proof.
 func (r *read) fallBackFailed() {
-	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s slot) bool { return r.fallbackReason(&s) != nil }) {
+	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s keyRead) bool { return r.fallbackReason(&s) != nil }) {
 		return
 	}
 	r.checkDeletions()

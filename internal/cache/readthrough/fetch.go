@@ -20,12 +20,12 @@ import (
 
 // fetch asks Redis and settles the flights. Almost every miss ends here, on the caller's goroutine.
 func (r *read) fetch(ctx context.Context, flights []*flight) {
-	if !r.plan.batch && r.mayPresume(flights[0]) && r.Node.MissPredictor.Take(flights[0].Key) {
+	if !r.plan.batch && r.mayPredictMiss(flights[0]) && r.Node.MissPredictor.Take(flights[0].Key) {
 		r.leaseWithoutFetch(flights[0])
 		return
 	}
-	if r.plan.unwritten && !slices.ContainsFunc(flights, r.needsFetch) {
-		r.leaseUnwritten(flights)
+	if r.plan.knownMiss && !slices.ContainsFunc(flights, r.needsFetch) {
+		r.leaseKnownMisses(flights)
 		return
 	}
 	asking := r.registering(r.limitFetch(ctx), flights, false)
@@ -43,28 +43,28 @@ func (r *read) limitFetch(ctx context.Context) context.Context {
 
 // leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
 func (r *read) leaseWithoutFetch(f *flight) {
-	f.Data.reply, f.Data.step, f.Data.presumed = l2.Reply{State: l2.Missing}, takeLease, true
+	f.Data.reply, f.Data.step, f.Data.predictedMiss = l2.Reply{State: l2.Missing}, takeLease, true
 	r.enqueue([]*flight{f})
 }
 
-// mayPresume reports whether a wrong guess would do no harm. Nothing known must delay or refuse the lease, because a value in Redis would answer
+// mayPredictMiss reports whether a wrong guess would do no harm. Nothing known must delay or refuse the lease, because a value in Redis would answer
 // the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
-func (r *read) mayPresume(f *flight) bool {
-	j := &f.Data
-	if j.from.Capabilities().RegistersKeys {
+func (r *read) mayPredictMiss(f *flight) bool {
+	fs := &f.Data
+	if fs.from.Capabilities().RegistersKeys {
 		return false // the lease's connection registers no key, and the guess needs all pushes
 	}
 	if r.plan.noMarkers { // no lease would check the guess
 		return false
 	}
-	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !j.replaces && r.Node.Remote.Healthy(j.from) &&
+	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !fs.replaces && r.Node.Remote.Healthy(fs.from) &&
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
 
-// leaseUnwritten goes on as if a fetch had found the keys missing. A flight that gets no lease fetches its key then.
-func (r *read) leaseUnwritten(flights []*flight) {
+// leaseKnownMisses goes on as if a fetch had found the keys missing. A flight that gets no lease fetches its key then.
+func (r *read) leaseKnownMisses(flights []*flight) {
 	for _, f := range flights {
-		f.Data.reply, f.Data.step, f.Data.unasked = l2.Reply{State: l2.Missing}, takeLease, true
+		f.Data.reply, f.Data.step, f.Data.knownMiss = l2.Reply{State: l2.Missing}, takeLease, true
 		r.count(&r.Counts.RemoteMisses)
 	}
 	r.enqueue(flights)
@@ -79,7 +79,7 @@ func (r *read) needsFetch(f *flight) bool {
 // refetch asks the key's primary again, after a wait.
 func (r *read) refetch(ctx context.Context, f *flight) {
 	f.Data.status.set(progress{state: fetching})
-	f.Data.from, f.Data.presumed, f.Data.unasked = r.owner(f.Data.key), false, false
+	f.Data.from, f.Data.predictedMiss, f.Data.knownMiss = r.owner(f.Data.key), false, false
 	r.renew(f)
 	flights := []*flight{f}
 	r.ask(r.registering(ctx, flights, true), flights, true)
@@ -88,12 +88,12 @@ func (r *read) refetch(ctx context.Context, f *flight) {
 // renew replaces a token that ended while the flight waited. The flight then counts as begun now, so it keeps its old token while a
 // load of this process, or its result in L1, may still answer it.
 func (r *read) renew(f *flight) {
-	j := &f.Data
-	if !r.plan.shared || r.Node.NoRedis || f.Token.Current() || !f.Token.Of(j.from.Shard) || r.loads.Running(f.Key) != nil {
+	fs := &f.Data
+	if !r.plan.shared || r.Node.NoRedis || f.Token.Current() || !f.Token.Of(fs.from.Shard) || r.loads.Running(f.Key) != nil {
 		return
 	}
-	if _, held := r.View.FilledAt(f.Key); !held && r.flights.Renew(f, j.from) {
-		j.beganAt, j.maxTTL = r.clock.Load(), r.maxLocalTTL(j.from)
+	if _, held := r.View.FilledAt(f.Key); !held && r.flights.Renew(f, fs.from) {
+		fs.beganAt, fs.maxTTL = r.clock.Load(), r.maxLocalTTL(fs.from)
 	}
 }
 
@@ -116,11 +116,11 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		asking = conn.FromPrimary(ctx)
 	}
 	if single {
-		j := &flights[0].Data
+		fs := &flights[0].Data
 		r.flights.Fetch(flights[0], func() string {
-			j.reply = remote.FetchFor(asking, j.from, r.Keys.Full(j.key))
-			j.noteRegistration(ctx)
-			return j.reply.Content()
+			fs.reply = remote.FetchFor(asking, fs.from, r.Keys.Full(fs.key))
+			fs.noteRegistration(ctx)
+			return fs.reply.Content()
 		})
 		return true
 	}
@@ -154,7 +154,7 @@ var errUnfindable = errors.New("the generations of the item's tags are unknown")
 // withoutRedis sets the reply of a flight for which Redis is not asked, and reports whether it did.
 func (r *read) withoutRedis(f *flight) bool {
 	switch {
-	case !r.plan.asksRedis, r.plan.second:
+	case !r.plan.asksRedis, r.plan.hedged:
 		f.Data.reply = l2.Reply{State: l2.NoRedis}
 	case r.Registry != nil && !r.Registry.Findable(f.Data.key):
 		f.Data.reply = l2.Reply{State: l2.Unavailable, Err: errUnfindable}
@@ -224,7 +224,7 @@ func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 
 // fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
 func (r *read) fetchLater(flights []*flight) {
-	r.demandAll()
+	r.joinReaders()
 	r.detach(flights, func(ctx context.Context) {
 		r.resolve(ctx, flights, r.ask(r.registering(ctx, flights, false), flights, len(flights) == 1))
 	})
@@ -246,15 +246,15 @@ func (r *read) keepLater(flights []*flight) {
 
 // interpret sets the flight's next step. It returns the outcome in case that step is the answer.
 // A value that does not decode or has expired counts as missing, so that a load replaces it.
-func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
-	known := r.factsOf(j)
-	o.reply = &j.reply
-	switch j.reply.State {
+func (r *read) interpret(ctx context.Context, fs *flightState) (o outcome) {
+	known := r.factsOf(fs)
+	o.reply = &fs.reply
+	switch fs.reply.State {
 	case l2.Held:
-		o.value, o.expired, o.err = r.decode(ctx, j)
-		isDue := o.err == nil && r.plan.lease == toRefresh && r.due(j.key, &j.reply)
+		o.value, o.expired, o.err = r.decode(ctx, fs)
+		isDue := o.err == nil && r.plan.lease == toRefresh && r.due(fs.key, &fs.reply)
 		if isDue {
-			j.previous = o.value
+			fs.previous = o.value
 		}
 		leftToReaders := o.err != nil && r.plan.lease == toRefresh
 		known.usable = o.err == nil && !o.expired && !isDue || leftToReaders
@@ -265,7 +265,7 @@ func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
 		o.err = errs.ErrNotFound
 		r.count(&r.Counts.RemoteMisses)
 	case l2.Refused:
-		o.err, o.wrongType = j.reply.Err, true
+		o.err, o.wrongType = fs.reply.Err, true
 		r.count(&r.Counts.RemoteErrors)
 	case l2.Unavailable:
 		if send.Expired(ctx) {
@@ -275,27 +275,27 @@ func (r *read) interpret(ctx context.Context, j *job) (o outcome) {
 			r.count(&r.Counts.RemoteErrors)
 		}
 	}
-	j.step = next(known)
-	if j.step == answer && o.err == nil && j.reply.State != l2.Held {
-		o.err = r.unanswered(&j.reply)
+	fs.step = next(known)
+	if fs.step == answer && o.err == nil && fs.reply.State != l2.Held {
+		o.err = r.unanswered(&fs.reply)
 	}
 	return o
 }
 
 // decode returns the value in a flight's reply, and sets the flight's entry. A read without a loader gets an expired value too.
-func (r *read) decode(ctx context.Context, j *job) (value erased.Value, expired bool, err error) {
-	value, err = r.Codec.Decode(j.reply.Data)
+func (r *read) decode(ctx context.Context, fs *flightState) (value erased.Value, expired bool, err error) {
+	value, err = r.Codec.Decode(fs.reply.Data)
 	if err != nil {
 		r.countUndecoded(err)
 		if r.plan.foreground || r.plan.lease == toUpdate {
-			err = r.Codec.Report(ctx, j.key, j.reply.Data, err)
+			err = r.Codec.Report(ctx, fs.key, fs.reply.Data, err)
 		}
 		return erased.Value{}, false, err
 	}
-	j.clipped = readonly.Clip(value)
+	fs.clipped = readonly.Clip(value)
 	replacesExpired := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
 	if r.plan.fillsL1 || replacesExpired {
-		j.entry, expired = r.Expiry.OfFetched(j.key, value)
+		fs.entry, expired = r.Expiry.OfFetched(fs.key, value)
 	}
 	if expired && replacesExpired {
 		r.count(&r.Counts.RemoteMisses)

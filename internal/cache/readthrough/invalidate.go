@@ -15,8 +15,8 @@ func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted
 		markOverwritten(p.loads.Running(k))
 	}
 	p.Counts.Changes.Add(1)
-	isEcho := p.Node.MissPredictor.TakeExcludedFromStats(k, cause)
-	if isEcho {
+	isOwn := p.Node.MissPredictor.TakeExcludedFromStats(k, cause)
+	if isOwn {
 		evicted = p.View.Discard(k)
 	} else {
 		evicted = p.View.Invalidate(k, cause)

@@ -33,10 +33,10 @@ type attempt struct {
 	*flight
 	outcome
 
-	claim    *claim    // the right to load in this process
-	beside   *claim    // for a second load without Redis: the load that was running when it began
-	marker   string    // the lease in the key, until it is replaced or handed over
-	election *election // for a refresh
+	claim     *claim    // the right to load in this process
+	firstLoad *claim    // for a hedged load without Redis: the load that was running when it began
+	marker    string    // the lease in the key, until it is replaced or handed over
+	election  *election // for a refresh
 
 	refusal  error            // why Redis gave no lease
 	unstored localcache.Token // for the result of a load without a lease
@@ -49,7 +49,7 @@ func (a *attempt) leased() bool { return a.marker != "" || a.election != nil }
 
 // attempt leases, loads and stores flights together. Flights that another load got first go back to waiting.
 func (r *read) attempt(ctx context.Context, flights []*flight) {
-	r.demand.MakeRoom()
+	r.readerCounts.MakeRoom()
 	flights, slot := r.admit(ctx, flights)
 	defer slot.Release()
 	attempts := r.claim(ctx, flights)
@@ -79,8 +79,8 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 			continue
 		}
 		a := &attempt{flight: f}
-		if r.plan.second && r.Node.NoRedis {
-			a.beside = r.loads.Running(f.Key)
+		if r.plan.hedged && r.Node.NoRedis {
+			a.firstLoad = r.loads.Running(f.Key)
 		}
 		if r.plan.lease != noLease {
 			load, claimed := r.loads.Claim(r.claimKey(f), f.Data.span, sharedResult{status: &f.Data.status})
@@ -90,7 +90,7 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 			}
 			a.claim = load
 			if f.Data.first != nil {
-				f.Data.first.noteSecond(load)
+				f.Data.first.noteHedge(load)
 			}
 			f.BlockOn(&load.Claim)
 		}
@@ -105,7 +105,7 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
-	if r.plan.shared && f.Data.reply.State == l2.Unavailable && !r.demand.Of(f.Key).Wanted {
+	if r.plan.shared && f.Data.reply.State == l2.Unavailable && !r.readerCounts.Of(f.Key).Wanted {
 		r.end(f, outcome{err: errDeclined}) // Redis would not store the result
 		return true
 	}
@@ -124,7 +124,7 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 
 // lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
 func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attempt) {
-	if r.Node.NoRedis && !r.plan.second {
+	if r.Node.NoRedis && !r.plan.hedged {
 		r.refuseWhileSuspended(attempts)
 		return attempts
 	}
@@ -141,7 +141,7 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 		switch {
 		case a.Data.step == loadWithoutLease:
 			a.refusal = cmp.Or(a.Data.reply.Err, errLeased)
-		case r.plan.lease != toUpdate && !a.Data.presumed:
+		case r.plan.lease != toUpdate && !a.Data.predictedMiss:
 			a.refusal = r.Node.Remote.AllowWrites(r.Keys.Prefix, a.Data.key)
 		}
 		if a.refusal == nil {
@@ -166,13 +166,13 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 
 // afterRace takes the step that follows the try to set a lease. It reports whether the attempt goes on to the loader.
 func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loads bool) {
-	if a.Data.presumed && !a.leased() { // the guess was wrong, and the reply is what the key holds
-		a.Data.presumed = false
+	if a.Data.predictedMiss && !a.leased() { // the guess was wrong, and the reply is what the key holds
+		a.Data.predictedMiss = false
 		r.loads.Release(a.claim)
 		r.resolve(ctx, []*flight{a.flight}, true)
 		return false
 	}
-	if a.Data.unasked && !a.leased() && refusedByRedis(a.refusal) {
+	if a.Data.knownMiss && !a.leased() && refusedByRedis(a.refusal) {
 		a.refusal = nil // Redis still answers reads, so the flight fetches its key as after a lost race
 	}
 	known := r.factsOf(&a.Data)
@@ -231,7 +231,7 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 		r.Node.MissPredictor.Leasing(a.Key)
 		if state := a.Data.reply.State; state == l2.Held || state == l2.Leased {
 			l.Over = &a.Data.reply
-		} else if a.Data.presumed {
+		} else if a.Data.predictedMiss {
 			l.Found = &a.Data.reply
 		}
 		return l
@@ -250,7 +250,7 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 		case r.plan.lease == toRefresh:
 			a.election, a.refusal = &election{right: l}, unregistered
 		default:
-			if a.Data.presumed {
+			if a.Data.predictedMiss {
 				r.count(&r.Counts.RemoteMisses)
 			}
 			a.marker = l.Marker

@@ -48,13 +48,13 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	ctx, span := r.Node.Telemetry.StartLoad(ctx, r.Keys.Cache)
 	var outcomes []outcome
 	began := localcache.Now()
-	endDemand := r.cancelIfUnwanted(attempts, load.Cancel)
+	endCounting := r.cancelIfUnwanted(attempts, load.Cancel)
 	if load.Start() {
 		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys, leasedAt(attempts))
 		load.Returned(ctx)
 	}
 	succeeded := slices.ContainsFunc(outcomes, func(o outcome) bool { return errs.Failure(o.err) == nil })
-	endDemand(succeeded)
+	endCounting(succeeded)
 	if !load.Usable() {
 		span.End(errDeclined)
 		return false
@@ -74,7 +74,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 			a.doubtful = a.foreign.Is() && r.mayBeOwnTimeout(a.err, began)
 		}
 		if a.foreign.IsUnknown() && errors.Is(a.err, context.Canceled) {
-			r.demand.CancelledFromOutside()
+			r.readerCounts.CancelledFromOutside()
 		}
 	}
 	for _, a := range attempts {
@@ -87,7 +87,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 // mayBeOwnTimeout reports whether an error that may be a request's could also be the loader's own timeout.
 // Such a timeout is longer than the loads that succeed.
 func (r *read) mayBeOwnTimeout(err error, began localcache.Instant) bool {
-	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.demand.Usual()
+	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.readerCounts.Usual()
 }
 
 const (
@@ -193,7 +193,7 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 	if len(keys) > 1 && r.mayConcernOneKey(rest, call.Absences() > absences) {
 		again = r.loadHalves(ctx, call, lists.Filter(keys, isOpen))
 	}
-	unasked := len(values)
+	unrequested := len(values)
 	outcomes := lists.Map(keys, func(key string) outcome {
 		if o, askedAgain := again[key]; askedAgain {
 			return o
@@ -202,13 +202,13 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 		err, failed := failures[key]
 		switch {
 		case found:
-			unasked--
+			unrequested--
 		case !failed:
 			err = cmp.Or(rest, respelled[key], errs.ErrNotFound)
 		}
 		return outcome{value: value, err: err}
 	})
-	r.Counts.LoadsUnasked.Add(uint64(unasked))
+	r.Counts.LoadsUnasked.Add(uint64(unrequested))
 	return outcomes
 }
 

@@ -74,7 +74,7 @@ func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader)
 }
 
 // serve answers a slot with its record.
-func (p *Pipeline) serve(ctx context.Context, s *slot, q Query, caller Loader) {
+func (p *Pipeline) serve(ctx context.Context, s *keyRead, q Query, caller Loader) {
 	p.Served(ctx, s.Lookup, q, caller)
 	if s.Found.Absent {
 		p.Counts.LocalNegatives.Add(1)
@@ -87,7 +87,7 @@ func (p *Pipeline) serve(ctx context.Context, s *slot, q Query, caller Loader) {
 
 // local answers what L1 can answer after all: cached absence, entries that a fence confirms, and whatever the mode of the
 // key's server allows. It returns how many slots are left for Redis.
-func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []slot) (missing int) {
+func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []keyRead) (missing int) {
 	fences := p.fenceAll(ctx, pl, batch)
 	var due []DueItem
 	for i := range batch {
@@ -118,7 +118,7 @@ func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []slot) (
 }
 
 // serveStale answers failed slots from L1 if the tracking connection was lost during their fetch.
-func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []slot) {
+func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []keyRead) {
 	if p.Node.Rules.OnDisconnect != readpolicy.ServeStale {
 		return
 	}
@@ -127,7 +127,7 @@ func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []sl
 		if s.Result != localcache.Stale || errs.Failure(s.answer.Err) == nil || p.owner(s.Key).Shard.Live() {
 			continue
 		}
-		again := slot{Lookup: s.Lookup}
+		again := keyRead{Lookup: s.Lookup}
 		if p.lookAgain(ctx, pl, &again, nil) == nil && again.Result == localcache.Hit {
 			p.serve(ctx, &again, q, pl.caller)
 			s.answer = again.answer
@@ -136,7 +136,7 @@ func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []sl
 }
 
 // fenceAll fences the servers of a batch in parallel and once each, so late pushes cost the read one wait.
-func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []slot) (fences map[*servers.Server]error) {
+func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []keyRead) (fences map[*servers.Server]error) {
 	if len(batch) == 1 {
 		return nil // lookAgain fences without the allocations
 	}
@@ -182,7 +182,7 @@ func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
 }
 
 // lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.
-func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *slot, fences map[*servers.Server]error) (err error) {
+func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *keyRead, fences map[*servers.Server]error) (err error) {
 	if err := p.Check(s.Key); err != nil {
 		return err
 	}
@@ -217,7 +217,7 @@ func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *slot, fences map[
 
 // ignoreMissing makes a Missing record a miss if the read has a loader, or if the record is outdated.
 // It follows every look at L1, because each may find another record.
-func (p *Pipeline) ignoreMissing(pl *plan, s *slot, owner *servers.Server) {
+func (p *Pipeline) ignoreMissing(pl *plan, s *keyRead, owner *servers.Server) {
 	if s.Found == nil || !s.Found.Missing {
 		return
 	}
@@ -232,7 +232,7 @@ func (p *Pipeline) ignoreMissing(pl *plan, s *slot, owner *servers.Server) {
 
 // lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
 // A Compute asks Redis instead, for as long as it can.
-func (p *Pipeline) lookDegraded(pl *plan, s *slot, owner *servers.Server) {
+func (p *Pipeline) lookDegraded(pl *plan, s *keyRead, owner *servers.Server) {
 	switch mode := owner.Mode(); {
 	case mode == servers.ByNothing:
 		p.reader.Bypassed.Add(1)
@@ -255,7 +255,7 @@ func (e degradedError) Error() string {
 
 func (degradedError) Unwrap() error { return tracking.ErrNoTracking }
 
-func (p *Pipeline) markStale(pl *plan, s *slot, age time.Duration, reason error) {
+func (p *Pipeline) markStale(pl *plan, s *keyRead, age time.Duration, reason error) {
 	pl.call.Taint(inflight.Staleness{Age: age, Reason: reason})
 	s.answer.Stale, s.answer.Age, s.answer.Reason = true, age, reason
 	if !s.Found.Absent {

@@ -59,10 +59,10 @@ func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
 type many struct {
 	*Pipeline
 	query Query
-	keys  int    // that the reader has asked for
-	seen  int    // by look
-	miss  Lookup // the last one
-	batch []slot // the distinct misses
+	keys  int       // that the reader has asked for
+	seen  int       // by look
+	miss  Lookup    // the last one
+	batch []keyRead // the distinct misses
 	due   []DueItem
 }
 
@@ -88,7 +88,7 @@ func (m *many) addMiss() {
 	if len(m.batch) == cap(m.batch) { // append's small steps would allocate five times the final size
 		m.batch = slices.Grow(m.batch, min(m.keys-m.seen+1, max(3*len(m.batch), 16)))
 	}
-	m.batch = append(m.batch, slot{Lookup: m.miss})
+	m.batch = append(m.batch, keyRead{Lookup: m.miss})
 }
 
 // finish answers the misses, and refreshes the hits that are due.
@@ -114,7 +114,7 @@ func (m *many) finish(ctx context.Context) (report Report) {
 }
 
 // readMany answers a batch after the first look at L1.
-func (p *Pipeline) readMany(ctx context.Context, pl plan, q Query, batch []slot) {
+func (p *Pipeline) readMany(ctx context.Context, pl plan, q Query, batch []keyRead) {
 	missing := p.local(ctx, &pl, q, batch)
 	if missing == 0 {
 		p.reportStaleHits(ctx, batch)

@@ -119,17 +119,17 @@ func afterRefusal(f facts) step {
 var errLeased = errors.New("another node holds the lease")
 
 // factsOf returns the facts of a flight's plan and reply. The caller adds those of a held value, a context and a race.
-func (r *read) factsOf(j *job) facts {
-	pl, reply := &r.plan, &j.reply
+func (r *read) factsOf(fs *flightState) facts {
+	pl, reply := &r.plan, &fs.reply
 	f := facts{lease: pl.lease, loads: pl.loads(), waits: pl.waits(), shared: pl.shared, reply: reply.State}
 	if reply.State == l2.Leased {
 		f.mustWait = l2.IsWriteMarker(reply.Data) || pl.lease == toUpdate && reply.TTL <= 0 // a takeover needs the TTL
-		f.mayWait = j.leases.allows(reply.Data, reply.Fetched, pl.loadsBatches())
+		f.mayWait = fs.leases.allows(reply.Data, reply.Fetched, pl.loadsBatches())
 	}
 	return f
 }
 
 // waitsFor reports whether a flight waits for the lease in its reply.
-func (r *read) waitsFor(j *job) bool {
-	return j.reply.State == l2.Leased && next(r.factsOf(j)) == waitForLease
+func (r *read) waitsFor(fs *flightState) bool {
+	return fs.reply.State == l2.Leased && next(r.factsOf(fs)) == waitForLease
 }

@@ -52,10 +52,10 @@ func TestNextStep(t *testing.T) {
 	}
 }
 
-func TestWhatHindersAReader(t *testing.T) {
+func TestWhenAReaderShouldHedge(t *testing.T) {
 	t.Parallel()
-	const now, patience, keys = localcache.Instant(time.Hour), 100 * time.Millisecond, 10
-	longAgo := now.Add(-patience)
+	const now, hedgeDelay, keys = localcache.Instant(time.Hour), 100 * time.Millisecond, 10
+	longAgo := now.Add(-hedgeDelay)
 	for name, test := range map[string]struct {
 		progress
 		want bool
@@ -73,7 +73,7 @@ func TestWhatHindersAReader(t *testing.T) {
 		"a silent node":            {progress{state: awaitingLease, silent: true}, true},
 		"a write":                  {progress{state: awaitingLease}, false},
 	} {
-		if got := test.hinders(keys, now, patience); got != test.want {
+		if got := test.shouldHedge(keys, now, hedgeDelay); got != test.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

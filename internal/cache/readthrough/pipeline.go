@@ -13,7 +13,7 @@
 //	store     write the result to Redis, L1 and fail-safe
 //	answer    wait for the flights, load a second time, and fall back on fail-safe
 //
-// Three pure functions hold the rules: budgetOf divides a read's time, next decides a flight's step, and progress.hinders
+// Three pure functions hold the rules: budgetOf divides a read's time, next decides a flight's step, and progress.shouldHedge
 // says when a reader loads a second time.
 //
 // Get is a batch of one. Refreshes, refills, audits and the read of Update are reads with other plans: see background.go.
@@ -135,18 +135,18 @@ type Pipeline struct {
 	Limiter      inflight.Limiter
 	Contexts     reqctx.Keys
 
-	reader   readpolicy.Reader[Record]
-	flights  inflight.Table[job]
-	loads    inflight.Loads[sharedResult]
-	clock    atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
-	demand   inflight.ReaderCounts
-	nextSign atomic.Int64 // see keepAlive
-	waiters  inflight.Waiters
-	itemSize send.ItemSize // of the values in Redis
-	sizes    heapsize.Sizer
-	watch    *readonly.Watch[localcache.Key] // nil outside nearcachetest
-	names    *names.List                     // of the keys in L1, for refills; may be nil
-	lag      *LagMarks                       // may be nil
+	reader       readpolicy.Reader[Record]
+	flights      inflight.Table[flightState]
+	loads        inflight.Loads[sharedResult]
+	clock        atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
+	readerCounts inflight.ReaderCounts
+	nextSign     atomic.Int64 // see keepAlive
+	waiters      inflight.Waiters
+	itemSize     send.ItemSize // of the values in Redis
+	sizes        heapsize.Sizer
+	watch        *readonly.Watch[localcache.Key] // nil outside nearcachetest
+	names        *names.List                     // of the keys in L1, for refills; may be nil
+	lag          *LagMarks                       // may be nil
 
 	spareReads *sync.Pool // of *read; a pointer, because the runtime's list of pools must not keep the pipeline alive
 

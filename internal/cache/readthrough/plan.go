@@ -30,7 +30,7 @@ const (
 	Optional   // nobody waits for the read
 	Warming    // a batch returns only once L1 holds its items, also the loaded ones
 	AnyType    // a batch reports a key of another type as missing, which saves a round trip
-	Unwritten  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
+	KnownMiss  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
 	Expected   // each key exists, or the reader creates it next, so per-key tracking needs no search for absent keys
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
@@ -165,8 +165,8 @@ type plan struct {
 	// shared means that the read joins other readers' flights and they join its own. Its loads then outlive its caller.
 	shared bool
 
-	// second means that the loads run beside the flights of another plan: see second.go.
-	second bool
+	// hedged means that the loads run beside the flights of another plan: see second.go.
+	hedged bool
 
 	// foreground means that a user asked for the value. The read is counted, and backs off after a failed load.
 	foreground bool
@@ -177,7 +177,7 @@ type plan struct {
 	refill *servers.Server // whose entries from before a reconnect the read replaces
 
 	anyType   bool // see AnyType
-	unwritten bool // see Unwritten
+	knownMiss bool // see KnownMiss
 	expected  bool // see Expected
 }
 
@@ -196,7 +196,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys in
 		batch:        batch,
 		caller:       caller,
 		anyType:      q.flags&AnyType != 0,
-		unwritten:    q.flags&Unwritten != 0,
+		knownMiss:    q.flags&KnownMiss != 0,
 		expected:     q.flags&Expected != 0,
 	}
 	pl.load, pl.loadMany = p.loaders(caller, batch)
@@ -224,11 +224,11 @@ func callerOf(ctx context.Context) (*inflight.Call, inflight.Priority) {
 }
 
 func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
-	t := terms{began: pl.Began, fallsBack: pl.fallsBack, mayLoadAgain: pl.loads() && pl.asksRedis && !pl.second}
+	t := terms{began: pl.Began, fallsBack: pl.fallsBack, mayLoadAgain: pl.loads() && pl.asksRedis && !pl.hedged}
 	if deadline, ok := ctx.Deadline(); ok {
 		t.deadline = localcache.At(deadline)
 	}
-	t.patient = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
+	t.noOwnDeadline = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
 	if pl.shared { // any other load ends with its reader
 		t.softTimeout = p.SoftTimeout
 	}

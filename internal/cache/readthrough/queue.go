@@ -30,21 +30,21 @@ type queue struct {
 	started bool // a worker has taken flights
 
 	starting atomic.Int32 // workers that are about to look at the queue; the others are busy with a call
-	aside    aside
+	parked   parked
 }
 
 // enqueue takes over flights that Redis did not resolve.
 func (r *read) enqueue(flights []*flight) {
 	var ready []*flight
 	for _, f := range flights {
-		r.demandAll()
+		r.joinReaders()
 		if f.Data.step == waitForLease {
 			r.await(f, nil)
 			continue
 		}
 		regroups := f.Data.waited && r.plan.loadsBatches()
 		if regroups {
-			r.queue.aside.returned.Store(true)
+			r.queue.parked.returned.Store(true)
 		}
 		f.Data.status.set(progress{state: queued, regroups: regroups})
 		f.Data.queued.Store(true)
@@ -82,7 +82,7 @@ func (r *read) steal(f *flight) <-chan struct{} {
 
 // push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
 func (r *read) push(flights []*flight) {
-	r.demandAll()
+	r.joinReaders()
 	q := &r.queue
 	q.mu.Lock()
 	q.ready = append(q.ready, flights...)
@@ -101,9 +101,9 @@ func (r *read) push(flights []*flight) {
 	}
 }
 
-// deserted reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
+// abandoned reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
 // serve later readers until the context ends or the cache closes.
-func (r *read) deserted() bool {
+func (r *read) abandoned() bool {
 	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
 	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
@@ -111,7 +111,7 @@ func (r *read) deserted() bool {
 // maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
 // Loads that share the caller's transaction also run one at a time.
 func (r *read) maxWorkers() int {
-	if r.deserted() || r.serial() {
+	if r.abandoned() || r.serial() {
 		return 1
 	}
 	return background.MaxParallel
@@ -133,7 +133,7 @@ func (r *read) next() (flights []*flight, ok bool) {
 	q := &r.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	drops := r.plan.batch && q.started && r.deserted()
+	drops := r.plan.batch && q.started && r.abandoned()
 	surplus := q.workers > r.maxWorkers()
 	for ; !surplus && len(q.ready) > 0 && len(flights) < r.batchSize(); q.ready = q.ready[1:] {
 		switch f := q.ready[0]; {
@@ -185,9 +185,9 @@ func (r *read) await(f *flight, running *claim) {
 		return
 	}
 	f.Data.waited = true
-	r.queue.aside.add()
+	r.queue.parked.add()
 	r.detach(one, func(ctx context.Context) {
-		defer r.queue.aside.done()
+		defer r.queue.parked.done()
 		switch {
 		case running != nil:
 			ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, telemetry.ScopeProcess, r.dependOn(f, running))
@@ -201,7 +201,7 @@ func (r *read) await(f *flight, running *claim) {
 		f.Data.supersedes = r.supersedes(f)
 		switch {
 		case r.takeShared(f):
-		case r.plan.second, f.Data.supersedes != nil:
+		case r.plan.hedged, f.Data.supersedes != nil:
 			r.enqueue(one)
 		default:
 			r.refetch(ctx, f)
@@ -212,7 +212,7 @@ func (r *read) await(f *flight, running *claim) {
 
 // dependOn records that a flight waits for a load of this process, and returns that load's span.
 func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
-	if f.Data.awaited == nil && !r.plan.second {
+	if f.Data.awaited == nil && !r.plan.hedged {
 		r.count(&r.Counts.Coalesced)
 	}
 	owner := running.Result.status
@@ -232,7 +232,7 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	pushed, release := r.waiters.Add(f.Key)
 	defer release()
 	running := r.loads.Running(f.Key)
-	if j := &f.Data; j.reply.State != l2.Leased || j.reply.TTL == 0 || j.from.Primary != nil || !f.Token.Current() {
+	if fs := &f.Data; fs.reply.State != l2.Leased || fs.reply.TTL == 0 || fs.from.Primary != nil || !f.Token.Current() {
 		r.refetch(ctx, f)
 	}
 	full, reply := r.Keys.Full(f.Data.key), f.Data.reply
@@ -284,20 +284,20 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 
 // watchHolder tells the readers of a flight about the node whose lease it waits for. It returns when to do so again, or 0.
 func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
-	j := &f.Data
+	fs := &f.Data
 	p := progress{state: awaitingLease}
-	if l2.IsWriteMarker(j.reply.Data) { // no load could replace a write
-		j.status.set(p)
+	if l2.IsWriteMarker(fs.reply.Data) { // no load could replace a write
+		fs.status.set(p)
 		return 0
 	}
-	holder := l2.HolderOf(r.Keys.Full(j.key), j.reply.Data)
+	holder := l2.HolderOf(r.Keys.Full(fs.key), fs.reply.Data)
 	publish := func() {
-		p.keys, p.silent, p.dead = holder.Keys, j.leases.silent, j.leases.silent && holder.Named()
-		j.status.set(p)
+		p.keys, p.silent, p.dead = holder.Keys, fs.leases.silent, fs.leases.silent && holder.Named()
+		fs.status.set(p)
 	}
 	publish()
 	var until localcache.Instant
-	j.leases.silent, until = r.Node.Remote.Holders.Silent(ctx, holder, &j.reply)
+	fs.leases.silent, until = r.Node.Remote.Holders.Silent(ctx, holder, &fs.reply)
 	publish()
 	if until == localcache.Never {
 		return 0

@@ -37,37 +37,37 @@ type Failure struct {
 	Err error
 }
 
-// A slot is one key of a read. Only the reader's goroutine uses it.
-type slot struct {
+// A keyRead is one key of a read. Only the reader's goroutine uses it.
+type keyRead struct {
 	Lookup
 	answer   Result
 	answered bool
 	flight   *flight
 	leads    bool
-	second   *flight // of its second load, or nil
-	beside   bool    // the answer is not the outcome of the flight
+	hedge    *flight // of its hedged load, or nil
+	early    bool    // the answer is not the outcome of the flight
 }
 
-func (s *slot) setAnswer(answer Result) { s.answer, s.answered = answer, true }
+func (s *keyRead) setAnswer(answer Result) { s.answer, s.answered = answer, true }
 
-func (s *slot) answerBeside(answer Result) {
+func (s *keyRead) answerEarly(answer Result) {
 	s.setAnswer(answer)
-	s.beside = true
+	s.early = true
 }
 
 // A read is a batch on its way through the stages after local. Its flights may outlive its caller.
 type read struct {
 	*Pipeline
-	plan     plan
-	ctx      context.Context   // the caller's, which only the caller's goroutine may use: see caller.go
-	span     trace.SpanContext // the caller's
-	beganAt  uint64            // see Pipeline.clock
-	timeouts send.Timeouts
-	queue    queue
-	caller   caller
-	waiting  waiting
-	second   *read   // that runs its second loads, or nil
-	single   [1]slot // the batch of runSlot
+	plan      plan
+	ctx       context.Context   // the caller's, which only the caller's goroutine may use: see caller.go
+	span      trace.SpanContext // the caller's
+	beganAt   uint64            // see Pipeline.clock
+	timeouts  send.Timeouts
+	queue     queue
+	caller    caller
+	waiting   waiting
+	hedgeRead *read      // that runs its hedged loads, or nil
+	single    [1]keyRead // the batch of runSingle
 }
 
 // Look is the first look at L1.
@@ -80,7 +80,7 @@ func (p *Pipeline) Look(key string, q Query) Lookup {
 // Get reads one item after the first look, whatever that found. caller is the reader's own loader, or nil.
 // Other readers share the value.
 func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Result {
-	batch := [1]slot{{Lookup: l}}
+	batch := [1]keyRead{{Lookup: l}}
 	s := &batch[0]
 	if l.Result == localcache.Hit && !l.Found.Absent {
 		p.serve(ctx, s, q, caller)
@@ -90,7 +90,7 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 		if p.TraceKeys {
 			span.SetKey(p.Keys.Full(l.Key))
 		}
-		p.runSlot(ctx, &pl, span.SpanContext(), s)
+		p.runSingle(ctx, &pl, span.SpanContext(), s)
 		p.serveStale(ctx, &pl, q, batch[:])
 		p.reportStale(span, batch[:])
 		p.reportMisses(batch[:])
@@ -105,7 +105,7 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 }
 
 // reportMisses passes the misses of an answered batch to the hook Missed.
-func (p *Pipeline) reportMisses(batch []slot) {
+func (p *Pipeline) reportMisses(batch []keyRead) {
 	for i := range batch {
 		if s := &batch[i]; s.Result != localcache.Hit && p.Missed != nil {
 			p.Missed(s.Key, s.answer.Err)
@@ -138,13 +138,13 @@ func (p *Pipeline) Cached(ctx context.Context, key string, o Options) *Record {
 }
 
 // run answers the open slots of a batch from Redis, the loader and fail-safe.
-func (p *Pipeline) run(ctx context.Context, pl plan, span trace.SpanContext, batch []slot) {
+func (p *Pipeline) run(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
 	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: span}
 	r.runStages(batch)
 }
 
-// runSlot is run for one slot, which stays on its caller's stack. Most misses start no goroutine, so their read is reused.
-func (p *Pipeline) runSlot(ctx context.Context, pl *plan, span trace.SpanContext, s *slot) {
+// runSingle is run for one slot, which stays on its caller's stack. Most misses start no goroutine, so their read is reused.
+func (p *Pipeline) runSingle(ctx context.Context, pl *plan, span trace.SpanContext, s *keyRead) {
 	r, ok := p.spareReads.Get().(*read)
 	if !ok {
 		r = new(read)
@@ -159,11 +159,11 @@ func (p *Pipeline) runSlot(ctx context.Context, pl *plan, span trace.SpanContext
 	}
 }
 
-func (r *read) runStages(batch []slot) {
+func (r *read) runStages(batch []keyRead) {
 	r.caller.batch, r.beganAt = batch, r.clock.Load()
 	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()
-	hasLastGood := func(s slot) bool { return !r.FailSafe.Peek(s.Hash).Value.Empty() }
+	hasLastGood := func(s keyRead) bool { return !r.FailSafe.Peek(s.Hash).Value.Empty() }
 	if r.plan.budget.fallBack != 0 && !slices.ContainsFunc(batch, hasLastGood) {
 		r.plan.budget.dropFailSafe()
 	}
@@ -178,7 +178,7 @@ func (r *read) runStages(batch []slot) {
 }
 
 // firstFailure returns the first error of a key that L1 did not answer.
-func firstFailure(batch []slot) error {
+func firstFailure(batch []keyRead) error {
 	for i := range batch {
 		if err := errs.Failure(batch[i].answer.Err); err != nil && batch[i].flight != nil {
 			return err

@@ -52,7 +52,7 @@ func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) lo
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
 
 // recordMisses adds the keys of the open slots before they are fetched. Call done once they are answered.
-func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []slot) (done func()) {
+func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []keyRead) (done func()) {
 	open := make([]string, len(batch)) // the Redis keys
 	for i := range batch {
 		if s := &batch[i]; !s.answered {
@@ -68,22 +68,22 @@ func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, bat
 	}
 }
 
-func (p *Pipeline) recordMiss(set *deps.Set, full string, s *slot) {
-	if !s.answered || s.beside || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
+func (p *Pipeline) recordMiss(set *deps.Set, full string, s *keyRead) {
+	if !s.answered || s.early || s.answer.Stale || errs.Failure(s.answer.Err) != nil || p.flights.Done(s.flight) != nil {
 		set.Refuse(full, deps.Failed)
 		return
 	}
-	j := &s.flight.Data
-	switch reply, deadline := j.outcome.reply, localcache.Instant(j.inputDeadline.Load()); {
-	case j.outcome.stored:
-		if set.Changed(full); j.outcome.absent && p.Expiry.NegativeTTL == 0 {
+	fs := &s.flight.Data
+	switch reply, deadline := fs.outcome.reply, localcache.Instant(fs.inputDeadline.Load()); {
+	case fs.outcome.stored:
+		if set.Changed(full); fs.outcome.absent && p.Expiry.NegativeTTL == 0 {
 			set.Refuse(full, notStored)
 		}
 	case deadline != 0:
-		set.Confirm(full, j.from.Shard.Epoch(), deadline)
-	case j.outcome.err == nil || j.outcome.absent: // a batch may still be writing the TTL into this reply
+		set.Confirm(full, fs.from.Shard.Epoch(), deadline)
+	case fs.outcome.err == nil || fs.outcome.absent: // a batch may still be writing the TTL into this reply
 		set.Refuse(full, notStored)
-	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && j.maxTTL > 0 && p.owner(s.Key).Pushes():
+	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && fs.maxTTL > 0 && p.owner(s.Key).Pushes():
 		// Redis pushes any write of the item, so the absence needs no Config.NegativeTTL. A bus does not announce another node's load.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
 		if reply.Unregistered {

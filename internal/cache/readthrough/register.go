@@ -36,13 +36,13 @@ func (r *read) skipsWrite(f *flight) bool {
 }
 
 // noteRegistration records whether a flight's latest fetch may have left an absent key registered.
-func (j *job) noteRegistration(ctx context.Context) {
+func (fs *flightState) noteRegistration(ctx context.Context) {
 	switch {
-	case !j.from.Capabilities().RegistersKeys:
-	case j.reply.MayLeaveRegistration(ctx):
-		j.registeredAbsent.Store(true)
-	case j.reply.State == l2.Held, j.reply.State == l2.Negative, j.reply.State == l2.Leased:
-		j.registeredAbsent.Store(false)
+	case !fs.from.Capabilities().RegistersKeys:
+	case fs.reply.MayLeaveRegistration(ctx):
+		fs.registeredAbsent.Store(true)
+	case fs.reply.State == l2.Held, fs.reply.State == l2.Negative, fs.reply.State == l2.Leased:
+		fs.registeredAbsent.Store(false)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 // minRegroup is the least time for which returned keys wait for the others.
 const minRegroup = 25 * time.Millisecond
 
-// aside counts the flights of a read that wait for other loads.
-type aside struct {
+// parked counts the flights of a read that wait for other loads.
+type parked struct {
 	returned atomic.Bool // one of them has come back to the queue
 
 	mu      sync.Mutex
@@ -24,35 +24,35 @@ type aside struct {
 	empty   chan struct{} // closed when flights drops to 0
 }
 
-func (a *aside) add() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.flights == 0 {
-		a.empty = make(chan struct{})
+func (p *parked) add() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.flights == 0 {
+		p.empty = make(chan struct{})
 	}
-	a.flights++
+	p.flights++
 }
 
-func (a *aside) done() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.flights--
-	if a.flights == 0 {
-		close(a.empty)
+func (p *parked) done() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.flights--
+	if p.flights == 0 {
+		close(p.empty)
 	}
 }
 
-func (a *aside) emptied() <-chan struct{} {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.empty
+func (p *parked) emptied() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.empty
 }
 
 // regroup delays a call of LoadMany that has room for the keys that still wait. It adds at most half to the read's time
 // so far, because one of those keys may wait for a loader that needs a queued key.
 func (r *read) regroup(ctx context.Context) {
 	q := &r.queue
-	if !q.aside.returned.Load() {
+	if !q.parked.returned.Load() {
 		return
 	}
 	q.mu.Lock()
@@ -62,7 +62,7 @@ func (r *read) regroup(ctx context.Context) {
 		return
 	}
 	select {
-	case <-q.aside.emptied():
+	case <-q.parked.emptied():
 	case <-time.After(max(localcache.Now().Sub(r.plan.Began)/2, minRegroup)):
 	case <-ctx.Done(): // attempt reports it
 	}

@@ -34,19 +34,19 @@ type claim = inflight.Load[sharedResult]
 
 // takeShared ends a flight with the result of the load that it waited for, if that load has ended and answers it.
 func (r *read) takeShared(f *flight) bool {
-	j := &f.Data
-	if j.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {
+	fs := &f.Data
+	if fs.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {
 		return false
 	}
 	select {
-	case <-j.awaited.Done:
+	case <-fs.awaited.Done:
 	default:
 		return false
 	}
-	result := &j.awaited.Result
-	if j.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
+	result := &fs.awaited.Result
+	if fs.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
 		if result.leaseless {
-			j.leases.exhaust()
+			fs.leases.exhaust()
 		}
 		return false
 	}

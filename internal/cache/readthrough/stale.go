@@ -44,7 +44,7 @@ func staleOption(reason error) string {
 }
 
 // noteStale remembers the stale answers of a batch, and returns the oldest.
-func (p *Pipeline) noteStale(batch []slot) (oldest StaleAnswer, found bool) {
+func (p *Pipeline) noteStale(batch []keyRead) (oldest StaleAnswer, found bool) {
 	for i := range batch {
 		result := &batch[i].answer
 		if !result.Stale {
@@ -64,7 +64,7 @@ func (p *Pipeline) noteStale(batch []slot) (oldest StaleAnswer, found bool) {
 }
 
 // reportStale shows the stale answers of a batch in its span and in Explain.
-func (p *Pipeline) reportStale(span telemetry.Get, batch []slot) {
+func (p *Pipeline) reportStale(span telemetry.Get, batch []keyRead) {
 	oldest, found := p.noteStale(batch)
 	if found {
 		span.SetStale(oldest.Option, oldest.Age)
@@ -72,7 +72,7 @@ func (p *Pipeline) reportStale(span telemetry.Get, batch []slot) {
 }
 
 // reportStaleHits is reportStale for a batch that L1 has answered. It gets a span only if an answer is stale.
-func (p *Pipeline) reportStaleHits(ctx context.Context, batch []slot) {
+func (p *Pipeline) reportStaleHits(ctx context.Context, batch []keyRead) {
 	oldest, found := p.noteStale(batch)
 	if !found || !p.Node.Telemetry.Sampled(ctx) {
 		return

@@ -41,12 +41,12 @@ type progress struct {
 	entitled bool    // awaitingLoad: that load satisfies this flight's readers, even if Redis does not store it
 }
 
-// hinders reports whether a reader of some keys that has used half its time should stop relying on the flight alone.
+// shouldHedge reports whether a reader of some keys that has used half its time should stop relying on the flight alone.
 // A round trip is slow once it has taken patience.
-func (p progress) hinders(keys int, now localcache.Instant, patience time.Duration) bool {
+func (p progress) shouldHedge(keys int, now localcache.Instant, hedgeDelay time.Duration) bool {
 	switch p.state {
 	case fetching, leasing, storing:
-		return now.Sub(p.since) >= patience
+		return now.Sub(p.since) >= hedgeDelay
 	case awaitingLease, loading:
 		return p.silent || p.keys > keys
 	}
@@ -58,7 +58,7 @@ type status struct {
 	mu      sync.Mutex
 	current progress
 	changed chan struct{} // nil unless a reader watches
-	second  *claim        // the last second load for one of its readers, or nil
+	hedge   *claim        // the last hedged load for one of its readers, or nil
 
 	overwritten atomic.Bool // with NoMarkers: this node has written the key since the flight claimed its load
 }
@@ -129,14 +129,14 @@ func (s *status) whileAtLease(do func()) {
 	}
 }
 
-func (s *status) lastSecond() *claim {
+func (s *status) lastHedge() *claim {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.second
+	return s.hedge
 }
 
-func (s *status) noteSecond(load *claim) {
+func (s *status) noteHedge(load *claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.second = load
+	s.hedge = load
 }

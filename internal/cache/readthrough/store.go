@@ -46,8 +46,8 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 	var replacements []l2.Replacement
 	for _, a := range attempts {
 		switch {
-		case r.plan.second:
-			r.keepSecond(a, began)
+		case r.plan.hedged:
+			r.keepHedged(a, began)
 		case r.plan.lease == noLease, r.plan.lease == toRefresh:
 		case r.plan.lease == toUpdate:
 			r.handOver(a)
@@ -96,7 +96,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 // rememberLoaded tells fail-safe about the result of a load. A second call adds whether Redis has stored it.
 func (r *read) rememberLoaded(a *attempt, began localcache.Instant) {
 	// RetryAfter must not fail other attempts for this one.
-	ownFailure := errs.Failure(a.err) != nil && (r.plan.second || a.foreign.Is() && !a.doubtful)
+	ownFailure := errs.Failure(a.err) != nil && (r.plan.hedged || a.foreign.Is() && !a.doubtful)
 	if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
 		r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 	}
@@ -307,15 +307,15 @@ func (r *read) keepFetched(f *flight, o outcome) {
 
 // dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.
 func (r *read) dropReplaced(f *flight) {
-	if j := &f.Data; j.replaces && j.reply.State != l2.Unavailable && j.reply.State != l2.NoRedis {
-		j.replaces = false
+	if fs := &f.Data; fs.replaces && fs.reply.State != l2.Unavailable && fs.reply.State != l2.NoRedis {
+		fs.replaces = false
 		r.View.Invalidate(f.Key, localcache.Local)
 	}
 }
 
 // dropOutdated is dropReplaced for a client without Redis, where the loader gives the newer answer. L1 may not have stored it: an absence, for example.
 func (r *read) dropOutdated(a *attempt) {
-	if j := &a.Data; j.replaces && j.reply.State == l2.NoRedis && a.stale == nil && errs.Failure(a.err) == nil {
+	if fs := &a.Data; fs.replaces && fs.reply.State == l2.NoRedis && a.stale == nil && errs.Failure(a.err) == nil {
 		if _, held := r.View.FilledAt(a.Key); held { // an invalidation would also void the fill of a later flight
 			r.View.Invalidate(a.Key, localcache.Local)
 		}

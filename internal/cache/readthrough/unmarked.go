@@ -164,20 +164,20 @@ func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 // supersedes returns the value that a flight must not fetch: that of the load for which it has waited, if the read's own bound
 // or a fence is later than the start of that load. A plain read takes the value, or each slow load would run twice.
 func (r *read) supersedes(f *flight) *creation {
-	j := &f.Data
-	if !r.plan.noMarkers || r.plan.lease != toFill || j.reply.State != l2.Missing || j.awaited == nil {
+	fs := &f.Data
+	if !r.plan.noMarkers || r.plan.lease != toFill || fs.reply.State != l2.Missing || fs.awaited == nil {
 		return nil
 	}
 	select {
-	case <-j.awaited.Done:
+	case <-fs.awaited.Done:
 	default:
 		return nil
 	}
-	needed := r.owner(j.key).LastFence()
+	needed := r.owner(fs.key).LastFence()
 	if r.plan.Bounded {
 		needed = max(needed, r.plan.NotBefore)
 	}
-	if created := j.awaited.Result.created; created != nil && created.began < needed {
+	if created := fs.awaited.Result.created; created != nil && created.began < needed {
 		return created
 	}
 	return nil

@@ -35,13 +35,13 @@ func (r *read) refuseWhileSuspended(attempts []*attempt) {
 }
 
 // beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
-// So the tokens of all flights that may share the result end here. No reader joins a second load by a token.
+// So the tokens of all flights that may share the result end here. No reader joins a hedged load by a token.
 func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	for _, a := range attempts {
 		if a.refusal == nil {
 			continue
 		}
-		if !r.plan.second {
+		if !r.plan.hedged {
 			r.View.Discard(a.Key)
 		}
 		a.unstored = r.View.Token(a.Key, r.Node.Unstored)
@@ -84,7 +84,7 @@ func (r *read) endWithUnstored(f *flight) bool {
 	if o.absent {
 		o.err = errs.ErrNotFound
 	}
-	if !r.flights.PublishAsOf(f, found.at, func(j *job) { j.outcome = o }) {
+	if !r.flights.PublishAsOf(f, found.at, func(fs *flightState) { fs.outcome = o }) {
 		return false
 	}
 	r.remove(f)
