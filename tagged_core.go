@@ -145,7 +145,7 @@ func (unwrittenOption) apply(o readthrough.Options) readthrough.Options {
 
 // optionsAt returns the options with which to read the item at a place.
 func optionsAt(place *tags.Place, options []ReadOption) []ReadOption {
-	if place.Unwritten {
+	if place.KnownMiss {
 		return append(slices.Clip(options), unwrittenOption{})
 	}
 	return options

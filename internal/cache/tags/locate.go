@@ -33,7 +33,7 @@ func (x *Index) Locate(ctx context.Context, key string, r Reader) (location stri
 // A Place is a location, with what the search for it has shown.
 type Place struct {
 	Location  string
-	Unwritten bool               // the search has created one of its generations, so Redis held nothing there
+	KnownMiss bool               // the search has created one of its generations, so Redis held nothing there
 	Stale     inflight.Staleness // of a generation from beyond the bound; otherwise its Reason is nil
 }
 
@@ -51,24 +51,24 @@ func (x *Index) LocateItem(ctx context.Context, key string, r Reader) (place Pla
 }
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
-// unwritten means that Place.Unwritten holds for every item.
+// knownMiss means that Place.KnownMiss holds for every item.
 func (x *Index) LocateMany(
 	ctx context.Context, keys []string, r Reader,
-) (locations []string, failures []error, unwritten bool) {
+) (locations []string, failures []error, knownMiss bool) {
 	x.record(ctx, keys...)
 	x.awaitPeers(ctx, r)
 	pendingErrs := x.sendPending(ctx, keys, r.asksRedis())
-	locations, failures, _, unwritten = x.locateMany(ctx, keys, tagOptions(r.Options))
+	locations, failures, _, knownMiss = x.locateMany(ctx, keys, tagOptions(r.Options))
 	for i, err := range pendingErrs {
 		failures[i] = cmp.Or(err, failures[i])
 	}
 	throwaway := x.throwaway()
 	for i, err := range failures {
 		if r.Loads && errors.Is(err, errs.ErrUnavailable) {
-			locations[i], failures[i], unwritten = throwaway.Locate(keys[i]), nil, false
+			locations[i], failures[i], knownMiss = throwaway.Locate(keys[i]), nil, false
 		}
 	}
-	return locations, failures, unwritten
+	return locations, failures, knownMiss
 }
 
 // Current returns the locations that readers still use. The others belong to generations that have been replaced, or that are unknown.
@@ -116,8 +116,8 @@ func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (
 	if cached {
 		return Place{Location: sum.Locate(key)}, nil
 	}
-	locations, failures, read, unwritten := x.locateMany(ctx, []string{key}, o)
-	return Place{Location: locations[0], Unwritten: unwritten, Stale: read.stale}, failures[0]
+	locations, failures, read, knownMiss := x.locateMany(ctx, []string{key}, o)
+	return Place{Location: locations[0], KnownMiss: knownMiss, Stale: read.stale}, failures[0]
 }
 
 // A reading has a generation or an error for each of some tags.
@@ -146,7 +146,7 @@ func (r *reading) locate(key string, names []string) (location string, err error
 // this call has created.
 func (x *Index) locateMany(
 	ctx context.Context, keys []string, o readthrough.Options,
-) (locations []string, failures []error, read reading, unwritten bool) {
+) (locations []string, failures []error, read reading, knownMiss bool) {
 	locations, failures = make([]string, len(keys)), make([]error, len(keys))
 	names := make([][]string, len(keys))
 	for i, key := range keys {
@@ -155,14 +155,14 @@ func (x *Index) locateMany(
 	}
 	read = x.generationsOf(ctx, distinct(slices.Concat(names...)), o)
 	isCreated := func(name string) bool { return read.created[name] }
-	unwritten = true
+	knownMiss = true
 	for i, key := range keys {
 		var err error
 		locations[i], err = read.locate(key, names[i])
 		failures[i] = cmp.Or(failures[i], err)
-		unwritten = unwritten && failures[i] == nil && slices.ContainsFunc(names[i], isCreated)
+		knownMiss = knownMiss && failures[i] == nil && slices.ContainsFunc(names[i], isCreated)
 	}
-	return locations, failures, read, unwritten
+	return locations, failures, read, knownMiss
 }
 
 // generationsOf reads the generations of tags. It creates those that do not exist yet.
