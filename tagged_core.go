@@ -135,10 +135,10 @@ func (t *tagged) reader(options []ReadOption, hasLoader bool) tags.Reader {
 	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.items.reads.Loads()}
 }
 
-// unwrittenOption lets a read skip the fetch of items under a generation that it has just created.
-type unwrittenOption struct{}
+// knownMissOption lets a read skip the fetch of items under a generation that it has just created.
+type knownMissOption struct{}
 
-func (unwrittenOption) apply(o readthrough.Options) readthrough.Options {
+func (knownMissOption) apply(o readthrough.Options) readthrough.Options {
 	o.Flags |= readthrough.KnownMiss
 	return o
 }
@@ -146,7 +146,7 @@ func (unwrittenOption) apply(o readthrough.Options) readthrough.Options {
 // optionsAt returns the options with which to read the item at a place.
 func optionsAt(place *tags.Place, options []ReadOption) []ReadOption {
 	if place.KnownMiss {
-		return append(slices.Clip(options), unwrittenOption{})
+		return append(slices.Clip(options), knownMissOption{})
 	}
 	return options
 }
@@ -196,8 +196,8 @@ func (t *tagged) locateMany(
 	ctx context.Context, keys []string, options []ReadOption,
 ) (located []string, _ readthrough.Options, unlocated keyErrors) {
 	reader := t.reader(t.pinBypass(options), false)
-	locations, failures, unwritten := t.index.LocateMany(ctx, keys, reader)
-	if unwritten {
+	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
+	if knownMiss {
 		reader.Options.Flags |= readthrough.KnownMiss
 	}
 	located = locations[:0]
