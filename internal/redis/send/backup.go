@@ -14,65 +14,65 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A backup repeats a read on a data connection if the tracking connection has not answered it in time.
+// A hedgedRead repeats a read on a data connection if the tracking connection has not answered it in time.
 // The first reply counts, because a slow server looks like a slow connection.
-type backup struct {
+type hedgedRead struct {
 	connection conn.KeyTracking
 	before     conn.Progress // of the connection, before the read
-	patience   time.Duration
+	hedgeDelay time.Duration
 	commands   rueidis.Commands // pinned
 	deadline   time.Time        // of the round trip
 	results    atomic.Pointer[[]rueidis.RedisResult]
 
 	// waiting is the context of the read on the tracking connection. It ends with the caller's, at the deadline,
-	// or when the backup has its results.
+	// or when the hedged read has its results.
 	waiting     context.Context
 	stopWaiting context.CancelFunc
 }
 
-// newBackup starts no timer. The caller must call stopWaiting.
-func newBackup(
-	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands, patience time.Duration,
-) *backup {
+// newHedgedRead starts no timer. The caller must call stopWaiting.
+func newHedgedRead(
+	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands, hedgeDelay time.Duration,
+) *hedgedRead {
 	for i := range commands {
 		commands[i] = commands[i].Pin()
 	}
-	b := &backup{connection: connection, before: connection.Progress(), patience: patience, commands: commands}
-	b.deadline, _ = ctx.Deadline() // every round trip has one
-	b.waiting, b.stopWaiting = context.WithCancel(withoutLazyTimeout(ctx))
-	return b
+	h := &hedgedRead{connection: connection, before: connection.Progress(), hedgeDelay: hedgeDelay, commands: commands}
+	h.deadline, _ = ctx.Deadline() // every round trip has one
+	h.waiting, h.stopWaiting = context.WithCancel(withoutLazyTimeout(ctx))
+	return h
 }
 
 // run may outlast the caller, so it has its own context.
-func (b *backup) run(redis rueidis.Client) {
-	ctx := withLazyTimeout(conn.FromPrimary(context.Background()), time.Until(b.deadline))
+func (h *hedgedRead) run(redis rueidis.Client) {
+	ctx := withLazyTimeout(conn.FromPrimary(context.Background()), time.Until(h.deadline))
 	defer ctx.cancel()
-	defer b.stopWaiting()
-	b.awaitTransfer()
-	if b.waiting.Err() != nil || Expired(ctx) {
+	defer h.stopWaiting()
+	h.awaitTransfer()
+	if h.waiting.Err() != nil || Expired(ctx) {
 		return
 	}
-	results := redis.DoMulti(ctx, copyCommands(redis, b.commands)...)
+	results := redis.DoMulti(ctx, copyCommands(redis, h.commands)...)
 	if allAnswered(results) {
-		b.results.Store(&results)
+		h.results.Store(&results)
 		return
 	}
 	select {
-	case <-b.waiting.Done():
+	case <-h.waiting.Done():
 	case <-ctx.Done():
 	}
 }
 
 // awaitTransfer waits while the read's own reply arrives. A second copy would only halve its bandwidth.
-func (b *backup) awaitTransfer() {
-	for seen := b.before; b.waiting.Err() == nil && time.Now().Before(b.deadline); {
-		now := b.connection.Progress()
-		isNext := now.Answered >= b.before.Sent
+func (h *hedgedRead) awaitTransfer() {
+	for seen := h.before; h.waiting.Err() == nil && time.Now().Before(h.deadline); {
+		now := h.connection.Progress()
+		isNext := now.Answered >= h.before.Sent
 		if !isNext || !now.TransfersSince(seen) {
 			return
 		}
 		seen = now
-		_ = background.Pause(b.waiting, min(b.patience, time.Until(b.deadline)))
+		_ = background.Pause(h.waiting, min(h.hedgeDelay, time.Until(h.deadline)))
 	}
 }
 
@@ -82,33 +82,33 @@ func copyCommands(redis rueidis.Client, commands rueidis.Commands) rueidis.Comma
 	})
 }
 
-// A backupSchedule starts backups when they are due. They share one timer, because a timer for each read would wake
+// A hedgeSchedule starts hedged reads when they are due. They share one timer, because a timer for each read would wake
 // another thread.
-type backupSchedule struct {
-	start func(*backup) // must not block
+type hedgeSchedule struct {
+	start func(*hedgedRead) // must not block
 
 	mu    sync.Mutex
-	due   map[*backup]localcache.Instant
+	due   map[*hedgedRead]localcache.Instant
 	timer *time.Timer
 	next  localcache.Instant // when the timer fires; 0 while it is idle
 }
 
-func (s *backupSchedule) add(b *backup) {
-	due := localcache.Now().Add(b.patience)
+func (s *hedgeSchedule) add(h *hedgedRead) {
+	due := localcache.Now().Add(h.hedgeDelay)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	lists.Put(&s.due, b, due)
+	lists.Put(&s.due, h, due)
 	s.fireBy(due)
 }
 
-func (s *backupSchedule) remove(b *backup) {
+func (s *hedgeSchedule) remove(h *hedgedRead) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.due, b)
+	delete(s.due, h)
 }
 
 // fireBy makes the timer fire no later than due. The caller holds the lock.
-func (s *backupSchedule) fireBy(due localcache.Instant) {
+func (s *hedgeSchedule) fireBy(due localcache.Instant) {
 	if s.next != 0 && s.next <= due {
 		return
 	}
@@ -120,17 +120,17 @@ func (s *backupSchedule) fireBy(due localcache.Instant) {
 	}
 }
 
-func (s *backupSchedule) startDue() {
+func (s *hedgeSchedule) startDue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.next = 0
 	now := localcache.Now()
-	for b, due := range s.due {
+	for h, due := range s.due {
 		if due > now {
 			s.fireBy(due)
 			continue
 		}
-		delete(s.due, b)
-		s.start(b)
+		delete(s.due, h)
+		s.start(h)
 	}
 }

@@ -85,10 +85,10 @@ type Value struct {
 
 // Values reads keys in one round trip, or in two with ExistingKeys.
 func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) ([]Value, error) {
-	if !c.screens(ctx) {
+	if !c.mustFindAbsent(ctx) {
 		return c.getAll(ctx, keys, exclusive)
 	}
-	values, err := c.screen(ctx, keys)
+	values, err := c.findAbsent(ctx, keys)
 	var existing []int
 	for i, value := range values {
 		if !value.Unregistered {

@@ -34,9 +34,9 @@ type fetch struct {
 // Fetch reads a value and its TTL in one round trip.
 // The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
-	if c.screens(ctx) {
+	if c.mustFindAbsent(ctx) {
 		began := localcache.Now()
-		values, err := c.screen(ctx, []string{key})
+		values, err := c.findAbsent(ctx, []string{key})
 		if err != nil {
 			return Fetched{Err: err}
 		}

@@ -66,7 +66,7 @@ func TestFetchesThatWaitTravelTogether(t *testing.T) {
 	})
 }
 
-// Round trips that hang hold nobody up for longer than the patience.
+// Round trips that hang hold nobody up for longer than the hedge delay.
 func TestFetchesDoNotWaitForWhatHangs(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var c fetchQueue

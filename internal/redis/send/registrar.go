@@ -21,12 +21,12 @@ type registrar struct {
 	rueidis.Client // the data connections
 	owner          *Client
 	connection     atomic.Pointer[conn.KeyTracking] // the latest; nil before the first
-	backups        backupSchedule
+	hedges         hedgeSchedule
 }
 
 func newRegistrar(c *Client) *registrar {
-	start := func(b *backup) { c.fetches.spawn(func() { b.run(c.Redis) }) }
-	return &registrar{Client: c.Redis, owner: c, backups: backupSchedule{start: start}}
+	start := func(h *hedgedRead) { c.fetches.spawn(func() { h.run(c.Redis) }) }
+	return &registrar{Client: c.Redis, owner: c, hedges: hedgeSchedule{start: start}}
 }
 
 // SetKeyTracking replaces the tracking connection. It must precede the start of that connection's epoch.
@@ -67,19 +67,19 @@ func (r *registrar) read(
 		registered = r.owner.RegisterPromptly(ctx, keysOf(commands))
 		return r.DoMulti(ctx, commands...), registered
 	}
-	b := newBackup(ctx, connection, commands, r.owner.patienceWithin(ctx))
-	r.backups.add(b)
-	results, registered = r.readOn(b.waiting, connection, commands)
-	r.backups.remove(b)
-	b.stopWaiting()
-	switch backupResults := b.results.Load(); {
+	h := newHedgedRead(ctx, connection, commands, r.owner.hedgeDelayWithin(ctx))
+	r.hedges.add(h)
+	results, registered = r.readOn(h.waiting, connection, commands)
+	r.hedges.remove(h)
+	h.stopWaiting()
+	switch hedgedResults := h.results.Load(); {
 	case registered:
 		return results, true
-	case backupResults != nil:
+	case hedgedResults != nil:
 		connection.MarkLate()
-		return *backupResults, false
+		return *hedgedResults, false
 	case Expired(ctx):
-		if connection.Progress().TransfersSince(b.before) { // the next reads must not queue behind the rest
+		if connection.Progress().TransfersSince(h.before) { // the next reads must not queue behind the rest
 			connection.MarkLate()
 		}
 		return conn.FailAll(cmp.Or(ctx.Err(), context.DeadlineExceeded), len(commands)), false
@@ -170,26 +170,26 @@ func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 	if c.registrar == nil || c.registrar.promptConnection() == nil {
 		return false
 	}
-	brief := withLazyTimeout(ctx, c.patienceWithin(ctx))
+	brief := withLazyTimeout(ctx, c.hedgeDelayWithin(ctx))
 	defer brief.cancel()
 	return c.Register(brief, keys...) == nil
 }
 
-// PatientRoundTrips is how many usual round trips Patience lasts. A fence takes two, and may first wait for the two of
+// HedgeRoundTrips is how many usual round trips HedgeDelay lasts. A fence takes two, and may first wait for the two of
 // the fence in progress. The fifth is a margin.
-const PatientRoundTrips = 5
+const HedgeRoundTrips = 5
 
-const minPatienceShare = 20 // of RemoteTimeout, which allows for a busy scheduler
+const minHedgeDelayShare = 20 // of RemoteTimeout, which allows for a busy scheduler
 
-// Patience returns how long a read waits for the tracking connection before it turns to a data connection.
-func (c *Client) Patience() time.Duration {
-	return min(max(PatientRoundTrips*c.UsualRoundTrip(), c.RemoteTimeout/minPatienceShare), c.RemoteTimeout)
+// HedgeDelay returns how long a read waits for the tracking connection before it turns to a data connection.
+func (c *Client) HedgeDelay() time.Duration {
+	return min(max(HedgeRoundTrips*c.UsualRoundTrip(), c.RemoteTimeout/minHedgeDelayShare), c.RemoteTimeout)
 }
 
-// patienceWithin leaves the caller three quarters of its time.
-func (c *Client) patienceWithin(ctx context.Context) time.Duration {
+// hedgeDelayWithin leaves the caller three quarters of its time.
+func (c *Client) hedgeDelayWithin(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		return min(c.Patience(), time.Until(deadline)/4)
+		return min(c.HedgeDelay(), time.Until(deadline)/4)
 	}
-	return c.Patience()
+	return c.HedgeDelay()
 }

@@ -36,16 +36,16 @@ func registrationOf(ctx context.Context) Registration {
 // that out: the tracking connection may have sent the same read, and answered late.
 func MayRegister(ctx context.Context) bool { return registrationOf(ctx) != NoKeys }
 
-// screens reports whether a read must call screen first.
-func (c *Client) screens(ctx context.Context) bool {
+// mustFindAbsent reports whether a read must call findAbsent first.
+func (c *Client) mustFindAbsent(ctx context.Context) bool {
 	return c.registrar != nil && registrationOf(ctx) == ExistingKeys
 }
 
 // AbsentKey is the reply of PTTL for a key that does not exist.
 const AbsentKey = -2
 
-// screen finds the absent keys without registering any. It leaves the error of a single key to that key's read.
-func (c *Client) screen(ctx context.Context, keys []string) ([]Value, error) {
+// findAbsent finds the absent keys without registering any. It leaves the error of a single key to that key's read.
+func (c *Client) findAbsent(ctx context.Context, keys []string) ([]Value, error) {
 	pttl := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Pttl().Key(keys[i]).Build() }
 	results, direct, err := c.pipeline(ctx, c.Redis, "PIPELINE PTTL", c.buildAll(len(keys), pttl), false, pttl)
 	if err != nil {

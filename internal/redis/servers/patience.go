@@ -20,7 +20,7 @@ func (s *Server) fencePatience() time.Duration {
 	if s.Send.Redis == nil || s.Unreachable() {
 		return s.pool.RemoteTimeout / loadFenceShare
 	}
-	return s.Send.Patience()
+	return s.Send.HedgeDelay()
 }
 
 // FenceIsOverdue reports whether a fence that a read has given up on is still unanswered.
@@ -48,7 +48,7 @@ func (s *Server) FenceBriefly(ctx context.Context) error { return s.fenceBriefly
 // FenceUnlessLate is FenceBriefly for a derived value. Its computation is slower than a fence that takes the usual
 // time, so a short deadline does not cut that fence off.
 func (s *Server) FenceUnlessLate(ctx context.Context) error {
-	return s.fenceBriefly(ctx, send.PatientRoundTrips*s.Send.UsualRoundTrip())
+	return s.fenceBriefly(ctx, send.HedgeRoundTrips*s.Send.UsualRoundTrip())
 }
 
 func (s *Server) fenceBriefly(ctx context.Context, atLeast time.Duration) error {

@@ -106,8 +106,8 @@ var faults = []fault{
 		"queue()", "if !PLANTED { OLD }"},
 
 	// RequireKeyTracking.
-	{"RequireKeyTracking: L1 keeps the reply of a backup read", "internal/redis/send/registrar.go",
-		"return *backupResults, false", "return *backupResults, PLANTED"},
+	{"RequireKeyTracking: L1 keeps the reply of a hedged read", "internal/redis/send/registrar.go",
+		"return *hedgedResults, false", "return *hedgedResults, PLANTED"},
 	{"RequireKeyTracking: L1 keeps a reply beside a late link", "internal/redis/send/registrar.go",
 		"return r.DoMulti(ctx, commands...), false", "return r.DoMulti(ctx, commands...), PLANTED"},
 	{"RequireKeyTracking: L1 resumes after a reconnect", "internal/redis/servers/tracking.go",
