@@ -22,8 +22,8 @@ type Placement struct {
 // placementCheck holds a server's latest Placement.
 type placementCheck struct {
 	latest  atomic.Pointer[Placement]
-	flushed replica.Floor // see Server.Flushed
-	running chan struct{} // holds a token during a check, so that those who wait share the next one
+	flushed replica.MinWatermark // see Server.Flushed
+	running chan struct{}        // holds a token during a check, so that those who wait share the next one
 }
 
 func (c *placementCheck) record(p *Placement) { c.latest.Store(p) }

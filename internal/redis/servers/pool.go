@@ -23,14 +23,14 @@ type Pool struct {
 	Config
 	Client rueidis.Client // finds a key's server by itself; nil without Redis
 
-	floors    *replica.Floors // nil unless replicas are read
-	protocol  protocol        // see Config.TrackKeys and UseBus
+	floors    *replica.MinWatermarks // nil unless replicas are read
+	protocol  protocol               // see Config.TrackKeys and UseBus
 	routing   atomic.Pointer[routing]
 	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
 	primaries *primaries // nil for a single server that answered Open
 	watch     watch
-	seed      maphash.Seed  // of this node's ranking of replicas
-	contained replica.Floor // see Contained
+	seed      maphash.Seed         // of this node's ranking of replicas
+	contained replica.MinWatermark // see Contained
 	closed    atomic.Bool
 
 	keepsMissing atomic.Bool // see KeepMissingKeys
@@ -52,7 +52,7 @@ func New(config Config) *Pool {
 	p.wanted.Store(&config.Prefixes)
 	p.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {
-		p.floors = replica.NewFloors()
+		p.floors = replica.NewMinWatermarks()
 	}
 	p.routing.Store(new(routing))
 	return p

@@ -25,7 +25,7 @@ type replicaSelector struct {
 	// With ReadNodeSelector.
 	reading   atomic.Pointer[replicaState]
 	positions replica.Positions
-	floor     replica.Floor // keeps a new replica from being further behind than an earlier one
+	floor     replica.MinWatermark // keeps a new replica from being further behind than an earlier one
 
 	// With FollowReplicas.
 	candidate   atomic.Pointer[replicaState] // is followed as soon as it keeps up
