@@ -337,10 +337,10 @@ func (m *member) Invalidate(full string, cause localcache.Cause) {
 func (m *member) deletionNotice(full string) bool {
 	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
 	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
-		m.Node.Servers.RaiseAllFloors()
+		m.Node.Servers.RaiseAllMinWatermarks()
 		m.Emptied()
 	} else if isNotice {
-		m.Node.Servers.RaiseFloor(key) // a lagging replica must not give fail-safe the value back
+		m.Node.Servers.RaiseMinWatermark(key) // a lagging replica must not give fail-safe the value back
 		m.Overwritten(key)
 	}
 	return isNotice

@@ -22,7 +22,7 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 		n.avoidablePushes.Add(1)
 	}
 	if cause == localcache.Local {
-		n.Servers.RaiseFloor(full)
+		n.Servers.RaiseMinWatermark(full)
 	} else if a := n.Watcher.Activity(); a != nil && !servers.IsOwnKey(full) {
 		a.announced(full, n.Caches.holder(full))
 	}
@@ -37,7 +37,7 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
 		n.Mirrors.changed(key, true)
-		n.Servers.RaiseFloor(key)
+		n.Servers.RaiseMinWatermark(key)
 		for c := range n.Caches.Holders(key) {
 			c.Invalidate(key, localcache.Local)
 			if c.Typed != nil {
@@ -114,7 +114,7 @@ func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
 			c.Typed.Emptied()
 		}
 	}
-	n.Servers.RaiseAllFloors()
+	n.Servers.RaiseAllMinWatermarks()
 	n.flushed(why)
 	n.wakeAll()
 }

@@ -138,7 +138,7 @@ const NoExpiry = time.Duration(-1)
 // Fetch reads a value and its TTL in one round trip. The TTL counts from before the request, so it ends no later here than in Redis.
 func (r *Store) Fetch(ctx context.Context, key string) Reply {
 	answer := r.fetchAt(ctx, r.Servers.Of("", key), key)
-	r.Servers.RaiseFloor(key)
+	r.Servers.RaiseMinWatermark(key)
 	return answer
 }
 

@@ -95,7 +95,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 		}
 		for n, key := range part {
 			if s.Primary == nil {
-				r.Servers.RaiseFloor(key)
+				r.Servers.RaiseMinWatermark(key)
 			}
 			answer := Reply{State: Missing, Fetched: began, Unregistered: values[n].Unregistered}
 			if values[n].Message != nil {
@@ -133,7 +133,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 			continue
 		}
 		if s.Primary == nil {
-			r.Servers.RaiseFloor(key)
+			r.Servers.RaiseMinWatermark(key)
 		}
 	}
 }

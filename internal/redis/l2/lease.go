@@ -94,7 +94,7 @@ func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl tim
 	case err != nil || read.State == Unavailable: // Fetch conclusive what each failure means, and repeats a read on a broken connection
 		return ls.store.Fetch(ctx, key), false
 	}
-	ls.store.Servers.RaiseFloor(key)
+	ls.store.Servers.RaiseMinWatermark(key)
 	return *read, false
 }
 

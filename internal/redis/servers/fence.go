@@ -19,7 +19,7 @@ import (
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
 	if p.unowned != nil {
-		p.unowned.replicas.raiseFloor(since) // so that later reads share no earlier fetch: see LastFence
+		p.unowned.replicas.raiseMinWatermark(since) // so that later reads share no earlier fetch: see LastFence
 	}
 	return p.timeFence(ctx, func() error {
 		return InParallel(p.All(), func(s *Server) error { return s.fenceOrSuspendReplica(ctx, since) })
@@ -28,7 +28,7 @@ func (p *Pool) Fence(ctx context.Context) error {
 
 // fenceOrSuspendReplica is Pool.Fence for one primary.
 func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Instant) error {
-	s.replicas.raiseFloor(since)
+	s.replicas.raiseMinWatermark(since)
 	fenced, err := s.fence(ctx, since)
 	if errors.Is(err, errOpening) { // L1 holds nothing of the server, and whatever it fetches later is new enough
 		return nil
@@ -104,7 +104,7 @@ func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replic
 
 // LastFence returns an instant that is not before the start of the last Pool.Fence.
 // A session's request goes on if that fails.
-func (s *Server) LastFence() localcache.Instant { return s.replicas.floor.Load() }
+func (s *Server) LastFence() localcache.Instant { return s.replicas.minWatermark.Load() }
 
 // Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.
 // A tracking connection that is down because its replica was behind has covered nothing.

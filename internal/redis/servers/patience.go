@@ -15,8 +15,8 @@ import (
 
 const loadFenceShare = 2 // of RemoteTimeout, if the read would otherwise go to the loader
 
-// fencePatience returns how long a read waits for a fence.
-func (s *Server) fencePatience() time.Duration {
+// maxFenceWait returns how long a read waits for a fence.
+func (s *Server) maxFenceWait() time.Duration {
 	if s.Send.Redis == nil || s.Unreachable() {
 		return s.pool.RemoteTimeout / loadFenceShare
 	}
@@ -28,7 +28,7 @@ func (s *Server) FenceIsOverdue() bool {
 	return s.Shard.Live() && int64(s.Shard.AsOf()) < s.lateFence.Load()
 }
 
-// FenceIsPrompt reports whether a fence is expected to end within a read's patience, and within its bound if that is
+// FenceIsPrompt reports whether a fence is expected to end within a read's maximum wait, and within its bound if that is
 // positive.
 func (s *Server) FenceIsPrompt(bound time.Duration) bool {
 	if s.FenceIsOverdue() || s.replicas.follows() { // that fence would wait for a replication heartbeat
@@ -39,7 +39,7 @@ func (s *Server) FenceIsPrompt(bound time.Duration) bool {
 		s.adviseLongerBound(roundTrip, bound)
 		return false
 	}
-	return 2*roundTrip <= s.fencePatience()
+	return 2*roundTrip <= s.maxFenceWait()
 }
 
 // FenceBriefly is FenceForRead for a read that can ask Redis instead. It leaves the caller three quarters of its time.
@@ -52,13 +52,13 @@ func (s *Server) FenceUnlessLate(ctx context.Context) error {
 }
 
 func (s *Server) fenceBriefly(ctx context.Context, atLeast time.Duration) error {
-	began, patience := localcache.Now(), s.fencePatience()
-	wait := patience
+	began, maxWait := localcache.Now(), s.maxFenceWait()
+	wait := maxWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, max(time.Until(deadline)/4, atLeast))
 	}
 	err := s.fenceWithin(ctx, wait)
-	if !Fenced(err) && localcache.Now().Sub(began) >= patience {
+	if !Fenced(err) && localcache.Now().Sub(began) >= maxWait {
 		s.lateFence.Store(int64(began))
 	}
 	return err

@@ -23,15 +23,15 @@ type Pool struct {
 	Config
 	Client rueidis.Client // finds a key's server by itself; nil without Redis
 
-	floors    *replica.MinWatermarks // nil unless replicas are read
-	protocol  protocol               // see Config.TrackKeys and UseBus
-	routing   atomic.Pointer[routing]
-	unowned   *Server    // stands in for an owner that is unknown or not open; nil without primaries
-	primaries *primaries // nil for a single server that answered Open
-	watch     watch
-	seed      maphash.Seed         // of this node's ranking of replicas
-	contained replica.MinWatermark // see Contained
-	closed    atomic.Bool
+	minWatermarks *replica.MinWatermarks // nil unless replicas are read
+	protocol      protocol               // see Config.TrackKeys and UseBus
+	routing       atomic.Pointer[routing]
+	unowned       *Server    // stands in for an owner that is unknown or not open; nil without primaries
+	primaries     *primaries // nil for a single server that answered Open
+	watch         watch
+	seed          maphash.Seed         // of this node's ranking of replicas
+	contained     replica.MinWatermark // see Contained
+	closed        atomic.Bool
 
 	keepsMissing atomic.Bool // see KeepMissingKeys
 
@@ -52,7 +52,7 @@ func New(config Config) *Pool {
 	p.wanted.Store(&config.Prefixes)
 	p.usable.Store(&config.Prefixes)
 	if p.readsReplicas() {
-		p.floors = replica.NewMinWatermarks()
+		p.minWatermarks = replica.NewMinWatermarks()
 	}
 	p.routing.Store(new(routing))
 	return p

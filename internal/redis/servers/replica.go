@@ -130,7 +130,7 @@ func (r *replicaState) forgetProgress() {
 	r.clock.Forget()
 	r.delivered.Store(nil)
 	r.server.Shard.Suspend()
-	r.selector.raiseFloor(localcache.Now())
+	r.selector.raiseMinWatermark(localcache.Now())
 }
 
 // Confirm advances the watermark only through replication heartbeats.

@@ -23,9 +23,9 @@ type replicaSelector struct {
 	checks  replica.Checks
 
 	// With ReadNodeSelector.
-	reading   atomic.Pointer[replicaState]
-	positions replica.Positions
-	floor     replica.MinWatermark // keeps a new replica from being further behind than an earlier one
+	reading      atomic.Pointer[replicaState]
+	positions    replica.Positions
+	minWatermark replica.MinWatermark // keeps a new replica from being further behind than an earlier one
 
 	// With FollowReplicas.
 	candidate   atomic.Pointer[replicaState] // is followed as soon as it keeps up
@@ -76,8 +76,8 @@ func (rs *replicaSelector) nominate(r *replicaState) {
 // readFrom lets reads go to a replica.
 func (rs *replicaSelector) readFrom(r *replicaState) { rs.reading.Store(r) }
 
-// raiseFloor keeps reads away from all replicas, present and future, whose watermark is before an instant.
-func (rs *replicaSelector) raiseFloor(to localcache.Instant) { rs.floor.Raise(to) }
+// raiseMinWatermark keeps reads away from all replicas, present and future, whose watermark is before an instant.
+func (rs *replicaSelector) raiseMinWatermark(to localcache.Instant) { rs.minWatermark.Raise(to) }
 
 // retrack gives the connections to the replicas the current prefixes.
 func (rs *replicaSelector) retrack() {

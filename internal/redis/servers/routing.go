@@ -104,18 +104,18 @@ func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Serve
 	if r == nil || owner.Degraded() || !owner.claims(prefix, key) {
 		return owner
 	}
-	recentEnough := r.Shard.Live() && r.Shard.AsOf() >= max(notBefore, owner.LastFence(), p.floors.Of(prefix, key))
+	recentEnough := r.Shard.Live() && r.Shard.AsOf() >= max(notBefore, owner.LastFence(), p.minWatermarks.Of(prefix, key))
 	if !recentEnough {
 		return owner
 	}
 	return r
 }
 
-// RaiseFloor keeps the reads of a key away from replicas until these have caught up with the present.
-func (p *Pool) RaiseFloor(key string) { p.floors.Raise(key) }
+// RaiseMinWatermark keeps the reads of a key away from replicas until these have caught up with the present.
+func (p *Pool) RaiseMinWatermark(key string) { p.minWatermarks.Raise(key) }
 
-// RaiseAllFloors is RaiseFloor for every key.
-func (p *Pool) RaiseAllFloors() { p.floors.RaiseAll() }
+// RaiseAllMinWatermarks is RaiseMinWatermark for every key.
+func (p *Pool) RaiseAllMinWatermarks() { p.minWatermarks.RaiseAll() }
 
 // All returns the primaries. Some may still be opening.
 func (p *Pool) All() []*Server { return p.routing.Load().servers }
