@@ -28,8 +28,8 @@ var _ rueidis.Client = (*Client)(nil)
 func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 	p := &Pinned{options: Options{Timeout: retryTimeout}}
 	p.client = Client{pinned: p, retryTimeout: retryTimeout}
-	p.current.Store(&generation{redis: redis})
-	p.tenure.Store(newTenure())
+	p.current.Store(&connSet{redis: redis})
+	p.term.Store(newTerm())
 	return &p.client
 }
 
@@ -37,8 +37,8 @@ func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 func (c *Client) Replace(redis rueidis.Client) {
 	ping := redis.B().Ping().Build()
 	cluster := redis.Mode() == rueidis.ClientModeCluster
-	before := c.pinned.current.Swap(&generation{redis: redis, cluster: cluster, keyless: ping.Slot()})
-	c.pinned.retire(before, c.pinned.endTenure())
+	before := c.pinned.current.Swap(&connSet{redis: redis, cluster: cluster, keyless: ping.Slot()})
+	c.pinned.retire(before, c.pinned.endTerm())
 }
 
 // B returns a command builder.
@@ -49,29 +49,29 @@ func FailAll(err error, n int) []rueidis.RedisResult {
 	return slices.Repeat([]rueidis.RedisResult{rueidis.NewErrorResult(err)}, n)
 }
 
-// send sends commands once, on the current generation. demoted is true if the server refused one of them with READONLY.
+// send sends commands once, on the current connSet. demoted is true if the server refused one of them with READONLY.
 func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replies []rueidis.RedisResult, demoted bool) {
 	acquire := c.pinned.acquire
 	if slices.ContainsFunc(commands, isPubSub) {
 		acquire = c.pinned.acquireSubscriptions
 	}
-	gen := acquire()
-	switch err := gen.checkSlots(commands...); {
+	conns := acquire()
+	switch err := conns.checkSlots(commands...); {
 	case err != nil:
 		replies = FailAll(err, len(commands))
-	case c.needsRoleCheck(ctx, gen, commands):
-		replies = c.pinned.sendWithRoleCheck(ctx, gen, commands)
+	case c.needsRoleCheck(ctx, conns, commands):
+		replies = c.pinned.sendWithRoleCheck(ctx, conns, commands)
 	default:
-		replies = sendOn(ctx, gen.redis, commands...)
+		replies = sendOn(ctx, conns.redis, commands...)
 	}
-	gen.release()
+	conns.release()
 	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() {
 		// After a failed dial, rueidis no longer reports that it is closed.
 		return FailAll(rueidis.ErrClosing, len(commands)), false
 	}
 	for i := range replies {
 		if err := replies[i].Error(); err != nil && reply.IsFromReplica(err) {
-			c.pinned.onReadOnly(gen, err)
+			c.pinned.onReadOnly(conns, err)
 			return replies, true
 		}
 	}
@@ -85,53 +85,53 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 
 // DoCache reads through rueidis's own cache, if that is enabled.
 func (c *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
-	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.DoCache(ctx, command, ttl)
+	conns := c.pinned.acquire()
+	defer conns.release()
+	return conns.redis.DoCache(ctx, command, ttl)
 }
 
 // DoMultiCache is DoCache for several commands.
 func (c *Client) DoMultiCache(ctx context.Context, commands ...rueidis.CacheableTTL) []rueidis.RedisResult {
-	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.DoMultiCache(ctx, commands...)
+	conns := c.pinned.acquire()
+	defer conns.release()
+	return conns.redis.DoMultiCache(ctx, commands...)
 }
 
 // DoStream sends a command whose reply is streamed to a writer.
 func (c *Client) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
-	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.DoStream(ctx, command)
+	conns := c.pinned.acquire()
+	defer conns.release()
+	return conns.redis.DoStream(ctx, command)
 }
 
 // DoMultiStream is DoStream for several commands.
 func (c *Client) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
-	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.DoMultiStream(ctx, commands...)
+	conns := c.pinned.acquire()
+	defer conns.release()
+	return conns.redis.DoMultiStream(ctx, commands...)
 }
 
 // Dedicated calls fn with a dedicated connection.
 func (c *Client) Dedicated(fn func(rueidis.DedicatedClient) error) error {
-	gen := c.pinned.acquire()
-	defer gen.release()
-	return gen.redis.Dedicated(fn)
+	conns := c.pinned.acquire()
+	defer conns.release()
+	return conns.redis.Dedicated(fn)
 }
 
 // Dedicate returns a dedicated connection. It counts as a call until it is released or closed.
 func (c *Client) Dedicate() (rueidis.DedicatedClient, func()) {
-	gen := c.pinned.acquire()
-	redis, release := gen.redis.Dedicate()
-	return untilReleased(redis, release, gen.release)
+	conns := c.pinned.acquire()
+	redis, release := conns.redis.Dedicate()
+	return untilReleased(redis, release, conns.release)
 }
 
 // Receive subscribes. It returns an error when the server is replaced.
 // rueidis.ErrClosing means that the client was closed.
 func (c *Client) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
-	gen := c.pinned.acquireSubscriptions()
-	defer gen.release()
-	err := gen.redis.Receive(ctx, subscribe, fn)
-	if errors.Is(err, rueidis.ErrClosing) && gen.isRetired.Load() {
+	conns := c.pinned.acquireSubscriptions()
+	defer conns.release()
+	err := conns.redis.Receive(ctx, subscribe, fn)
+	if errors.Is(err, rueidis.ErrClosing) && conns.isRetired.Load() {
 		return errors.Join(errAborted, io.ErrUnexpectedEOF)
 	}
 	return err

@@ -5,7 +5,7 @@
 // A client could then receive pushes from one server, read from a second and write to a third, without any error.
 //
 // A command passes through three types. A [Client] retries it (retry.go). The client's [Pinned] supplies the current
-// generation: the connections to one server. That generation's connector wraps rueidis, and uses a shared connection
+// connSet: the connections to one server. That connSet's connector wraps rueidis, and uses a shared connection
 // (shared.go) or, for a command with the flag [Blocking], an exclusive one (pool.go).
 //
 // # Guarantees

@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// A generation is the set of connections to one server.
-type generation struct {
+// A connSet is the set of connections to one server.
+type connSet struct {
 	redis rueidis.Client
 
 	server ID   // if it has a run ID, no other server is admitted; guarded by Pinned.mu
@@ -24,19 +24,19 @@ type generation struct {
 
 	calls     atomic.Int64 // in flight
 	isRetired atomic.Bool
-	idle      background.Signal // signaled when the last call of a retired generation ends
+	idle      background.Signal // signaled when the last call of a retired connSet ends
 }
 
-func (p *Pinned) newGeneration(server ID) (gen *generation, err error) {
-	gen, err = p.connect(func(ctx context.Context) (*conn, error) { return p.dial(ctx, gen) })
-	if gen != nil {
-		gen.server, gen.fresh = server, true
+func (p *Pinned) newConnSet(server ID) (conns *connSet, err error) {
+	conns, err = p.connect(func(ctx context.Context) (*conn, error) { return p.dial(ctx, conns) })
+	if conns != nil {
+		conns.server, conns.fresh = server, true
 	}
-	return gen, err
+	return conns, err
 }
 
-// connect returns a generation whose connections come from dial. It dials none yet.
-func (p *Pinned) connect(dial func(context.Context) (*conn, error)) (*generation, error) {
+// connect returns a connSet whose connections come from dial. It dials none yet.
+func (p *Pinned) connect(dial func(context.Context) (*conn, error)) (*connSet, error) {
 	option := p.options.Redis
 	option.AlwaysPipelining = false // exclusive connections are faster without it; for shared ones, see callContext
 	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) {
@@ -45,68 +45,68 @@ func (p *Pinned) connect(dial func(context.Context) (*conn, error)) (*generation
 	if redis == nil {
 		return nil, err
 	}
-	return &generation{redis: redis, idle: background.NewSignal()}, nil
+	return &connSet{redis: redis, idle: background.NewSignal()}, nil
 }
 
-// pinTo sets the generation's server. The caller holds Pinned.mu.
-func (gen *generation) pinTo(server ID) { gen.server = server }
+// pinTo sets the connSet's server. The caller holds Pinned.mu.
+func (conns *connSet) pinTo(server ID) { conns.server = server }
 
-// admitted records that the generation has a connection. The caller holds Pinned.mu.
-func (gen *generation) admitted() { gen.fresh = false }
+// admitted records that the connSet has a connection. The caller holds Pinned.mu.
+func (conns *connSet) admitted() { conns.fresh = false }
 
 // retire makes acquire fail from now on.
-func (gen *generation) retire() { gen.isRetired.Store(true) }
+func (conns *connSet) retire() { conns.isRetired.Store(true) }
 
-// acquire counts a call. It reports false if the generation is retired.
-func (gen *generation) acquire() bool {
-	gen.calls.Add(1)
-	if gen.isRetired.Load() {
-		gen.release()
+// acquire counts a call. It reports false if the connSet is retired.
+func (conns *connSet) acquire() bool {
+	conns.calls.Add(1)
+	if conns.isRetired.Load() {
+		conns.release()
 		return false
 	}
 	return true
 }
 
-func (gen *generation) release() {
-	if gen.calls.Add(-1) == 0 && gen.isRetired.Load() {
-		gen.idle.Give()
+func (conns *connSet) release() {
+	if conns.calls.Add(-1) == 0 && conns.isRetired.Load() {
+		conns.idle.Give()
 	}
 }
 
-// drain closes the connections of a retired generation once they are no longer in use. They stay for as long as their
-// tenure lasts, and for at most timeout after its end.
-func (gen *generation) drain(t *tenure, timeout time.Duration) {
-	for gen.isBusy() && t.ended.Err() == nil {
-		_ = background.Wait(t.ended, gen.idle)
+// drain closes the connections of a retired connSet once they are no longer in use. They stay for as long as their
+// term lasts, and for at most timeout after its end.
+func (conns *connSet) drain(t *term, timeout time.Duration) {
+	for conns.isBusy() && t.ended.Err() == nil {
+		_ = background.Wait(t.ended, conns.idle)
 	}
 	if t.ended.Err() != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		for gen.isBusy() && ctx.Err() == nil {
-			_ = background.Wait(ctx, gen.idle)
+		for conns.isBusy() && ctx.Err() == nil {
+			_ = background.Wait(ctx, conns.idle)
 		}
-		gen.abort()
+		conns.abort()
 	}
-	gen.redis.Close() // a stream keeps its connection until it has been read
+	conns.redis.Close() // a stream keeps its connection until it has been read
 }
 
-func (gen *generation) isBusy() bool { return gen.calls.Load() > 0 }
+func (conns *connSet) isBusy() bool { return conns.calls.Load() > 0 }
 
 // abort closes the connections, even if they are in use.
-func (gen *generation) abort() {
-	if redis, ok := gen.redis.(*connector); ok {
+func (conns *connSet) abort() {
+	if redis, ok := conns.redis.(*connector); ok {
 		redis.abort()
 	}
 }
 
 // checkSlots returns an error for a command that was built before the client became a cluster client. Such a command
 // has neither a slot, nor the cluster client's mark for a command without keys.
-func (gen *generation) checkSlots(commands ...rueidis.Completed) error {
-	if !gen.cluster {
+func (conns *connSet) checkSlots(commands ...rueidis.Completed) error {
+	if !conns.cluster {
 		return nil
 	}
 	for i := range commands {
-		if slot := commands[i].Slot(); slot >= keyslot.Count && slot != gen.keyless {
+		if slot := commands[i].Slot(); slot >= keyslot.Count && slot != conns.keyless {
 			const format = "%.0wthe command was built before the cluster was known: build it anew"
 			return &DialError{fmt.Errorf(format, rueidis.ErrNoSlot)}
 		}

@@ -17,31 +17,31 @@ var ErrNoRunID = errors.New("the server does not tell its run ID")
 func (p *Pinned) Once(
 	ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed,
 ) rueidis.RedisResult {
-	gen := p.acquire()
-	defer gen.release()
-	run := p.runOf(gen)
+	conns := p.acquire()
+	defer conns.release()
+	run := p.runOf(conns)
 	if run == "" { // there may be no connection yet
-		if err := gen.redis.Do(ctx, gen.redis.B().Ping().Build()).Error(); err != nil {
+		if err := conns.redis.Do(ctx, conns.redis.B().Ping().Build()).Error(); err != nil {
 			return rueidis.NewErrorResult(err)
 		}
-		run = p.runOf(gen)
+		run = p.runOf(conns)
 		if run == "" {
 			return rueidis.NewErrorResult(ErrNoRunID)
 		}
 	}
-	result := gen.redis.Do(ctx, command(gen.redis.B(), run))
+	result := conns.redis.Do(ctx, command(conns.redis.B(), run))
 	if err := result.Error(); reply.IsFromReplica(err) {
-		p.onReadOnly(gen, err)
+		p.onReadOnly(conns, err)
 	}
 	return result
 }
 
-// runOf returns the run ID of a generation's server, or "" if it is unknown or the generation has no connection yet.
-func (p *Pinned) runOf(gen *generation) string {
+// runOf returns the run ID of a connSet's server, or "" if it is unknown or the connSet has no connection yet.
+func (p *Pinned) runOf(conns *connSet) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if gen.fresh {
+	if conns.fresh {
 		return ""
 	}
-	return gen.server.Run
+	return conns.server.Run
 }

@@ -50,8 +50,8 @@ type Pinned struct {
 	options  Options
 	client   Client
 	failFast Client
-	current  atomic.Pointer[generation]
-	tenure   atomic.Pointer[tenure]
+	current  atomic.Pointer[connSet]
+	term     atomic.Pointer[term]
 	retired  sync.WaitGroup
 
 	avoidsRole atomic.Bool // ROLE is refused or unsafe, so the role comes from HELLO
@@ -76,12 +76,12 @@ func New(options Options) (*Pinned, error) {
 	p := &Pinned{options: options}
 	p.client = Client{pinned: p, retryTimeout: options.Timeout}
 	p.failFast = Client{pinned: p, retryTimeout: min(options.Timeout, failFastTimeout)}
-	first, err := p.newGeneration(ID{})
+	first, err := p.newConnSet(ID{})
 	if err != nil {
 		return nil, err
 	}
 	p.current.Store(first)
-	p.tenure.Store(newTenure())
+	p.term.Store(newTerm())
 	return p, nil
 }
 
@@ -100,15 +100,15 @@ func (p *Pinned) hasAddress() bool { return p.options.Redis.InitAddress != nil }
 
 func (p *Pinned) address() string { return p.options.Redis.InitAddress[0] }
 
-// redis returns the client of the current generation. Commands use acquire instead.
+// redis returns the client of the current connSet. Commands use acquire instead.
 func (p *Pinned) redis() rueidis.Client { return p.current.Load().redis }
 
-// acquire returns the current generation. The caller must call its release.
-func (p *Pinned) acquire() *generation {
+// acquire returns the current connSet. The caller must call its release.
+func (p *Pinned) acquire() *connSet {
 	for {
-		gen := p.current.Load()
-		if gen.acquire() {
-			return gen
+		conns := p.current.Load()
+		if conns.acquire() {
+			return conns
 		}
 	}
 }
@@ -124,19 +124,19 @@ func (p *Pinned) RunID() string {
 // subscriptions. The caller holds mu.
 func (p *Pinned) moveOn(server ID) {
 	if !p.closed.Load() && p.hasAddress() {
-		p.rotate(server, p.endTenure())
+		p.rotate(server, p.endTerm())
 	}
 }
 
-// rotate starts a new generation, pinned to server or, for the zero ID, to the first primary that it reaches.
+// rotate starts a new connSet, pinned to server or, for the zero ID, to the first primary that it reaches.
 // The current one belongs to t. The caller holds mu.
-func (p *Pinned) rotate(server ID, t *tenure) {
+func (p *Pinned) rotate(server ID, t *term) {
 	before := p.current.Load()
 	unchanged := before.fresh && server == before.server
 	if p.closed.Load() || unchanged {
 		return
 	}
-	next, err := p.newGeneration(server)
+	next, err := p.newConnSet(server)
 	if err != nil {
 		return // cannot happen: New has accepted the same options
 	}
@@ -146,25 +146,25 @@ func (p *Pinned) rotate(server ID, t *tenure) {
 	}
 }
 
-// endTenure gives the subscriptions, and the calls on retired generations, Timeout to finish. It returns their tenure.
-func (p *Pinned) endTenure() (ended *tenure) {
-	ended = p.tenure.Swap(newTenure())
+// endTerm gives the subscriptions, and the calls on retired connSets, Timeout to finish. It returns their term.
+func (p *Pinned) endTerm() (ended *term) {
+	ended = p.term.Swap(newTerm())
 	if subscriptions := ended.close(); subscriptions != nil {
 		p.retire(subscriptions, ended)
 	}
 	return ended
 }
 
-// retire drains a generation in the background.
-func (p *Pinned) retire(gen *generation, t *tenure) {
-	gen.retire()
-	p.retired.Go(func() { gen.drain(t, p.options.Timeout) })
+// retire drains a connSet in the background.
+func (p *Pinned) retire(conns *connSet, t *term) {
+	conns.retire()
+	p.retired.Go(func() { conns.drain(t, p.options.Timeout) })
 }
 
-// onReadOnly handles a write that the server of a generation has refused.
-func (p *Pinned) onReadOnly(gen *generation, refusal error) {
+// onReadOnly handles a write that the server of a connSet has refused.
+func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	p.mu.Lock()
-	demoted := p.current.Load() == gen && !p.options.Replica
+	demoted := p.current.Load() == conns && !p.options.Replica
 	live := p.live.Load()
 	if demoted {
 		p.moveOn(ID{})
@@ -193,7 +193,7 @@ func (p *Pinned) Close() {
 	closed := p.closed.Swap(true)
 	p.mu.Unlock()
 	if !closed {
-		if subscriptions := p.tenure.Load().close(); subscriptions != nil {
+		if subscriptions := p.term.Load().close(); subscriptions != nil {
 			p.retired.Go(subscriptions.redis.Close)
 		}
 		p.redis().Close()
@@ -211,7 +211,7 @@ func (p *Pinned) CloseWithin(ctx context.Context) {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() {
 		p.current.Load().abort()
-		p.tenure.Load().abort()
+		p.term.Load().abort()
 	})
 	defer stop()
 	p.Close()

@@ -20,13 +20,13 @@ const (
 // Dial opens a connection to the pinned server, for a caller that speaks the protocol itself.
 // The connection is aborted when the server is replaced. The caller authenticates it, and closes it.
 func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
-	gen := p.current.Load()
-	c, err := p.dial(ctx, gen)
-	return gen.redis.(*connector).add(c, false, err)
+	conns := p.current.Load()
+	c, err := p.dial(ctx, conns)
+	return conns.redis.(*connector).add(c, false, err)
 }
 
-// dial opens a connection to the server of a generation. It dials again while the address leads to varying servers.
-func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
+// dial opens a connection to the server of a connSet. It dials again while the address leads to varying servers.
+func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
 	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
 	if p.closed.Load() {
@@ -39,30 +39,30 @@ func (p *Pinned) dial(caller context.Context, gen *generation) (*conn, error) {
 	for dials := 1; ; dials++ {
 		c, err := p.dialAndVerify(ctx)
 		if err != nil {
-			concernsServer := caller.Err() == nil && !gen.isRetired.Load()
+			concernsServer := caller.Err() == nil && !conns.isRetired.Load()
 			if concernsServer {
 				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), isRefusal(err))
 			}
 			return nil, &DialError{err}
 		}
-		refusal := p.admit(c, gen)
+		refusal := p.admit(c, conns)
 		if refusal == nil {
 			return c, nil
 		}
 		_ = c.Close()
 		rejected[c.server.Run]++
 		confirmed := rejected[c.server.Run] >= dialsToConfirm
-		if !confirmed && dials < maxDials && !gen.isRetired.Load() {
+		if !confirmed && dials < maxDials && !conns.isRetired.Load() {
 			continue
 		}
 		runIDsInvented := dials == maxDials && len(rejected) == maxDials && !p.options.Replica
 		if runIDsInvented {
-			changed := p.disableRunIDs(gen)
+			changed := p.disableRunIDs(conns)
 			if changed {
 				continue
 			}
 		}
-		p.onWrongServer(c.server, gen, refusal)
+		p.onWrongServer(c.server, conns, refusal)
 		return nil, &DialError{refusal}
 	}
 }
@@ -86,54 +86,54 @@ func (p *Pinned) dialAndVerify(ctx context.Context) (*conn, error) {
 
 // disableRunIDs is called when every connection has reported a different run ID, which indicates a proxy that invents
 // them. From then on only the role is known. It reports false if run IDs were already disabled.
-func (p *Pinned) disableRunIDs(gen *generation) bool {
+func (p *Pinned) disableRunIDs(conns *connSet) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
 		return false
 	}
 	p.ignoreRunIDs = true
-	server := gen.server
+	server := conns.server
 	server.Run = ""
-	gen.pinTo(server)
+	conns.pinTo(server)
 	return true
 }
 
-// admit accepts a connection for a generation, or returns why the connection is rejected.
-func (p *Pinned) admit(c *conn, gen *generation) error {
+// admit accepts a connection for a connSet, or returns why the connection is rejected.
+func (p *Pinned) admit(c *conn, conns *connSet) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
 		c.forgetRunID()
 	}
 	switch {
-	case gen.isRetired.Load():
+	case conns.isRetired.Load():
 		return ErrWrongServer
 	case c.server.Replica && !p.options.Replica:
 		return fmt.Errorf("%s: %w", p.address(), ErrNotPrimary)
-	case gen.server.Run != "" && !gen.server.Same(c.server):
-		tracked := ID{Run: gen.server.Run, Replica: p.options.Replica}
+	case conns.server.Run != "" && !conns.server.Same(c.server):
+		tracked := ID{Run: conns.server.Run, Replica: p.options.Replica}
 		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v",
 			p.address(), ErrWrongServer, c.server, tracked)
-	case !p.live.Load() && gen.server.Run == "":
-		gen.pinTo(c.server)
+	case !p.live.Load() && conns.server.Run == "":
+		conns.pinTo(c.server)
 	}
-	gen.admitted()
+	conns.admitted()
 	p.avoidUnsafeRole(c.server)
 	p.failure.clearError()
 	p.failure.endBackoff()
 	return nil
 }
 
-// onWrongServer handles an address that has repeatedly led to a server other than the generation's.
-func (p *Pinned) onWrongServer(server ID, gen *generation, refusal error) {
+// onWrongServer handles an address that has repeatedly led to a server other than the connSet's.
+func (p *Pinned) onWrongServer(server ID, conns *connSet, refusal error) {
 	p.mu.Lock()
-	if gen.isRetired.Load() {
+	if conns.isRetired.Load() {
 		p.mu.Unlock()
 		return
 	}
 	live := p.live.Load()
-	demoted := server.Replica && server.Same(gen.server)
+	demoted := server.Replica && server.Same(conns.server)
 	switch {
 	case demoted:
 		p.moveOn(ID{})

@@ -78,7 +78,7 @@ func (p *Pinned) Live() {
 	case current.fresh:
 		current.pinTo(server)
 	case server.Run == "" || current.server.Run == "": // it may be the same server
-		p.rotate(server, p.tenure.Load())
+		p.rotate(server, p.term.Load())
 	case !server.Same(current.server):
 		p.moveOn(server)
 	}

@@ -22,9 +22,9 @@ func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}
 // needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking
 // connection knows the role.
 // A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
-func (c *Client) needsRoleCheck(ctx context.Context, gen *generation, commands []rueidis.Completed) bool {
+func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []rueidis.Completed) bool {
 	p := c.pinned
-	if gen.cluster || p.options.Replica {
+	if conns.cluster || p.options.Replica {
 		return false
 	}
 	roleUnknown := p.hasAddress() && !p.live.Load()
@@ -44,10 +44,10 @@ func (p *Pinned) avoidUnsafeRole(server ID) {
 // sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
 // data. Its replies are dropped, so that the commands can be retried.
 func (p *Pinned) sendWithRoleCheck(
-	ctx context.Context, gen *generation, commands []rueidis.Completed,
+	ctx context.Context, conns *connSet, commands []rueidis.Completed,
 ) []rueidis.RedisResult {
 	mayBeUnsafe := !p.identified.Load() && !p.options.Redis.AlwaysRESP2 // a RESP2 proxy may not survive HELLO
-	b, avoidsRole := gen.redis.B(), mayBeUnsafe || p.avoidsRole.Load()
+	b, avoidsRole := conns.redis.B(), mayBeUnsafe || p.avoidsRole.Load()
 	all := make([]rueidis.Completed, 1, 1+len(commands))
 	if avoidsRole {
 		all[0] = b.Hello().Build()
@@ -57,14 +57,14 @@ func (p *Pinned) sendWithRoleCheck(
 	for _, command := range commands {
 		all = append(all, Rebuild(b, command.Commands(), FlagsOf(command)&(Blocking|UnblockOnCancel|ReadOnly)))
 	}
-	replies := gen.redis.DoMulti(ctx, all...)
+	replies := conns.redis.DoMulti(ctx, all...)
 	if reply.IsError(replies[0].Error()) && !avoidsRole {
 		p.avoidsRole.Store(true)
-		replies[0] = gen.redis.Do(ctx, b.Hello().Build())
+		replies[0] = conns.redis.Do(ctx, b.Hello().Build())
 	}
 	role, _ := replies[0].ToAny()
 	if reply.ParseRole(role).NotPrimary() { // a server that reports no role counts as a primary
-		p.onReadOnly(gen, ErrNotPrimary)
+		p.onReadOnly(conns, ErrNotPrimary)
 		return FailAll(&DialError{ErrNotPrimary}, len(commands))
 	}
 	return replies[1:]

@@ -7,39 +7,39 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A tenure lasts until the server is proven to be demoted or replaced. Without run IDs it can span several generations,
+// A term lasts until the server is proven to be demoted or replaced. Without run IDs it can span several connSets,
 // because a new tracking connection may have reached another server, or just the same one after a stall.
 //
-// Subscriptions belong to the tenure, so an UNSUBSCRIBE finds them in any generation. They have a connection of their
+// Subscriptions belong to the term, so an UNSUBSCRIBE finds them in any connSet. They have a connection of their
 // own, because a slow handler stops the reading of that connection, and the handler may wait for a reply itself.
-type tenure struct {
+type term struct {
 	ended context.Context
 	end   context.CancelFunc
 
 	mu            sync.Mutex
-	subscriptions *generation // nil until the first subscription
+	subscriptions *connSet // nil until the first subscription
 }
 
-func newTenure() *tenure {
-	t := new(tenure)
+func newTerm() *term {
+	t := new(term)
 	t.ended, t.end = context.WithCancel(context.Background())
 	return t
 }
 
 // acquireSubscriptions is acquire for the commands of Pub/Sub.
-func (p *Pinned) acquireSubscriptions() *generation {
+func (p *Pinned) acquireSubscriptions() *connSet {
 	for p.hasAddress() && !p.closed.Load() {
-		gen := p.subscriptionsOf(p.tenure.Load())
-		if gen != nil && gen.acquire() {
-			return gen
+		conns := p.subscriptionsOf(p.term.Load())
+		if conns != nil && conns.acquire() {
+			return conns
 		}
 	}
 	return p.acquire()
 }
 
-// subscriptionsOf returns the connections for the subscriptions of a tenure, or nil after its end.
-// The current generation decides which servers they may reach.
-func (p *Pinned) subscriptionsOf(t *tenure) *generation {
+// subscriptionsOf returns the connections for the subscriptions of a term, or nil after its end.
+// The current connSet decides which servers they may reach.
+func (p *Pinned) subscriptionsOf(t *term) *connSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.subscriptions == nil && t.ended.Err() == nil {
@@ -49,8 +49,8 @@ func (p *Pinned) subscriptionsOf(t *tenure) *generation {
 	return t.subscriptions
 }
 
-// close ends a tenure, and returns the connections of its subscriptions, or nil.
-func (t *tenure) close() *generation {
+// close ends a term, and returns the connections of its subscriptions, or nil.
+func (t *term) close() *connSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.end()
@@ -58,7 +58,7 @@ func (t *tenure) close() *generation {
 }
 
 // abort closes the connections of the subscriptions, even if they are in use.
-func (t *tenure) abort() {
+func (t *term) abort() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.subscriptions != nil {
