@@ -35,7 +35,7 @@ func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 	_, err = sender.Once(ctx, w.operation, func(ctx context.Context, redis rueidis.Client) (err error) {
 		batched := sender.BatchWrite(redis, w.bytes)
 		if batched == nil || r.Undelivered.Waiting.Load() > 0 {
-			ok, err = r.writeAside(ctx, w, sender.Isolating(sender.Batched(redis)))
+			ok, err = r.writeAsync(ctx, w, sender.Isolating(sender.Batched(redis)))
 			return err
 		}
 		ok, err = w.do(ctx, batched)
@@ -61,8 +61,8 @@ func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
 	return err
 }
 
-// writeAside sends the pending deletions and the command on another goroutine.
-func (r *Store) writeAside(ctx context.Context, w keyWrite, redis rueidis.Client) (ok bool, err error) {
+// writeAsync sends the pending deletions and the command on another goroutine.
+func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client) (ok bool, err error) {
 	type outcome struct {
 		ok  bool
 		err error
