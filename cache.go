@@ -118,7 +118,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 	}
 	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.absence = absenceOf(config.NotFound)
-	m.entry.Supply.Configured = config.loads() || role.generations
+	m.entry.LoaderInfo.Configured = config.loads() || role.generations
 	m.entry.Member, m.entry.Typed = m, m
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
@@ -145,7 +145,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
 			Check: check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
 			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
-			NoRedis: n.NoRedis, Pushes: &n.Pushes, Supply: &m.entry.Supply,
+			NoRedis: n.NoRedis, Pushes: &n.Pushes, LoaderInfo: &m.entry.LoaderInfo,
 			LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
 		}}
 		if config.RequestScoped {
@@ -265,7 +265,7 @@ func (m *member) noteKey(key string) {
 // The error cannot say it, because programs compare ErrNotFound with ==.
 func (m *member) noteMiss(key string, err error) {
 	m.noteKey(m.Keys.User(key))
-	if m.entry.Supply.HasLoader() || m.loaderNoted.Load() {
+	if m.entry.LoaderInfo.HasLoader() || m.loaderNoted.Load() {
 		return
 	}
 	hasFoundNothing := errors.Is(err, ErrNotFound) && m.Counts.RemoteHits.Load() == 0

@@ -126,7 +126,7 @@ func (c *Client) serves(mirrors node.MirrorHealth) bool {
 	if s := c.node.Servers.Uncovered(); s != nil {
 		all = append(slices.Clone(all), s)
 	}
-	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.Supply.HasLoader() })
+	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.LoaderInfo.HasLoader() })
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
 		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()
 		return failing || !loaded && !s.AnswersReads()

@@ -57,7 +57,7 @@ func (c *cache) get(
 // getItem reads one item. load is the loader of GetFunc, or nil.
 func (c *cache) getItem(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
 	if load != nil {
-		c.member.entry.Supply.NoteGetFunc()
+		c.member.entry.LoaderInfo.NoteGetFunc()
 	}
 	q := c.reads.Query(ctx, readOptions(options))
 	return c.reads.Get(ctx, c.reads.Look(key, q), q, load)

@@ -64,7 +64,7 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 		Restores: config.loads(), Embedded: n.Embedded != nil,
 	}
 	t := &tagged{index: index}
-	index.HasLoader = func() bool { return t.items.member.entry.Supply.HasLoader() }
+	index.HasLoader = func() bool { return t.items.member.entry.LoaderInfo.HasLoader() }
 	role := tagRole{items: t}
 	if !n.NoRedis {
 		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Capabilities().SeesOtherWriters, index
@@ -166,7 +166,7 @@ func (t *tagged) get(ctx context.Context, key string, options []ReadOption) (era
 
 func (t *tagged) getFunc(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
 	if load != nil { // also if the tags cannot be read
-		t.items.member.entry.Supply.NoteGetFunc()
+		t.items.member.entry.LoaderInfo.NoteGetFunc()
 	}
 	options = t.pinBypass(options)
 	place, err := t.index.LocateItem(ctx, key, t.reader(options, load != nil))

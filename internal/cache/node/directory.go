@@ -48,7 +48,7 @@ type Cache struct {
 	Member
 	Typed Typed // nil for the drop-in client
 
-	Supply          Supply
+	LoaderInfo      LoaderInfo
 	LagTTL, GoneTTL time.Duration // of the markers that a deletion leaves in Redis; 0 for none
 
 	// ItemKey turns a Redis key into the key that operators know. It is nil if they are the same.

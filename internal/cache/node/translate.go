@@ -31,7 +31,7 @@ func (l *listener) Translate(key string) {
 func (l *listener) isLoaded(key string) bool {
 	for c := range l.Caches.Holders(key) {
 		if c.Typed != nil {
-			return c.Supply.HasLoader() && !strings.Contains(key, l2.ReservedPrefix)
+			return c.LoaderInfo.HasLoader() && !strings.Contains(key, l2.ReservedPrefix)
 		}
 	}
 	return false

@@ -81,7 +81,7 @@ type Index struct {
 	Watermark func() localcache.Instant
 
 	HasLoader func() bool
-	Restores  bool // the cache has Load or LoadMany: see node.Supply
+	Restores  bool // the cache has Load or LoadMany: see node.LoaderInfo
 	LeaseTTL  time.Duration
 
 	changes atomic.Uint64 // that this node made and Generations does not count

@@ -25,7 +25,7 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 			return nil, err
 		}
 	}
-	if lock.Dirty && w.Supply.HasLoader() {
+	if lock.Dirty && w.LoaderInfo.HasLoader() {
 		failures, err := w.change(ctx, []string{key}, func(full []string) Failures { return one(w.delete(ctx, full[0])) },
 			func(ctx context.Context, full []string) error {
 				_ = w.Node.Announce(ctx, full) // the update reads Redis, so it need not wait for a pending announcement

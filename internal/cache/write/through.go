@@ -40,7 +40,7 @@ func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erase
 	if err == nil {
 		err = w.encodeSaved(key, value, s)
 	}
-	if uncommitted && w.Supply.HasLoader() {
+	if uncommitted && w.LoaderInfo.HasLoader() {
 		s.TTL = min(s.TTL, w.LeaseTTL) // a load then shows whether the transaction was committed
 	}
 	if err == nil && marker != "" {

@@ -100,8 +100,8 @@ func (w *Writer) tryUpdate(
 		var err error
 		swapped, err = w.swap(ctx, key, lock, old, value, &s)
 		conflict = !swapped && err == nil
-		leased = leased && reply.IsError(err)                 // otherwise the lease is gone, or l2 removes it
-		if reply.IsNetworkError(err) && w.Supply.Configured { // the next update could not load the item with GetFunc
+		leased = leased && reply.IsError(err)                     // otherwise the lease is gone, or l2 removes it
+		if reply.IsNetworkError(err) && w.LoaderInfo.Configured { // the next update could not load the item with GetFunc
 			w.Redis.QueueDelete(full[0])
 		}
 		return one(err)

@@ -77,7 +77,7 @@ type Writer struct {
 	Tombstones Tombstones
 	Node       Node
 	Pushes     *node.Pushes
-	Supply     *node.Supply
+	LoaderInfo *node.LoaderInfo
 
 	Check       func(key string) error                                                                            // whether the cache is open and can hold the key
 	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
@@ -213,7 +213,7 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
 		w.Node.Overwritten(full)
 		switch {
-		case !w.Supply.Configured: // Redis may hold the only copy
+		case !w.LoaderInfo.Configured: // Redis may hold the only copy
 		case err != nil: // the value may still arrive
 			w.Redis.QueueDelete(full)
 		default: // the value may have undone that caller's next write
@@ -241,14 +241,14 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 	}
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.PutMany(lasting, full, settings)
-		if !hasLeft() || w.Supply.Configured { // otherwise Redis may hold the only copies
+		if !hasLeft() || w.LoaderInfo.Configured { // otherwise Redis may hold the only copies
 			for i, err := range failures {
 				failures[i] = w.dropUnwritten(lasting, full[i], err)
 			}
 			w.deleteAfterBreak(lasting, full, failures)
 		}
 		if hasLeft() { // readers may have fetched the old values since
-			if w.Supply.Configured { // the values may have undone the caller's next write
+			if w.LoaderInfo.Configured { // the values may have undone the caller's next write
 				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // it is queued after a failure
 			}
 			w.Node.Overwritten(full...)
@@ -265,7 +265,7 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
 	const consequence = "the value may not be stored"
 	switch {
-	case cause == nil || !w.Supply.HasLoader():
+	case cause == nil || !w.LoaderInfo.HasLoader():
 		return node.Outage(ctx, cause, consequence)
 	case !reply.IsNetworkError(cause):
 		return errs.Join(node.Outage(ctx, cause, consequence), w.delete(ctx, full))

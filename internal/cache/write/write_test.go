@@ -100,7 +100,7 @@ func (f *fake) writer() *Writer {
 			Marshal:   func(value erased.Value) ([]byte, error) { return []byte(erased.As[string](value)), nil },
 			Unmarshal: func(data []byte) (erased.Value, error) { return text(string(data)), nil },
 		},
-		Redis: f, Leases: f, Tombstones: f, Node: f, Supply: &node.Supply{Configured: true}, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
+		Redis: f, Leases: f, Tombstones: f, Node: f, LoaderInfo: &node.LoaderInfo{Configured: true}, LeaseTTL: time.Minute, RemoteTimeout: time.Second,
 		Check: keycodec.Space{}.Check, TraceParent: func(context.Context) string { return "" }, Storing: func(string, time.Duration) {},
 		Read: func(context.Context, string) (erased.Value, bool, l2.Reply, error) {
 			return text("old"), true, l2.Reply{State: f.held}, f.step("read")
@@ -114,7 +114,7 @@ func TestTheStepsOfAWrite(t *testing.T) {
 		return w.Set(ctx, "k", text("v"), 0)
 	}
 	setOnlyCopy := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
-		w.Supply.Configured = false
+		w.LoaderInfo.Configured = false
 		return set(ctx, w, f)
 	}
 	setNoStore := func(ctx context.Context, w *Writer, f *fake) (Failures, error) {
@@ -193,7 +193,7 @@ func TestAWriteGoesOnWithoutItsCaller(t *testing.T) {
 		cancel()
 		f := fake{fails: map[string]error{"put": context.Canceled}}
 		w := f.writer()
-		w.Supply.Configured = c.hasLoader
+		w.LoaderInfo.Configured = c.hasLoader
 		if failures, _ := w.Set(ctx, "k", text("v"), 0); !errors.Is(errors.Join(failures...), context.Canceled) {
 			t.Fatalf("%s: got %v, want context.Canceled", name, failures)
 		}
