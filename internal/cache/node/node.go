@@ -214,7 +214,7 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 		config.Bus.UseTelemetry(n.Telemetry)
 	}
 	link := peers.Config{
-		Settings: n.Settings, Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, News: (*listener)(n),
+		Settings: n.Settings, Bus: config.Bus, Topic: config.BusTopic, Servers: n.Servers, Handler: (*listener)(n),
 		Embedded: n.Embedded,
 	}
 	link.Spawn = func(do func(context.Context)) { n.spawn(context.Background(), nil, do) }

@@ -42,8 +42,8 @@ func (l *Link) askBypasses() {
 
 // answerBypasses tells the known settings, if there are any.
 func (l *Link) answerBypasses() {
-	if len(l.News.Bypasses()) > 0 {
-		l.later(&l.answer, func(ctx context.Context) error { return l.TellBypasses(ctx, l.News.Bypasses()) })
+	if len(l.Handler.Bypasses()) > 0 {
+		l.later(&l.answer, func(ctx context.Context) error { return l.TellBypasses(ctx, l.Handler.Bypasses()) })
 	}
 }
 

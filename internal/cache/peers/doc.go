@@ -1,5 +1,5 @@
 // Package peers implements the messages between nodes on a bus: written keys and bypass settings. Without Redis, or with RequireBus,
-// these messages keep L1 coherent. Otherwise they serve the nodes whose server sends no invalidations. Incoming messages go up through [News].
+// these messages keep L1 coherent. Otherwise they serve the nodes whose server sends no invalidations. Incoming messages go up through [Handler].
 // Nodes with and without Redis may share a bus: see mixed.go.
 //
 // The code relies on three rules:

@@ -78,7 +78,7 @@ func (l *Link) BusClosed() bool { return errors.Is(l.Status().LastError, broadca
 // forget drops all that rests on messages. Without Redis that includes fail-safe's values: no deletion marker could void them later.
 func (l *Link) forget() {
 	if l.Source {
-		l.News.ForgetAll(servers.FlushGap)
+		l.Handler.ForgetAll(servers.FlushGap)
 	} else {
 		l.Servers.FlushDegraded()
 	}

@@ -38,7 +38,7 @@ type Config struct {
 	Bus     *broadcast.Bus
 	Topic   string
 	Servers *servers.Pool
-	News    News
+	Handler Handler
 	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for, unless the node is closed
 
 	Source  bool // the link is the source of invalidations; otherwise it serves degraded nodes
@@ -50,8 +50,8 @@ type Config struct {
 	StaleLimit time.Duration // of ServeStale for a source without a watermark, or 0
 }
 
-// News passes the messages of other nodes to the caches. Message handlers call its methods, so none may wait for the bus.
-type News interface {
+// Handler passes the messages of other nodes to the caches. Message handlers call its methods, so none may wait for the bus.
+type Handler interface {
 	Announced(key string)              // another node has written the key
 	ForgetAll(why servers.FlushReason) // flushes L1
 	Adopt(bypasses map[string]Bypass)  // applies the settings that are newer than the known ones
@@ -141,20 +141,20 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 		keys, err := decodeKeys(m.Payload)
 		for _, key := range keys {
 			if translates {
-				l.News.Translate(key)
+				l.Handler.Translate(key)
 			}
-			l.News.Announced(key)
+			l.Handler.Announced(key)
 		}
 		return err == nil
 	case announcementEverything:
 		l.noteWrite(m)
-		l.News.ForgetAll(servers.FlushManual)
+		l.Handler.ForgetAll(servers.FlushManual)
 	case announcementBypass:
 		var settings map[string]Bypass
 		if json.Unmarshal(m.Payload, &settings) != nil {
 			return false
 		}
-		l.News.Adopt(settings)
+		l.Handler.Adopt(settings)
 	case announcementAskBypass:
 		l.answerBypasses()
 	default:

@@ -10,7 +10,7 @@ import (
 
 // While a fleet gains or loses Redis, some of its nodes have Redis and others have none. A write of a node without
 // Redis leaves the old value there. So each message says whether its sender has Redis, and a receiver of the other kind
-// translates its keys: see News. A flush and a gap name no keys, so they delete nothing in Redis.
+// translates its keys: see Handler. A flush and a gap name no keys, so they delete nothing in Redis.
 //
 // No other process reads an embedded store. So its node says that it has no Redis, and translates the keys of all others.
 //
