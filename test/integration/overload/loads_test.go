@@ -181,7 +181,7 @@ func TestDeadNodesLeaseFailsNoRead(t *testing.T) {
 }
 
 // Each read with Fresh has its own flight.
-func TestSecondLoadsThatQueueShareOneQuery(t *testing.T) {
+func TestHedgedLoadsThatQueueShareOneQuery(t *testing.T) {
 	for name, result := range map[string]error{"value": nil, "absence": nearcache.ErrNotFound, "failure": io.EOF} {
 		RunVirtual(t, name, func(t *testing.T) {
 			db, slow, server := &source{took: 100 * time.Millisecond}, &source{took: 600 * time.Millisecond}, StartMemory(t)

@@ -112,7 +112,7 @@ func TestReaderWaitsOnlyBehindABatchOfItsOwnSize(t *testing.T) {
 }
 
 // The lease of an older release names no holder, so its slow load looks like a dead one.
-func TestFailedSecondLoadLeavesTheFirstOne(t *testing.T) {
+func TestFailedHedgedLoadLeavesTheFirstOne(t *testing.T) {
 	for name, scoped := range map[string]bool{"shared": false, "RequestScoped": true} {
 		RunVirtual(t, name, func(t *testing.T) {
 			var queries atomic.Int64
@@ -141,7 +141,7 @@ func TestFailedSecondLoadLeavesTheFirstOne(t *testing.T) {
 	}
 }
 
-func TestFetchGoesOnBesideASecondLoad(t *testing.T) {
+func TestFetchGoesOnBesideAHedgedLoad(t *testing.T) {
 	for name, failure := range map[string]error{"slow load": nil, "failed load": io.EOF} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
@@ -162,7 +162,7 @@ func TestFetchGoesOnBesideASecondLoad(t *testing.T) {
 }
 
 // Earlier loads say nothing about the next item. If that is slow too, its second load is wasted.
-func TestSlowLoadPreventsNoSecondLoad(t *testing.T) {
+func TestSlowLoadPreventsNoHedgedLoad(t *testing.T) {
 	for _, test := range []struct{ took, pause time.Duration }{{100 * ms, 2 * time.Second}, {600 * ms, 900 * ms}} {
 		RunVirtual(t, test.took.String(), func(t *testing.T) {
 			db, server := &source{took: 600 * ms}, StartMemory(t)
