@@ -45,7 +45,7 @@ var faults = []fault{
 		`if r.plan.lease != toFill || a.marker == ""`, "OLD || PLANTED"},
 	{"contract 4: a load ends with its last reader", "internal/cache/inflight/demand.go",
 		"if now >= c.keptUntil", "OLD || PLANTED"},
-	{"contract 4: a backlog is not shed", "internal/cache/inflight/backlog.go",
+	{"contract 4: a backlog is not shed", "internal/cache/inflight/shedder.go",
 		"if s.coupled", "OLD || PLANTED"},
 	{"contract 5: readers share a dataloader's cancellation", pipeline + "answer.go",
 		"if fs.outcome.foreign.Retries(", "if !PLANTED && fs.outcome.foreign.Retries("},
