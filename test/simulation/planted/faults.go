@@ -43,7 +43,7 @@ var faults = []fault{
 		"s.hedge != nil && (r.succeeded(s.hedge) || PLANTED && r.flights.Done(s.hedge) == nil)"},
 	{"contract 3: a reader waits for a slow store", pipeline + "store.go",
 		`if r.plan.lease != toFill || a.marker == ""`, "OLD || PLANTED"},
-	{"contract 4: a load ends with its last reader", "internal/cache/inflight/demand.go",
+	{"contract 4: a load ends with its last reader", "internal/cache/inflight/reader_counts.go",
 		"if now >= c.keptUntil", "OLD || PLANTED"},
 	{"contract 4: a backlog is not shed", "internal/cache/inflight/shedder.go",
 		"if s.coupled", "OLD || PLANTED"},
