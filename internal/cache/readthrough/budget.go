@@ -18,7 +18,7 @@ type budget struct {
 	// lastMoment is the latest fallBack that still meets the caller's deadline.
 	lastMoment localcache.Instant
 
-	// hedge is when the read next considers a hedged load: see second.go.
+	// hedge is when the read next considers a hedged load: see hedge.go.
 	hedge localcache.Instant
 
 	// half is when the read has used half its time. From then on, it considers a hedged load after each interval.

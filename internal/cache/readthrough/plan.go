@@ -165,7 +165,7 @@ type plan struct {
 	// shared means that the read joins other readers' flights and they join its own. Its loads then outlive its caller.
 	shared bool
 
-	// hedged means that the loads run beside the flights of another plan: see second.go.
+	// hedged means that the loads run beside the flights of another plan: see hedge.go.
 	hedged bool
 
 	// foreground means that a user asked for the value. The read is counted, and backs off after a failed load.

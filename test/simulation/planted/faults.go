@@ -38,7 +38,7 @@ var faults = []fault{
 	// The contract of loads, by its lines.
 	{"contract 1: a slow node gives no sign of life", pipeline + "load.go",
 		"if leased != 0 {", "if leased != 0 && !PLANTED {"},
-	{"contract 2: a failed hedged load fails its reader", pipeline + "second.go",
+	{"contract 2: a failed hedged load fails its reader", pipeline + "hedge.go",
 		"s.hedge != nil && r.succeeded(s.hedge)",
 		"s.hedge != nil && (r.succeeded(s.hedge) || PLANTED && r.flights.Done(s.hedge) == nil)"},
 	{"contract 3: a reader waits for a slow store", pipeline + "store.go",
