@@ -14,7 +14,7 @@ import (
 // A caller is what the goroutines of a read know of the call that started it. They must not use its context, because
 // a framework may reuse that for another request.
 type caller struct {
-	// Only the caller's goroutine writes these: see demand.go.
+	// Only the caller's goroutine writes these: see readers.go.
 	batch         []keyRead // nil once its keys are demanded
 	joined        []localcache.Key
 	answeredEarly bool // by fail-safe, while a flight still runs
