@@ -18,24 +18,25 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// Bus sends messages to every node and receives theirs. Make one with [New]. All methods may be called from any goroutine,
-// handlers included, except [Bus.Close].
+// A Bus sends messages to every node and receives theirs. Create it with [New]. Any goroutine may call its methods. A
+// handler may call all of them except [Bus.Close].
 type Bus struct {
 	options      Options
 	capabilities Capabilities
-	fencer       Fencer // nil if the transport is none
+	fencer       Fencer // nil if the transport is not a Fencer
 	epoch        uint64
 	counters     counters
 	outbox       outbox
 	broker       telemetry.Server
 	telemetry    atomic.Pointer[telemetry.Telemetry]
-	ownTelemetry *telemetry.Telemetry // nil with Options.Telemetry
+	ownTelemetry *telemetry.Telemetry // created by New; nil if Options.Telemetry is set
 
-	// sending ends when the bus gives up what is in the outbox; running are the goroutines that work on it.
+	// sending is canceled when Close abandons the messages that are still in the send queue. running counts the
+	// goroutines that send.
 	sending     context.Context
 	stopSending context.CancelFunc
 	running     sync.WaitGroup
-	// beating ends when heartbeats stop.
+	// beating is canceled when Close stops the heartbeats.
 	beating     context.Context
 	stopBeating context.CancelFunc
 
@@ -53,7 +54,8 @@ type Bus struct {
 
 var lastEpoch atomic.Uint64
 
-// newEpoch returns a number that no earlier bus of the process, and practically none of another process, has had.
+// newEpoch returns a number that identifies a new bus. It is the time in nanoseconds, so it is unique in this process,
+// and almost certainly across processes.
 func newEpoch() uint64 {
 	for {
 		last := lastEpoch.Load()
@@ -64,8 +66,8 @@ func newEpoch() uint64 {
 	}
 }
 
-// New makes a bus on a transport. It does no I/O: the first Subscribe and the first Publish of a topic do. End it with
-// [Bus.Close].
+// New creates a bus on a transport. It does no I/O: the first Subscribe or Publish on a topic does. Release the bus
+// with [Bus.Close].
 func New(options Options) (*Bus, error) {
 	_, fences := options.Transport.(Fencer) // before the transport is wrapped
 	options, err := options.validate()
@@ -95,7 +97,8 @@ func New(options Options) (*Bus, error) {
 	return b, nil
 }
 
-// UseTelemetry makes a bus without Options.Telemetry record with t, which the caller closes. nearcache.Open calls it.
+// UseTelemetry makes the bus record its spans and metrics with t, unless Options.Telemetry is set. The caller closes t.
+// nearcache.Open calls UseTelemetry to share the client's telemetry.
 func (b *Bus) UseTelemetry(t *telemetry.Telemetry) {
 	b.telemetry.Store(cmp.Or(b.options.Telemetry, t, b.ownTelemetry))
 }
@@ -107,7 +110,7 @@ func (b *Bus) Origin() string { return b.options.Origin }
 // sequence number.
 func (b *Bus) Epoch() uint64 { return b.epoch }
 
-// frameLimit is the size of the largest frame that can be sent now.
+// frameLimit returns the size of the largest frame: Options.MaxFrameBytes, or a lower limit learned from the broker.
 func (b *Bus) frameLimit(topic string) int {
 	limit := b.options.MaxFrameBytes
 	if l, ok := b.options.Transport.(Limiter); ok {
@@ -135,11 +138,13 @@ func (b *Bus) Live(topic string) bool {
 	return !ok || !r.(*receiver).isDown()
 }
 
-// SendError returns why the broker did not accept the last frame on a topic, heartbeats included. It is nil if the
-// broker did, or if the frame was only too large. It wraps [ErrRejected] for a missing permission. It does no I/O.
+// SendError returns why the broker did not accept the last frame on a topic, heartbeats included. It returns nil if the
+// broker accepted the frame, or if the frame was only too large. The error wraps [ErrRejected] for a missing
+// permission. SendError does no I/O.
 //
-// A broker that refuses messages may still answer fences, so a watermark then hides what publishers could not send.
-// A subscriber that never publishes notices with its next heartbeat, which comes within 16 times Options.Heartbeat.
+// A broker that refuses messages may still answer fences. A fence then succeeds although publishers cannot send their
+// messages, so check SendError too. A subscriber that never publishes notices the refusal with its next heartbeat,
+// within 16 times Options.Heartbeat.
 func (b *Bus) SendError(topic string) error {
 	if l, ok := b.lanes.Load(topic); ok {
 		if err := l.(*lane).sendErr.Load(); err != nil {
@@ -153,14 +158,14 @@ func (b *Bus) SendError(topic string) error {
 func (b *Bus) Capabilities() Capabilities { return b.capabilities }
 
 // Publish sends a message to every subscriber of its topic, and returns when the broker has accepted it. While the
-// broker is unavailable, the message waits in the outbox and is retried, until ctx or Options.OutboxTimeout ends. The
-// caller may reuse the payload and the headers afterwards.
+// broker is unavailable, the message waits in the send queue and is retried, until ctx ends or Options.OutboxTimeout
+// has passed. The caller may reuse the payload and the headers afterwards.
 //
-// If ctx ends while the message is being sent, Publish returns and the bus goes on sending it. So subscribers see no
-// gap.
+// If ctx ends while the message is being sent, Publish returns and the bus keeps sending the message, so that
+// subscribers see no gap.
 //
-// The messages of one goroutine arrive in the order of publishing. Concurrent messages on a topic arrive in the order
-// in which the bus took them, and share frames.
+// The messages of one goroutine arrive in the order of publishing. Concurrent messages on a topic are batched into
+// frames, and arrive in the order in which the bus queued them.
 //
 // A topic without a subscription stops its heartbeats about a minute (63 times Options.Heartbeat) after its last
 // message. The bus keeps up to 1 KiB for each topic until Close, so put user IDs in the payload, not in the topic.
@@ -179,13 +184,13 @@ func (b *Bus) Publish(ctx context.Context, m Message) error {
 	return err
 }
 
-// Enqueue leaves a message in the outbox and returns without waiting for the broker. It never blocks. Use it to send
-// many messages from one goroutine, since they are packed into few frames.
+// Enqueue adds a message to the send queue and returns without waiting for the broker. It never blocks. Use it to send
+// many messages from one goroutine, because queued messages are batched into few frames.
 //
-// A message that cannot be sent within Options.OutboxTimeout is dropped. The bus logs that and counts it in [Stats].
-// [Bus.Flush] returns an error, and subscribers get a gap.
+// A message that cannot be sent within Options.OutboxTimeout is dropped. The bus logs the drop and counts it in
+// [Stats]. [Bus.Flush] returns an error, and subscribers get a gap.
 //
-// If the message was not taken, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
+// If the message was not queued, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
 func (b *Bus) Enqueue(ctx context.Context, m Message) error {
 	_, span, l, err := b.prepare(ctx, &m)
 	if err == nil {
@@ -199,13 +204,15 @@ func (b *Bus) Enqueue(ctx context.Context, m Message) error {
 	return nil
 }
 
-// prepare starts the span of a message, completes and checks the message, and finds its lane.
+// prepare starts the publish span, validates the message, and adds its time and trace headers. It returns the lane that
+// sends the message's topic.
 func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span telemetry.Publish, l *lane, err error) {
 	if known, ok := b.lanes.Load(m.Topic); ok {
 		l = known.(*lane)
 		m.Topic = l.topic
 	} else {
-		m.Topic = strings.Clone(m.Topic) // the lane and the telemetry keep it, and the caller may reuse its memory
+		// The lane and the telemetry retain the topic, but the caller may reuse the string's memory.
+		m.Topic = strings.Clone(m.Topic)
 	}
 	ctx, span = b.telemetry.Load().StartPublish(ctx, b.destination(m.Topic), 1)
 	span.SetServer(b.broker)
@@ -224,7 +231,8 @@ func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span 
 	return ctx, span, l, err
 }
 
-// endSpan records the outcome of a message. Only an accepted message has an ID: the number of another may be used again.
+// endSpan ends the publish span of a message. It records the message's ID only on success, because the sequence number
+// of a failed message may be reused.
 func (b *Bus) endSpan(span telemetry.Publish, seq uint64, size int, err error) {
 	if err == nil && span.Recording() {
 		span.SetMessage(Message{Origin: b.options.Origin, Epoch: b.epoch, Seq: seq}.ID(), size)
@@ -232,8 +240,8 @@ func (b *Bus) endSpan(span telemetry.Publish, seq uint64, size int, err error) {
 	span.End(err)
 }
 
-// Flush waits until every message that was enqueued before the call has left the outbox. It returns an error if ctx ends first,
-// or if some messages could not be delivered since the last Flush.
+// Flush waits until every message that was enqueued before the call has been sent or dropped. It returns an error if
+// ctx ends first, or if an enqueued message was dropped since the last Flush.
 func (b *Bus) Flush(ctx context.Context) error {
 	var marks []<-chan error
 	for _, l := range b.lanes.Range {
@@ -265,7 +273,7 @@ func (b *Bus) Subscribe(
 	if handler.Message == nil {
 		return nil, fmt.Errorf("broadcast: Handler.Message is nil: a subscription needs a function that takes messages")
 	}
-	topic = strings.Clone(topic) // the caller may reuse its memory
+	topic = strings.Clone(topic) // the topic is retained, but the caller may reuse the string's memory
 	l, err := b.lane(topic)
 	if err != nil || b.isClosing() {
 		return nil, ErrClosed
@@ -296,19 +304,18 @@ func (b *Bus) isClosing() bool {
 	return b.closing
 }
 
-// forget takes a subscription that has ended off the books.
+// forget removes an ended subscription from the set that Bus.Close has to close.
 func (b *Bus) forget(s *Subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.subscriptions, s)
 }
 
-// Close sends the outbox, tells the other nodes that this one leaves, ends every subscription and closes the transport.
-// It returns when no handler or other goroutine of the bus is running, so a handler must not call it. Later calls wait
-// for the first.
+// Close sends the queued messages, tells the other nodes that this node is leaving, ends every subscription and closes
+// the transport. It returns when no handler or other goroutine of the bus is running, so a handler must not call it.
+// Later calls wait for the first call.
 //
-// If ctx ends first, the messages in the outbox fail with [ErrUndelivered], and the error of Close names the unfinished
-// work.
+// If ctx ends first, the queued messages fail with [ErrUndelivered], and the error of Close names the unfinished work.
 func (b *Bus) Close(ctx context.Context) error {
 	b.mu.Lock()
 	first := !b.closing
@@ -338,18 +345,18 @@ func (b *Bus) Close(ctx context.Context) error {
 	return b.closeErr
 }
 
-// awaitRest waits until nothing is being sent any longer. The transport is closed, so that is soon.
+// awaitRest waits until all sending goroutines have ended. The transport is already closed, so they end soon.
 func (b *Bus) awaitRest(ctx context.Context, lanes []*lane) error {
 	return plumbing.Within(ctx, "broadcast: a frame is still being sent", func() {
 		for _, l := range lanes {
 			<-l.quiet
 		}
-		b.running.Wait() // only a lane that is not quiet starts more
+		b.running.Wait() // safe: all lanes are closed and idle, so none can start another goroutine
 	})
 }
 
 func (b *Bus) closeLanes() []*lane {
-	// With closing set no new lane can be made.
+	// b.closing is already set, so no lane is created during this loop.
 	var lanes []*lane
 	for _, l := range b.lanes.Range {
 		l.(*lane).close()
@@ -358,7 +365,8 @@ func (b *Bus) closeLanes() []*lane {
 	return lanes
 }
 
-// goodbyeTimeout bounds the goodbye to the other nodes, which saves them a gap and no more.
+// goodbyeTimeout limits how long Close tries to tell the other nodes that this node is leaving. It is short, because a
+// lost goodbye only costs those nodes a gap.
 const goodbyeTimeout = time.Second
 
 func (b *Bus) sayGoodbye(ctx context.Context, lanes []*lane) {
@@ -367,7 +375,7 @@ func (b *Bus) sayGoodbye(ctx context.Context, lanes []*lane) {
 	var group sync.WaitGroup
 	for _, l := range lanes {
 		group.Go(func() {
-			if background.Wait(ctx, l.quiet) == nil { // the goodbye must be the last frame
+			if background.Wait(ctx, l.quiet) == nil { // the goodbye must be the topic's last frame
 				l.sendHeartbeat(ctx, true)
 			}
 		})
@@ -375,7 +383,7 @@ func (b *Bus) sayGoodbye(ctx context.Context, lanes []*lane) {
 	group.Wait()
 }
 
-// lane finds or makes the outgoing side of a topic.
+// lane returns the sending side of a topic, and creates it on first use.
 func (b *Bus) lane(topic string) (*lane, error) {
 	if l, ok := b.lanes.Load(topic); ok {
 		return l.(*lane), nil
@@ -398,7 +406,7 @@ func (b *Bus) receiver(topic string) *receiver {
 	return r.(*receiver)
 }
 
-// loopBack delivers a frame to this bus's own subscriptions, on a transport that does not.
+// loopBack delivers a sent frame to this bus's own subscriptions, unless the transport echoes frames to their sender.
 func (b *Bus) loopBack(frame Frame) {
 	if b.capabilities.Echo {
 		return

@@ -8,7 +8,8 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
 )
 
-// The envelope. All integers are unsigned varints unless a width is given; widths are little-endian.
+// The wire format of a frame. Integers are unsigned varints, unless a width in bits follows the colon. Fixed-width
+// integers are little-endian.
 //
 //	frame     = "nc" version:8 kind:8 origin epoch:64 topic body [trailer] checksum:32
 //	data      = first count { size record }          kind 1; record i has the sequence number first+i
@@ -17,15 +18,15 @@ import (
 //	trailer   = quiet database                       see [frame]; quiet in microseconds; older nodes omit and ignore it
 //	string    = size bytes
 //
-// The checksum is CRC-32C over everything before it. A change that older nodes would misread raises the version; they
-// then count the frame as from the future and report a gap, instead of guessing.
+// The checksum is CRC-32C over all bytes before it. Raise the version for any change that older nodes would misread.
+// Older nodes then count the frame in Refused.Future and report a gap.
 const (
 	envelopeVersion = 1
 
 	kindData      = 1
 	kindHeartbeat = 2
 
-	frameStart    = 4 // magic, version, kind
+	frameStart    = 4 // bytes of the magic "nc", the version and the kind
 	checksumBytes = 4
 	minFrame      = frameStart + 1 + 8 + 1 + checksumBytes
 
@@ -37,7 +38,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frameLead encodes what every frame of one kind, origin, epoch and topic begins with.
+// frameLead encodes the header that all frames of one kind, origin, epoch and topic share.
 func frameLead(kind byte, origin string, epoch uint64, topic string) []byte {
 	lead := make([]byte, 0, frameStart+len(origin)+len(topic)+2*binary.MaxVarintLen16+8)
 	lead = append(lead, 'n', 'c', envelopeVersion, kind)
@@ -51,7 +52,7 @@ func seal(frame []byte) []byte {
 	return binary.LittleEndian.AppendUint32(frame, crc32.Checksum(frame, castagnoli))
 }
 
-// validateMessage checks the limits of the fields that the publisher filled.
+// validateMessage checks the fields that the publisher sets against their size limits.
 func validateMessage(m *Message) error {
 	if m.Topic == "" || len(m.Topic) > maxName {
 		return invalid("Topic is %d bytes long: 1 to %d are allowed", len(m.Topic), maxName)
@@ -73,7 +74,8 @@ func validateMessage(m *Message) error {
 	return nil
 }
 
-// appendRecord encodes what a message carries besides what its frame says.
+// appendRecord encodes a message as a record. It omits the origin, epoch, topic and sequence number, which the frame
+// carries.
 func appendRecord(b []byte, m *Message) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Time.UnixNano()))
 	b = binary.AppendUvarint(b, uint64(m.Version))
@@ -96,46 +98,47 @@ func appendSizedRecord(frame, record []byte) []byte {
 	return append(binary.AppendUvarint(frame, uint64(len(record))), record...)
 }
 
-// maxRecordLead bounds what a record without headers has before its payload.
+// maxRecordLead is the most bytes that precede the payload in an encoded message without headers.
 const maxRecordLead = 8 + binary.MaxVarintLen16 + binary.MaxVarintLen16 + maxName + 1
 
-// frameOverhead is how many bytes a data frame needs at most besides its records. The body's two numbers and the trailer share 20.
+// frameOverhead returns the most bytes that a data frame needs besides its records. It allows 20 bytes in total for the
+// first sequence number, the record count and the trailer.
 func frameOverhead(lead []byte) int {
 	return len(lead) + 2*binary.MaxVarintLen64 + checksumBytes
 }
 
-// recordOverhead bounds the size that precedes a record.
+// recordOverhead is the maximum size of a record's length prefix.
 const recordOverhead = binary.MaxVarintLen32
 
-// frame is a decoded envelope. Its slices alias the bytes it was parsed from.
+// A frame is a decoded frame. Its slices alias the bytes that it was parsed from.
 type frame struct {
 	kind   byte
 	origin []byte
 	epoch  uint64
 	topic  []byte
 
-	first   uint64 // data: number of the first record
-	count   int    // data: number of records
-	records []byte // data: the records, sized
+	first   uint64 // data frame: sequence number of the first record
+	count   int    // data frame: number of records
+	records []byte // data frame: the unread records, each with its length prefix
 
-	last     uint64        // heartbeat: highest number published
-	interval time.Duration // heartbeat: when the next is due at the latest
-	flags    byte          // heartbeat
+	last     uint64        // heartbeat: the highest sequence number published
+	interval time.Duration // heartbeat: the longest time until the next heartbeat
+	flags    byte          // heartbeat: the flag constants, and the heartbeat's serial number
 
-	quiet    time.Duration // how old the origin's earlier messages were, at least, when it made the frame
-	database uint64        // see Capabilities.database
+	quiet    time.Duration // minimum age of the publisher's earlier messages when it encoded this frame
+	database uint64        // the publisher's Redis database plus 1, or 0 for any: see Capabilities.database
 }
 
 const (
-	flagListening = 1 << iota // the origin has a subscription on the topic
-	flagLeaving               // the origin has closed: this is its last frame
-	flagResting               // the origin does not use the topic: no heartbeat follows until it does again
+	flagListening = 1 << iota // the publisher also subscribes to the topic
+	flagLeaving               // the publisher is closing its bus, and this is its last frame
+	flagResting               // the publisher stops its heartbeats until it uses the topic again
 
-	beatShift = 4 // the upper bits of the flags number the heartbeats: see nextBeat
+	beatShift = 4 // the upper four bits of the flags hold the heartbeat's serial number: see nextBeat
 )
 
-// parseFrame decodes everything but the records, which [frame.next] yields. It refuses what is foreign, truncated, of a
-// newer version or corrupted, each with an error of its own.
+// parseFrame decodes a frame except for its records, which [frame.next] returns. It has separate errors for data of
+// another program, a truncated frame, a newer version and a corrupted frame.
 func parseFrame(data []byte) (frame, error) {
 	var f frame
 	if len(data) < 2 || data[0] != 'n' || data[1] != 'c' {
@@ -144,7 +147,7 @@ func parseFrame(data []byte) (frame, error) {
 	if len(data) < minFrame {
 		return f, errTruncated
 	}
-	// The version is looked at before the checksum: a later version may place it elsewhere.
+	// Check the version first, because a later version may put the checksum elsewhere.
 	if data[2] != envelopeVersion {
 		return f, errFuture
 	}
@@ -182,7 +185,7 @@ func parseFrame(data []byte) (frame, error) {
 	return f, nil
 }
 
-// next cuts the next record off the frame.
+// next removes and returns the frame's next record.
 func (f *frame) next() ([]byte, error) {
 	r := wire.Reader{Rest: f.records}
 	record := r.Bytes(len(f.records))
@@ -193,7 +196,7 @@ func (f *frame) next() ([]byte, error) {
 	return record, nil
 }
 
-// parseRecord fills in what a record carries. The payload aliases the record.
+// parseRecord decodes a record into m. m.Payload aliases the record.
 func parseRecord(record []byte, m *Message, names *interner) error {
 	r := wire.Reader{Rest: record}
 	m.Time = time.Unix(0, int64(r.Uint64()))
@@ -219,7 +222,8 @@ func parseRecord(record []byte, m *Message, names *interner) error {
 	return nil
 }
 
-// interner gives back one string for equal bytes, for the few type and header names that a topic sees again and again.
+// An interner reuses the strings of message types and header names. A topic repeats a few such names, so interning
+// saves their allocation for each message.
 type interner struct{ known map[string]string }
 
 const maxInterned = 256

@@ -18,21 +18,22 @@ var (
 	// error. The message may still have been delivered. Otherwise subscribers get a gap.
 	ErrUndelivered = errs.Sentinel("broadcast: the broker did not accept the message")
 
-	// ErrTooLarge is returned for a message that does not fit a frame. Send a reference to the data instead of the data.
+	// ErrTooLarge is returned for a message that does not fit in a frame. Send a reference to the data instead.
 	ErrTooLarge = errs.Sentinel("broadcast: message too large")
 
-	// ErrInvalidMessage is returned for a message that breaks a limit of [Message]; the text names it.
+	// ErrInvalidMessage is returned for a message that exceeds a limit of [Message]. The error's text names the limit.
 	ErrInvalidMessage = errs.Sentinel("broadcast: invalid message")
 
 	// ErrRejected marks a transport's error that a retry cannot fix, such as a missing permission.
 	ErrRejected = errs.Sentinel("broadcast: rejected by the broker")
 
-	// ErrNoFence is wrapped by the error of [Subscription.Fence] if the transport, or this deployment of its broker, has no fence.
+	// ErrNoFence is wrapped by the error of [Subscription.Fence] if the transport, or this deployment of its broker,
+	// has no fence.
 	ErrNoFence = errs.Sentinel("broadcast: the transport has no fence: " +
 		"use Redis Streams, sharded Pub/Sub, Pub/Sub on one primary, Kafka, JetStream or RabbitMQ fanout")
 )
 
-// A refusal is why a frame was not read: see [Refused].
+// A refusal is the reason why an incoming frame was discarded. [Refused] counts each reason.
 type refusal uint8
 
 const (

@@ -20,17 +20,18 @@ var (
 // slowFence is how long a fence waits for the handler before it logs a warning.
 const slowFence = 10 * time.Second
 
-// Fence returns nil once the handler has finished with every message that any node's Publish had acknowledged before the call, or with
-// a gap in its place. That gap is closed, so the handler has seen [Gap.MustFlush]. Messages from before Subscribe returned do not count,
-// nor do the undetectable losses in docs/limits.md.
+// Fence waits until the subscription is up to date. It returns nil once the handler has finished with every message
+// that the broker acknowledged before the call, or with a gap in its place. That gap is closed, so the handler has seen
+// [Gap.MustFlush]. Fence does not cover messages from before Subscribe returned, nor the undetectable losses that the
+// package documentation lists.
 //
 // Concurrent calls on a topic share their round trips to the broker. Other nodes receive nothing.
 //
-// Fence fails at once while the connection is down, and may be called again. The error wraps [ErrNoFence] if the transport has no
-// fence, and [ErrClosed] after Close.
+// Fence fails at once while the connection is down, and may be called again. The error wraps [ErrNoFence] if the
+// transport has no fence, and [ErrClosed] after Close.
 //
-// The subscription's own handler must not call Fence. A call with the handler's context fails at once. With another context it
-// blocks until that context ends, and logs a warning after 10 s.
+// The subscription's own handler must not call Fence. A call with the handler's context fails at once. With another
+// context, the call blocks until that context ends, and logs a warning after 10 s.
 func (s *Subscription) Fence(ctx context.Context) error {
 	if err := s.fence(ctx); err != nil {
 		return fmt.Errorf("broadcast: fence on %q: %w", s.Topic(), err)
@@ -65,7 +66,7 @@ func (s *Subscription) fence(ctx context.Context) error {
 	return s.awaitHandler(ctx)
 }
 
-// awaitHandler waits until the handler has finished with all that is queued now.
+// awaitHandler waits until the handler has finished all messages and gaps that are queued now.
 func (s *Subscription) awaitHandler(ctx context.Context) error {
 	handled, err := s.queue.mark()
 	if handled == nil {
@@ -88,21 +89,23 @@ func (s *Subscription) awaitHandler(ctx context.Context) error {
 	}
 }
 
-// A fenceRound is one fence of the transport. It serves the calls that came before it began.
+// A fenceRound is one call of the transport's Fence, shared by concurrent Subscription.Fence calls. It serves only
+// callers that arrived before it began, because it proves nothing about later messages.
 type fenceRound struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	callers int           // under the receiver's mutex
+	callers int           // how many Fence calls wait for the round; guarded by receiver.mu
 	done    chan struct{} // closed when err is set
 	err     error
 }
 
-// joinRound returns a round that has not begun before the call.
+// joinRound adds the caller to the next transport fence, and starts that fence if none is running. The caller cannot
+// join a running fence, which may miss messages that were published after its start.
 func (r *receiver) joinRound(s *Subscription) (*fenceRound, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case s.ctx.Err() != nil: // Close cancels before it leaves, so no round begins without a listener
+	case s.ctx.Err() != nil: // Close cancels s.ctx before it stops the listener, so no fence starts without one
 		return nil, ErrClosed
 	case r.down:
 		return nil, errLinkDown
@@ -119,7 +122,7 @@ func (r *receiver) joinRound(s *Subscription) (*fenceRound, error) {
 	return round, nil
 }
 
-// leaveRound cancels a round when its last caller has gone.
+// leaveRound removes a caller from a shared fence, and cancels the fence if no caller is left.
 func (r *receiver) leaveRound(round *fenceRound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,7 +134,7 @@ func (r *receiver) leaveRound(round *fenceRound) {
 	}
 }
 
-// beginRoundLocked starts the next round, if anybody waits for it.
+// beginRoundLocked starts the next transport fence, if any caller waits for it.
 func (r *receiver) beginRoundLocked() {
 	round := r.nextRound
 	if r.round, r.nextRound = round, nil; round == nil {
@@ -148,7 +151,7 @@ func (r *receiver) beginRoundLocked() {
 	}()
 }
 
-// failRoundsLocked fails the round under way and the next one.
+// failRoundsLocked fails the running transport fence and the fence that waits behind it.
 func (r *receiver) failRoundsLocked(cause error) {
 	if r.round != nil {
 		r.round.cancel(cause)
@@ -159,13 +162,15 @@ func (r *receiver) failRoundsLocked(cause error) {
 	}
 }
 
-// fenceTransport returns once the queues have every message that the broker had accepted before the call, or a gap in its place.
+// fenceTransport returns once the subscriptions' queues have every message that the broker accepted before the call, or
+// a gap in its place.
 func (r *receiver) fenceTransport(ctx context.Context) error {
 	if err := r.bus.fencer.Fence(ctx, r.topic); err != nil || r.bus.capabilities.Ordered {
 		return err
 	}
-	// Without order, a message may be held behind a hole. An origin sends one frame at a time, so the missing frames were sent
-	// before this moment. Those that a second fence does not bring are lost.
+	// On an unordered transport, a message may still be held back behind a missing message. A publisher sends one frame
+	// at a time, so the missing frame was sent before this moment. A second fence therefore delivers that frame, or
+	// proves it lost.
 	held := r.highestHeld()
 	if len(held) == 0 {
 		return nil
@@ -181,7 +186,7 @@ func (r *receiver) fenceTransport(ctx context.Context) error {
 	return nil
 }
 
-// highestHeld returns the highest number that is held back for each origin that has a hole.
+// highestHeld returns the highest held-back sequence number of each publisher that has out-of-order messages.
 func (r *receiver) highestHeld() map[*incarnation]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

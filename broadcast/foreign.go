@@ -7,7 +7,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// foreign is a Transport from outside this package. Whatever its methods do, they end no goroutine of the bus.
+// foreign wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into an error,
+// so that the bus's goroutines survive.
 type foreign struct {
 	Transport
 	direct bool
@@ -16,13 +17,13 @@ type foreign struct {
 func guarded(transport Transport) Transport {
 	switch transport.(type) {
 	case *redisPubSub, *redisStreams, *absentRedis, *memoryTransport:
-		return transport // those of this package are called directly
+		return transport // this package's own transports need no protection against panics
 	}
 	_, direct := transport.(Direct)
 	return foreign{Transport: transport, direct: direct}
 }
 
-// attempt calls a method of a transport and makes an error of every way in which it may end.
+// attempt calls a method of a transport, and returns a panic or runtime.Goexit in the method as an error.
 func attempt(method string, call func() error) (err error) {
 	if ending := usercode.Run(func() { err = usercode.Error(call(), nil) }); ending != nil {
 		return fmt.Errorf("broadcast: %s of the transport: %w\n%s", method, ending, ending.Stack)
@@ -45,7 +46,7 @@ func (f foreign) FrameLimit(topic string) (limit int) {
 	return limit
 }
 
-// Fence implements [Fencer]. The Bus calls it only if the transport is one.
+// Fence implements [Fencer]. The Bus calls it only if the wrapped transport is a Fencer.
 func (f foreign) Fence(ctx context.Context, topic string) error {
 	return attempt("Fence", func() error { return f.Transport.(Fencer).Fence(ctx, topic) })
 }

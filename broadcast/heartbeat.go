@@ -11,29 +11,34 @@ import (
 )
 
 const (
-	// restBeats is how many heartbeats follow the last message on a topic without a subscription. The last one announces the rest.
+	// restBeats is how many heartbeats follow the last message on a topic that this bus does not subscribe to. The last
+	// heartbeat has flagResting, which announces that the heartbeats stop.
 	restBeats = 7
-	// restInterval is the longest interval that a heartbeat can announce. Nodes that do not know flagResting wait three times as long.
+	// restInterval is the interval that a topic's final heartbeat announces, and the longest that receivers accept.
+	// Older nodes ignore flagResting, and wait three such intervals before they consider the publisher lost.
 	restInterval = time.Hour
-	// greetAtOnce is how many nodes on a topic answer a newcomer within one heartbeat. More take longer: 1000 nodes that all
-	// answered each other at once would be a million messages.
+	// greetAtOnce is the number of nodes on a topic below which all of them answer a new subscriber within one
+	// Options.Heartbeat. Larger fleets spread their answers over a longer time: 1000 nodes that all answered each other
+	// at once would cause a million deliveries.
 	greetAtOnce = 64
 )
 
-// pulse is the heartbeat state of a lane, guarded by the lane's mutex. A timer drives it, so an idle topic has no goroutine.
+// pulse is the heartbeat state of one topic, guarded by the lane's mutex. A timer triggers the heartbeats, so an idle
+// topic needs no goroutine.
 type pulse struct {
 	timer     *time.Timer
-	due       bool // the runner sends a heartbeat before the next frame
-	beats     int  // how often the interval has doubled
+	due       bool // send a heartbeat before the next frame
+	beats     int  // how often the heartbeat interval has doubled
 	idle      int  // heartbeats since the last message
 	failures  int  // consecutive heartbeats that the broker did not accept
-	number    byte // of the last heartbeat that the broker accepted
-	listens   int  // subscriptions on the topic
-	announced bool // other nodes may have heard of this origin on the topic
-	dropped   bool // subscribers have yet to hear of an enqueued message that was not delivered
+	number    byte // serial number of the last heartbeat that the broker accepted
+	listens   int  // how many subscriptions this bus has on the topic
+	announced bool // this bus has published or subscribed on the topic, so other nodes may know it
+	dropped   bool // an enqueued message was dropped, and no heartbeat has revealed the gap yet
 }
 
-// tick is called by the timer. A busy lane needs no heartbeat, because its messages carry the sequence number.
+// tick runs when the heartbeat timer fires. It skips the heartbeat while messages are being sent, because they carry
+// the sequence number too.
 func (l *lane) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,7 +50,8 @@ func (l *lane) tick() {
 	l.startLocked()
 }
 
-// scheduleLocked sets the timer. The delay is random, so that a fleet that was started at once does not beat at once.
+// scheduleLocked schedules the next heartbeat, with the base interval doubled beats times. The delay has jitter, so
+// that nodes that started together do not send their heartbeats together.
 func (l *lane) scheduleLocked(beats int) {
 	if l.beats = beats; !l.closed {
 		longest := l.intervalLocked()
@@ -53,15 +59,17 @@ func (l *lane) scheduleLocked(beats int) {
 	}
 }
 
-// intervalLocked is the longest time until the next heartbeat.
+// intervalLocked returns the current heartbeat interval, without jitter.
 func (l *lane) intervalLocked() time.Duration {
 	return l.bus.options.Heartbeat * time.Duration(min(1<<min(max(l.beats, 0), 16), idleHeartbeats))
 }
 
-// retryLocked schedules a failed heartbeat again. The first retries are quick, because SendError lasts until one works.
+// retryLocked schedules the retry of a failed heartbeat. The first retries come quickly, because Bus.SendError reports
+// the failure until a send succeeds.
 //
-// With replay, one accepted heartbeat reaches everybody, so the interval stays. Otherwise each outage would end with a
-// series of heartbeats from every node to every node, just when the broker has a backlog.
+// On a transport with replay, one accepted heartbeat reaches every node, so the regular interval is not reset.
+// Otherwise each outage would end with a burst of heartbeats from every node to every node, just when the broker has a
+// backlog.
 func (l *lane) retryLocked() {
 	l.idle = 0
 	l.failures++
@@ -76,7 +84,7 @@ func (l *lane) retryLocked() {
 	}
 }
 
-// reconnected repeats a failed heartbeat at once.
+// reconnected retries a failed heartbeat at once, because the connection to the broker is up again.
 func (l *lane) reconnected() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +94,8 @@ func (l *lane) reconnected() {
 	}
 }
 
-// news makes the heartbeat quick again after a message.
+// news records that a frame of messages is finished. It resets the heartbeat interval to its minimum, so that
+// subscribers soon notice if that frame was lost.
 func (l *lane) news() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,16 +106,19 @@ func (l *lane) news() {
 	}
 }
 
-// greet makes this node known soon to one that has just come.
+// greet brings the next heartbeat forward, so that a new subscriber soon learns of this node. nodes is the number of
+// known nodes on the topic: a larger fleet answers more slowly.
 func (l *lane) greet(nodes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if soon := bits.Len(uint(nodes / greetAtOnce)); l.beats > soon && l.failures == 0 { // a retry comes sooner
+	// After a failed heartbeat, keep the timer of its retry, which fires sooner.
+	if soon := bits.Len(uint(nodes / greetAtOnce)); l.beats > soon && l.failures == 0 {
 		l.scheduleLocked(soon)
 	}
 }
 
-// setListening notes that a subscription came (1) or went (-1). The first and the last one are announced at once, even on a busy lane.
+// setListening records that a subscription was added (1) or removed (-1). The first subscription and the removal of the
+// last trigger a heartbeat at once, even while messages are being sent. Other nodes update Presence from it.
 func (l *lane) setListening(change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,14 +130,14 @@ func (l *lane) setListening(change int) {
 	}
 }
 
-// sendHeartbeat announces the highest number that has been given out, if a heartbeat is due or the bus is leaving. It schedules the
-// next one unless the topic is unused. The caller has the lane to itself.
+// sendHeartbeat sends the topic's highest sequence number, if a heartbeat is due or the bus is closing (leaving). It
+// schedules the next heartbeat unless the topic is unused. The caller must have exclusive use of the lane.
 func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
 	l.mu.Lock()
 	due := l.due
 	l.due, l.announced = false, l.announced || l.listens > 0 || l.sequence > 0
 	if !l.announced {
-		l.beats = restBeats // the next message sets the timer
+		l.beats = restBeats // not 0, so that the next message starts the timer (see news)
 	}
 	if !due && !leaving || !l.announced {
 		l.mu.Unlock()
@@ -160,16 +172,19 @@ func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
 	switch {
 	case err != nil && retryable(err):
 		l.retryLocked()
-	case err != nil && (l.listens > 0 || l.dropped): // a refused topic that nobody uses comes to rest like any other
+	// The broker rejects the topic. Keep trying only while this bus subscribes to it, or subscribers have yet to learn
+	// of a dropped message. Otherwise the heartbeats stop as on any unused topic.
+	case err != nil && (l.listens > 0 || l.dropped):
 		l.idle = 0
 		l.scheduleLocked(0)
 	case flags&flagResting == 0:
 		l.scheduleLocked(max(l.beats, 0))
 	default:
 		l.timer.Stop()
-		l.beats = restBeats // not 0, so that the next message sets the timer
+		l.beats = restBeats // not 0, so that the next message restarts the timer (see news)
 	}
 }
 
-// nextBeat returns the number of the heartbeat after n. Numbers run from 1 to 15; released nodes that do not count send 0.
+// nextBeat returns the serial number of the heartbeat after n. The numbers cycle from 1 to 15. Older releases do not
+// number their heartbeats, and send 0.
 func nextBeat(n byte) byte { return n%15 + 1 }

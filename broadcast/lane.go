@@ -14,31 +14,32 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// lane is the outgoing side of one topic. One frame is on its way at a time. That keeps the order on every transport, and packs
-// messages without a timer: what is published while a frame is on its way travels together in the next one. A lone message waits
-// for nothing, and its publisher's own goroutine sends it.
+// A lane is the sending side of one topic. It has at most one frame in flight, which preserves the order on every
+// transport. That also batches messages without a timer: the messages that are published during a send share the next
+// frame. If the lane is idle, the publisher's own goroutine sends its message at once.
 type lane struct {
 	bus           *Bus
 	topic         string
 	dataLead      []byte
 	heartbeatLead []byte
-	sendErr       atomic.Pointer[error] // why the last frame was not accepted, or nil
+	sendErr       atomic.Pointer[error] // why the broker did not accept the last frame, or nil
 
 	mu       sync.Mutex
-	busy     bool          // a frame is on its way, or a runner works through the queue
-	closed   bool          // nothing is taken any more
+	busy     bool          // a goroutine is sending, and has exclusive use of the lane
+	closed   bool          // the lane accepts no more messages
 	quiet    chan struct{} // closed when the lane is closed and idle
-	rest     sync.Once     // closes it
-	queue    []*outgoing   // what waits, oldest first
-	sequence uint64        // the number given last
-	settled  time.Time     // no number of an earlier frame was given after this; written while the lane is busy
-	failure  error         // of a message that nobody waits for, until Flush tells it
-	trouble  error         // why the frame that is on its way has not been accepted yet
+	rest     sync.Once     // closes the channel quiet
+	queue    []*outgoing   // messages that wait to be sent, oldest first
+	sequence uint64        // the last sequence number assigned to a message
+	settled  time.Time     // when the last frame of messages was finished; written only while busy
+	failure  error         // why an enqueued message was dropped; the next Flush returns it
+	trouble  error         // the last error of the frame that is being retried
 	drops    logLimit
 	pulse
 }
 
-// packBytes is the size beyond which a frame gains nothing and delays what is behind it.
+// packBytes limits how many bytes of messages are batched into one frame. A larger frame gains no throughput, and
+// delays the messages behind it.
 const packBytes = 64 << 10
 
 func newLane(bus *Bus, topic string) *lane {
@@ -52,16 +53,16 @@ func newLane(bus *Bus, topic string) *lane {
 	return l
 }
 
-// seal appends the trailer and the checksum. The lane is busy.
+// seal completes a frame with its trailer and checksum. The caller must have set l.busy.
 func (l *lane) seal(frame []byte) []byte {
 	frame = binary.AppendUvarint(frame, uint64(time.Since(l.settled).Microseconds()))
 	return seal(binary.AppendUvarint(frame, l.bus.capabilities.database))
 }
 
-// frames are built in buffers that are used again.
+// buffers pools the byte slices in which frames are encoded.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// maxPooledBuffer keeps a few huge frames from pinning memory.
+// maxPooledBuffer is the largest buffer that returns to the pool, so that a few huge frames do not pin memory.
 const maxPooledBuffer = 2 * packBytes
 
 func returnBuffer(b *[]byte, used []byte) {
@@ -74,7 +75,8 @@ func returnBuffer(b *[]byte, used []byte) {
 // publish sends a message and waits until the broker has accepted it.
 func (l *lane) publish(ctx context.Context, m *Message) error {
 	if ctx.Err() != nil {
-		return l.undelivered(background.Cause(ctx)) // before it takes a number, which subscribers would miss
+		// Fail before the message gets a sequence number. Subscribers would report an unused number as a gap.
+		return l.undelivered(background.Cause(ctx))
 	}
 	buffer := buffers.Get().(*[]byte)
 	record := appendRecord((*buffer)[:0], m)
@@ -110,7 +112,7 @@ func (l *lane) publish(ctx context.Context, m *Message) error {
 	}
 }
 
-// enqueue leaves a message in the outbox and returns at once. The span ends with the message's outcome.
+// enqueue adds a message to the send queue and returns at once. span ends when the message is sent or dropped.
 func (l *lane) enqueue(m *Message, span telemetry.Publish) error {
 	record := appendRecord(make([]byte, 0, recordSizeHint(m)), m)
 	if err := l.admit(record); err != nil {
@@ -141,7 +143,7 @@ func recordSizeHint(m *Message) int {
 	return size
 }
 
-// admit checks that a record fits a frame, and takes room for it in the outbox.
+// admit checks that an encoded message fits in a frame, and reserves room for it in the send queue.
 func (l *lane) admit(record []byte) error {
 	if len(record) > fitsAnywhere {
 		if limit := l.largestRecord(); len(record) > limit {
@@ -154,15 +156,17 @@ func (l *lane) admit(record []byte) error {
 	return nil
 }
 
-// fitsAnywhere is a size for which no limit is looked up.
+// fitsAnywhere is a message size, in bytes, that every broker accepts. Messages up to this size skip the lookup of the
+// frame limit.
 const fitsAnywhere = 256
 
-// largestRecord is the size of the largest record that fits a frame now.
+// largestRecord returns the size of the largest encoded message that fits in a frame under the current limit.
 func (l *lane) largestRecord() int {
 	return max(l.bus.frameLimit(l.topic)-frameOverhead(l.dataLead)-recordOverhead, 0)
 }
 
-// startLocked sets a runner to work unless the lane is at work already; its owner then looks at the queue.
+// startLocked starts a sending goroutine if messages are queued or a heartbeat is due. If the lane is busy, the
+// goroutine that is sending picks up that work instead.
 func (l *lane) startLocked() {
 	if !l.busy && (len(l.queue) > 0 || l.due) {
 		l.busy = true
@@ -170,7 +174,8 @@ func (l *lane) startLocked() {
 	}
 }
 
-// yield gives the lane up after a frame, to a runner if messages have come meanwhile.
+// yield releases the lane after a publisher has sent its own frame. If messages were queued meanwhile, it starts a
+// goroutine to send them.
 func (l *lane) yield() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -179,7 +184,7 @@ func (l *lane) yield() {
 	l.quietLocked()
 }
 
-// close takes no more messages; what waits is still sent.
+// close makes the lane reject new messages and stops its heartbeats. Queued messages are still sent.
 func (l *lane) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,16 +193,18 @@ func (l *lane) close() {
 	l.quietLocked()
 }
 
-// quietLocked tells when a closed lane has come to rest: nothing of it runs any more.
+// quietLocked closes l.quiet once the lane is closed and has finished sending. Bus.Close waits for that channel.
 func (l *lane) quietLocked() {
 	if l.closed && !l.busy {
 		l.rest.Do(func() { close(l.quiet) })
 	}
 }
 
-// sendAlone sends one message on the publisher's goroutine: no hand-over, no waiting. The lane is busy and is given up.
+// sendAlone sends one message on the publisher's goroutine, which saves a hand-off to another goroutine. The caller has
+// set l.busy, and sendAlone releases the lane.
 //
-// The message has its number, which subscribers would miss. So a runner repeats the frame if the broker is away, and also if ctx ends.
+// The message already has its sequence number, and subscribers would report a missing number as a gap. So if the broker
+// is unavailable or ctx ends, a background goroutine keeps retrying the frame.
 func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error {
 	buffer := buffers.Get().(*[]byte)
 	frame := appendDataStart(append((*buffer)[:0], l.dataLead...), first, 1)
@@ -207,7 +214,8 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 	cancel()
 	if err != nil && retryable(err) {
 		o := l.outgoing(record)
-		o.record, o.done, o.tried = nil, make(chan error, 1), true // the record's buffer is the caller's
+		// The caller reuses the record's buffer, so drop the reference. The retry needs only the frame.
+		o.record, o.done, o.tried = nil, make(chan error, 1), true
 		repeat := func(failure error) {
 			l.bus.running.Go(func() {
 				l.deliver(Frame{Topic: l.topic, Data: frame}, first, []*outgoing{o}, failure)
@@ -238,8 +246,8 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 	return l.undelivered(err)
 }
 
-// takeBack gives the numbers of a frame to the next messages. The broker has refused the frame for its size, so nobody has missed anything. The lane is
-// busy.
+// takeBack frees the sequence numbers of a frame that the broker refused as too large. The next messages reuse the
+// numbers, so subscribers see no gap. The caller must have set l.busy.
 func (l *lane) takeBack(first uint64, count int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -248,7 +256,7 @@ func (l *lane) takeBack(first uint64, count int) {
 	}
 }
 
-// await waits for the outcome of a message in the outbox.
+// await waits until a queued message has been sent or has failed, or until ctx ends.
 func (l *lane) await(ctx context.Context, o *outgoing) error {
 	select {
 	case err := <-o.done:
@@ -267,7 +275,7 @@ func (l *lane) await(ctx context.Context, o *outgoing) error {
 	return l.undelivered(plumbing.Overdue(ctx, trouble))
 }
 
-// run sends a heartbeat that is due, and works through the queue until it is empty. The lane is busy meanwhile.
+// run sends the queued messages, and any heartbeat that is due, until the queue is empty. It then releases the lane.
 func (l *lane) run() {
 	var batch []*outgoing
 	buffer := buffers.Get().(*[]byte)
@@ -288,15 +296,15 @@ func (l *lane) run() {
 	}
 }
 
-// take cuts the next frame's messages off the queue and numbers them. With nothing left it frees the lane and returns
-// nil.
+// take removes the next frame's messages from the queue, and assigns their sequence numbers. If no message is left, it
+// releases the lane and returns nil.
 func (l *lane) take(batch []*outgoing) (_ []*outgoing, first uint64) {
 	limit := min(packBytes, l.bus.frameLimit(l.topic)-frameOverhead(l.dataLead))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	size, taken := 0, 0
 	for _, o := range l.queue {
-		if o.record == nil { // everything before the mark must have been sent when it is told
+		if o.record == nil { // a marker of Flush: answer it only after all earlier messages are sent
 			if len(batch) > 0 {
 				break
 			}
@@ -324,7 +332,7 @@ func (l *lane) take(batch []*outgoing) (_ []*outgoing, first uint64) {
 	}
 	if len(batch) == 0 {
 		l.busy = false
-		l.startLocked() // a heartbeat may have become due
+		l.startLocked() // a heartbeat may have become due meanwhile
 		l.quietLocked()
 		return nil, 0
 	}
@@ -333,14 +341,14 @@ func (l *lane) take(batch []*outgoing) (_ []*outgoing, first uint64) {
 	return batch, first
 }
 
-// flush leaves a mark at the end of the queue. The channel takes the outcome of messages that nobody waited for. It is nil if
-// there is nothing to wait for.
+// flush appends a marker to the queue. Once all earlier messages are finished, the returned channel receives the error
+// of a dropped enqueued message, or nil. flush returns a nil channel if there is nothing to wait for or to report.
 func (l *lane) flush() <-chan error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	mark := &outgoing{done: make(chan error, 1)}
 	switch {
-	case l.busy: // whoever works on the lane gets to it
+	case l.busy: // the sending goroutine will reach the marker
 		l.queue = append(l.queue, mark)
 	case l.failure != nil:
 		mark.done <- l.failure

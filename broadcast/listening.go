@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// join adds a subscription, starting the transport's listener for the first one. It returns when the topic is live.
+// join adds a subscription. For the topic's first subscription, it starts the transport's listener and waits until the
+// listener receives frames.
 func (r *receiver) join(ctx context.Context, s *Subscription) error {
 	select {
 	case r.listening <- struct{}{}:
@@ -42,7 +43,7 @@ func (r *receiver) join(ctx context.Context, s *Subscription) error {
 	return nil
 }
 
-// leave removes a subscription, stopping the transport's listener with the last one.
+// leave removes a subscription. After the topic's last subscription, it stops the transport's listener.
 func (r *receiver) leave(ctx context.Context, s *Subscription) error {
 	r.mu.Lock()
 	if at := slices.Index(r.subscriptions, s); at >= 0 {
@@ -78,7 +79,7 @@ func (r *receiver) leave(ctx context.Context, s *Subscription) error {
 	r.listener = nil
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	clear(r.peers) // what is published from here on is not ours to miss
+	clear(r.peers) // a later subscription must not get gaps for messages published while nobody subscribed
 	clear(r.dormant)
 	r.down = false
 	return err

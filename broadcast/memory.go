@@ -14,8 +14,7 @@ import (
 )
 
 // A Network connects the buses of one process without a broker. Use it in tests, and in programs that run as a single
-// process. It delivers each frame in order before Send returns, unless [Network.SetFaults] or [Network.Disconnect]
-// interferes. Its transports have a fence, which waits for delayed frames and reports lost ones as a gap.
+// process.
 type Network struct {
 	options NetworkOptions
 
@@ -23,8 +22,8 @@ type Network struct {
 	transports []*memoryTransport
 	faults     Faults
 	random     *rand.Rand
-	back       chan struct{}  // set while disconnected; closed when connected again
-	late       sync.WaitGroup // frames on their way
+	back       chan struct{}  // non-nil while disconnected; Connect closes it
+	late       sync.WaitGroup // frames that Faults.Jitter is delaying
 }
 
 // NetworkOptions configure a [Network].
@@ -38,22 +37,26 @@ type NetworkOptions struct {
 	Seed uint64
 }
 
-// Faults are what a [Network] does to frames. Loss, Duplication and Corruption are probabilities from 0 to 1, for each
-// frame and receiving node.
+// Faults are the failures that a [Network] injects. Loss, Duplication and Corruption are probabilities from 0 to 1, for
+// each frame and receiving node.
 type Faults struct {
 	Loss        float64
 	Duplication float64
 	Corruption  float64
-	// Jitter delays each frame by a random time up to this. Frames then overtake each other.
+	// Jitter is the maximum random delay of a frame. Delayed frames overtake each other.
 	Jitter time.Duration
 }
 
-// NewNetwork makes a network without faults.
+// NewNetwork returns an in-memory network without faults. Give each bus its own [Network.Transport].
+//
+// The network delivers each frame in order before Send returns, unless [Network.SetFaults] or [Network.Disconnect]
+// interferes. It has no replay. Its transports have a fence, which waits for delayed frames and reports lost frames as
+// a gap.
 func NewNetwork(options NetworkOptions) *Network {
 	return &Network{options: options, random: rand.New(rand.NewPCG(options.Seed, 0))}
 }
 
-// Transport connects one more node.
+// Transport returns a new transport on the network, for one bus.
 func (n *Network) Transport() Transport {
 	t := &memoryTransport{network: n, listeners: make(map[string]*memoryListener)}
 	n.mu.Lock()
@@ -92,7 +95,7 @@ func (n *Network) Connect() {
 
 func (n *Network) signal(gap Gap) {
 	if n.options.Unordered {
-		return // such a network has no signals: sequences alone tell
+		return // an unordered network reports no disconnects, so only sequence numbers reveal a loss
 	}
 	for _, t := range n.transports {
 		for _, l := range t.listeners {
@@ -103,7 +106,8 @@ func (n *Network) signal(gap Gap) {
 
 var errAway = errors.New("broadcast: the network is disconnected")
 
-// send delivers a frame to every node. Delivery happens under the lock: receivers do not block, and it keeps the order.
+// send delivers a frame to every node. It holds the lock during delivery to preserve the order, which is safe because
+// receivers never block.
 func (n *Network) send(from *memoryTransport, frame Frame) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -129,7 +133,9 @@ func (n *Network) send(from *memoryTransport, frame Frame) error {
 			data := bytes.Clone(frame.Data)
 			if n.random.Float64() < n.faults.Corruption {
 				data[n.random.IntN(len(data))] ^= 1 << n.random.IntN(8)
-				l.lost = l.lost || !frame.Control // it may look like a stranger's frame, which is no gap
+				// The receiver may take a corrupted frame for another program's and report no gap. So the next fence
+				// must report the loss.
+				l.lost = l.lost || !frame.Control
 			}
 			n.deliver(t, frame.Topic, l, data)
 		}
@@ -137,7 +143,7 @@ func (n *Network) send(from *memoryTransport, frame Frame) error {
 	return nil
 }
 
-// deliver hands a frame over, now or after a random delay.
+// deliver passes a frame to a receiver, at once or after a random delay of up to Faults.Jitter.
 func (n *Network) deliver(t *memoryTransport, topic string, l *memoryListener, data []byte) {
 	if n.faults.Jitter <= 0 {
 		l.receiver.Frame(data)
@@ -160,8 +166,8 @@ func (n *Network) deliver(t *memoryTransport, topic string, l *memoryListener, d
 
 type memoryTransport struct {
 	network   *Network
-	listeners map[string]*memoryListener // under network.mu
-	closed    bool                       // under network.mu
+	listeners map[string]*memoryListener // guarded by network.mu
+	closed    bool                       // guarded by network.mu
 }
 
 // Capabilities implements [Transport].
@@ -198,7 +204,8 @@ func (t *memoryTransport) Listen(ctx context.Context, topic string, receiver Rec
 	}
 }
 
-// listen returns a channel to wait for while the network is disconnected.
+// listen registers a listener. While the network is disconnected, it instead returns a channel that is closed at the
+// reconnect.
 func (t *memoryTransport) listen(topic string, receiver Receiver) (Listener, <-chan struct{}, error) {
 	t.network.mu.Lock()
 	defer t.network.mu.Unlock()
@@ -222,7 +229,8 @@ func (t *memoryTransport) Fence(ctx context.Context, topic string) error {
 	return err
 }
 
-// reportLoss tells a topic's receiver if it has lost a frame since the last call. It returns the arrivals of the frames on their way.
+// reportLoss reports a gap to the topic's receiver if a frame was lost since the last call. It returns a channel for
+// each delayed frame, which is closed when that frame arrives.
 func (t *memoryTransport) reportLoss(topic string) ([]chan struct{}, error) {
 	t.network.mu.Lock()
 	defer t.network.mu.Unlock()
@@ -259,8 +267,8 @@ type memoryListener struct {
 	topic     string
 	receiver  Receiver
 
-	// Under network.mu.
-	late map[chan struct{}]struct{} // one for each frame on its way; closed when it has arrived
+	// network.mu guards these fields.
+	late map[chan struct{}]struct{} // one channel for each delayed frame, closed when the frame arrives
 	lost bool                       // messages were lost since the last fence
 }
 

@@ -15,7 +15,7 @@ type Message struct {
 	Epoch uint64
 	// Seq counts the messages of one origin, epoch and topic, from 1, without holes.
 	Seq uint64
-	// Time is the publisher's clock when Publish or Enqueue was called. Clocks of two machines differ.
+	// Time is when Publish or Enqueue was called, by the publisher's clock, which may differ from the subscriber's.
 	Time time.Time
 	// Topic is where the message was published. 1 to 255 bytes.
 	Topic string
@@ -23,15 +23,15 @@ type Message struct {
 	Type string
 	// Version is the version of the payload's schema, for the reader's use.
 	Version uint16
-	// Headers carry the trace context (traceparent, tracestate, baggage) and what the publisher adds. At most 64,
-	// keys up to 255 bytes, values up to 8 KiB. Names beginning with "nearcache-" are the bus's own.
+	// Headers carry the trace context (traceparent, tracestate, baggage) and the publisher's own entries. The limits
+	// are 64 headers, 255 bytes a name and 8 KiB a value. Names that begin with "nearcache-" are reserved.
 	Headers map[string]string
 	// Payload is the body. A handler may keep it, but must not modify it, because the subscriptions to a topic share
 	// it.
 	Payload []byte
 }
 
-// ID identifies the message among all of its topic: "origin/epoch/seq".
+// ID returns "origin/epoch/seq", which is unique within the message's topic.
 func (m Message) ID() string {
 	return m.Origin + "/" + strconv.FormatUint(m.Epoch, 10) + "/" + strconv.FormatUint(m.Seq, 10)
 }
@@ -97,8 +97,8 @@ const (
 	// NewOrigin is the first contact with an origin that may have published after Subscribe returned. The gap comes
 	// within about Options.Heartbeat if that origin subscribes to the topic, and otherwise within 16 times as long.
 	NewOrigin
-	// OriginLost means that an origin fell silent without closing its bus, so its last messages may be missing. It is
-	// reported only if the transport can lose messages silently, or if the connection was down.
+	// OriginLost means that an origin stopped sending without closing its bus, so its last messages may be missing. It
+	// is reported only if the transport can lose messages silently, or if the connection was down.
 	OriginLost
 	// Unreadable means that a frame was corrupted, or written by a newer version of this library.
 	Unreadable
@@ -109,7 +109,7 @@ const (
 	reasons = int(Resumed) + 1
 )
 
-// String returns the reason in lower case, as metrics carry it.
+// String returns the reason in lower case, as it appears in metrics.
 func (r Reason) String() string {
 	if r == 0 || int(r) >= reasons {
 		return "reason(" + strconv.Itoa(int(r)) + ")"

@@ -24,8 +24,8 @@ type Options struct {
 
 	// Heartbeat is the delay between a topic's last message and its first heartbeat. Subscribers notice the loss of
 	// that message within this time. The interval then doubles, up to 16 times Heartbeat, until the next message or new
-	// subscriber. Without a subscription, heartbeats stop after the seventh. Default 1 s; at least 10 ms. A shorter
-	// interval costs every node more traffic.
+	// subscriber. If this bus does not subscribe to the topic, it stops after the seventh heartbeat. Default 1 s; at
+	// least 10 ms. A shorter interval costs every node more traffic.
 	Heartbeat time.Duration
 
 	// ReorderWindow is how long the bus waits for a late message before it reports a gap, on a transport that is not
@@ -37,8 +37,8 @@ type Options struct {
 	QueueMessages int
 	QueueBytes    int
 
-	// OutboxMessages and OutboxBytes limit the messages that wait for the broker, over all topics. Further messages
-	// fail with [ErrOutboxFull]. Defaults 16384 messages and 32 MiB.
+	// OutboxMessages and OutboxBytes limit the send queue: the messages of all topics that wait for the broker. Further
+	// messages fail with [ErrOutboxFull]. Defaults 16384 messages and 32 MiB.
 	OutboxMessages int
 	OutboxBytes    int
 	// OutboxTimeout is how long a message is retried before it fails with [ErrUndelivered]. Default 30 s.
@@ -49,8 +49,8 @@ type Options struct {
 	// same value. Default 1 MiB, or the transport's limit if that is lower.
 	MaxFrameBytes int
 
-	// Telemetry takes spans and metrics, and carries trace context. The caller closes it. Default: the providers of the
-	// nearcache client that uses the bus, or else OpenTelemetry's global ones.
+	// Telemetry records spans and metrics, and propagates trace context. The caller closes it. Default: the providers
+	// of the nearcache client that uses the bus, or else OpenTelemetry's global providers.
 	Telemetry *telemetry.Telemetry
 
 	// Logger gets warnings about gaps, unreadable frames and panics of handlers. Default: no logging.

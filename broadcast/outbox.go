@@ -13,13 +13,13 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// outbox counts what waits to be accepted by the broker, over all lanes.
+// outbox enforces the limits of the send queue. It counts the messages of all topics that wait for the broker.
 type outbox struct {
 	messages, bytes       atomic.Int64
 	maxMessages, maxBytes int64
 }
 
-// reserve takes room for one message of the size; false means that there is none.
+// reserve reserves room for one message of size bytes, and reports false if the send queue is full.
 func (o *outbox) reserve(size int) bool {
 	messages, bytes := o.messages.Add(1), o.bytes.Add(int64(size))
 	if messages > o.maxMessages || bytes > o.maxBytes && messages > 1 {
@@ -34,37 +34,40 @@ func (o *outbox) release(messages, size int) {
 	o.bytes.Add(-int64(size))
 }
 
-// outgoing is one message in the outbox, or, with no record, a mark that Flush waits for.
+// outgoing is one message in the send queue. An entry without a record is a marker that Flush waits for.
 type outgoing struct {
 	record   []byte
 	size     int
 	deadline time.Time
-	done     chan error // takes the outcome; nil when nobody waits
-	gone     bool       // its publisher has given up before it was put in a frame
-	alone    bool       // it shares no frame: one that it was in was too large
-	finished bool       // the outcome has been told
-	tried    bool       // sending it has failed, and yet subscribers may have it: no other message gets its number
-	seq      uint64     // its number in the frame
+	done     chan error // receives the result; nil for a message from Enqueue
+	gone     bool       // its Publish call has stopped waiting, so drop it unless a send was tried
+	alone    bool       // send it in its own frame, because its batch was too large
+	finished bool       // the result has been reported
+	tried    bool       // a failed send may have reached subscribers, so no other message may reuse seq
+	seq      uint64     // its sequence number, assigned when it is put in a frame
 
-	span    telemetry.Publish // of an enqueued message
-	payload int               // its size, for the span
+	span    telemetry.Publish // set only for a message from Enqueue
+	payload int               // size of the payload, for the span
 }
 
 const (
 	sendTimeout   = 5 * time.Second
 	maxRetryDelay = 500 * time.Millisecond
-	slowSend      = 500 * time.Millisecond // a Send that its context interrupts sooner says nothing about the broker
+	// slowSend is how long a Send must have run before the end of its context counts as a failure of the broker.
+	slowSend = 500 * time.Millisecond
 )
 
-// errInterrupted is the outcome of an attempt whose publisher has left.
+// errInterrupted means that a send stopped because the publisher's context ended, not because the broker failed.
 var errInterrupted = errors.New("broadcast: the publisher's context has ended")
 
-// deliver sends a frame until it is accepted, its messages' time is up, or the bus is closed, and tells the outcome. It sends the
-// same bytes each time, so that a repetition is recognised. first is the number of the frame's first message, and err the outcome
-// of an attempt made before.
+// deliver retries a frame until the broker accepts it, all its messages time out, or the bus is closed. It then reports
+// the result to the publishers. Each attempt sends the same bytes, so that subscribers recognize duplicates. first is
+// the sequence number of the frame's first message. err is the error of an earlier attempt, or nil.
 func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) {
 	pause, timeout := background.Backoff{Max: maxRetryDelay}, sendTimeout
-	if errors.Is(err, errInterrupted) { // the broker has not failed, but further publishers must soon learn if it is silent
+	// The broker has not failed, so retry at once. Use a short timeout, so that other publishers learn soon if the
+	// broker is unresponsive.
+	if errors.Is(err, errInterrupted) {
 		err, timeout = nil, 2*slowSend
 	}
 	for ; ; timeout = sendTimeout {
@@ -92,7 +95,9 @@ func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) 
 			l.separate(first, batch)
 			return
 		}
-		if o := batch[0]; o.done != nil && !o.tried { // where nobody waits for the outcome, subscribers must see the loss
+		// Reuse the sequence number only if a Publish call gets the error, and no earlier attempt may have arrived. A
+		// dropped message from Enqueue uses up its number, so that subscribers get a gap.
+		if o := batch[0]; o.done != nil && !o.tried {
 			l.takeBack(first, 1)
 		}
 	}
@@ -113,8 +118,8 @@ func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) 
 	l.news()
 }
 
-// separate has the messages of a frame sent again, one at a time: the frame was too large, and each of them may fit. They keep their
-// numbers, by which subscribers recognise what they have. The lane is busy.
+// separate requeues the messages of a frame that was too large, to be sent one per frame, because each may fit alone.
+// They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set l.busy.
 func (l *lane) separate(first uint64, batch []*outgoing) {
 	l.takeBack(first, len(batch))
 	l.news()
@@ -127,7 +132,8 @@ func (l *lane) separate(first uint64, batch []*outgoing) {
 	l.queue = slices.Concat(batch, l.queue)
 }
 
-// expire tells those whose time is up, in the batch and behind it, and reports whether anybody in the batch has time left.
+// expire fails the messages whose deadline has passed, in the batch and in the queue. It reports whether the batch
+// still has a message to send.
 func (l *lane) expire(batch []*outgoing, cause error) bool {
 	now := time.Now()
 	outcome := l.undelivered(cause)
@@ -153,7 +159,8 @@ func (l *lane) expire(batch []*outgoing, cause error) bool {
 		l.queue = l.queue[1:]
 		l.bus.outbox.release(1, o.size)
 		if o.done == nil || o.tried {
-			// Its publisher was told that it would be sent, or it may have been. Using a number up makes subscribers see what they miss.
+			// Enqueue has reported success for this message, or a failed send may have delivered it. Skip a sequence
+			// number, so that subscribers get a gap.
 			l.sequence++
 		}
 		l.finishLocked(o, outcome)
@@ -162,7 +169,8 @@ func (l *lane) expire(batch []*outgoing, cause error) bool {
 	return hope
 }
 
-// finishLocked tells the outcome of a message, once.
+// finishLocked passes the result of a message to its Publish call, at most once. For a message from Enqueue, it saves
+// an error for the next Flush.
 func (l *lane) finishLocked(o *outgoing, outcome error) {
 	switch {
 	case o.finished:
@@ -174,7 +182,8 @@ func (l *lane) finishLocked(o *outgoing, outcome error) {
 	o.finished = true
 }
 
-// report records the outcome of the enqueued messages among those that have left the outbox.
+// report ends the spans of the messages in left that came from Enqueue. If cause is not nil, it also counts and logs
+// them as dropped, because no caller waits for their error.
 func (l *lane) report(left []*outgoing, cause error) {
 	messages := 0
 	for _, o := range left {
@@ -207,7 +216,8 @@ func retryable(err error) bool {
 	return !errors.Is(err, ErrRejected) && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrClosed)
 }
 
-// send hands a frame to the transport, and to this bus's own subscriptions if the transport does not.
+// send passes a frame to the transport, and records the result for Bus.SendError. If the transport does not echo
+// frames, send also delivers the frame to this bus's own subscriptions.
 func (l *lane) send(ctx context.Context, frame Frame) error {
 	began := time.Now()
 	err := l.bus.options.Transport.Send(ctx, frame)

@@ -10,8 +10,8 @@ import (
 type Presence struct {
 	Origin string
 	Epoch  uint64
-	Since  time.Time // when this node first heard of it
-	Heard  time.Time // when it was last heard
+	Since  time.Time // when this node got the subscriber's first frame
+	Heard  time.Time // when this node got the subscriber's last frame
 }
 
 // Presence returns the nodes that subscribe to a topic, sorted by name and including this one. A bus knows the others

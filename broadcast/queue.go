@@ -2,8 +2,8 @@ package broadcast
 
 import "sync"
 
-// queue holds what waits for a subscription's handler. Pushing never blocks: what does not fit is dropped, and a gap
-// takes its place.
+// A queue holds the messages and gaps that wait for one subscription's handler. Pushing never blocks: a message that
+// does not fit is dropped, and an Overflow gap takes its place.
 type queue struct {
 	mu      sync.Mutex
 	filled  sync.Cond
@@ -17,27 +17,27 @@ type queue struct {
 	maxMessages, maxBytes int
 	overflowing           bool
 
-	down bool // the transport has said last that the link is down
-	owed bool // something was lost meanwhile besides, so that the gap that closes must call for a flush
+	down bool // the transport's last report was that the connection is down
+	owed bool // messages were lost during the outage, so the closing gap must have MustFlush even after a replay
 
-	popped   uint64 // items ever taken
-	handling bool   // the handler has not finished with the last of them
-	marks    []mark // in order
+	popped   uint64 // total number of items passed to the handler
+	handling bool   // the handler is still processing the last popped item
+	marks    []mark // queue positions that Fence calls wait for, in ascending order
 }
 
-// A mark is a place in the queue that fences wait for.
+// A mark is a position in the queue. Fence waits until the handler has processed all items before the mark.
 type mark struct {
-	after   uint64        // items
-	handled chan struct{} // closed when the handler has finished with so many
+	after   uint64        // the position, as a total number of items
+	handled chan struct{} // closed when the handler has finished all items up to the position
 }
 
-// item is a message, or a gap if its reason is set.
+// An item is a message, or a gap if gap.Reason is set.
 type item struct {
 	message Message
 	gap     Gap
 }
 
-// maxGaps is how many gaps may wait before neighbours are merged into one.
+// maxGaps is how many gaps a queue holds before it merges adjacent gaps.
 const maxGaps = 64
 
 func newQueue(maxMessages, maxBytes int) *queue {
@@ -46,13 +46,13 @@ func newQueue(maxMessages, maxBytes int) *queue {
 	return q
 }
 
-// fate is what became of a message that was pushed.
+// A fate is the result of pushMessage.
 type fate uint8
 
 const (
 	kept       fate = iota
-	overflowed      // dropped, with an Overflow gap in its place
-	dropped         // dropped, covered by that gap
+	overflowed      // dropped, and a new Overflow gap was queued in its place
+	dropped         // dropped, and an earlier Overflow gap covers it
 )
 
 // pushMessage adds a message, if there is room.
@@ -62,8 +62,8 @@ func (q *queue) pushMessage(m Message) fate {
 	if q.closed {
 		return kept
 	}
-	// Once something is lost the reader has to flush anyway, so one gap is stretched until half the queue is free instead
-	// of alternating single messages with gaps.
+	// After an overflow, keep dropping until half the queue is free. The subscriber must reload its state anyway, and
+	// one long gap costs fewer reloads than single messages that alternate with gaps.
 	if q.overflowing {
 		if q.messages > q.maxMessages/2 || q.bytes > q.maxBytes/2 {
 			return dropped
@@ -81,22 +81,22 @@ func (q *queue) pushMessage(m Message) fate {
 	return kept
 }
 
-// pushState adds what the transport says of the link.
+// pushState queues a gap from the transport, and records whether the connection is down.
 func (q *queue) pushState(gap Gap) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.down = gap.Open
 	if !gap.Open {
 		if q.owed && gap.Reason == Resumed {
-			gap.Reason = Reconnect // the transport missed nothing, but something was lost all the same
+			gap.Reason = Reconnect // the replay was complete, but the bus found another loss during the outage
 		}
 		q.owed = false
 	}
 	q.pushLocked(gap)
 }
 
-// pushGap adds a gap that others than the transport have found. While the link is down the gap cannot say that the link is live.
-// So the flush that it calls for is left to the gap that closes.
+// pushGap queues a gap that the bus has detected. While the connection is down, the gap is queued as open, because a
+// closed gap would mean that the connection is up. The gap that ends the outage then has MustFlush instead.
 func (q *queue) pushGap(gap Gap) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,7 +110,7 @@ func (q *queue) inState(gap Gap) Gap {
 	return gap
 }
 
-// pushLocked appends a gap. Too many of them are merged, never dropped.
+// pushLocked appends a gap. Beyond maxGaps, it merges adjacent gaps, but it never drops a gap.
 func (q *queue) pushLocked(gap Gap) {
 	if q.closed {
 		return
@@ -119,7 +119,9 @@ func (q *queue) pushLocked(gap Gap) {
 	for q.count-q.messages > maxGaps {
 		last, before := q.at(q.count-1), q.at(q.count-2)
 		if before.gap.Reason == 0 || !before.gap.Open && last.gap.Open {
-			return // a call to flush does not wait for a link that is down
+			// A gap cannot merge with a message. A closed gap must not merge into an open gap, which would postpone the
+			// subscriber's reload until the outage ends.
+			return
 		}
 		before.gap = mergeGaps(before.gap, last.gap)
 		*last = item{}
@@ -127,12 +129,14 @@ func (q *queue) pushLocked(gap Gap) {
 	}
 }
 
-// end is how many items have been taken or are waiting. It never falls below a mark: marks are set after a closed gap has been merged as
-// far as needed, and later merges only undo later appends.
+// end returns the position after the last item: the number of items popped or still queued. Merging gaps lowers the
+// position, but never below a mark. The gaps before a mark were merged when they were pushed, so a later merge only
+// undoes a later append.
 func (q *queue) end() uint64 { return q.popped + uint64(q.count) }
 
-// mark returns a channel that is closed when the handler has finished with all that is queued now, or nil if it has already.
-// It fails while a gap is open, because the flush is still to come.
+// mark returns a channel that is closed when the handler has finished all items that are queued now. It returns nil if
+// the handler is already idle. It fails while the connection is down, because the gap that makes the subscriber reload
+// is not queued yet.
 func (q *queue) mark() (<-chan struct{}, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -149,7 +153,7 @@ func (q *queue) mark() (<-chan struct{}, error) {
 	return q.marks[len(q.marks)-1].handled, nil
 }
 
-// mergeGaps returns one gap that says at least what the two say, the state being that of the later one.
+// mergeGaps returns one gap that covers the losses of both gaps. The later gap decides whether the result is open.
 func mergeGaps(earlier, later Gap) Gap {
 	switch {
 	case earlier.Open && !later.Open, earlier.Reason == Resumed:
@@ -158,7 +162,7 @@ func mergeGaps(earlier, later Gap) Gap {
 		return earlier
 	}
 	merged := Gap{Reason: earlier.Reason, Open: later.Open, Topic: later.Topic}
-	if earlier.Reason == OriginLost { // a suspicion must not hide a known loss
+	if earlier.Reason == OriginLost { // OriginLost is only a possible loss, so prefer the other reason
 		merged.Reason = later.Reason
 	}
 	if earlier.Origin == later.Origin {
@@ -188,7 +192,8 @@ func (q *queue) append(i item) {
 	}
 }
 
-// pop takes the next item, waiting for one. The handler has finished with the item before. false means that the queue is closed.
+// pop waits for the next item and removes it. Calling pop also signals that the handler has finished the previous item.
+// pop reports false if the queue is closed.
 func (q *queue) pop() (item, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -205,7 +210,7 @@ func (q *queue) pop() (item, bool) {
 		return item{}, false
 	}
 	next := q.ring[q.head]
-	q.ring[q.head] = item{} // lets go of the payload
+	q.ring[q.head] = item{} // let the garbage collector free the payload
 	q.head = (q.head + 1) % len(q.ring)
 	q.count--
 	q.popped++
@@ -217,7 +222,7 @@ func (q *queue) pop() (item, bool) {
 	return next, true
 }
 
-// close drops what is waiting and ends pop.
+// close discards the queued items, and makes pop return false.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -9,31 +9,33 @@ import (
 	"time"
 )
 
-// receiver is the incoming side of one topic. It runs on the transport's reading goroutine, and never blocks. It decodes, removes
-// duplicates, finds losses, restores order, and hands messages over to the subscriptions' queues.
+// A receiver is the receiving side of one topic. It decodes frames, drops duplicates, detects losses, restores the
+// order, and adds the messages to the subscriptions' queues. It runs on the transport's reading goroutine, so it never
+// blocks.
 type receiver struct {
 	bus   *Bus
 	topic string
 
-	// listening guards starting and stopping the transport's listener. It is a channel so that waiting can be abandoned.
+	// listening is a lock for starting and stopping the transport's listener. It is a channel, so that a waiter can
+	// give up when its context ends.
 	listening chan struct{}
-	listener  Listener // under listening
+	listener  Listener // guarded by the lock listening
 	keeping   sync.WaitGroup
-	stop      context.CancelFunc // ends keeping
+	stop      context.CancelFunc // stops the goroutine that runs keep
 
 	mu            sync.Mutex
 	subscriptions []*Subscription
 	receiveOwn    int                       // how many subscriptions want this bus's own messages
-	peers         map[string][]*incarnation // by the name of the origin; several only around a restart under the same name
-	dormant       map[peerID]*incarnation   // peers that rest, or fell silent without goodbye
+	peers         map[string][]*incarnation // publishers by origin; several after a restart under the same name
+	dormant       map[peerID]*incarnation   // publishers that have stopped their heartbeats without closing
 	names         interner
-	down          bool        // the transport has reported an open gap
-	upSince       time.Time   // when the last one was closed
-	flushed       time.Time   // when a gap last covered every origin
-	reorder       *time.Timer // fires when a hole must be given up
-	reordering    bool        // it is set
-	round         *fenceRound // under way
-	nextRound     *fenceRound // begins when that one has ended
+	down          bool        // the transport has reported that the connection is down
+	upSince       time.Time   // when the transport last reported a closed gap, as after a reconnect
+	flushed       time.Time   // when subscribers last got a gap that covers all publishers
+	reorder       *time.Timer // fires when the wait for a missing message is over
+	reordering    bool        // the reorder timer is running
+	round         *fenceRound // the transport fence in progress, or nil
+	nextRound     *fenceRound // the fence for callers that arrived during the current one, or nil
 }
 
 type peerID struct {
@@ -41,23 +43,24 @@ type peerID struct {
 	epoch  uint64
 }
 
-// maxDormant bounds the dormant peers of a topic. One that has been dropped returns as a new origin.
+// maxDormant limits how many inactive publishers a topic remembers. A forgotten publisher that returns counts as new,
+// which may cause a NewOrigin gap.
 const maxDormant = 1024
 
-// incarnation is what is known of one origin and epoch.
+// An incarnation is the receiver's state for one run of a publisher, identified by its origin and epoch.
 type incarnation struct {
 	sequence
 	peerID
-	since     time.Time     // first contact
-	heard     time.Time     // last contact
-	interval  time.Duration // when it promised to be heard again
-	beat      byte          // the number of its last heartbeat; 0 if it is not known
-	beaten    time.Time     // when that heartbeat came
-	resting   bool          // it has announced that its heartbeats stop
-	missed    bool          // it fell silent without announcing that
+	since     time.Time     // when its first frame arrived
+	heard     time.Time     // when its last frame arrived
+	interval  time.Duration // the longest time until its next heartbeat, as it announced
+	beat      byte          // serial number of its last heartbeat; 0 if unknown
+	beaten    time.Time     // when its last heartbeat arrived
+	resting   bool          // it has announced that it stops its heartbeats
+	missed    bool          // its heartbeats stopped without an announcement
 	listening bool          // it has a subscription on the topic
-	left      bool          // it has said goodbye
-	strange   bool          // it had published before the first contact, and that has not been reported yet
+	left      bool          // it has closed its bus, or has restarted with another epoch
+	strange   bool          // it is newly seen, so report its missing earlier messages as NewOrigin
 }
 
 func newReceiver(bus *Bus, topic string) *receiver {
@@ -114,8 +117,8 @@ func (r *receiver) Frame(data []byte) {
 	}
 }
 
-// refuse counts a frame that cannot be read. A frame with this library's mark may have carried messages, so it is also a gap. A
-// frame without it is a stranger on the topic.
+// refuse counts a frame that cannot be used. A damaged or newer frame of this library may have carried messages, so
+// refuse also reports a gap. A frame of another program, topic or database causes no gap.
 func (r *receiver) refuse(err error) {
 	r.bus.counters.refused(err)
 	if errors.Is(err, errForeign) || errors.Is(err, errMisrouted) {
@@ -126,7 +129,8 @@ func (r *receiver) refuse(err error) {
 	r.report(Gap{Reason: Unreadable})
 }
 
-// record takes one message of a frame.
+// record handles message number n of a publisher. It delivers the message, drops it as a duplicate, or holds it back
+// until the earlier messages arrive.
 func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.Time) {
 	verdict := from.place(n)
 	if verdict == ahead && r.bus.capabilities.Ordered {
@@ -147,7 +151,7 @@ func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.T
 	case ahead:
 		m, ok := r.decode(from, n, record)
 		if !ok {
-			return // its number stays missing
+			return // treat the unreadable message as still missing
 		}
 		if !from.hold(m, now) {
 			r.bus.counters.duplicates.Add(1)
@@ -157,7 +161,8 @@ func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.T
 	}
 }
 
-// giveUp reports what is missing before number n of an origin and goes on from there, passing on what is held below n.
+// giveUp stops waiting for a publisher's messages below number n. It reports the missing ranges as gaps, and delivers
+// the held-back messages between them in order.
 func (r *receiver) giveUp(from *incarnation, n uint64) {
 	for from.next < n {
 		lowest, _, ok := from.lowestHeld()
@@ -176,7 +181,7 @@ func (r *receiver) giveUp(from *incarnation, n uint64) {
 	}
 }
 
-// drain passes on what was held and is now due.
+// drain delivers the held-back messages whose predecessors have all been delivered or reported as lost.
 func (r *receiver) drain(from *incarnation) {
 	from.strange = false
 	for {
@@ -198,12 +203,17 @@ func (r *receiver) decode(from *incarnation, n uint64, record []byte) (Message, 
 	return m, true
 }
 
-// detectOutage reports a gap for every origin if heartbeats of a peer were lost. The path to that peer was down without a signal
-// from the transport, so an origin that this node has never heard of may have published and left meanwhile.
+// detectOutage reports a gap for all publishers if heartbeats of one peer were lost. Without that gap, this loss would
+// go unnoticed:
+//
+//  1. The link between two of the broker's servers fails. This node stays connected, so the transport reports nothing.
+//  2. Behind that link, a publisher that this node has never seen sends a message and exits.
+//  3. The link recovers. No later frame of that publisher reveals the loss.
 func (r *receiver) detectOutage(from *incarnation, f *frame, now time.Time) {
 	can, beat := r.bus.capabilities, f.flags>>beatShift
 	lost := from.missed || can.Ordered && from.beat != 0 && beat != from.beat && beat != nextBeat(from.beat)
-	// All peers behind one outage return within their intervals. One gap covers them.
+	// After one outage, every affected peer shows lost heartbeats within the longest heartbeat interval. Report only
+	// one gap for all of them.
 	covered := from.beaten.Before(r.flushed) && now.Sub(r.flushed) <= idleHeartbeats*r.bus.options.Heartbeat
 	if lost && !covered && !can.Signals && !can.Replay {
 		r.flushed = now
@@ -238,7 +248,7 @@ func (r *receiver) heartbeat(from *incarnation, f *frame, now time.Time) {
 	r.awaitReorder(r.bus.options.ReorderWindow)
 }
 
-// incarnation finds the sender of a frame, or makes its acquaintance.
+// incarnation returns the state of a frame's publisher, and creates that state at the publisher's first frame.
 func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
 	known := r.peers[string(f.origin)]
 	if at := slices.IndexFunc(known, func(i *incarnation) bool { return i.epoch == f.epoch }); at >= 0 {
@@ -247,13 +257,14 @@ func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
 	origin, strange := string(f.origin), true
 	if back := r.dormant[peerID{origin, f.epoch}]; back != nil {
 		delete(r.dormant, back.peerID)
-		back.listening = false // so that it is greeted
+		back.listening = false // so that its next heartbeat counts as a new subscription, which this node answers
 		r.peers[origin] = append(known, back)
 		return back
 	}
 	for _, old := range known {
 		if !old.left && !old.resting {
-			// Its last messages may be lost. This gap also covers what the new one sent before this contact.
+			// The publisher has restarted without closing, so its last messages may be lost. This gap also covers the
+			// messages that the new run sent before this frame.
 			r.report(Gap{Reason: EpochChanged, Origin: origin})
 			old.left = true
 			strange = false
@@ -265,13 +276,16 @@ func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
 		sequence: sequence{next: 1},
 	}
 	if !strange && r.bus.capabilities.Ordered || r.subscribedWithin(f.quiet, now) {
-		made.next = max(f.first, f.last+1) // nothing earlier can come any more, or is owed to a subscription
+		// Skip the publisher's earlier messages without another gap. Either the EpochChanged gap covers them and they
+		// cannot arrive late, or they are older than every subscription.
+		made.next = max(f.first, f.last+1)
 	}
 	r.peers[origin] = append(known, made)
 	return made
 }
 
-// subscribedWithin reports whether all subscriptions are younger than a period on another node's clock, which may be 0.1 % fast.
+// subscribedWithin reports whether all subscriptions began less than period ago. Another node measured period, so the
+// comparison allows for a clock that runs 0.1 % fast.
 func (r *receiver) subscribedWithin(period time.Duration, now time.Time) bool {
 	return len(r.subscriptions) > 0 && max(now.Sub(r.subscriptions[0].since), 0) < period-period/1000
 }
@@ -306,7 +320,7 @@ func (r *receiver) Gap(gap Gap) {
 	}
 }
 
-// report hands a gap that this receiver has found to the subscriptions, in its place among the messages.
+// report queues a gap that the receiver has detected for the subscriptions, in order with the messages.
 func (r *receiver) report(gap Gap) {
 	gap.Topic = r.topic
 	r.bus.counters.gaps[gap.Reason].Add(1)
@@ -341,7 +355,8 @@ func (r *receiver) awaitReorder(window time.Duration) {
 	}
 }
 
-// keep gives up holes whose window is over and forgets origins that have gone.
+// keep runs the receiver's timers until ctx ends. It reports messages that are still missing after
+// Options.ReorderWindow, and removes inactive publishers.
 func (r *receiver) keep(ctx context.Context) {
 	sweep := time.Tick(max(r.bus.options.Heartbeat, minHeartbeat))
 	for {
@@ -384,19 +399,22 @@ func (r *receiver) giveUpOverdue() {
 	}
 }
 
-// silence is how long an origin may be unheard before it counts as gone.
+// silence returns how long a publisher may send nothing before it counts as gone.
 func (r *receiver) silence(from *incarnation) time.Duration {
 	return max(3*from.interval, 10*r.bus.options.Heartbeat)
 }
 
-// mayHaveLostEnd reports whether the last messages of an origin that is heard no more may be missing. Where a broker has replicas, one that was behind
-// may have taken over, or the origin may have gone on sending to the one that was replaced. Only the origin itself could tell of that.
+// mayHaveLostEnd reports whether the last messages of a vanished publisher may be lost. They may if the transport can
+// lose frames silently, or if this node has reconnected since the publisher's last frame. A reconnect can mean a
+// failover: the new server may lack those messages, or the publisher may have sent them to the old server. Only a later
+// frame of the publisher would reveal that loss.
 func (r *receiver) mayHaveLostEnd(from *incarnation) bool {
 	return !r.bus.capabilities.Signals || from.heard.Before(r.upSince)
 }
 
-// forgetSilent forgets the origins that have gone. While the link is down nobody can be heard, and what is replayed afterwards
-// must be recognised as a repetition. So silence counts only from when the link was live again.
+// forgetSilent removes the publishers that have sent nothing for too long, and reports OriginLost if their last
+// messages may be lost. Time without a connection does not count: no frame can arrive then, and the publishers'
+// sequence numbers are needed to recognize duplicates in a replay.
 func (r *receiver) forgetSilent() {
 	now := time.Now()
 	r.mu.Lock()
@@ -423,7 +441,8 @@ func (r *receiver) forgetSilent() {
 	}
 }
 
-// remember keeps a silent peer's position, so that its return is no first contact. The peer that was heard longest ago makes room.
+// remember saves an inactive publisher's sequence number, so that its return causes no NewOrigin gap. If the table is
+// full, remember evicts the publisher that has been inactive longest.
 func (r *receiver) remember(from *incarnation) {
 	if len(r.dormant) >= maxDormant {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), func(a, b *incarnation) int { return a.heard.Compare(b.heard) })

@@ -13,24 +13,28 @@ import (
 
 var errDemoted = errors.New("broadcast: the server has become a replica, which forwards no messages to the primary")
 
-// redisPubSub carries frames over Redis Pub/Sub, one channel a topic. The subscriptions on one server share a connection.
+// redisPubSub is the transport on Redis Pub/Sub, with one channel for each topic. The subscriptions on one server share
+// a connection.
 type redisPubSub struct {
 	*redis
 	sharded bool
 
 	linksMu sync.Mutex
 	links   map[*redisServer]link
-	changed chan struct{} // closed and renewed when a link changes
+	changed chan struct{} // closed and replaced whenever links changes
 }
 
-// A link is the connection for the subscriptions on one server, or why there is none. All fields are nil during the first dial.
+// A link holds the subscriber connection to one server, or the error that explains why there is none. All fields are
+// nil during the first dial.
 type link struct {
-	conn    *subscriberConn
-	witness *subscriberConn // answers HELLO: conn itself, or another connection in RESP2, where a subscribed one refuses
+	conn *subscriberConn
+	// witness is the connection that checks the server's role with HELLO. In RESP3 it is conn. In RESP2 it is a second
+	// connection, because a subscribed connection refuses HELLO.
+	witness *subscriberConn
 	trouble error
 }
 
-// hello asks for the server's role, which needs no permission.
+// hello sends HELLO to learn whether the server is a primary. Unlike ROLE, HELLO needs no ACL permission.
 func (l link) hello() awaitReply {
 	if l.conn.resp3 {
 		return l.witness.send("HELLO", "3")
@@ -40,29 +44,39 @@ func (l link) hello() awaitReply {
 
 // NewRedisPubSub returns a transport on Redis Pub/Sub, which is the usual choice. It delivers at most once and in
 // order. It has no replay, so a node that was disconnected gets a gap. A frame takes one round trip to publish, and
-// about as long again to arrive.
+// about as long again to arrive. The constructor connects at once: see [RedisOptions.StartWithoutRedis].
 //
-// The servers of a cluster forward PUBLISH to each other, and may silently lose a message. Sequence numbers and
-// heartbeats detect that loss, and [NewRedisSharded] avoids it.
+// Redis shares its channels among all databases, so the bus drops messages from nodes with another Client.SelectDB. Set
+// [RedisOptions.JoinDatabases] to accept them.
 //
-// [Subscription.Fence] takes one round trip. It fails with [ErrNoFence] on a cluster and on Dragonfly. It does not hold
-// behind a proxy that confirms a repeated SUBSCRIBE itself: use [NewRedisStreams] there.
+// [Subscription.Fence] takes one round trip. It fails with [ErrNoFence] on a cluster, where [NewRedisSharded] has a
+// fence, and on Dragonfly. Behind a proxy that shares subscriptions and confirms a repeated SUBSCRIBE itself, a fence
+// proves nothing. Use [NewRedisStreams] on Dragonfly and behind such a proxy.
 //
-// It connects at once: see RedisOptions.StartWithoutRedis.
+// Redis does not report the following losses, so only the publisher's next message or heartbeat reveals them. See
+// "Undetectable losses" in the package documentation.
 //
-// A user with ACLs needs +publish, +subscribe, +unsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
-// RedisOptions.Client lists what a cluster and sentinels add.
+//   - The servers of a cluster forward PUBLISH to each other, and lose messages while a link between them is down. The
+//     subscriber notices the outage if it misses a heartbeat of a known node, but an outage under 16 s can fall between
+//     heartbeats. Sharded Pub/Sub and Streams avoid this loss.
+//   - Just after a failover, a publisher can reach the old primary before it learns of the new primary. Kafka and
+//     RabbitMQ streams with replicas avoid this loss.
+//
+// The ACL user needs +publish, +subscribe, +unsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
+// [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel.
 func NewRedisPubSub(options RedisOptions) (Transport, error) {
 	return startRedis(options, Capabilities{}, func(r *redis) (Transport, error) { return newPubSub(r, false), nil })
 }
 
 // NewRedisSharded returns a transport on sharded Pub/Sub (Redis 7, Valkey). It works like [NewRedisPubSub], but each
-// topic lives on one shard of a cluster. So the load spreads over the shards, and servers forward nothing. When a
-// topic's slot moves, its subscribers get a short gap, as after a disconnect. [Subscription.Fence] works on a cluster
-// too.
+// topic lives on one shard of a cluster. So the load spreads over the shards, and no message is lost between them. When
+// a topic's slot moves, its subscribers get a short gap, as after a disconnect.
 //
-// A user with ACLs needs +spublish, +ssubscribe, +sunsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
-// RedisOptions.Client lists what a cluster and sentinels add.
+// [Subscription.Fence] also works on a cluster. What NewRedisPubSub says about databases, Dragonfly, proxies and the
+// loss just after a failover applies here too.
+//
+// The ACL user needs +spublish, +ssubscribe, +sunsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
+// [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel.
 func NewRedisSharded(options RedisOptions) (Transport, error) {
 	return startRedis(options, Capabilities{Signals: true}, func(r *redis) (Transport, error) { return newPubSub(r, true), nil })
 }
@@ -72,7 +86,7 @@ func newPubSub(r *redis, sharded bool) *redisPubSub {
 	return &redisPubSub{redis: r, sharded: sharded, links: make(map[*redisServer]link), changed: make(chan struct{})}
 }
 
-// serverOf returns the server for a channel.
+// serverOf returns the owner of the channel's slot for sharded Pub/Sub, and otherwise any primary.
 func (t *redisPubSub) serverOf(channel string) (*redisServer, error) {
 	if t.sharded {
 		return t.router.owner(tracking.Slot(channel))
@@ -91,13 +105,14 @@ func (t *redisPubSub) Send(ctx context.Context, frame Frame) error {
 	if err != nil {
 		return err
 	}
-	// A replica accepts the message too, but tells only its own subscribers.
+	// Check the server's role. A replica also accepts the message, but delivers it only to its own subscribers.
 	err = server.Client().Do(conn.FromPrimary(ctx), t.router.builder.Arbitrary(verb).Args(channel, data).Build()).Error()
 	t.router.observe(server, err)
 	return t.published(frame, err)
 }
 
-// linkTo returns the link to a server, and a channel that is closed when it may have changed. The first call starts to connect.
+// linkTo returns the subscriber connection to a server, and a channel that is closed when that connection may have
+// changed. The first call for a server starts connecting in the background.
 func (t *redisPubSub) linkTo(server *redisServer) (link, <-chan struct{}) {
 	t.linksMu.Lock()
 	defer t.linksMu.Unlock()
@@ -115,7 +130,7 @@ func (t *redisPubSub) changeLinks(change func()) {
 	t.changed = make(chan struct{})
 }
 
-// keepLink reconnects to a server until it is retired.
+// keepLink keeps a subscriber connection to a server open, and reconnects until the router stops using that server.
 func (t *redisPubSub) keepLink(server *redisServer) {
 	defer t.changeLinks(func() { delete(t.links, server) })
 	for pause := new(background.Backoff); ; {
@@ -132,7 +147,8 @@ func (t *redisPubSub) keepLink(server *redisServer) {
 	}
 }
 
-// watch offers a connection to the listeners, and sends heartbeats until it ends or its server is no primary. It calls up after each one.
+// watch makes a connection available to the listeners, and checks it periodically with HELLO. It returns when the
+// connection ends or the server has become a replica. It calls up after each successful check.
 func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (err error) {
 	witness := c
 	if !c.resp3 {
@@ -144,7 +160,7 @@ func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (
 	l := link{conn: c, witness: witness}
 	t.changeLinks(func() { t.links[server] = l })
 	for background.Pause(c.ctx, heartbeatInterval(t.router.option)) == nil {
-		// Any reply shows that a connection works, also an error reply.
+		// Ignore errors here: any reply, even an error reply, shows that the connection is alive.
 		hello, _ := l.hello()(c.ctx)
 		if witness != c {
 			_, _ = c.do(c.ctx, "PING")

@@ -16,11 +16,13 @@ var (
 	errDragonfly     = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, so use NewRedisStreams: %w", ErrNoFence)
 )
 
-// Fence implements [Fencer]. Redis adds a message to its subscribers' output buffers before it answers PUBLISH, also with I/O threads. So
-// every earlier message precedes the reply to a command on the subscribed connection.
+// Fence implements [Fencer] with one round trip on the subscribed connection. Redis adds a message to the subscribers'
+// output buffers before it answers PUBLISH, even with I/O threads. So every acknowledged message arrives before the
+// reply.
 //
-// That command subscribes to the channel again, which changes nothing. A proxy may answer PING itself, but passes a subscription on.
-// On a cluster, only the slot's shard accepts it. A replica accepts it too, so HELLO asks for the role in the same round trip.
+// The command is a repeated subscription to the channel, which changes nothing. PING would not do: a proxy may answer
+// PING itself, but forwards a subscription. On a cluster, only the shard that owns the slot accepts the subscription. A
+// replica accepts it too, so HELLO checks the server's role in the same round trip.
 func (t *redisPubSub) Fence(ctx context.Context, topic string) error {
 	if !t.sharded && t.router.kind == topology.Cluster {
 		return errClusterPubSub
@@ -41,13 +43,14 @@ func (t *redisPubSub) Fence(ctx context.Context, topic string) error {
 	}
 	hello, err := awaitHello(ctx)
 	switch {
-	case err != nil && !reply.Is(err, reply.UnknownCommand, reply.NoProtocol): // a server that names no role counts as a primary
+	// A server without HELLO cannot report its role, and counts as a primary.
+	case err != nil && !reply.Is(err, reply.UnknownCommand, reply.NoProtocol):
 		return redisError(err)
 	case isReplica(hello):
 		return errDemoted
 	case helloField(hello, "dragonfly_version") != "":
 		return errDragonfly
-	case !t.sharded && helloField(hello, "mode") == "cluster": // behind Client.ForceSingleClient
+	case !t.sharded && helloField(hello, "mode") == "cluster": // a cluster node that Client.ForceSingleClient hides
 		return errClusterPubSub
 	}
 	return nil

@@ -9,20 +9,22 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A pubSubListener keeps one channel subscribed, on whichever server is the right one. Its goroutine never waits for a server.
+// A pubSubListener keeps one channel subscribed, and resubscribes after a disconnect, failover or slot move. Its
+// goroutine does no network I/O, so Close never waits for a server.
 type pubSubListener struct {
 	transport *redisPubSub
 	channel   string
 	receiver  Receiver
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	stop    context.CancelFunc
-	done    chan struct{} // closed when its goroutine has ended
-	outcome chan error    // takes the result of Listen
+	done    chan struct{} // closed when run has returned
+	outcome chan error    // receives the result that Listen returns
 	trouble atomic.Pointer[error]
 
-	// Of the connection's reader while the channel is subscribed, and of run otherwise.
-	started bool // the channel has been live
+	// These fields need no lock. The connection's reading goroutine uses them while the channel is subscribed, and run
+	// uses them otherwise.
+	started bool // the server has confirmed the subscription at least once
 	down    bool // an open gap has been reported
 	pause   background.Backoff
 }
@@ -79,7 +81,8 @@ func (l *pubSubListener) run() {
 	}
 }
 
-// serve holds one subscription, and returns why it has ended. moved is closed when the channel may have another server.
+// serve subscribes to the channel on one connection, waits until the subscription ends, and returns the reason. moved
+// is closed when the topology changes, so the channel may belong to another server.
 func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-chan struct{}) error {
 	t := l.transport
 	ended, leave := c.subscribe(l, t.sharded)
@@ -104,7 +107,8 @@ func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-c
 	}
 }
 
-// confirm notes that the server sends what is published from now on.
+// confirm handles the server's confirmation of the subscription. The first confirmation lets Listen return, and a later
+// one closes the open gap.
 func (l *pubSubListener) confirm() {
 	l.pause.Reset()
 	if !l.started {
@@ -117,7 +121,8 @@ func (l *pubSubListener) confirm() {
 	}
 }
 
-// cutOff notes that it does not. Before the channel has been live, a permanent refusal ends Listen.
+// cutOff handles a failed or lost subscription, and reports an open gap. Before the first confirmation it reports no
+// gap, but a permanent error makes Listen fail.
 func (l *pubSubListener) cutOff(cause error) {
 	cause = redisError(cause)
 	l.trouble.Store(&cause)

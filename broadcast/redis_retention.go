@@ -7,38 +7,42 @@ import (
 )
 
 const (
-	retentionParts = 64      // the stream is trimmed in portions of about this fraction of a bound
-	entryOverhead  = 32      // bytes that Redis needs for an entry besides the frame, about
-	worthTrimming  = 4 << 10 // bytes for which an idle topic's stream is trimmed
+	retentionParts = 64      // a stream is trimmed in steps of about 1/64 of MaxBytes or MaxAge
+	entryOverhead  = 32      // approximate bytes that Redis needs for an entry besides the frame
+	worthTrimming  = 4 << 10 // a heartbeat trims an idle stream only if that frees this many bytes
 
-	// trimLag is the most that is believed to pass from when a node decides what to trim until others read its heartbeat.
+	// trimLag is the longest expected delay between a node's decision to trim a stream and the moment when other nodes
+	// read the heartbeat that trimmed it.
 	trimLag = time.Second
 )
 
-// retention bounds one topic's stream by bytes and by age. Redis trims a stream by length or by ID, not by bytes. So each node
-// keeps account of the entries that it reads, or of those that it adds if it does not listen, and trims by ID as it adds.
+// retention limits one topic's stream to MaxBytes and MaxAge. Redis can trim a stream by length or by ID, but not by
+// bytes. So each node records the IDs and sizes of the entries that it reads, or that it adds if it does not subscribe.
+// The node then trims by ID with its next XADD.
 //
-// Ages are measured on the server's clock, which the IDs carry, because nodes' clocks may be wrong.
+// Ages come from the timestamps in the entry IDs, that is, from the server's clock, because a node's clock may be
+// wrong.
 type retention struct {
 	maxBytes int64
 	maxAge   time.Duration
 
 	mu        sync.Mutex
-	listening bool      // entries are noted as they are read, own ones too
-	parts     []part    // what the stream holds, oldest first
-	bytes     int64     // of all parts
-	last      string    // ID of the newest entry noted
-	seen      time.Time // when it was noted
-	renewed   time.Time // when the keys' end of life was last put off
+	listening bool      // this node subscribes, so entries are recorded when read, not when added
+	parts     []part    // the ranges of entries in the stream, oldest first
+	bytes     int64     // total size of parts
+	last      string    // ID of the newest recorded entry
+	seen      time.Time // when the newest entry was recorded
+	renewed   time.Time // when the TTL of the stream keys was last extended
 }
 
-// part is a stretch of the stream.
+// A part is a range of consecutive stream entries that are trimmed together.
 type part struct {
-	first, last string // IDs
+	first, last string // entry IDs
 	bytes       int64
 }
 
-// found takes what the stream holds when this node begins to listen. How many bytes that is XINFO does not tell.
+// found records the entries that the stream already holds when this node subscribes. XINFO does not report their size,
+// so found assumes just enough bytes for a heartbeat to trim them.
 func (r *retention) found(info streamInfo) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,14 +54,15 @@ func (r *retention) found(info streamInfo) {
 	}
 }
 
-// left is called when this node listens no longer.
+// left records that this node has unsubscribed from the topic.
 func (r *retention) left() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.listening = false
 }
 
-// added notes an entry of this node's own, which is noted when it is read if this node listens.
+// added records an entry that this node has added. A subscribed node skips that, and records the entry when it reads
+// it.
 func (r *retention) added(id string, size int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +71,9 @@ func (r *retention) added(id string, size int) {
 	}
 }
 
-// read notes an entry that was read. A heartbeat among the messages has trimmed the stream: see [redisStreams.Send]. What became too old since it was sent is still there.
+// read records an entry that this node has read. A heartbeat in the data stream means that its sender has trimmed the
+// stream: see [redisStreams.Send]. So read forgets the parts that were due for trimming trimLag ago. Parts that became
+// due later may still be in the stream.
 func (r *retention) read(id string, frame []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,12 +104,13 @@ func (r *retention) noteLocked(id string, size int) {
 	r.last, r.seen = id, time.Now()
 }
 
-// restartLocked forgets a stream that another one has replaced, whose IDs begin earlier: its server's clock was ahead.
+// restartLocked forgets all recorded entries. It is called when entry IDs go backwards, which means that the stream was
+// recreated after the server's clock had been ahead.
 func (r *retention) restartLocked() {
 	r.parts, r.bytes, r.last = nil, 0, ""
 }
 
-// dueLocked returns how many parts were too old or too much so long ago.
+// dueLocked returns how many of the oldest parts exceed MaxBytes, or had already exceeded MaxAge at the time now-ago.
 func (r *retention) dueLocked(ago time.Duration) (parts int) {
 	idle, left := time.Since(r.seen)-ago, r.bytes
 	for _, oldest := range r.parts {
@@ -116,7 +124,7 @@ func (r *retention) dueLocked(ago time.Duration) (parts int) {
 	return parts
 }
 
-// dropLocked forgets parts that the stream no longer holds.
+// dropLocked forgets the given number of oldest parts, which have been trimmed from the stream.
 func (r *retention) dropLocked(parts int) {
 	for _, gone := range r.parts[:parts] {
 		r.bytes -= gone.bytes
@@ -124,7 +132,8 @@ func (r *retention) dropLocked(parts int) {
 	r.parts = r.parts[parts:]
 }
 
-// due returns the ID before which the stream is to be trimmed, and about how many bytes that frees; 0 if there is nothing to trim.
+// due returns the MINID at which to trim the stream, and about how many bytes that frees. excess is 0 if there is
+// nothing to trim.
 func (r *retention) due() (from string, excess int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,8 +145,8 @@ func (r *retention) due() (from string, excess int64) {
 	return from, excess
 }
 
-// trimmed notes that the stream was trimmed as due had said, by adding an entry. It returns false if that entry went too: the stream
-// is another one then.
+// trimmed records that an XADD with MINID from has trimmed the stream and added the entry id. It reports false if id is
+// below from. The stream was then recreated with lower IDs, and the XADD has trimmed its own entry.
 func (r *retention) trimmed(from, id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -153,7 +162,7 @@ func (r *retention) trimmed(from, id string) bool {
 	return true
 }
 
-// renew reports whether the keys' end of life is to be put off now.
+// renew reports whether to extend the TTL of the stream keys now. It allows one extension for each eighth of life.
 func (r *retention) renew(life time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,14 +173,14 @@ func (r *retention) renew(life time.Duration) bool {
 	return true
 }
 
-// elapsed is the time between two entries, by the server's clock.
+// elapsed returns the time between two entry IDs, by the server's clock.
 func elapsed(earlier, later string) time.Duration {
 	from, _ := splitID(earlier)
 	to, _ := splitID(later)
 	return time.Duration(to-min(from, to)) * time.Millisecond
 }
 
-// nextID is the lowest ID after another.
+// nextID returns the lowest stream ID that is greater than id.
 func nextID(id string) string {
 	milliseconds, count := splitID(id)
 	return strconv.FormatUint(milliseconds, 10) + "-" + strconv.FormatUint(count+1, 10)

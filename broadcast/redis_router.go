@@ -21,42 +21,44 @@ import (
 )
 
 const (
-	checkInterval  = time.Second            // between two checks that the servers in use are still the right ones
-	queryTimeout   = time.Second            // of such a check, and of the commands in flight on a demoted server
-	discoveryPause = 200 * time.Millisecond // at least, between two discoveries
+	checkInterval  = time.Second            // how often to check that the servers in use are still the primaries
+	queryTimeout   = time.Second            // for that check, and for commands in flight on a demoted server
+	discoveryPause = 200 * time.Millisecond // minimum time between two discoveries of the topology
 )
 
 var errReplaced = errors.New("broadcast: another Redis server has taken over")
 
-// A router keeps a Redis transport on the primaries that the sentinels or the cluster name. A former primary still accepts PUBLISH and
-// SUBSCRIBE, but no longer exchanges messages with the others. So the router closes its connections.
+// A router keeps a Redis transport connected to the current primaries, as reported by the sentinels or the cluster. A
+// former primary still accepts PUBLISH and SUBSCRIBE, but its messages do not reach the other servers. So the router
+// closes the connections to a former primary.
 type router struct {
 	option  rueidis.ClientOption
 	kind    topology.Kind
-	source  topology.Source   // nil for one server behind a name, which conn.Pinned follows by itself
-	doubt   background.Signal // the view may be outdated
+	source  topology.Source   // nil for a single address, whose failovers conn.Pinned follows
+	doubt   background.Signal // triggers a discovery, because the topology may have changed
 	builder rueidis.Builder
 
-	ctx     context.Context // ends with close
+	ctx     context.Context // canceled by close
 	stop    context.CancelFunc
 	running plumbing.Group
 
 	mu       sync.Mutex
 	view     tracking.Topology
-	replaced chan struct{} // closed and renewed when the view changes
+	replaced chan struct{} // closed and replaced whenever the topology in view changes
 	servers  map[tracking.Node]*redisServer
-	chosen   *redisServer // see anyPrimary
+	chosen   *redisServer // the primary that anyPrimary returns until it fails
 }
 
-// A redisServer is a server in use.
+// A redisServer holds the connections to one Redis server.
 type redisServer struct {
 	*conn.Pinned
 	node   tracking.Node
-	ctx    context.Context // ends when the server is retired, which closes its connections
+	ctx    context.Context // canceled when the router stops using the server, which closes the connections
 	retire context.CancelCauseFunc
 }
 
-// newRouter discovers the deployment and checks that it accepts the options. ctx bounds only that.
+// newRouter discovers the topology, and checks that Redis accepts the connection options. ctx limits only these steps,
+// not the life of the router.
 func newRouter(ctx context.Context, option rueidis.ClientOption) (*router, error) {
 	r := &router{option: option, doubt: background.NewSignal(), replaced: make(chan struct{}), servers: make(map[tracking.Node]*redisServer)}
 	r.ctx, r.stop = context.WithCancel(context.Background())
@@ -74,7 +76,7 @@ func newRouter(ctx context.Context, option rueidis.ClientOption) (*router, error
 	return r, nil
 }
 
-// discover finds the kind of the deployment and the first view.
+// discover determines whether Redis is a single server, Sentinel or a cluster, and reads the initial topology.
 func (r *router) discover(ctx context.Context) (err error) {
 	addresses := r.option.InitAddress
 	switch standalone := r.option.Standalone; {
@@ -98,7 +100,8 @@ func (r *router) discovery(timeout time.Duration) topology.Options {
 	return topology.Options{Redis: r.option, Timeout: timeout, Changed: r.doubt.Give, Bus: true}
 }
 
-// reach connects to the primary. A cluster has already answered, and may lack some primaries. A replica may be promoted in a moment.
+// reach checks that the primary accepts a connection. It skips a cluster, which has already answered the discovery and
+// may have some primaries down. Reaching a replica is not an error, because the replica may be about to be promoted.
 func (r *router) reach(ctx context.Context) error {
 	s, err := r.anyPrimary()
 	if err != nil {
@@ -113,7 +116,7 @@ func (r *router) reach(ctx context.Context) error {
 	return nil
 }
 
-// follow renews the view until the router is closed.
+// follow refreshes the topology, periodically and after suspicious errors, until the router is closed.
 func (r *router) follow() {
 	tick := time.Tick(checkInterval)
 	for discovered := time.Now(); ; {
@@ -127,8 +130,10 @@ func (r *router) follow() {
 			}
 		}
 		known := r.nodes()
-		rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] }) // a node that is cut off keeps its old view
-		if view, err := r.source.Discover(r.ctx, known); err == nil {                        // otherwise the servers in use are the best guess
+		// Ask the nodes in random order, because a partitioned node keeps reporting an outdated topology.
+		rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
+		// If the discovery fails, keep using the current servers.
+		if view, err := r.source.Discover(r.ctx, known); err == nil {
 			r.adopt(view)
 		}
 		discovered = time.Now()
@@ -136,8 +141,8 @@ func (r *router) follow() {
 	}
 }
 
-// slotsUnchanged asks the cluster nodes in use for their slots. It retires one that has none left or has left the cluster, even if no
-// other node can be asked.
+// slotsUnchanged reports whether the cluster nodes in use still own the expected slots. It disconnects from a node that
+// owns no slot or has left the cluster, even if no other node is reachable.
 func (r *router) slotsUnchanged() bool {
 	r.mu.Lock()
 	servers, slots := slices.Collect(maps.Values(r.servers)), r.view.Slots
@@ -159,7 +164,7 @@ func (r *router) slotsUnchanged() bool {
 	return unchanged
 }
 
-// adopt routes by a new view, and retires the servers that are no primaries in it.
+// adopt switches to a new topology, and disconnects from the servers that are not primaries in it.
 func (r *router) adopt(view tracking.Topology) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -186,7 +191,7 @@ func (r *router) nodes() []tracking.Node {
 	return topology.Nodes(r.view)
 }
 
-// changed returns a channel that is closed when the view changes.
+// changed returns a channel that is closed when the topology changes.
 func (r *router) changed() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -206,7 +211,7 @@ func (r *router) owner(slot int) (*redisServer, error) {
 	return nil, fmt.Errorf("broadcast: no node of the cluster owns the slot %d: run redis-cli --cluster fix", slot)
 }
 
-// anyPrimary returns a random primary, and then the same one until it fails or is retired.
+// anyPrimary picks a random primary, and keeps returning that server until it fails or stops being a primary.
 func (r *router) anyPrimary() (_ *redisServer, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -220,7 +225,7 @@ func (r *router) anyPrimary() (_ *redisServer, err error) {
 	return r.chosen, err
 }
 
-// at returns the cluster node at an address. It need not own slots.
+// at returns the cluster node at an address, for an ASK redirection. The node may own no slots yet.
 func (r *router) at(address string) (*redisServer, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -232,12 +237,13 @@ func (r *router) at(address string) (*redisServer, error) {
 	return r.serverLocked(tracking.Node{Address: address})
 }
 
-// serverLocked returns the server of a node. It connects at its first use.
+// serverLocked returns the redisServer for a node, and creates it if necessary. The server connects on first use.
 func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
 	if s := r.servers[node]; s != nil {
 		return s, nil
 	}
-	// With Fixed, no command moves to another server unnoticed. The bus retries by itself.
+	// Fixed keeps conn from retrying a command on another server, which would hide a failover. The bus retries by
+	// itself.
 	options := conn.Options{Redis: topology.ServerOption(r.option, node.Address), Timeout: queryTimeout, Fixed: true}
 	if r.kind == topology.Cluster {
 		options.Verify = func(ctx context.Context) error {
@@ -258,7 +264,8 @@ func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
 	return s, nil
 }
 
-// observe takes the outcome of a command or a connection. Some failures suggest that another server has taken over.
+// observe inspects the result of a command or a connection attempt. If the error suggests a failover or a slot move,
+// observe triggers a discovery of the topology.
 func (r *router) observe(s *redisServer, err error) {
 	unreachable := reply.IsNetworkError(err) && !errors.Is(err, context.Canceled)
 	if !unreachable && !reply.Is(err, reply.Moved, reply.ClusterDown, reply.ReadOnly, reply.MasterDown) {
@@ -281,7 +288,7 @@ func (r *router) close() {
 	}
 }
 
-// A commander sends commands. A rueidis.Client is one.
+// A commander is the part of rueidis.Client that the Streams transport uses.
 type commander interface {
 	B() rueidis.Builder
 	Do(context.Context, rueidis.Completed) rueidis.RedisResult
@@ -307,10 +314,12 @@ func (c slotClient) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	}
 	switch c.router.kind {
 	case topology.Name:
-		ctx = conn.FromPrimary(ctx) // nobody else tells of a demotion, and a replica answers reads
+		// With a single address, no sentinel or cluster reports a demotion, and a replica still answers reads. So check
+		// the server's role with each command.
+		ctx = conn.FromPrimary(ctx)
 	case topology.Cluster:
 		for _, command := range commands {
-			command.Pin() // it may be sent again
+			command.Pin() // keep rueidis from recycling the command, which is sent again after ASK
 		}
 	}
 	results := s.Client().DoMulti(ctx, commands...)

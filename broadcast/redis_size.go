@@ -8,17 +8,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// sizeLimit is what was learned when the server refused a frame for its size: see proto-max-bulk-len in redis.conf. Each refusal costs the
-// connection on which all topics are published. The server does not say what it takes, and few users may ask.
+// sizeLimit remembers that Redis refused a frame as larger than proto-max-bulk-len, so that the bus does not send
+// another frame of that size. At each refusal, Redis closes the connection on which all topics publish. The error does
+// not state the limit, and few ACL users may run CONFIG GET.
 type sizeLimit struct{ learned plumbing.SizeLimit }
 
-// limitHolds is for how long a refusal is remembered. Somebody may raise the limit.
+// limitHolds is how long a learned size limit applies. It expires because an operator may raise the server's limit.
 const limitHolds = time.Minute
 
 // FrameLimit implements [Limiter].
 func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 
-// published returns what the server's answer to a frame means.
+// published translates the error of publishing a frame for the bus. If the frame was too large, it also lowers the size
+// limit.
 func (l *sizeLimit) published(frame Frame, err error) error {
 	if reply.Is(err, reply.TooLarge) {
 		l.learned.Learn(len(frame.Data)-1, limitHolds)

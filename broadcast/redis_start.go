@@ -10,13 +10,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A constructor has no context. It waits this long for a server that does not answer, and leaves the rest to Subscribe.
+// The constructors take no context, so these constants limit their wait for an unresponsive server. The attempt then
+// continues in the background, and Subscribe waits for it.
 const (
 	firstAttempt = time.Second     // with StartWithoutRedis
-	startWait    = 2 * time.Second // without it, unless Client.Dialer.Timeout is set
+	startWait    = 2 * time.Second // without StartWithoutRedis, unless Client.Dialer.Timeout is set
 )
 
-// startRedis makes a transport, at once or, if the options allow it, when the server is there.
+// startRedis connects to Redis, and calls over to build the transport. If Redis is slow, or is down with
+// StartWithoutRedis set, it returns a placeholder that keeps connecting in the background.
 func startRedis(options RedisOptions, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
 	capabilities.System, capabilities.Ordered, capabilities.Echo = "redis", true, true
 	if len(options.Client.InitAddress) > 0 && options.Client.Sentinel.MasterSet == "" {
@@ -58,14 +60,15 @@ func startRedis(options RedisOptions, capabilities Capabilities, over func(*redi
 	}
 	select {
 	case err := <-t.refused:
-		_ = t.Close(context.Background()) // a retry may have begun
+		_ = t.Close(context.Background()) // stop the background goroutine, which may already be retrying
 		return nil, err
 	default:
 		return t, nil
 	}
 }
 
-// absentRedis stands for a transport whose server has been away since the start. Messages wait in the outbox meanwhile, and Subscribe waits.
+// absentRedis is a placeholder for a Redis transport that has not connected yet. Until then, messages wait in the send
+// queue and Subscribe blocks. Afterwards it forwards all calls to the real transport.
 type absentRedis struct {
 	capabilities Capabilities
 	ctx          context.Context
@@ -73,21 +76,22 @@ type absentRedis struct {
 	running      sync.WaitGroup
 	connected    chan struct{} // closed when transport is set
 	transport    Transport
-	failed       chan struct{} // closed after the first attempt, if it fails
-	refused      chan error    // takes a failure that the caller must learn of
+	failed       chan struct{} // closed if the first attempt to connect fails
+	refused      chan error    // receives an error that the constructor or Listen must return
 
 	mu      sync.Mutex
 	trouble error
 }
 
-// run connects until that succeeds. If the server is required, every failure counts as a refusal.
+// run retries connect until it succeeds or the transport is closed. It passes permanent errors to t.refused. If
+// required is set (no StartWithoutRedis), it passes every error there.
 func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 	var pause background.Backoff
 	for first := true; ; first = false {
 		transport, err := connect()
 		if err == nil {
 			select {
-			case <-t.refused: //nolint:errcheck // it is outdated
+			case <-t.refused: //nolint:errcheck // discard the error of an earlier attempt
 			default:
 			}
 			t.transport = transport
@@ -174,13 +178,13 @@ func (t *absentRedis) Listen(ctx context.Context, topic string, receiver Receive
 func (t *absentRedis) Close(ctx context.Context) error {
 	t.stop()
 	if err := plumbing.Within(ctx, "broadcast: still connecting to Redis", t.running.Wait); err != nil {
-		go func() { _ = t.closeTransport(ctx) }() // the caller already has an error
+		go func() { _ = t.closeTransport(ctx) }() // clean up in the background; Close already returns an error
 		return err
 	}
 	return t.closeTransport(ctx)
 }
 
-// closeTransport waits for the last attempt to connect, and closes its transport if it has made one.
+// closeTransport waits for the last attempt to connect, and closes the real transport if that attempt succeeded.
 func (t *absentRedis) closeTransport(ctx context.Context) error {
 	t.running.Wait()
 	select {

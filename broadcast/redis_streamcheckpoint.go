@@ -7,20 +7,23 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// Only XINFO STREAM has the counts that reveal a loss, but its reply includes the first and the last frame. While those
-// are large, a fence asks for the length instead. If the stream has grown by exactly the entries that were read since
-// the last fence, none was lost: trimming an unread entry also removes all entries that were there at that fence.
+// A fence needs the counters of XINFO STREAM to detect a loss, but that reply also contains the stream's first and last
+// frame. If those frames are large, the fence uses XLEN instead. If the length has grown by exactly the entries that
+// were read since the last fence, no entry was lost. Trimming cannot hide there: to remove an unread entry, it must
+// also remove all entries that existed at the last fence.
 
-// maxRepeatedBytes is the size up to which those two frames cost less than a second round trip after each trim.
+// maxRepeatedBytes is the combined size of the first and last frame up to which a fence uses XINFO STREAM. Receiving
+// that much again is cheaper than XLEN, which needs a second round trip after each trim.
 const maxRepeatedBytes = 1 << 10
 
-// A checkpoint is the stream at the last successful fence.
+// A checkpoint is the state of a stream at the last successful fence.
 type checkpoint struct {
 	info        streamInfo
-	index, gaps uint64 // of the listener at the end of that stream
+	index, gaps uint64 // the listener's index and gap count at that fence
 }
 
-// readSince is readCounted for a fence. It derives the counts from a checkpoint if that saves large frames.
+// readSince reads a stream for a fence, with the same result as readCounted. If XINFO STREAM would return large frames,
+// readSince uses XLEN and derives the counters from the last checkpoint.
 func (t *redisStreams) readSince(
 	ctx context.Context, key string, from streamCursor, last checkpoint,
 ) (countedRead, error) {
@@ -45,7 +48,8 @@ func (t *redisStreams) readSince(
 	return read, nil
 }
 
-// extended returns the info of the stream if it has lost nothing since the checkpoint, and ends with unread.
+// extended predicts the stream's current counters, assuming that no entry was removed since the checkpoint. unread are
+// the entries after from.
 func (c checkpoint) extended(from streamCursor, unread []rueidis.XRangeSlice) streamInfo {
 	info, growth := c.info, from.index-c.index+uint64(len(unread))
 	info.length += growth
@@ -57,7 +61,7 @@ func (c checkpoint) extended(from streamCursor, unread []rueidis.XRangeSlice) st
 	return info
 }
 
-// lengthOf reads an answer to XLEN.
+// lengthOf parses the reply to XLEN.
 func lengthOf(message rueidis.RedisMessage) (streamInfo, error) {
 	length, err := message.AsUint64()
 	return streamInfo{length: length}, redisError(err)

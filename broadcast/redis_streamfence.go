@@ -11,14 +11,17 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
 
-// Fence implements [Fencer]. It reads the topic's stream to its end, together with the counts that reveal a loss. The read names the key, so
-// no proxy can answer it. It runs beside the blocked XREAD, because interrupting that costs a connection where CLIENT UNBLOCK is missing.
+// Fence implements [Fencer]. It reads the topic's stream to its end, together with the counters that reveal a loss. A
+// proxy cannot answer that read itself, because the read names a key. Fence runs concurrently with the blocked XREAD,
+// because interrupting XREAD costs a connection on servers without CLIENT UNBLOCK.
 func (t *redisStreams) Fence(ctx context.Context, topic string) error {
 	l := t.listenerOf(topic)
 	if l == nil {
 		return ErrClosed
 	}
-	if t.router.kind == topology.Sentinel { // slotClient does this for a name, and a cluster's replica redirects reads
+	// A fence must not trust a replica, so check the server's role. For a single address slotClient adds that check,
+	// and a cluster's replica redirects reads.
+	if t.router.kind == topology.Sentinel {
 		ctx = conn.FromPrimary(ctx)
 	}
 	defer l.endFence()
@@ -52,7 +55,8 @@ func (t *redisStreams) listenerOf(topic string) *streamListener {
 	return nil
 }
 
-// readUntilDone is readSince, but returns as soon as ctx ends. rueidis may wait for a deadline or for another caller's dial.
+// readUntilDone calls readSince, but returns as soon as ctx ends. rueidis itself may keep waiting until a deadline, or
+// for another caller's dial.
 func (t *redisStreams) readUntilDone(
 	ctx context.Context, key string, from streamCursor, last checkpoint,
 ) (countedRead, error) {
@@ -73,7 +77,8 @@ func (t *redisStreams) readUntilDone(
 	}
 }
 
-// beginFence returns where a fence's read begins. From now on the listener notes what it delivers.
+// beginFence returns the position from which a fence reads. Until endFence, the listener records the IDs that it
+// delivers, so that takeFence can compare them with the fence's read.
 func (l *streamListener) beginFence() (streamCursor, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,7 +95,8 @@ func (l *streamListener) endFence() {
 	l.fencing, l.meanwhile = false, nil
 }
 
-// takeFence takes a fence's read, and reports whether the receiver now has the whole stream, or gaps in its place.
+// takeFence delivers the entries that a fence has read. It reports whether the receiver now has every entry, or a gap
+// in its place. Otherwise the fence must read again.
 func (l *streamListener) takeFence(from streamCursor, read countedRead) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +107,8 @@ func (l *streamListener) takeFence(from streamCursor, read countedRead) bool {
 		l.takeCounted(read)
 		return !read.full
 	}
-	// The reading goroutine was faster, but has seen no counts. Its entries and these must be the same, with none missing.
+	// The reading goroutine has delivered entries meanwhile, without checking the stream's counters. The fence succeeds
+	// only if both reads returned the same entries, and the counters show that none is missing.
 	both := min(len(l.meanwhile), len(read.data))
 	same := slices.EqualFunc(read.data[:both], l.meanwhile[:both], func(entry rueidis.XRangeSlice, id string) bool { return entry.ID == id })
 	if !same || !read.continues(from) {
@@ -112,7 +119,7 @@ func (l *streamListener) takeFence(from streamCursor, read countedRead) bool {
 	return true
 }
 
-// continues reports whether a read has every entry that was ever added after a cursor.
+// continues reports whether the read contains every entry that was added to the stream after from.
 func (r countedRead) continues(from streamCursor) bool {
 	switch {
 	case r.full, compareIDs(r.info.lastID, from.position) < 0:

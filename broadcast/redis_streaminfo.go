@@ -14,22 +14,23 @@ import (
 // firstID is the position before every entry.
 const firstID = "0-0"
 
-// streamInfo is what XINFO STREAM tells.
+// streamInfo is the parsed reply to XINFO STREAM.
 type streamInfo struct {
-	lastID  string // of the last entry ever added
-	firstID string // of the first entry that is there
+	lastID  string // ID of the last entry ever added
+	firstID string // ID of the oldest entry that still exists
 	length  uint64
 	added   uint64 // entries ever added
-	counted bool   // added is known: Redis 7 and later
-	repeats int    // bytes of the first and the last frame, which the reply includes
+	counted bool   // the server reports the field added, as Redis 7 and later do
+	repeats int    // combined size of the first and the last frame, which the reply includes
 	missing bool   // there is no such stream
 }
 
 // noStream is the info of a stream that does not exist.
 var noStream = streamInfo{lastID: firstID, firstID: firstID, counted: true, missing: true}
 
-// beginsAfter guesses, without counts, whether entries after position have gone. It says so if the first entry that is there
-// comes later, unless that happens to be the very next. It is better to report a loss too many.
+// beginsAfter guesses whether entries after position were trimmed, for Redis 6.2, which does not count the added
+// entries. It reports true if the stream's oldest entry is later than position. That is a false alarm if the oldest
+// entry directly follows position, but an extra gap is safer than a missed loss.
 func (i streamInfo) beginsAfter(position string) bool {
 	if i.length == 0 {
 		return compareIDs(i.lastID, position) > 0
@@ -37,9 +38,9 @@ func (i streamInfo) beginsAfter(position string) bool {
 	return position != firstID && compareIDs(i.firstID, position) > 0
 }
 
-// another reports whether this is another stream than the one of which index entries up to position were read: one that was made
-// after that stream had been deleted. If the first entry comes later than position, all that was read has gone; then as many must
-// have gone as were read.
+// another reports whether the stream was deleted and recreated since a listener read index entries, up to position. If
+// the oldest entry is later than position, the original stream must have removed at least those index entries. A lower
+// count of removed entries proves that the stream is new.
 func (i streamInfo) another(position string, index uint64) bool {
 	if i.length == 0 {
 		return i.added == index && compareIDs(i.lastID, position) > 0
@@ -47,7 +48,7 @@ func (i streamInfo) another(position string, index uint64) bool {
 	return compareIDs(i.firstID, position) > 0 && i.added-min(i.added, i.length) < index
 }
 
-// infoOf reads an answer to XINFO STREAM.
+// infoOf parses the reply to XINFO STREAM.
 func infoOf(message rueidis.RedisMessage) (streamInfo, error) {
 	info := streamInfo{lastID: firstID, firstID: firstID}
 	if err := message.Error(); err != nil {
@@ -84,13 +85,13 @@ func infoOf(message rueidis.RedisMessage) (streamInfo, error) {
 		info.firstID, info.repeats = entry.ID, len(entryFrame(entry))
 	}
 	if last, ok := fields["last-entry"]; ok && last.IsArray() {
-		entry, _ := last.AsXRangeSlice() // only its size matters
+		entry, _ := last.AsXRangeSlice() // ignore the error: only the entry's size is needed
 		info.repeats += len(entryFrame(entry))
 	}
 	return info, nil
 }
 
-// compareIDs orders stream IDs, which are two numbers.
+// compareIDs compares two stream IDs of the form "milliseconds-sequence".
 func compareIDs(a, b string) int {
 	aTime, aCount := splitID(a)
 	bTime, bCount := splitID(b)

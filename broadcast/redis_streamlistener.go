@@ -9,35 +9,36 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// streamListener is one topic. The reading goroutine and a fence read its stream at the same time, and neither holds mu during a read.
+// A streamListener is the subscription to one topic's streams. The transport's reading goroutine and a fence may read
+// the data stream concurrently. Neither holds mu while it waits for Redis.
 type streamListener struct {
 	transport *redisStreams
 	retention *retention
-	data      string // key
-	control   string // key
+	data      string // key of the stream of messages
+	control   string // key of the stream of heartbeats
 
-	// Of the reading goroutine.
-	heard   time.Time // when there was something to read last
-	refused time.Time // when the server refused to read the stream; zero while it does not
+	// Only the reading goroutine uses these fields.
+	heard   time.Time // when a read last returned an entry
+	refused time.Time // when the server last refused to read the stream; zero while reads work
 
-	checkpoint checkpoint // of the fences, which run one at a time
+	checkpoint checkpoint // used only by fences, which run one at a time
 
 	mu           sync.Mutex // held while the receiver is called
 	receiver     Receiver
 	closed       bool
 	position     string // ID of the last data entry read
 	controlAfter string // ID of the last heartbeat read
-	// index is how many entries had ever been added to the stream when the one at position was: with it the server's
-	// own count tells how many were trimmed unread.
+	// index is the ordinal of the entry at position among all entries ever added to the stream. Comparing it with the
+	// counters of XINFO STREAM shows how many unread entries were trimmed.
 	index     uint64
-	gaps      uint64   // how many have been reported
-	verify    bool     // read together with the stream's counts next time, since something may have been trimmed meanwhile
+	gaps      uint64   // number of gaps reported; a change invalidates the reads in flight
+	verify    bool     // entries may have been trimmed, so the next read must check with XINFO STREAM
 	down      bool     // an open gap has been reported
 	fencing   bool     // a fence is reading
-	meanwhile []string // IDs of the data entries delivered since that read began
+	meanwhile []string // IDs of the data entries delivered since the fence's read began
 }
 
-// A streamCursor is where a listener stood when a read began.
+// A streamCursor is a snapshot of a listener's position, taken before a read.
 type streamCursor struct {
 	position, controlAfter string
 	index, gaps            uint64
@@ -59,20 +60,22 @@ func (l *streamListener) mustVerify() bool {
 	return l.verify
 }
 
-// takeTail takes a read without counts, except for the entries that a fence has delivered meanwhile. doubtful means that entries before
-// these may be missing.
+// takeTail delivers the result of a blocking XREAD, except for entries that a concurrent fence has already delivered.
+// doubtful means that earlier entries may have been trimmed. takeTail then delivers nothing, and the next read checks
+// for a loss.
 func (l *streamListener) takeTail(from streamCursor, data, control []rueidis.XRangeSlice, doubtful bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case doubtful:
 		l.verify = true
-	case l.gaps == from.gaps: // otherwise the entries may be of a stream that has been replaced
+	case l.gaps == from.gaps: // after a gap during the read, the entries may be from a replaced stream
 		l.deliver(slices.DeleteFunc(data, func(entry rueidis.XRangeSlice) bool { return compareIDs(entry.ID, l.position) <= 0 }), control)
 	}
 }
 
-// takeVerified takes a read with counts, unless a fence has moved the listener meanwhile.
+// takeVerified delivers the result of readCounted. It discards the result if a concurrent fence has changed the
+// listener's position since from.
 func (l *streamListener) takeVerified(from streamCursor, read countedRead) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,15 +84,19 @@ func (l *streamListener) takeVerified(from streamCursor, read countedRead) {
 	}
 }
 
-// takeCounted takes a read from the current position. The caller holds mu.
+// takeCounted delivers a countedRead that began at the listener's current position. The caller holds mu.
 func (l *streamListener) takeCounted(read countedRead) {
 	l.catchUp(read.info, read.data, read.control, read.full)
 	if !read.full {
-		l.position = read.info.lastID // if that entry is gone, the next read must not report its loss again
+		// Move to the stream's last ID even if that entry was deleted. Otherwise the next read would report the same
+		// loss again.
+		l.position = read.info.lastID
 	}
 }
 
-// catchUp takes a verified read. If the batch is full, there may be more to read. The caller holds mu.
+// catchUp compares the stream's counters with the listener's position, reports any loss as Trimmed, and delivers the
+// entries. full means that more entries may follow. Otherwise the listener has caught up, and catchUp closes an open
+// gap. The caller holds mu.
 func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRangeSlice, full bool) {
 	removed := info.added - min(info.added, info.length)
 	switch {
@@ -97,12 +104,13 @@ func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRange
 		info.counted && info.added < l.index,
 		info.counted && info.another(l.position, l.index),
 		compareIDs(info.lastID, l.position) < 0:
-		// The stream was deleted, and perhaps made anew, or its end was lost with a server. What has come since is delivered; of what was there
-		// before nobody knows.
+		// The stream was deleted and perhaps recreated, or a failover or restart lost its last entries. The number of
+		// lost entries is unknown, so report a gap and continue with the current stream.
 		l.trimmed()
 		if compareIDs(info.lastID, l.position) < 0 {
 			l.position = info.lastID
-			if compareIDs(l.position, l.controlAfter) < 0 { // made by the same clock
+			// The IDs of both streams come from the server's clock, so rewind the control stream too.
+			if compareIDs(l.position, l.controlAfter) < 0 {
 				l.controlAfter = l.position
 			}
 		}
@@ -115,14 +123,16 @@ func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRange
 		l.index = removed
 	}
 	if full {
-		control = nil // heartbeats tell of entries that are still to be read
+		control = nil // skip heartbeats: they announce messages that are still unread, which would look like a loss
 	}
 	l.deliver(data, control)
 	if full {
 		return
 	}
 	l.verify = false
-	if info.counted && l.index != info.added { // entries were deleted in the middle, or the stream lost its end and grew again
+	// The counts differ if entries were deleted in the middle, or if the stream lost its last entries and then grew
+	// again.
+	if info.counted && l.index != info.added {
 		l.index = info.added
 		l.trimmed()
 	}
@@ -132,8 +142,12 @@ func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRange
 	}
 }
 
-// isSilent takes how many entries were read, and reports whether there have been none for too long. If the streams were deleted, and the server's
-// clock had been ahead before, the new ones begin before the position, and are never read.
+// isSilent takes the number of entries that a read returned, and reports whether no entry has arrived for too long. At
+// least this node's own heartbeats should arrive, so a long silence suggests this case:
+//
+//  1. The server's clock is ahead, so the listener's position is an ID in the future.
+//  2. The clock is corrected, and the streams are deleted and recreated.
+//  3. New entries get IDs below the position, so XREAD never returns them.
 func (l *streamListener) isSilent(entries int) bool {
 	now := time.Now()
 	silent := entries == 0 && !l.heard.IsZero() && now.Sub(l.heard) > l.transport.silence
@@ -148,7 +162,7 @@ func (l *streamListener) trimmed() {
 	l.gap(Gap{Reason: Trimmed})
 }
 
-// deliver hands entries over and moves the position. The caller holds mu.
+// deliver passes entries to the receiver and advances the listener's position. The caller holds mu.
 func (l *streamListener) deliver(data, control []rueidis.XRangeSlice) {
 	for _, entry := range data {
 		l.position = entry.ID
@@ -171,7 +185,8 @@ func (l *streamListener) frame(entry rueidis.XRangeSlice) {
 	}
 }
 
-// entryFrame is nil for somebody else's entry, which the receiver counts as foreign.
+// entryFrame returns the frame in a stream entry. It returns nil for an entry of another program, which the receiver
+// counts in Refused.Foreign.
 func entryFrame(entry rueidis.XRangeSlice) []byte {
 	at := slices.IndexFunc(entry.FieldValues, func(f rueidis.XRangeFieldValue) bool { return f.Field == streamField })
 	if at < 0 {

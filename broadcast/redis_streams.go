@@ -42,53 +42,68 @@ type RedisStreamsOptions struct {
 
 const (
 	defaultStreamBytes = 32 << 20
-	minStreamLength    = 1000        // well above streamBatch: a batch that is not full then proves that nothing was trimmed
-	minStreamBytes     = 4 << 20     // likewise: see behind
-	minStreamAge       = time.Minute // likewise
-	minStreamLife      = 24 * time.Hour
-	controlLength      = 1000
-	streamBatch        = 128 // entries per topic and read
-	streamBlock        = time.Second
-	streamSilence      = 30 * time.Second // without any entry, this node's own heartbeats included, before a stream is looked at
-	streamField        = "f"
+	// The next three limits let a plain XREAD prove that it missed nothing. If unread entries were trimmed by length
+	// or by size, the read returns a full or very large batch: see behind. If they were trimmed by age, the previous
+	// read was long ago: see readTail.
+	minStreamLength = 1000
+	minStreamBytes  = 4 << 20
+	minStreamAge    = time.Minute
+	minStreamLife   = 24 * time.Hour
+	controlLength   = 1000
+	streamBatch     = 128 // most entries that one XREAD returns for each stream
+	streamBlock     = time.Second
+	streamSilence   = 30 * time.Second // after this long without an entry, check if the stream was recreated
+	streamField     = "f"
 )
 
-// redisStreams carries frames over Redis Streams: one stream a topic, and another beside it for heartbeats, which would otherwise
-// push messages out. One goroutine reads all of them with one blocking XREAD.
+// redisStreams is the transport on Redis Streams. Each topic has a data stream for messages and a control stream for
+// heartbeats, so that heartbeats do not push messages out. One goroutine reads all streams with one blocking XREAD.
 type redisStreams struct {
 	*redis
 	client  commander
-	slot    int // of all streams
+	slot    int // the cluster slot of all streams
 	options RedisStreamsOptions
-	silence time.Duration // see streamSilence
-	lasting atomic.Bool   // the user may not set an end of life
-	noXLEN  atomic.Bool   // the user may not run XLEN
-	batch   atomic.Int64  // entries per topic and counted read: fewer while the link is too slow for a full batch
+	silence time.Duration // streamSilence, except in tests
+	lasting atomic.Bool   // the ACL denies PEXPIRE, so the streams never expire
+	noXLEN  atomic.Bool   // the ACL denies XLEN
+	batch   atomic.Int64  // COUNT of the XREAD in readWith; halved when that read times out
 	start   sync.Once
 
 	mu        sync.Mutex
 	listeners map[*streamListener]struct{}
 	retained  map[string]*retention // by topic
-	interrupt context.CancelFunc    // ends the read under way, so that a changed set of topics takes effect
+	interrupt context.CancelFunc    // cancels the blocked XREAD when a topic is added or removed
 
-	// Of the reading goroutine.
-	asked  time.Time    // when the last read of the tail began
-	server *redisServer // of the last read
+	// Only the reading goroutine uses these fields.
+	asked  time.Time    // when the last blocking XREAD began
+	server *redisServer // the server of the last read, to detect a failover
 }
 
 // NewRedisStreams returns a transport on Redis Streams. It delivers at least once and in order, from the moment of
 // Subscribe. After a disconnect, a node continues from its last position. It gets [Resumed] when it has caught up, or
 // [Trimmed] if the stream has dropped unread frames. A restarted node gets only new messages.
 //
-// [Subscription.Fence] takes one round trip, and also holds behind a proxy.
+// One XREAD reads all streams of a prefix, so they live in one slot of a cluster: "{nearcache:bus:}stream:topic".
 //
-// All streams of one prefix live in one slot of a cluster, since one XREAD reads them: "{nearcache:bus:}stream:topic".
+// [Subscription.Fence] takes one round trip. Unlike the fence of Pub/Sub, it holds behind a proxy that shares
+// subscriptions, and it is the fence to use on Dragonfly.
 //
-// A user with ACLs needs +xadd, +xread, +xinfo|stream, +multi, +exec, +client|unblock, +asking, +ping, +role and ~{nearcache:bus:}* (the prefix).
-// RedisOptions.Client lists what a cluster and sentinels add.
-// CLIENT UNBLOCK and ROLE may be missing, as on some managed services.
-// With +pexpire too, the streams of a topic that nobody uses any longer are deleted.
-// With +xlen too, a fence does not receive large frames again.
+// Redis does not report the following losses, so only the publisher's next message or heartbeat reveals them. See
+// "Undetectable losses" in the package documentation.
+//
+//   - XDEL removes an unread entry on Redis 6.2, or on any version before a connected subscriber reads the entry. Or a
+//     stream is deleted before its first entry is read. Kafka avoids these losses.
+//   - Just after a failover, a publisher can reach the old primary before it learns of the new primary. Or Redis
+//     acknowledges a message and loses it in a crash, before the subscriber has read it. Kafka and RabbitMQ streams
+//     with replicas avoid these losses.
+//
+// The ACL user needs +xadd, +xread, +xinfo|stream, +multi, +exec, +client|unblock, +asking, +ping, +role and
+// ~{nearcache:bus:}* (the prefix). The transport also works where CLIENT UNBLOCK and ROLE are missing, as on some
+// managed services. [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel. Two more
+// permissions are recommended:
+//
+//   - +pexpire. Without it, the streams of an unused topic are never deleted.
+//   - +xlen. Without it, each fence receives the stream's first and last frame again, however large they are.
 func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 	if err := cmp.Or(
 		plumbing.Default("broadcast: RedisStreamsOptions.MaxLength", &options.MaxLength, 10000, minStreamLength),
@@ -107,8 +122,11 @@ func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 		}
 		t.batch.Store(streamBatch)
 		t.client = slotClient{r.router, t.slot}
-		t.server, _ = r.router.owner(t.slot)          // without an owner, Listen waits
-		if options.Client.Standalone.EnableRedirect { // a replica of Valkey names its primary, and rueidis follows
+		// Ignore the error: if the slot has no owner yet, Listen retries until it has one.
+		t.server, _ = r.router.owner(t.slot)
+		// With EnableRedirect, a Valkey replica redirects commands to its primary. Use a rueidis client, which follows
+		// those redirects.
+		if options.Client.Standalone.EnableRedirect {
 			client, err := conn.NewClient(r.router.option)
 			if err != nil {
 				r.router.close()
@@ -124,8 +142,9 @@ func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 func (t *redisStreams) dataKey(topic string) string    { return t.prefix + "stream:" + topic }
 func (t *redisStreams) controlKey(topic string) string { return t.prefix + "control:" + topic }
 
-// Send implements [Transport]. Each message trims the stream by length and, when it is time, by ID. On an idle topic a heartbeat
-// trims: it then goes among the messages, where nodes of every version read it.
+// Send implements [Transport]. Each XADD also trims the stream: by length, or by ID when MaxBytes or MaxAge is
+// exceeded. An idle topic has no message to trim with, so a heartbeat is then added to the data stream instead of the
+// control stream. Nodes of every version accept a heartbeat there.
 func (t *redisStreams) Send(ctx context.Context, frame Frame) error {
 	kept := t.retention(frame.Topic)
 	from, excess := kept.due()
@@ -170,14 +189,15 @@ func (t *redisStreams) retention(topic string) *retention {
 	return r
 }
 
-// renew puts off the end of a topic's streams, which comes when no node is there to do so.
+// renew extends the TTL of a topic's streams. So the streams expire only when no node sends heartbeats on the topic.
 func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention) {
 	life := max(2*t.options.MaxAge, minStreamLife)
 	if t.lasting.Load() || !kept.renew(life) {
 		return
 	}
 	for _, key := range []string{t.dataKey(topic), t.controlKey(topic)} {
-		// If it fails, the next renewal is soon enough. A user without the right keeps the streams.
+		// Ignore a temporary failure, because the next renewal comes long before the TTL ends. If the ACL denies
+		// PEXPIRE, the streams never expire.
 		err := redisError(t.client.Do(ctx, t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
 		if errors.Is(err, ErrRejected) {
 			t.lasting.Store(true)
@@ -186,7 +206,8 @@ func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention)
 	}
 }
 
-// Listen implements [Transport]. The topic is live as soon as the position is known: what is added after it will be read.
+// Listen implements [Transport]. It returns as soon as it knows the stream's last ID, because the reading goroutine
+// will read every entry after that ID.
 func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
 	l := &streamListener{
 		transport: t, data: t.dataKey(topic), control: t.controlKey(topic), receiver: receiver, retention: t.retention(topic),
@@ -211,8 +232,9 @@ func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiv
 	return l, nil
 }
 
-// locate finds the concrete position of the streams' ends. Each read would resolve the ID "$" anew, and miss what is added
-// between two reads. It also reads once, because a user who may run XINFO may still lack XREAD.
+// locate sets the listener's position to the last IDs of its streams. XREAD with the ID "$" would not do, because it
+// misses the entries that are added between two reads. locate also tries one XREAD, because the ACL may allow XINFO but
+// deny XREAD.
 func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
 	data, err := t.info(ctx, l.data)
 	if err != nil {
@@ -240,7 +262,7 @@ func (t *redisStreams) info(ctx context.Context, key string) (streamInfo, error)
 	if err := answer.NonRedisError(); err != nil {
 		return streamInfo{}, err
 	}
-	message, _ := answer.ToMessage() // what the server refuses is for infoOf to see
+	message, _ := answer.ToMessage() // infoOf handles an error reply
 	return infoOf(message)
 }
 
@@ -274,7 +296,7 @@ func (t *redisStreams) run() {
 	}
 }
 
-// next returns what to read, and a context that a change of it ends.
+// next returns the listeners for the next read, and a context that is canceled when a listener is added or removed.
 func (t *redisStreams) next() ([]*streamListener, context.Context, context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -283,14 +305,17 @@ func (t *redisStreams) next() ([]*streamListener, context.Context, context.Cance
 	return slices.Collect(maps.Keys(t.listeners)), ctx, cancel
 }
 
-// read reads once. If a stream may have been trimmed, all are read with their counts, without blocking. Otherwise it waits for all
-// streams together. A stream that the server refuses is left out, and is tried alone every streamBlock.
+// read performs one round of reading. Normally it blocks in one XREAD for all streams. If any stream may have lost
+// entries, it instead reads each stream with XINFO, without blocking, to detect the loss. A stream that the server
+// refuses is left out, and retried alone once every streamBlock.
 func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) error {
 	if len(listeners) == 0 {
 		<-ctx.Done()
 		return nil
 	}
-	if server, _ := t.router.owner(t.slot); server != t.server { // the new one may lack the end of a stream
+	// After a failover, the new server may lack the last entries of a stream. The error makes all listeners check for a
+	// loss.
+	if server, _ := t.router.owner(t.slot); server != t.server {
 		t.server = server
 		return errReplaced
 	}
@@ -304,10 +329,10 @@ func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) er
 		return background.Pause(ctx, streamBlock)
 	}
 	if slices.ContainsFunc(listeners, (*streamListener).mustVerify) {
-		return t.readEach(listeners) // the others, too, or a topic that is always behind would silence them
+		return t.readEach(listeners) // read all topics, or a topic that always lags would starve the others
 	}
 	err := t.readTail(ctx, listeners)
-	// XREAD does not say which key it refuses.
+	// The error of XREAD does not name the refused key, so read the streams one by one to find it.
 	if errors.Is(err, ErrRejected) && t.readEach(listeners) == nil && slices.ContainsFunc(listeners, refused) {
 		return nil
 	}
@@ -328,7 +353,7 @@ func (t *redisStreams) readEach(listeners []*streamListener) error {
 	return nil
 }
 
-// readTail waits for entries on all streams.
+// readTail waits for new entries on all streams with one blocking XREAD, and delivers them.
 func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener) error {
 	keys := make([]string, 0, 2*len(listeners))
 	positions := make([]string, 0, 2*len(listeners))
@@ -337,7 +362,7 @@ func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener
 		keys = append(keys, l.data, l.control)
 		positions = append(positions, from[i].position, from[i].controlAfter)
 	}
-	// The time limit is what notices a connection that has silently died: rueidis does not ping while a command blocks.
+	// Only this timeout detects a dead connection, because rueidis does not ping while a command blocks.
 	reading, cancel := context.WithTimeout(ctx, streamBlock+t.router.option.ConnWriteTimeout)
 	defer cancel()
 	before := t.asked
@@ -356,8 +381,9 @@ func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener
 	return nil
 }
 
-// behind reports whether entries may have been trimmed between the position and what was read after it. Every stream keeps its
-// newest entries, up to the least bounds that the options allow. So a batch that is far smaller proves that nothing is missing.
+// behind reports whether a batch from XREAD is so large that unread entries before it may have been trimmed. Trimming
+// by length or size leaves at least minStreamLength entries or about minStreamBytes. A reader that has missed entries
+// would find all of those unread, so a much smaller batch proves that nothing is missing.
 func behind(batch []rueidis.XRangeSlice) bool {
 	size := 0
 	for _, entry := range batch {
@@ -368,7 +394,8 @@ func behind(batch []rueidis.XRangeSlice) bool {
 	return len(batch) >= streamBatch || size >= minStreamBytes/2
 }
 
-// readVerified reads a topic together with its counts.
+// readVerified reads a topic's new entries together with XINFO STREAM, whose counters reveal lost entries. It delivers
+// the entries, and reports any loss as a gap.
 func (t *redisStreams) readVerified(ctx context.Context, l *streamListener) error {
 	from := l.cursor()
 	read, err := t.readCounted(ctx, []string{l.data, l.control}, []string{from.position, from.controlAfter})
@@ -378,20 +405,21 @@ func (t *redisStreams) readVerified(ctx context.Context, l *streamListener) erro
 	return err
 }
 
-// A countedRead is a topic's entries after a position, and its stream's counts at the same moment.
+// A countedRead is a topic's entries after a position, with the stream's XINFO counters from the same transaction.
 type countedRead struct {
 	info          streamInfo
 	data, control []rueidis.XRangeSlice
-	full          bool // there may be more data
+	full          bool // the read reached its COUNT, so more data entries may follow
 }
 
-// readCounted reads streams and the counts of the first at one moment, so that what was trimmed unread is known exactly. keys are a topic's
-// data stream and, optionally, its control stream.
+// readCounted runs XREAD and XINFO STREAM in one transaction, so the counters show exactly how many unread entries were
+// trimmed. keys are a topic's data stream and, optionally, its control stream.
 func (t *redisStreams) readCounted(ctx context.Context, keys, positions []string) (countedRead, error) {
 	return t.readWith(ctx, t.client.B().XinfoStream().Key(keys[0]).Build(), infoOf, keys, positions)
 }
 
-// readWith reads streams in one transaction with a command that describes the first of them.
+// readWith runs XREAD in one transaction with describe, which is XINFO STREAM or XLEN of the first key. parse decodes
+// the reply to describe.
 func (t *redisStreams) readWith(
 	ctx context.Context, describe rueidis.Completed, parse func(rueidis.RedisMessage) (streamInfo, error),
 	keys, positions []string,
@@ -410,7 +438,7 @@ func (t *redisStreams) readWith(
 		t.batch.Store(max(batch/2, 1))
 	}
 	if err != nil {
-		for _, answer := range answers { // what was refused says more than the EXEC that was aborted for it
+		for _, answer := range answers { // prefer the refused command's error to the generic EXECABORT
 			if refusal := answer.Error(); refusal != nil {
 				return countedRead{}, redisError(refusal)
 			}
@@ -432,7 +460,7 @@ func (t *redisStreams) readWith(
 	if len(keys) > 1 {
 		read.control = entries[keys[1]]
 	}
-	if time.Since(began) < sendTimeout/4 { // twice as many come in time
+	if time.Since(began) < sendTimeout/4 { // the read was fast, so twice the batch will not time out
 		t.batch.Store(min(2*batch, streamBatch))
 	}
 	return read, nil

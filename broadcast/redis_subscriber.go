@@ -25,27 +25,28 @@ var (
 	errOutOfStep    = errors.New("broadcast: a reply of Redis matches no command")
 )
 
-// A subscriberConn is a connection for Redis Pub/Sub. It does not use rueidis, which panics if an UNSUBSCRIBE meets BUSY, MISCONF or
-// MASTERDOWN. Messages and replies are handled in the order of their arrival. Only an awaitReply waits for the server.
+// A subscriberConn is a connection for Redis Pub/Sub. It does not use rueidis, which panics if Redis answers
+// UNSUBSCRIBE with BUSY, MISCONF or MASTERDOWN. It handles messages and replies in the order of their arrival. Sending
+// a command never blocks: the caller waits for the reply with the returned awaitReply.
 type subscriberConn struct {
 	socket  net.Conn
-	silence time.Duration // after which the connection counts as dead; 0 for never
+	silence time.Duration // read timeout, after which the connection counts as dead; 0 for none
 	resp3   bool
-	wake    background.Signal // there is something to write
+	wake    background.Signal // tells the writing goroutine that unsent has commands
 
-	ctx     context.Context // ends with the connection; its cause says why
+	ctx     context.Context // canceled when the connection ends, with the reason as its cause
 	fail    context.CancelCauseFunc
 	running sync.WaitGroup
 
 	mu       sync.Mutex // held while a channel's listener is called
 	unsent   []byte
-	pending  []pendingReply // oldest first
+	pending  []pendingReply // commands that await their reply, oldest first
 	channels map[string]*channelState
 }
 
-// A pendingReply belongs to a command without a reply yet.
+// A pendingReply is a command that awaits its reply.
 type pendingReply struct {
-	push, channel string // of the push that answers the command, if a push does
+	push, channel string // for (un)subscribe commands: the type and channel of the push that confirms them
 	answered      func(resp.Value, error)
 }
 
@@ -56,7 +57,8 @@ type channelState struct {
 	ended     chan error
 }
 
-// openSubscriber connects to a server. The connection lasts until the server is retired, it fails, or close is called.
+// openSubscriber connects to a server. The connection lasts until it fails, close is called, or the router stops using
+// the server.
 func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscriberConn, error) {
 	socket, err := server.Dial(server.ctx)
 	if err != nil {
@@ -72,7 +74,7 @@ func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscrib
 	c.running.Go(func() {
 		<-c.ctx.Done()
 		if secure, ok := socket.(interface{ NetConn() net.Conn }); ok {
-			_ = secure.NetConn().Close() // TLS would wait for a peer that may be gone
+			_ = secure.NetConn().Close() // close the TCP socket first: a TLS shutdown would wait for a dead peer
 		}
 		_ = socket.Close()
 	})
@@ -83,7 +85,8 @@ func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscrib
 	return c, nil
 }
 
-// heartbeatInterval is how often a subscriberConn must be sent a command, so that silence means a dead connection.
+// heartbeatInterval returns how often to send a command on a subscriber connection. The replies keep an idle connection
+// from reaching its read timeout.
 func heartbeatInterval(option rueidis.ClientOption) time.Duration {
 	return min(cmp.Or(max(option.Dialer.KeepAlive, 0), checkInterval), checkInterval)
 }
@@ -103,7 +106,7 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 		}
 	}
 	hello := resp.Hello(user.Username, user.Password)
-	var further [][]string // the same without HELLO
+	var further [][]string // the equivalent commands for a server without HELLO
 	if auth := resp.Auth(user.Username, user.Password); auth != nil {
 		further = append(further, auth)
 	}
@@ -129,7 +132,8 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 	return nil
 }
 
-// renew sends new credentials when they are due. conn.ShareCredentials decides when, and handles failed renewals.
+// renew authenticates again whenever the credentials are due for a refresh. conn.ShareCredentials sets that time, and
+// handles failed renewals.
 func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
 	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
 		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
@@ -142,7 +146,8 @@ func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
 	}
 }
 
-// An awaitReply waits for the reply to a command. All messages that the server has sent before the reply have then been handled.
+// An awaitReply waits for the reply to a command. When it returns the reply, all Pub/Sub messages that preceded the
+// reply have been delivered.
 type awaitReply func(context.Context) (resp.Value, error)
 
 // do sends a command and waits for its reply.
@@ -150,7 +155,7 @@ func (c *subscriberConn) do(ctx context.Context, words ...string) (resp.Value, e
 	return c.send(words...)(ctx)
 }
 
-// send sends a command.
+// send queues a command without blocking, and returns a function that waits for the reply.
 func (c *subscriberConn) send(words ...string) awaitReply {
 	answer, await := c.expect()
 	c.mu.Lock()
@@ -159,7 +164,7 @@ func (c *subscriberConn) send(words ...string) awaitReply {
 	return await
 }
 
-// expect returns the two ends of one reply.
+// expect returns a pair of functions for one reply: the reading goroutine calls answer, and the sender calls await.
 func (c *subscriberConn) expect() (answer func(resp.Value, error), await awaitReply) {
 	var value resp.Value
 	answered := make(chan error, 1)
@@ -175,7 +180,8 @@ func (c *subscriberConn) expect() (answer func(resp.Value, error), await awaitRe
 	}
 }
 
-// subscribeAgain repeats a channel's subscription. The reply is an error unless that subscription has lasted until then.
+// subscribeAgain repeats the subscription to a channel, as the round trip of a fence. The result is an error unless the
+// original subscription was active until the reply arrived.
 func (c *subscriberConn) subscribeAgain(channel string, sharded bool) awaitReply {
 	begin, _ := subscribeVerbs(sharded)
 	answer, await := c.expect()
@@ -202,7 +208,8 @@ func subscribeVerbs(sharded bool) (begin, end string) {
 	return "subscribe", "unsubscribe"
 }
 
-// subscribe delivers a channel to its listener until leave is called. ended tells that the server has refused or ended the subscription.
+// subscribe delivers a channel's messages to l until leave is called. ended receives an error if the server refuses or
+// ends the subscription.
 func (c *subscriberConn) subscribe(l *pubSubListener, sharded bool) (ended <-chan error, leave func()) {
 	begin, end := subscribeVerbs(sharded)
 	state := &channelState{listener: l, ended: make(chan error, 1)}
@@ -223,7 +230,7 @@ func (c *subscriberConn) subscribe(l *pubSubListener, sharded bool) (ended <-cha
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.channels[l.channel] == state {
-			delete(c.channels, l.channel) // if the server refuses, the channel's messages are dropped here
+			delete(c.channels, l.channel) // if the server refuses to unsubscribe, handle drops the messages
 			c.sendLocked(pendingReply{end, l.channel, func(resp.Value, error) {}}, strings.ToUpper(end), l.channel)
 		}
 	}
@@ -253,7 +260,8 @@ func (c *subscriberConn) write() error {
 	return nil
 }
 
-// Read reads from the socket. Only silence times out, so a backlog of messages may delay a reply.
+// Read reads from the socket, and renews the read deadline each time. So the connection times out only if no bytes
+// arrive, not if a backlog of messages delays a reply.
 func (c *subscriberConn) Read(b []byte) (int, error) {
 	if c.silence > 0 {
 		if err := c.socket.SetReadDeadline(time.Now().Add(c.silence)); err != nil {
@@ -263,7 +271,7 @@ func (c *subscriberConn) Read(b []byte) (int, error) {
 	return c.socket.Read(b)
 }
 
-// read handles what arrives until the connection ends.
+// read processes incoming messages and replies until the connection ends.
 func (c *subscriberConn) read(from *bufio.Reader) error {
 	for {
 		value, err := resp.Read(from, math.MaxInt32)
@@ -276,7 +284,7 @@ func (c *subscriberConn) read(from *bufio.Reader) error {
 	}
 }
 
-// handle takes one push or reply. In RESP2 only the first word tells them apart.
+// handle processes one push or reply. RESP2 has no push type, so handle recognizes a push by its first element.
 func (c *subscriberConn) handle(value resp.Value) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

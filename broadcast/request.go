@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	requestHeader = "nearcache-request"  // the request's number: "origin/epoch/number"
+	requestHeader = "nearcache-request"  // the request's ID: "origin/epoch/number"
 	replyToHeader = "nearcache-reply-to" // the topic for replies
-	replyPrefix   = "nearcache-replies/" // and how its name begins
+	replyPrefix   = "nearcache-replies/" // followed by the request's topic, it names the topic for replies
 )
 
 // Replies are the result of a [Bus.Request].
 type Replies struct {
 	// Messages are the replies in order of arrival, at most one from each node.
 	Messages []Message
-	// Missing are the nodes that are known to listen ([Bus.Presence]) and had not replied when the context ended.
+	// Missing are the known subscribers ([Bus.Presence]) that had not replied when the context ended.
 	Missing []string
 }
 
@@ -72,7 +72,8 @@ func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 	}
 }
 
-// Reply answers a message that was sent with [Bus.Request]; a handler calls it. On any other message it does nothing.
+// Reply answers a message that was sent with [Bus.Request]. Call it from the handler. It does nothing if the message is
+// not a request.
 func (b *Bus) Reply(ctx context.Context, request Message, reply Message) error {
 	id, topic := request.Headers[requestHeader], request.Headers[replyToHeader]
 	if id == "" || topic != replyPrefix+request.Topic {
@@ -85,7 +86,7 @@ func (b *Bus) Reply(ctx context.Context, request Message, reply Message) error {
 	return b.Publish(ctx, reply)
 }
 
-// expected are the origins whose replies end a gathering early.
+// expected returns the known subscribers of a topic. Request returns as soon as all of them have replied.
 func (b *Bus) expected(topic string) []string {
 	value, ok := b.receivers.Load(topic)
 	if !ok {
@@ -104,25 +105,26 @@ func (b *Bus) expected(topic string) []string {
 	return origins
 }
 
-// requests are the gatherings under way, and the topics on which replies are heard.
+// requests holds the Request calls in progress, and the subscriptions that receive their replies.
 type requests struct {
 	last    atomic.Uint64
-	open    sync.Map // request's number → *gathering
-	inboxes sync.Map // topic of replies → *inbox
+	open    sync.Map // request ID → *gathering
+	inboxes sync.Map // reply topic → *inbox
 }
 
-// inboxBeats is how many times Options.Heartbeat an inbox stays subscribed after its last request.
+// inboxBeats is how long a reply topic stays subscribed after its last request, in multiples of Options.Heartbeat.
 const inboxBeats = 4 * idleHeartbeats
 
-// inbox is the subscription to one topic of replies.
+// An inbox is the subscription to one reply topic. All requests on a topic share it.
 type inbox struct {
-	users        atomic.Int64  // requests under way
-	turn         chan struct{} // guards the fields below; a channel, so that a request waits only until its own context ends
+	users atomic.Int64 // Request calls in progress
+	// turn is a lock for the fields below. It is a channel, so that a request can stop waiting when its context ends.
+	turn         chan struct{}
 	subscription *Subscription
-	idle         *time.Timer // calls expire
+	idle         *time.Timer // calls expire to unsubscribe an unused inbox
 }
 
-// listen subscribes the inbox, unless it is subscribed.
+// listen subscribes to the reply topic if necessary, and restarts the timer that unsubscribes from it.
 func (i *inbox) listen(ctx context.Context, b *Bus, topic string) (err error) {
 	select {
 	case i.turn <- struct{}{}:
@@ -156,12 +158,12 @@ func (i *inbox) expire(linger time.Duration) {
 	if i.users.Load() > 0 {
 		i.idle.Reset(linger)
 	} else if i.subscription != nil {
-		_ = i.subscription.Close(context.Background()) // it has ended even if the broker was not told
+		_ = i.subscription.Close(context.Background()) // Close ends the subscription even if it fails to unsubscribe
 		i.subscription = nil
 	}
 }
 
-// gathering is one request's replies.
+// A gathering collects the replies to one request.
 type gathering struct {
 	news background.Signal
 

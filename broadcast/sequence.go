@@ -2,14 +2,14 @@ package broadcast
 
 import "time"
 
-// sequence follows the numbers of one origin's messages on one topic: it says which are due, which came before, and
-// which are missing. On an ordered transport a message ahead of its turn proves the ones before it lost; on others it is
-// held back until they come or the window is over.
+// A sequence tracks the sequence numbers of one publisher on one topic, to detect duplicates and losses. On an ordered
+// transport, a skipped number proves a loss. On other transports, the later messages are held back until the missing
+// message arrives or Options.ReorderWindow has passed.
 type sequence struct {
-	next    uint64          // the lowest number that has neither come nor been reported; 0 before first contact
-	highest uint64          // the highest number known to exist, from a heartbeat; only while next <= highest
-	told    time.Time       // when highest was learned
-	held    map[uint64]held // messages ahead of their turn
+	next    uint64          // the lowest number that has neither arrived nor been reported as lost
+	highest uint64          // the highest number that a heartbeat announced; relevant while next <= highest
+	told    time.Time       // when the heartbeat that announced highest arrived
+	held    map[uint64]held // messages that arrived before their predecessors, by number
 }
 
 type held struct {
@@ -17,18 +17,19 @@ type held struct {
 	arrived time.Time
 }
 
-// maxHeld bounds the messages held back for one origin; what lies behind is then given up early.
+// maxHeld limits the out-of-order messages that are held back for one publisher. Beyond the limit, the oldest missing
+// messages are reported as lost before Options.ReorderWindow has passed.
 const maxHeld = 1024
 
 type verdict uint8
 
 const (
-	due       verdict = iota // it is the next one: pass it on
-	duplicate                // it has come before, or was reported as lost: drop it
-	ahead                    // some before it are missing
+	due       verdict = iota // the next expected message: deliver it
+	duplicate                // already received, or reported as lost: drop it
+	ahead                    // earlier messages are missing
 )
 
-// place judges number n, and takes it if it is due.
+// place classifies sequence number n, and advances the sequence if n is the next expected number.
 func (s *sequence) place(n uint64) verdict {
 	switch {
 	case n == s.next:
@@ -41,14 +42,14 @@ func (s *sequence) place(n uint64) verdict {
 	}
 }
 
-// skipTo gives up the numbers before n and returns the lost range.
+// skipTo treats the missing numbers below n as lost, and returns their range.
 func (s *sequence) skipTo(n uint64) (from, to uint64) {
 	from, to = s.next, n-1
 	s.next = n
 	return from, to
 }
 
-// hold keeps a message that is ahead; false means that it is held already.
+// hold stores a message that arrived before its predecessors. It reports false if the message is already stored.
 func (s *sequence) hold(m Message, now time.Time) bool {
 	if _, again := s.held[m.Seq]; again {
 		return false
@@ -60,7 +61,7 @@ func (s *sequence) hold(m Message, now time.Time) bool {
 	return true
 }
 
-// release takes the next message if it is being held.
+// release removes and returns the next expected message, if that message arrived early and was held back.
 func (s *sequence) release() (Message, bool) {
 	if len(s.held) == 0 {
 		return Message{}, false
@@ -73,7 +74,7 @@ func (s *sequence) release() (Message, bool) {
 	return h.message, ok
 }
 
-// lowestHeld returns the held message that is nearest to its turn.
+// lowestHeld returns the lowest sequence number among the held-back messages, and when that message arrived.
 func (s *sequence) lowestHeld() (number uint64, arrived time.Time, ok bool) {
 	for n, h := range s.held {
 		if !ok || n < number {
@@ -83,7 +84,7 @@ func (s *sequence) lowestHeld() (number uint64, arrived time.Time, ok bool) {
 	return number, arrived, ok
 }
 
-// expect notes that the origin has published up to last. It reports whether some of that have not come.
+// expect records that a heartbeat announced messages up to number last. It reports whether any of them are missing.
 func (s *sequence) expect(last uint64, now time.Time) bool {
 	if last < s.next {
 		return false
@@ -94,8 +95,8 @@ func (s *sequence) expect(last uint64, now time.Time) bool {
 	return true
 }
 
-// overdue returns the first number after the hole at the front, and when the hole must be given up; ok is false when
-// there is no hole.
+// overdue describes the first range of missing messages. resume is the number after the range, and at is when to report
+// the range as lost. ok is false if no message is missing.
 func (s *sequence) overdue(window time.Duration) (resume uint64, at time.Time, ok bool) {
 	if number, arrived, holds := s.lowestHeld(); holds {
 		return number, arrived.Add(window), true

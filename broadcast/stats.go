@@ -8,22 +8,22 @@ import (
 // Stats are the counters of a bus since New. They are not an atomic snapshot.
 type Stats struct {
 	Published     uint64 // messages the broker accepted from Publish
-	Enqueued      uint64 // messages taken by Enqueue
+	Enqueued      uint64 // messages that Enqueue added to the send queue
 	Undelivered   uint64 // enqueued messages that were dropped: see Options.OutboxTimeout
-	Outbox        int    // messages waiting to be accepted by the broker now
+	Outbox        int    // messages in the send queue at this moment
 	FramesSent    uint64 // frames the broker accepted, heartbeats included
 	SendErrors    uint64 // attempts to send a frame that failed
-	Retries       uint64 // attempts that repeated an earlier one
-	FramesHeard   uint64 // frames received and readable, heartbeats and own ones included
-	Delivered     uint64 // calls of message handlers that ended, over all subscriptions
+	Retries       uint64 // repeated attempts to send a frame
+	FramesHeard   uint64 // readable frames received, including heartbeats and this bus's own frames
+	Delivered     uint64 // finished calls of Handler.Message, over all subscriptions
 	HandlerErrors uint64 // handler calls that returned an error or panicked
-	Duplicates    uint64 // messages dropped because they had come before or came after their loss was reported
+	Duplicates    uint64 // messages dropped because they arrived twice, or after their loss was reported
 	Overflowed    uint64 // messages dropped because a subscription's queue was full
 	Refused       Refused
 	Gaps          map[Reason]uint64 // gaps by reason, counted once per topic; every reason is present
 }
 
-// Refused counts frames that were not understood.
+// Refused counts the incoming frames that the bus discarded, by reason.
 type Refused struct {
 	Foreign   uint64 // not written by this library
 	Truncated uint64 // cut short
@@ -44,7 +44,7 @@ func (c *counters) refused(err error) {
 	c.refusals[kind].Add(1)
 }
 
-// Stats returns the counts.
+// Stats returns the current counters of the bus.
 func (b *Bus) Stats() Stats {
 	c := &b.counters
 	s := Stats{

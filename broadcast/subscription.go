@@ -25,7 +25,7 @@ type Handler struct {
 	Message func(ctx context.Context, message Message) error
 	// Gap is called when messages may have been missed. If it is nil, gaps are only counted and logged.
 	Gap func(ctx context.Context, gap Gap)
-	// Closed, if set, is the last call. It follows the Close of the subscription or of its bus, which waits for it.
+	// Closed, if set, is called last, when the subscription or its bus is closed. Close waits for it to return.
 	Closed func()
 }
 
@@ -67,7 +67,7 @@ type Subscription struct {
 
 	warnedOfFence atomic.Bool
 
-	// Of the goroutine that calls the handler.
+	// These limit the logging of handler errors and of gaps. Only the handler's goroutine uses them.
 	failures, gaps logLimit
 
 	ctx    context.Context
@@ -78,10 +78,11 @@ type Subscription struct {
 	closeErr error
 }
 
-// leaveTimeout bounds how long the broker may take to end a topic's delivery.
+// leaveTimeout limits how long Close waits for the transport to unsubscribe from a topic.
 const leaveTimeout = 5 * time.Second
 
-// insideKey marks the context of a handler with its subscription, so that Close and Fence do not wait for their own caller.
+// insideKey is a context key that marks a handler's context with its subscription. Close and Fence wait for the
+// handler, so they check this key to avoid a deadlock when the handler itself calls them.
 type insideKey struct{ *Subscription }
 
 func newSubscription(bus *Bus, l *lane, r *receiver, handler Handler, options []SubscribeOption) *Subscription {
@@ -112,7 +113,7 @@ func (s *Subscription) Close(ctx context.Context) error {
 	s.closing.Do(func() {
 		s.cancel()
 		s.queue.close()
-		// The broker is told even if the caller's time is up: nobody else would do it later.
+		// Unsubscribe even if the caller's context has ended, because nothing would unsubscribe later.
 		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 		defer cancel()
 		s.closeErr = s.receiver.leave(leaving, s)
@@ -124,7 +125,8 @@ func (s *Subscription) Close(ctx context.Context) error {
 	return cmp.Or(plumbing.Await(ctx, fmt.Sprintf("broadcast: the handler on %q is still running", s.Topic()), s.done), s.closeErr)
 }
 
-// run calls the handler until the subscription is closed. If a handler ends the goroutine, another one goes on.
+// run calls the handler until the subscription is closed. If the handler calls runtime.Goexit, run continues on a new
+// goroutine.
 func (s *Subscription) run() {
 	closed := false
 	defer func() {
@@ -160,7 +162,7 @@ func (s *Subscription) handleMessage(m Message) {
 		process.SetMessage(m.ID(), len(m.Payload))
 	}
 	var err error
-	defer func() { // also after runtime.Goexit
+	defer func() { // deferred, so that it also runs if the handler calls runtime.Goexit
 		process.End(err)
 		s.bus.counters.delivered.Add(1)
 		if err != nil {
@@ -174,20 +176,20 @@ func (s *Subscription) handleMessage(m Message) {
 func (s *Subscription) failed(ctx context.Context, message string, err error, attributes ...slog.Attr) {
 	s.bus.counters.handlerErrors.Add(1)
 	if more, ok := s.failures.allow(); ok {
-		err = stdjson.RedactMismatches(err) // a handler may have decoded the payload
+		err = stdjson.RedactMismatches(err) // a JSON error may quote the payload, which must not be logged
 		attributes = append(attributes, slog.String("topic", s.Topic()), slog.Any("error", err), slog.Int("more", more))
 		s.bus.options.Logger.LogAttrs(ctx, slog.LevelError, message, attributes...)
 	}
 }
 
-// A logLimit lets one record of a kind through in a second: a handler that fails for every message, or a network that loses every other one, would
-// flood the log.
+// A logLimit allows one log record a second. Without it, a handler that fails for every message, or a lossy network,
+// would flood the log.
 type logLimit struct {
 	last time.Time
 	kept int
 }
 
-// allow reports whether to log now, and how many records were kept back since the last one.
+// allow reports whether to log now, and how many records were suppressed since the last logged record.
 func (l *logLimit) allow() (more int, ok bool) {
 	now := time.Now()
 	if now.Sub(l.last) < time.Second {
@@ -209,7 +211,7 @@ func (s *Subscription) handleGap(gap Gap) {
 	}
 }
 
-// panicError is what a handler's panic becomes, or its runtime.Goexit.
+// A panicError is the error for a handler that panicked or called runtime.Goexit.
 type panicError struct{ *usercode.Ending }
 
 func (e *panicError) Error() string {

@@ -66,7 +66,7 @@ func (t *Topic[T]) Publish(ctx context.Context, value T) error {
 	return t.encoded(value, func(m Message) error { return t.bus.Publish(ctx, m) })
 }
 
-// Enqueue leaves a value in the outbox and returns at once: see [Bus.Enqueue].
+// Enqueue adds a value to the send queue and returns at once: see [Bus.Enqueue].
 func (t *Topic[T]) Enqueue(ctx context.Context, value T) error {
 	return t.encoded(value, func(m Message) error { return t.bus.Enqueue(ctx, m) })
 }
@@ -92,7 +92,8 @@ type TopicHandler[T any] struct {
 	Gap func(ctx context.Context, gap Gap)
 }
 
-// Subscribe delivers the topic's values to handler and returns when the subscription is live: see [Bus.Subscribe].
+// Subscribe delivers the topic's values to handler. It returns once the subscription receives messages: see
+// [Bus.Subscribe].
 func (t *Topic[T]) Subscribe(
 	ctx context.Context, handler TopicHandler[T], options ...SubscribeOption,
 ) (*Subscription, error) {

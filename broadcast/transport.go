@@ -5,8 +5,8 @@ import "context"
 // A Transport carries frames between nodes, through a message broker or a gossip protocol. Frames are opaque to it. The
 // [Bus] packs messages into frames, removes duplicates, detects losses and restores the order.
 //
-// A Transport is used by one Bus, from several goroutines, and is closed by it. The suite in broadcasttest shows
-// whether an implementation keeps the contract.
+// One Bus uses a Transport, from several goroutines, and closes it. Test an implementation against this contract with
+// package broadcasttest.
 type Transport interface {
 	// Capabilities describes the transport. The Bus calls it once, in New.
 	Capabilities() Capabilities
@@ -16,8 +16,8 @@ type Transport interface {
 	// is down. A permanent error wraps [ErrRejected], or [ErrTooLarge] if the frame exceeds the broker's limit: see
 	// [Limiter].
 	//
-	// The Bus sends one frame at a time on a topic, and frames of different topics concurrently. frame.Data is valid only
-	// until Send returns. Send returns soon after ctx ends or the transport is closed.
+	// The Bus sends one frame at a time on a topic, and frames of different topics concurrently. frame.Data is valid
+	// only until Send returns. Send returns soon after ctx ends or the transport is closed.
 	Send(ctx context.Context, frame Frame) error
 
 	// Listen starts to deliver all nodes' frames on a topic to receiver. Every frame that the broker accepts after
@@ -39,15 +39,17 @@ type Limiter interface {
 	FrameLimit(topic string) int
 }
 
-// Fencer is a Transport that can prove that it has delivered a topic up to a moment: see [Subscription.Fence]. A wrapper that embeds
-// Transport is no Fencer, because it may delay frames.
+// A Fencer is a Transport that can prove that it has delivered all earlier frames of a topic: see [Subscription.Fence].
+// A wrapper that only embeds Transport is deliberately not a Fencer, because the wrapper may delay frames.
 type Fencer interface {
 	Transport
-	// Fence returns nil once the topic's Receiver has been given every frame that the broker had accepted before the call, or a Gap in
-	// its place. Control frames do not count. A loss that only a later frame would reveal needs a Gap first. Other nodes receive nothing.
+	// Fence returns nil once the topic's Receiver has been given every frame that the broker accepted before the call,
+	// or a Gap in its place. Control frames do not count. If frames may be lost and only a later frame would reveal the
+	// loss, Fence must report a Gap first. A fence delivers nothing to other nodes.
 	//
-	// The Bus calls it only while it listens on the topic, and one call at a time per topic. It returns an error when it has no proof,
-	// as while the connection is down, and returns soon after ctx ends. The error wraps [ErrNoFence] if this deployment can never give the proof.
+	// The Bus calls Fence only while it listens on the topic, and makes one call at a time per topic. Fence returns an
+	// error if it has no proof, for example while the connection is down. It returns soon after ctx ends. The error
+	// wraps [ErrNoFence] if this deployment of the broker can never give the proof.
 	Fence(ctx context.Context, topic string) error
 }
 
@@ -73,9 +75,10 @@ type Listener interface {
 // A Receiver gets the frames and gaps of one topic from a Transport. It never blocks, so the goroutine that reads the
 // connection may call it. An Ordered transport makes one call at a time, in order.
 type Receiver interface {
-	// Frame takes one frame. The receiver keeps data, which nobody may modify afterwards. A frame may come more than once.
+	// Frame accepts one frame. The receiver retains data, so nobody may modify it afterwards. Duplicates are allowed.
 	Frame(data []byte)
-	// Gap reports a loss that the transport has detected, in its position among the frames. The Bus sets the topic.
+	// Gap reports a loss that the transport has detected. Call it where the missing frames would have been delivered.
+	// The Bus fills in Gap.Topic.
 	//
 	// When the connection is lost, the transport reports {Reconnect, Open: true} at once. It reports {Reconnect, Open:
 	// false} before the first frame of the new connection. A transport with Replay instead reports {Resumed} after it
@@ -83,11 +86,12 @@ type Receiver interface {
 	Gap(gap Gap)
 }
 
-// Direct is a [Transport] whose Send neither panics nor ends the goroutine that calls it (runtime.Goexit). The Bus calls such a Send on the
-// publisher's own goroutine. Any other Send gets a goroutine for each frame, which takes some microseconds.
+// Direct marks a [Transport] whose Send never panics and never calls runtime.Goexit. The Bus calls that Send on the
+// publisher's own goroutine. For any other transport, the Bus starts a goroutine for each frame, which takes some
+// microseconds.
 type Direct interface {
 	Transport
-	// SendsDirectly does nothing.
+	// SendsDirectly is a marker method. It does nothing.
 	SendsDirectly()
 }
 
@@ -95,20 +99,24 @@ type Direct interface {
 type Capabilities struct {
 	// System is the value of messaging.system in spans and metrics, such as "redis" or "kafka".
 	System string
-	// Address is the broker's "host:port" in spans and metrics; of several, the first configured one. It may be empty.
+	// Address is the broker's "host:port" in spans and metrics. With several brokers, use the first configured address.
+	// It may be empty.
 	Address string
 	// Ordered means that the frames of one sender and topic arrive in order, although a duplicate may arrive later.
 	// Otherwise the Bus waits up to [Options.ReorderWindow] for late frames.
 	Ordered bool
 	// Replay means that delivery continues after a disconnect from where it stopped.
 	Replay bool
-	// Signals means that the transport reports every possible loss as a Gap. Otherwise the Bus reports [OriginLost] for
-	// an origin that falls silent without closing, because its last messages may be lost.
+	// Signals means that the transport reports every possible loss as a Gap. Otherwise the Bus reports [OriginLost]
+	// when a publisher stops sending without closing its bus, because the publisher's last messages may be lost.
 	Signals bool
-	// Echo means that the transport delivers this node's frames to its own listeners too. Otherwise the Bus does that.
+	// Echo means that the transport also delivers this node's frames to this node's listeners. Otherwise the Bus
+	// delivers them locally.
 	Echo bool
-	// MaxFrame is the size of the largest frame in bytes. 0 means no limit of its own.
+	// MaxFrame is the size of the largest frame in bytes. 0 means that the transport has no limit.
 	MaxFrame int
 
-	database uint64 // SelectDB+1 on Redis Pub/Sub, whose channels all databases share; 0 matches every database
+	// database is SelectDB+1 on Redis Pub/Sub, where all databases share the channels. Each frame carries it, so that
+	// receivers can drop the frames of other databases. 0 matches every database.
+	database uint64
 }
