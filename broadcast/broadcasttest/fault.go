@@ -7,22 +7,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Fault is what a fault of [RunFault] may use.
+// A Fault describes the running scenario to the function that injects a fault for [RunFault].
 type Fault struct {
 	testing.TB
 	Harness Harness
-	// Topic is where the traffic is.
+	// Topic is the topic on which the scenario publishes.
 	Topic string
-	// Publishers and Subscribers are the transports at work.
+	// Publishers and Subscribers are the transports of the scenario's nodes.
 	Publishers, Subscribers []broadcast.Transport
 }
 
-// Outcome says what became of the messages, all subscribers together: Published = Delivered + Reported.
+// An Outcome counts the messages of a scenario, summed over all subscribers. Reported counts the lost messages that a
+// gap covered, so Published = Delivered + Reported.
 type Outcome struct{ Published, Delivered, Reported int }
 
-// RunFault runs a fault that only one transport has, in the same way as [Run] runs the faults that many have. Publishers and
-// subscribers are at work while cause happens, which returns when it is over. Messages must flow again within
-// Config.ReconnectWithin, and every message must have been delivered or reported lost. Otherwise the test fails.
+// RunFault tests a fault that only one transport has, in the same way as [Run] tests the common faults. It calls cause
+// while messages are being published. cause injects the fault, and returns when the fault is over. The test fails
+// unless delivery resumes within Config.ReconnectWithin, and every message is delivered or reported as lost.
 func RunFault(t *testing.T, config Config, name string, cause func(Fault)) Outcome {
 	t.Helper()
 	var a account

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// brokerRestart: the broker goes away for a while under traffic.
+// brokerRestart stops and restarts the broker under traffic.
 func (s *suite) brokerRestart(broker Stopper) {
 	s.underFault("broker-restart", func(string, []node, []node) {
 		broker.Stop(s)
@@ -23,7 +23,8 @@ func (s *suite) brokerRestart(broker Stopper) {
 	})
 }
 
-// outbox: while the broker is away messages wait, in bounds, and are sent when it is back; what waits too long fails.
+// outbox checks the send queue while the broker is down. Messages must wait up to the queue's limit, fail after their
+// timeout, and otherwise be sent when the broker is back.
 func (s *suite) outbox(broker Stopper) {
 	const room = 50
 	topic := s.topic()
@@ -79,7 +80,7 @@ func (s *suite) outbox(broker Stopper) {
 		s.Errorf("flush after the broker came back: %v", err)
 	}
 	s.publish(publisher, topic, "after")
-	// A subscriber may be back later than the publisher: what it misses then it is told.
+	// The subscriber may reconnect later than the publisher. It then gets a gap instead of the queued messages.
 	r.Await(s, s.config.ReconnectWithin, "the messages that waited, or a gap", func() bool {
 		return r.has("after") && r.has(fmt.Sprintf("waiting %d", taken-1)) || lost(closedGaps(r.Gaps()))
 	})
@@ -90,12 +91,12 @@ func closedGaps(gaps []broadcast.Gap) []broadcast.Gap {
 	return slices.DeleteFunc(slices.Clone(gaps), func(gap broadcast.Gap) bool { return !gap.MustFlush() })
 }
 
-// connectionsBroken: all connections break at once, several times.
+// connectionsBroken breaks all connections at once, three times.
 func (s *suite) connectionsBroken(breaker Breaker) {
 	s.severalTimes(3, "connections-broken", breaker.Break)
 }
 
-// severalTimes lets a fault happen again as soon as messages flow.
+// severalTimes injects a fault repeatedly, each time as soon as delivery has resumed.
 func (s *suite) severalTimes(times int, fault string, cause func(testing.TB)) {
 	s.underFault(fault, func(topic string, publishers, _ []node) {
 		watch := s.listen(publishers[0], topic, broadcast.ReceiveOwn())
@@ -106,7 +107,8 @@ func (s *suite) severalTimes(times int, fault string, cause func(testing.TB)) {
 	})
 }
 
-// isolation: one subscriber of a large fleet is cut off while messages are published. With replay it gets them all afterwards.
+// isolation cuts off one subscriber of a large fleet while messages are published. With replay, that subscriber must
+// get all messages afterwards.
 func (s *suite) isolation(isolator Isolator) {
 	s.config.FaultNodes = max(s.config.FaultNodes, s.config.Nodes)
 	s.replays(s.underFault("isolation", func(topic string, publishers, subscribers []node) {
@@ -114,7 +116,8 @@ func (s *suite) isolation(isolator Isolator) {
 	}))
 }
 
-// whileCutOff lets a fault begin, some messages pass elsewhere, and the fault end.
+// whileCutOff starts a fault with begin, waits until an unaffected node has received 100 messages from each publisher,
+// and then ends the fault.
 func (s *suite) whileCutOff(topic string, publishers []node, begin func() (heal func())) {
 	watch := s.listen(publishers[1], topic, broadcast.ReceiveOwn())
 	heal := begin()
@@ -122,7 +125,8 @@ func (s *suite) whileCutOff(topic string, publishers []node, begin func() (heal 
 	heal()
 }
 
-// blackHole: one subscriber's packets vanish, which no connection tells of; it is noticed, and reported, by itself.
+// blackHole drops one subscriber's packets without closing its connections. A transport with Capabilities.Signals must
+// notice the dead connection by itself.
 func (s *suite) blackHole(holer BlackHoler) {
 	s.underFault("black-hole", func(topic string, publishers, subscribers []node) {
 		r := NewRecorder(nil)
@@ -139,17 +143,18 @@ func (s *suite) blackHole(holer BlackHoler) {
 	})
 }
 
-// nameMoves: the name leads to another server, and the old one lives on, twice.
+// nameMoves points the broker's name to another server twice, while the old server keeps running.
 func (s *suite) nameMoves(mover Mover) {
 	s.severalTimes(2, "name-moves", mover.Move)
 }
 
-// alarm: the broker takes no messages for a while.
+// alarm makes the broker run out of memory or disk space for a while. A transport with replay must lose nothing.
 func (s *suite) alarm(alarmer Alarmer) {
 	s.replays(s.underFault("alarm", func(topic string, publishers, _ []node) {
 		end := alarmer.Alarm(s)
 		defer end()
-		// It is on when a message has met it. Some brokers refuse, some do not answer, and some have no alarm for what a transport does.
+		// Publish for a second, so that messages run into the alarm. Ignore the results: some brokers refuse, some do
+		// not answer, and on some the alarm does not affect the transport.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		for ctx.Err() == nil {
@@ -158,20 +163,21 @@ func (s *suite) alarm(alarmer Alarmer) {
 	}))
 }
 
-// tooLarge: the broker takes smaller messages than the transport says. What it refuses costs nobody else anything.
+// tooLarge gives the broker a lower size limit than the transport declares. An oversized message must fail with
+// ErrTooLarge, and must not cause the loss of other messages.
 func (s *suite) tooLarge(narrower Narrower) {
 	limit := s.config.SizeLimit
 	restore := sync.OnceFunc(narrower.Narrow(s, limit))
 	defer restore()
 	vary := s.config.Options
 	s.config.Options = func(o *broadcast.Options) {
-		o.MaxFrameBytes = max(1<<20, 2*limit) // so that it is the broker that refuses
+		o.MaxFrameBytes = max(1<<20, 2*limit) // so that the broker refuses the message, not the bus
 		if vary != nil {
 			vary(o)
 		}
 	}
 	large := make([]byte, limit)
-	_, _ = rand.Read(large) // some transports compress
+	_, _ = rand.Read(large) // random bytes, because some transports compress
 	a := s.underFault("too-large", func(topic string, publishers, _ []node) {
 		for range 3 {
 			start := time.Now()
@@ -192,17 +198,18 @@ func (s *suite) tooLarge(narrower Narrower) {
 		return
 	}
 	n, m := s.node(), broadcast.Message{Topic: s.topic(), Payload: large}
-	_ = n.Publish(s.patient(), m) // the node learns the limit
+	_ = n.Publish(s.patient(), m) // this refusal teaches the node the limit
 	restore()
 	NewRecorder(nil).Await(s, time.Minute+s.config.Patience, "the raised limit to be noticed", func() bool { return n.Publish(s.patient(), m) == nil })
 }
 
-// credentialsEnd: the broker turns everybody out. Nodes go on with the new credentials, and what was published meanwhile is sent then.
+// credentialsEnd expires the credentials of all nodes. After the renewal, the nodes must reconnect and send the
+// messages that were published meanwhile.
 func (s *suite) credentialsEnd(expirer Expirer) {
 	s.replays(s.underFault("credentials-end", func(_ string, publishers, subscribers []node) {
 		renew := expirer.Expire(s)
 		s.each(append(publishers, subscribers...), func(_ int, n node) { s.turnedOut(n) })
-		// What is published now waits for the renewal.
+		// This message must be retried until the credentials are renewed.
 		m := broadcast.Message{Topic: s.topic()}
 		s.check(publishers[0].Enqueue(s.patient(), m))
 		retries := publishers[0].Stats().Retries
@@ -219,7 +226,7 @@ func (s *suite) credentialsEnd(expirer Expirer) {
 	}))
 }
 
-// replays demands of a transport with replay that nothing was lost, and that nobody was told so.
+// replays fails the test if a transport with replay has lost a message, or has reported a loss.
 func (s *suite) replays(a account) {
 	s.Helper()
 	if s.replay && (a.reported > 0 || lost(closedGaps(a.gaps))) {
@@ -227,7 +234,7 @@ func (s *suite) replays(a account) {
 	}
 }
 
-// turnedOut waits until the broker takes nothing from a node.
+// turnedOut waits until the broker refuses a node's frames.
 func (s *suite) turnedOut(n node) {
 	s.Helper()
 	ctx := s.patient()
@@ -244,13 +251,13 @@ func (s *suite) turnedOut(n node) {
 	}
 }
 
-// upgrade: the broker is replaced by its next version.
+// upgrade upgrades the broker to its next version under traffic.
 func (s *suite) upgrade(upgrader Upgrader) {
 	s.replays(s.underFault("upgrade", func(string, []node, []node) { upgrader.Upgrade(s) }))
 }
 
-// wrongClock: the clocks of two nodes are off by a day, and a third is cut off while they publish. Neither are their messages refused, nor
-// dropped before the third has read them.
+// wrongClock sets the clocks of the two publishers a day ahead and a day behind, and cuts off a subscriber. The broker
+// must neither refuse their messages, nor drop them before that subscriber has read them.
 func (s *suite) wrongClock(harness interface {
 	Skewer
 	Isolator
@@ -262,7 +269,7 @@ func (s *suite) wrongClock(harness interface {
 	}))
 }
 
-// trim: the broker drops what it had stored before a subscriber that was cut off could read it.
+// trim makes the broker drop its stored messages while a subscriber is cut off. The subscriber must get a gap.
 func (s *suite) trim(harness interface {
 	Trimmer
 	Isolator
@@ -281,8 +288,9 @@ func (s *suite) trim(harness interface {
 	}
 }
 
-// departedPublisher: a job that the subscriber has never heard publishes and ends while the subscriber is cut off. A broker that
-// stores messages drops them. No later frame of the job can reveal the loss.
+// departedPublisher cuts off a subscriber, while a publisher that it has never seen sends one message and exits. If the
+// broker stores messages, it then drops them. No later frame of that publisher can reveal the loss, but the subscriber
+// must still get the message or a gap.
 func (s *suite) departedPublisher(isolator Isolator) {
 	topic, l := s.topic(), newLedger()
 	publishers, subscribers, recorders := s.crew(topic)
@@ -306,7 +314,8 @@ func (s *suite) departedPublisher(isolator Isolator) {
 	s.closeAll(append(publishers, subscribers...))
 }
 
-// refusedTopic: the broker refuses a topic that a node uses. The node's other topic keeps working, and the refused one recovers.
+// refusedTopic makes the broker refuse one of a node's two topics. The other topic must keep working, and the refused
+// topic must recover once it is allowed again.
 func (s *suite) refusedTopic(forbidder Forbidder) {
 	allowed, refused := s.topic(), "forbidden-"+unique()
 	n, other := s.node(), s.node()
@@ -342,7 +351,7 @@ func (s *suite) refusedTopic(forbidder Forbidder) {
 	s.fenced(recovered)
 }
 
-// wrongSetup: a broker that cannot carry a topic makes Subscribe or Publish fail with ErrRejected.
+// wrongSetup checks that Subscribe or Publish fails with ErrRejected on a misconfigured broker.
 func (s *suite) wrongSetup(misconfigurer Misconfigurer) {
 	topic := s.topic()
 	misconfigurer.Misconfigure(s, topic)
@@ -352,7 +361,7 @@ func (s *suite) wrongSetup(misconfigurer Misconfigurer) {
 	}
 }
 
-// loss: the network loses and repeats frames at random.
+// loss makes the network lose and duplicate frames at random. Every lost message must be reported.
 func (s *suite) loss(disturber Disturber) {
 	topic := s.topic()
 	publishers, subscribers, recorders := s.crew(topic)
@@ -362,7 +371,7 @@ func (s *suite) loss(disturber Disturber) {
 	const messages = 300
 	patience := s.config.Patience + 2*messages*s.pace() // a large fleet publishes slowly
 	s.flowing(patience, messages, publishers, recorders...)
-	t.end() // and the heartbeats that tell of lost last messages may be lost too
+	t.end() // keep the fault active: the heartbeats that reveal a lost last message may be lost too
 	finishFencing()
 	s.balance(t.ledger, "loss-20%", recorders...)
 	disturber.Disturb(s, 0)

@@ -13,18 +13,19 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// FenceDeclarer is a Harness that says whether its transports have a fence. The suite fails if they behave otherwise.
-// With any other Harness, a transport must have a fence exactly if it is a broadcast.Fencer.
+// FenceDeclarer is a Harness that declares whether its transports have a fence. The suite fails if they behave
+// otherwise. With any other Harness, a transport must have a fence exactly if it is a broadcast.Fencer.
 type FenceDeclarer interface{ HasFence() bool }
 
-// FenceExcluder is a Harness with faults that a fence cannot see: the undetectable losses of docs/limits.md, and a deposed leader
-// that still answers. fault is the name in the accounting line. Under such a fault, the suite fences only when messages flow again.
+// FenceExcluder is a Harness with faults that a fence cannot detect. Those are the undetectable losses that package
+// broadcast documents, and a replaced leader that still answers. fault is the fault's name in the test log. For an
+// excluded fault, the suite calls Fence only after delivery has resumed.
 type FenceExcluder interface{ ExcludesFence(fault string) bool }
 
-// moments orders publishing, handling and fencing. Unlike a clock, it has no ties.
+// moments is a logical clock that orders Publish calls, handler calls and fences. Unlike real time, it has no ties.
 var moments atomic.Uint64
 
-// A span is the moments at which a successful call began and ended.
+// A span is the start and the end of a successful call, on the logical clock moments.
 type span struct{ began, ended uint64 }
 
 // hasFence reports whether a transport of the harness must have a fence.
@@ -36,7 +37,7 @@ func (s *suite) hasFence(transport broadcast.Transport) bool {
 	return ok
 }
 
-// tryFence fences the recorder's subscription, and books a success for auditFences.
+// tryFence calls Fence on the recorder's subscription, and records a successful call for auditFences.
 func (r *Recorder) tryFence(ctx context.Context) error {
 	began := moments.Add(1)
 	if err := r.subscription.Fence(ctx); err != nil {
@@ -49,7 +50,8 @@ func (r *Recorder) tryFence(ctx context.Context) error {
 	return nil
 }
 
-// fencing fences a subscription again and again, if the transport has a fence. finish ends that, and demands that one more fence succeeds.
+// fencing calls Fence in a background loop, if the transport has a fence. finish stops the loop, and then requires one
+// more fence to succeed.
 func (s *suite) fencing(r *Recorder) (finish func()) {
 	if !s.fences {
 		return func() {}
@@ -58,7 +60,7 @@ func (s *suite) fencing(r *Recorder) (finish func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for pace := time.Tick(5 * s.pace()); ctx.Err() == nil; {
-			_ = r.tryFence(ctx) // it may fail under a fault
+			_ = r.tryFence(ctx) // a fence may fail during a fault
 			select {
 			case <-pace:
 			case <-ctx.Done():
@@ -77,7 +79,7 @@ func (s *suite) fencing(r *Recorder) (finish func()) {
 	}
 }
 
-// fencingUnder is fencing, but only finish fences if the harness excludes the fault.
+// fencingUnder is like fencing, but skips the background loop if the harness excludes the fault from fences.
 func (s *suite) fencingUnder(fault string, r *Recorder) (finish func()) {
 	if excluder, ok := s.harness.(FenceExcluder); ok && excluder.ExcludesFence(fault) {
 		s.Logf("transport=%s fault=%s is excluded from the fence while it lasts", s.config.Name, fault)
@@ -103,7 +105,7 @@ func (s *suite) fenced(r *Recorder) {
 	}
 }
 
-// unfenced demands that a fence does not succeed now.
+// unfenced fails the test if a fence succeeds now. when describes the situation in the failure message.
 func (s *suite) unfenced(r *Recorder, when string) {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
@@ -113,13 +115,13 @@ func (s *suite) unfenced(r *Recorder, when string) {
 	}
 }
 
-// auditFences returns how many fences of a recorder succeeded, and the accepted messages that one of them passed. A message must be
-// handled before the end of each fence that began after its acknowledgement. For a message that never came, a call to flush
-// counts instead, unless that call is older than the message.
+// auditFences returns the number of a recorder's successful fences, and the messages for which a fence succeeded too
+// early. A message must be handled before the end of each fence that began after its acknowledgement. For a lost
+// message, a gap with MustFlush counts instead, unless the gap arrived before the message was published.
 func (l *ledger) auditFences(r *Recorder) (fences int, passed []string) {
 	events, _ := r.snapshot()
 	r.mu.Lock()
-	spans := slices.Clone(r.fences) // of one goroutine at a time, so in order
+	spans := slices.Clone(r.fences) // in order, because only one goroutine at a time records fences
 	r.mu.Unlock()
 	if len(spans) == 0 {
 		return 0, nil
@@ -154,7 +156,8 @@ func (l *ledger) auditFences(r *Recorder) (fences int, passed []string) {
 	return len(spans), passed
 }
 
-// fence: on a healthy network each fence succeeds, follows all earlier messages, and reaches no other node.
+// fence checks that on a healthy network each fence succeeds, waits for all earlier messages, and sends nothing to
+// other nodes.
 func (s *suite) fence() {
 	const rounds = 50
 	topic, l := s.topic(), newLedger()
@@ -168,7 +171,7 @@ func (s *suite) fence() {
 		s.Logf("accounting: transport=%s has no fence", s.config.Name)
 		return
 	}
-	s.check(r.tryFence(s.patient())) // on a topic that has never had a message
+	s.check(r.tryFence(s.patient())) // a fence must also work on a topic that has never had a message
 	for n := range uint64(rounds) {
 		s.check(l.publish(s.patient(), publisher.Bus, topic, n+1))
 		s.check(r.tryFence(s.patient()))

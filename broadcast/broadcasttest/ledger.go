@@ -11,23 +11,24 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// ledger keeps account of a scenario: what publishers were told was accepted, against what subscribers were given and told.
+// A ledger records the messages that the broker accepted during a scenario, to compare them with the messages and gaps
+// that the subscribers received.
 type ledger struct {
 	mu        sync.Mutex
-	published map[string][]uint64 // by origin: the numbers accepted, ascending
-	spans     map[string][]span   // of each of those
+	published map[string][]uint64 // by origin: the payload numbers of its accepted messages, ascending
+	spans     map[string][]span   // by origin: when each of those Publish calls began and ended
 }
 
 func newLedger() *ledger {
 	return &ledger{published: make(map[string][]uint64), spans: make(map[string][]span)}
 }
 
-// numbered makes the payload of an origin's message number n. Numbers are of the test, not the bus's sequence.
+// numbered returns the payload of a publisher's nth message. The test chooses n, which is independent of Message.Seq.
 func numbered(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
 func numberOf(m broadcast.Message) uint64 { return binary.BigEndian.Uint64(m.Payload) }
 
-// publish sends an origin's message number n and books it if it was accepted.
+// publish publishes the message with payload number n, and records it if the broker accepts it.
 func (l *ledger) publish(ctx context.Context, bus *broadcast.Bus, topic string, n uint64) error {
 	began := moments.Add(1)
 	err := bus.Publish(ctx, broadcast.Message{Topic: topic, Payload: numbered(n)})
@@ -43,26 +44,28 @@ func (l *ledger) publish(ctx context.Context, bus *broadcast.Bus, topic string, 
 // pace is the time between two messages of a publisher.
 func (s *suite) pace() time.Duration {
 	if s.config.VirtualTime {
-		return s.scaled(10 * time.Millisecond) // no tick is dropped there, so each second of a fault costs CPU time
+		// Publish less often: virtual time drops no ticks, so each simulated second of a fault costs CPU time.
+		return s.scaled(10 * time.Millisecond)
 	}
 	return s.scaled(time.Millisecond)
 }
 
-// account is the outcome for all subscribers together.
+// An account counts the delivered and lost messages of a scenario, summed over all subscribers.
 type account struct {
 	published, delivered, reported int
 	unreported                     []string
-	gaps                           []broadcast.Gap // of all subscribers
+	gaps                           []broadcast.Gap
 }
 
-// String is the accounting line.
+// String formats the counts for the test log.
 func (a account) String() string {
 	return fmt.Sprintf("published=%d delivered=%d reported=%d unreported=%d",
 		a.published, a.delivered, a.reported, len(a.unreported))
 }
 
-// audit compares the ledger with what the subscribers recorded. A message is reported when every sequence number that is
-// missing around it is covered by a gap that stands between its delivered neighbours: a gap elsewhere does not count.
+// audit compares the accepted messages with what the subscribers recorded. A lost message counts as reported only if
+// gaps cover all missing sequence numbers around it. Those gaps must have arrived between the two neighboring delivered
+// messages: a gap elsewhere does not count.
 func (l *ledger) audit(recorders ...*Recorder) account {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,15 +81,16 @@ func (l *ledger) audit(recorders ...*Recorder) account {
 
 func (l *ledger) auditOrigin(a *account, subscriber int, events []event, origin string, numbers []uint64) {
 	a.published += len(numbers)
-	var before uint64    // sequence number of the message delivered last
-	var missing []uint64 // accepted numbers that came before the event at hand and were not delivered
+	var before uint64    // sequence number of the last delivered message
+	var missing []uint64 // payload numbers of the accepted messages that were skipped since that delivery
 	var gaps []broadcast.Gap
 	next := 0
 	settle := func(after uint64) {
 		if len(missing) == 0 {
 			return
 		}
-		// The numbers that are missing: all between two deliveries; at the ends, as many as there are messages.
+		// Gaps must cover all sequence numbers between two deliveries. Before the first delivery or after the last,
+		// they must cover one number for each missing message.
 		from, to := before+1, after-1
 		switch count := uint64(len(missing)); {
 		case after == 0:
@@ -129,11 +133,12 @@ func (l *ledger) auditOrigin(a *account, subscriber int, events []event, origin 
 	settle(0)
 }
 
-// balance waits until every accepted message has been delivered or reported, writes the accounting line, and fails the test if that
-// takes too long, or if a fence has passed a message.
+// balance waits until every accepted message has been delivered or reported as lost, and logs the counts. It fails the
+// test on a timeout, or if a fence succeeded before an earlier message was handled.
 func (s *suite) balance(l *ledger, fault string, recorders ...*Recorder) account {
 	s.Helper()
-	patience := s.scaled(s.config.Patience) // several heartbeats in a row may be lost
+	// Wait long: a heartbeat reveals a loss, and several heartbeats in a row may be lost too.
+	patience := s.scaled(s.config.Patience)
 	deadline := time.After(patience)
 	look := time.Tick(20 * time.Millisecond)
 	for {

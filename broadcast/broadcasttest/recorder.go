@@ -13,23 +13,23 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// Recorder is a handler that keeps what it is given, in order.
+// A Recorder is a handler that records the messages and gaps of a subscription, in order.
 type Recorder struct {
 	mu      sync.Mutex
 	events  []event
-	gaps    []broadcast.Gap // those among the events
+	gaps    []broadcast.Gap // the gaps in events
 	changed chan struct{}   // closed and replaced at every event
 	hook    func(broadcast.Message)
 
-	subscription *broadcast.Subscription // if the suite has subscribed the recorder
-	fences       []span                  // those that succeeded
+	subscription *broadcast.Subscription // set if the suite subscribed the recorder
+	fences       []span                  // the successful Fence calls
 }
 
-// event is a message, or a gap if its reason is set.
+// An event is a message, or a gap if gap.Reason is set.
 type event struct {
 	message broadcast.Message
 	gap     broadcast.Gap
-	at      uint64 // see moments
+	at      uint64 // when the event was recorded, on the logical clock moments
 }
 
 // NewRecorder makes a recorder. hook, which may be nil, is called with each message before it is recorded.
@@ -37,7 +37,7 @@ func NewRecorder(hook func(broadcast.Message)) *Recorder {
 	return &Recorder{changed: make(chan struct{}), hook: hook}
 }
 
-// Handler records what a subscription delivers.
+// Handler returns the handler to pass to Subscribe.
 func (r *Recorder) Handler() broadcast.Handler {
 	return broadcast.Handler{
 		Message: func(_ context.Context, m broadcast.Message) error {
@@ -70,7 +70,7 @@ func (r *Recorder) snapshot() ([]event, <-chan struct{}) {
 	return slices.Clip(r.events), r.changed
 }
 
-// Messages are the messages so far.
+// Messages returns the messages recorded so far.
 func (r *Recorder) Messages() []broadcast.Message {
 	events, _ := r.snapshot()
 	var messages []broadcast.Message
@@ -82,7 +82,7 @@ func (r *Recorder) Messages() []broadcast.Message {
 	return messages
 }
 
-// Gaps are the gaps so far.
+// Gaps returns the gaps recorded so far.
 func (r *Recorder) Gaps() []broadcast.Gap {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,11 +96,12 @@ func (r *Recorder) count() int {
 	return len(r.events) - len(r.gaps)
 }
 
-// Await waits until condition holds, looking again at every event, and fails the test when it does not in time.
+// Await waits until condition returns true, and fails the test if that takes longer than within. It checks the
+// condition after each event, and periodically. what describes the condition in the failure message.
 func (r *Recorder) Await(t testing.TB, within time.Duration, what string, condition func() bool) {
 	t.Helper()
 	deadline := time.After(within)
-	look := time.Tick(20 * time.Millisecond) // the condition may depend on more than the events
+	look := time.Tick(20 * time.Millisecond) // also poll, because the condition may change without an event
 	for {
 		_, changed := r.snapshot()
 		if condition() {
@@ -126,12 +127,12 @@ func (r *Recorder) has(payload string) bool {
 	return slices.ContainsFunc(events, func(e event) bool { return e.gap.Reason == 0 && string(e.message.Payload) == payload })
 }
 
-// summary says what was recorded, in a line.
+// summary describes the recorded messages and gaps in one line, for a failure message.
 func (r *Recorder) summary() string {
 	return fmt.Sprintf("%d messages, gaps: %s", r.count(), gapCounts(r.Gaps()))
 }
 
-// gapCounts says how many gaps there are of each reason.
+// gapCounts formats the number of gaps of each reason, such as "reconnect:1,trimmed:2".
 func gapCounts(gaps []broadcast.Gap) string {
 	counts := make(map[string]int)
 	for _, gap := range gaps {

@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// subscribeIsLive: what is published right after Subscribe has returned is delivered.
+// subscribeIsLive checks that a message published right after Subscribe returns is delivered.
 func (s *suite) subscribeIsLive() {
 	publisher, subscriber := s.node(), s.node()
 	for i := range 10 {
@@ -28,8 +28,8 @@ func (s *suite) subscribeIsLive() {
 	}
 }
 
-// order: what several nodes publish, from several goroutines, comes in order per node, once, and on a healthy network
-// completely.
+// order publishes from several goroutines on several nodes. It checks that every message arrives exactly once, and in
+// its publisher's order.
 func (s *suite) order() {
 	const publishers, goroutines, messages = 3, 4, 100
 	topic := s.topic()
@@ -76,16 +76,16 @@ func (s *suite) order() {
 	}
 }
 
-// lost reports whether gaps tell of more than first contacts.
+// lost reports whether gaps contains any gap other than NewOrigin, which is normal when nodes first meet.
 func lost(gaps []broadcast.Gap) bool {
 	return slices.ContainsFunc(gaps, func(g broadcast.Gap) bool { return g.Reason != broadcast.NewOrigin })
 }
 
-// packing: messages enqueued by one goroutine share frames, and all arrive in order.
+// packing checks that messages from Enqueue are batched into few frames, and all arrive in order.
 func (s *suite) packing() {
 	const messages = 5000
 	topic := s.topic()
-	// A transport may be faster than who publishes. So none of the messages is sent before all of them wait.
+	// Block the transport until all messages are queued. Otherwise a fast transport would send each message alone.
 	release := make(chan struct{})
 	publisher, subscriber := s.node(func(o *broadcast.Options) { o.Transport = &held{o.Transport, release} }), s.node()
 	r := s.listen(subscriber, topic)
@@ -105,7 +105,7 @@ func (s *suite) packing() {
 	}
 }
 
-// A held transport sends nothing until it is released.
+// A held transport blocks each Send until the channel released is closed.
 type held struct {
 	broadcast.Transport
 	released chan struct{}
@@ -120,7 +120,7 @@ func (h *held) Send(ctx context.Context, frame broadcast.Frame) error {
 	}
 }
 
-// ownMessages: a bus hears itself only where it asks for it.
+// ownMessages checks that a bus's own messages reach only its subscriptions with ReceiveOwn.
 func (s *suite) ownMessages() {
 	topic := s.topic()
 	n, other := s.node(), s.node()
@@ -136,7 +136,7 @@ func (s *suite) ownMessages() {
 	}
 }
 
-// fields: everything a message carries arrives.
+// fields checks that every field of a Message reaches the subscriber.
 func (s *suite) fields() {
 	topic := s.topic()
 	publisher, subscriber := s.node(), s.node()
@@ -169,7 +169,7 @@ func (s *suite) fields() {
 	}
 }
 
-// traceContext: the publisher's trace and baggage reach the handler.
+// traceContext checks that the publisher's trace context and baggage reach the handler.
 func (s *suite) traceContext() {
 	topic := s.topic()
 	publisher, subscriber := s.node(), s.node()
@@ -202,7 +202,8 @@ func (s *suite) traceContext() {
 	}
 }
 
-// sizeLimit: the largest message passes, a larger one is refused with a clear error, and the bus goes on.
+// sizeLimit checks that a message near the size limit is delivered. A larger message must fail with ErrTooLarge, and
+// cause no gap.
 func (s *suite) sizeLimit() {
 	topic := s.topic()
 	publisher, subscriber := s.node(), s.node(tolerate(s.config.Patience))
@@ -225,7 +226,8 @@ func (s *suite) sizeLimit() {
 	}
 }
 
-// badFrames: what is no frame, or a broken one, is counted, reported where it may have carried messages, and harms nothing.
+// badFrames sends invalid frames. The subscriber must count them, report a gap for each frame that may have carried
+// messages, and keep working.
 func (s *suite) badFrames() {
 	topic := s.topic()
 	publisher, subscriber := s.node(), s.node()
@@ -238,7 +240,7 @@ func (s *suite) badFrames() {
 	future := append([]byte("nc\x7f"), make([]byte, 64)...)
 	corrupted := append([]byte("nc\x01\x01"), make([]byte, 64)...)
 	for _, frame := range [][]byte{
-		[]byte("hello"), {0}, []byte(`{"json": true}`), // foreign
+		[]byte("hello"), {0}, []byte(`{"json": true}`), // not frames of this library
 		[]byte("nc\x01"), // truncated
 		future,
 		corrupted,
@@ -262,7 +264,7 @@ func (s *suite) badFrames() {
 	})
 }
 
-// manyTopics: one bus listens on many topics, and each gets its own messages only.
+// manyTopics subscribes one bus to many topics, and checks that each subscription gets only its topic's messages.
 func (s *suite) manyTopics() {
 	publisher, subscriber := s.node(), s.node()
 	topics := make([]string, s.config.Topics)
@@ -283,13 +285,14 @@ func (s *suite) manyTopics() {
 	}
 }
 
-// manyNodes: every node of a large fleet gets every other's message.
+// manyNodes checks that every node of a large fleet gets the message of every other node.
 func (s *suite) manyNodes() {
 	topic := s.topic()
 	nodes := make([]node, s.config.Nodes)
 	recorders := make([]*Recorder, s.config.Nodes)
 	for i := range nodes {
-		nodes[i] = s.node(func(o *broadcast.Options) { o.Heartbeat = time.Minute }) // each goes to all, as the messages do
+		// Send few heartbeats, because each goes to all nodes.
+		nodes[i] = s.node(func(o *broadcast.Options) { o.Heartbeat = time.Minute })
 		recorders[i] = s.listen(nodes[i], topic)
 	}
 	if gatherer, ok := s.harness.(Gatherer); ok {
@@ -310,7 +313,8 @@ func (s *suite) manyNodes() {
 	s.closeAll(nodes)
 }
 
-// unsubscribe: after Close nothing is delivered, other subscriptions go on, and the topic can be subscribed again.
+// unsubscribe checks that a closed subscription gets no more messages, that other subscriptions continue, and that the
+// topic can be subscribed again.
 func (s *suite) unsubscribe() {
 	topic := s.topic()
 	publisher, subscriber := s.node(), s.node()
@@ -335,7 +339,7 @@ func (s *suite) unsubscribe() {
 	}
 }
 
-// slowHandler: a blocked handler holds up nothing but itself, and what it loses is reported.
+// slowHandler checks that a blocked handler delays no other subscription, and that its dropped messages are reported.
 func (s *suite) slowHandler() {
 	slow, fast := s.topic(), s.topic()
 	publishers, subscribers, recorders := s.crew(slow)
@@ -367,18 +371,19 @@ func (s *suite) slowHandler() {
 	s.closeAll(append(publishers, subscribers...))
 }
 
-// presence: a node knows who listens, and learns who leaves.
+// presence checks that Bus.Presence lists a topic's subscribers, and removes a node that closes or unsubscribes.
 func (s *suite) presence() {
 	topic := s.topic()
-	nodes := []node{s.node(tolerate(2 * s.config.Patience)), s.node(), s.node()} // silence alone removes nobody in time
+	// nodes[0] never times out a node during the test, so only an announced departure shortens its list.
+	nodes := []node{s.node(tolerate(2 * s.config.Patience)), s.node(), s.node()}
 	r := s.listen(nodes[0], topic)
-	var goodbyeEnded time.Time // Close ends the subscriptions right after its goodbye
+	var goodbyeEnded time.Time // when Bus.Close finished announcing the departure; it calls Handler.Closed next
 	leaving := NewRecorder(nil).Handler()
 	leaving.Closed = func() { goodbyeEnded = time.Now() }
 	_, err := nodes[1].Subscribe(s.patient(), topic, leaving)
 	s.check(err)
 	last := s.subscribe(nodes[2], topic, NewRecorder(nil))
-	silent := "" // a node whose goodbye timed out
+	silent := "" // the origin of a node that failed to announce its departure in time
 	await := func(what string, want ...node) {
 		s.Helper()
 		var origins []string
@@ -399,7 +404,9 @@ func (s *suite) presence() {
 	await("three nodes present", nodes...)
 	began := time.Now()
 	s.closeBus(nodes[1].Bus)
-	if goodbyeEnded.Sub(began) >= time.Second { // Close gives the goodbye up after that. A node with the usual heartbeat notices the silence.
+	// Close stops trying to announce the departure after 1 s. Other nodes must then notice the missing heartbeats,
+	// which nodes[2] does in time.
+	if goodbyeEnded.Sub(began) >= time.Second {
 		silent = nodes[1].Origin()
 		r.Await(s, s.config.Patience, "a silent node gone", func() bool {
 			return !slices.ContainsFunc(nodes[2].Presence(topic), func(p broadcast.Presence) bool { return p.Origin == silent })
@@ -410,9 +417,9 @@ func (s *suite) presence() {
 	await("a node without a subscription gone", nodes[0])
 }
 
-// unusedTopic: a publisher that has stopped its heartbeats goes on without a gap.
+// unusedTopic checks that a publisher can publish again without a gap after its heartbeats have stopped.
 func (s *suite) unusedTopic() {
-	const rested = 8 // frames: the message and its heartbeats
+	const rested = 8 // frames until the heartbeats stop: one message and seven heartbeats
 	topic := s.topic()
 	publisher := s.node(func(o *broadcast.Options) { o.Heartbeat = 10 * time.Millisecond })
 	r := s.listen(s.node(tolerate(s.config.Patience)), topic)
@@ -424,7 +431,7 @@ func (s *suite) unusedTopic() {
 	}
 }
 
-// requests: every listening node answers, and who does not is named.
+// requests checks that Bus.Request collects the subscribers' replies, and names the subscriber that does not reply.
 func (s *suite) requests() {
 	topic := s.topic()
 	var asking node
@@ -436,10 +443,10 @@ func (s *suite) requests() {
 			return n.Reply(ctx, m, broadcast.Message{Payload: []byte("here: " + n.Origin())})
 		}}
 		switch i {
-		case 0: // asks, and listens to know the others
+		case 0: // sends the request, and subscribes so that it knows the other subscribers
 			asking, r = n, NewRecorder(nil)
 			handler = r.Handler()
-		case 3: // listens, but never answers
+		case 3: // subscribes, but never replies
 			silent = n.Origin()
 			handler.Message = func(context.Context, broadcast.Message) error { return nil }
 		}
@@ -448,7 +455,7 @@ func (s *suite) requests() {
 	}
 	r.Await(s, s.config.Patience, "four nodes present", func() bool { return len(asking.Presence(topic)) == 4 })
 	deadline := time.Second
-	for { // a loaded machine may need longer, never less
+	for { // retry with a doubled deadline, because a busy machine may need longer
 		ctx, cancel := context.WithTimeout(context.Background(), deadline)
 		replies, err := asking.Request(ctx, broadcast.Message{Topic: topic, Payload: []byte("who is there?")})
 		cancel()
@@ -461,7 +468,8 @@ func (s *suite) requests() {
 	}
 }
 
-// close: closing under traffic is clean, idempotent, refuses what comes later, and leaves no goroutine.
+// close closes buses under traffic. Close must succeed, be idempotent, make later calls fail with ErrClosed, and leak
+// no goroutine.
 func (s *suite) close() {
 	before := goleak.IgnoreCurrent()
 	topic := s.topic()
@@ -479,13 +487,13 @@ func (s *suite) close() {
 	if _, err := subscriber.Subscribe(s.patient(), topic, r.Handler()); !errors.Is(err, broadcast.ErrClosed) {
 		s.Errorf("subscribe after Close gave %v, want ErrClosed", err)
 	}
-	// Proxies belong to the harness and end with it.
+	// Ignore the goroutines of proxies, which belong to the harness and stop with it.
 	const proxy = "github.com/go-nearcache/nearcache/internal/testenv/forward.(*Forwarder)."
 	ignored := []goleak.Option{before, goleak.IgnoreAnyFunction(proxy + "accept"), goleak.IgnoreAnyFunction(proxy + "join"),
 		goleak.IgnoreAnyFunction(proxy + "copy"),
-		// memberlist lets a probe that is under way end by itself.
+		// memberlist does not wait at shutdown for a running probe, which ends by itself.
 		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")}
-	// A broker in this process ends its side of the connections a moment later.
+	// Retry for a while, because an in-process broker closes its side of the connections a little later.
 	for deadline := time.Now().Add(s.config.ReconnectWithin); goleak.Find(ignored...) != nil; {
 		if s.config.VirtualTime || time.Now().After(deadline) {
 			s.check(goleak.Find(ignored...))

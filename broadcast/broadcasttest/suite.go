@@ -1,5 +1,5 @@
-// Package broadcasttest is the conformance suite of transports: every implementation of broadcast.Transport runs it, with
-// the same scenarios and faults, so that what doc.go of package broadcast promises holds on each of them.
+// Package broadcasttest is the conformance suite for implementations of broadcast.Transport. It runs the same scenarios
+// and faults on every transport, to check that the guarantees of package broadcast hold.
 //
 //	func TestConformance(t *testing.T) {
 //		broadcasttest.Run(t, broadcasttest.Config{
@@ -8,15 +8,18 @@
 //		})
 //	}
 //
-// A [Harness] gives transports, and may be a [Gatherer]. The faults it can cause are optional interfaces that it implements: [Stopper],
-// [Breaker], [Isolator], [BlackHoler], [Mover], [Alarmer], [Narrower], [Expirer], [Upgrader], [Skewer], [Trimmer], [Disturber], [Forbidder],
-// [ReadForbidder], [Promoter], [Remover], [Misconfigurer], [WriteRefuser], [MemberStopper].
-// A fault that is not offered is not run, and the log says so.
-// Every fault writes an accounting line: what was published, delivered and reported lost, and unreported, which must be 0. A fault that only one
-// transport has is run in the same way with [RunFault].
+// A [Harness] creates the transports, and may also be a [Gatherer]. For each fault that it can inject, it implements an
+// optional interface: [Stopper], [Breaker], [Isolator], [BlackHoler], [Mover], [Alarmer], [Narrower], [Expirer],
+// [Upgrader], [Skewer], [Trimmer], [Disturber], [Forbidder], [ReadForbidder], [Promoter], [Remover], [Misconfigurer],
+// [WriteRefuser] or [MemberStopper]. The suite skips the other faults, and logs that. Use [RunFault] for a fault that
+// only one transport has.
 //
-// If the transport has a fence, one subscriber fences throughout each fault. No fence may pass an acknowledged message, and one must succeed
-// afterwards. See [FenceDeclarer] and [FenceExcluder].
+// Each fault logs an accounting line, which counts the messages that were published, delivered, reported as lost, and
+// lost without a report. The last count must be 0.
+//
+// If the transport has a fence, one subscriber calls Fence throughout each fault. No fence may succeed before all
+// earlier acknowledged messages are handled or reported, and a fence must succeed after the fault. See [FenceDeclarer]
+// and [FenceExcluder].
 package broadcasttest
 
 import (
@@ -38,40 +41,43 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// Config says what to test.
+// Config describes the transport under test, and sets the suite's sizes and timeouts.
 type Config struct {
-	// Name stands in the accounting lines. Required.
+	// Name identifies the transport in the test log. Required.
 	Name string
-	// Start makes the harness of one scenario. It may start a broker, or share one: topics are never used twice. What it
-	// starts ends with the test. Required.
+	// Start creates the harness for one scenario. It may start a broker or share one, because the suite never uses a
+	// topic twice. Whatever Start starts must stop when the test ends. Required.
 	Start func(t testing.TB) Harness
-	// Nodes is how many nodes there are in the largest scenario, and while a node is cut off. Default 100.
+	// Nodes is the number of nodes in the scenarios ManyNodes and Isolation. Default 100.
 	Nodes int
-	// FaultNodes is how many nodes there are while any other fault happens, at least 4. Default: the environment's NEARCACHE_FAULT_NODES, or 4.
+	// FaultNodes is the number of nodes in the other fault scenarios, at least 4. Default: the environment variable
+	// NEARCACHE_FAULT_NODES, or 4.
 	FaultNodes int
-	// Topics is how many topics one bus listens on in the scenario of many topics. Default 100.
+	// Topics is the number of topics that one bus subscribes to in the scenario ManyTopics. Default 100.
 	Topics int
-	// SizeLimit is what a [Narrower] is told, in bytes. Default 200,000.
+	// SizeLimit is the message size limit, in bytes, that the suite passes to a [Narrower]. Default 200,000.
 	SizeLimit int
-	// ReconnectWithin bounds the time from the end of a fault to the next delivery. Default 15 s.
+	// ReconnectWithin is the longest allowed time from the end of a fault to the next delivery. Default 15 s.
 	ReconnectWithin time.Duration
-	// Patience bounds everything else that is waited for. Default 60 s.
+	// Patience is the timeout of every other wait in the suite. Default 60 s.
 	Patience time.Duration
-	// Options vary the buses' options, if set; the suite has filled in Transport, Heartbeat, Telemetry and OutboxTimeout.
+	// Options, if set, changes the options of each bus. The suite has already set Transport, Heartbeat, Telemetry and
+	// OutboxTimeout.
 	Options func(*broadcast.Options)
-	// VirtualTime runs each scenario in a testing/synctest bubble, where the speed of the machine plays no part. The transports must not use
-	// sockets. Start runs outside the bubble, and the methods of the harness inside. Default: real time.
+	// VirtualTime runs each scenario in a testing/synctest bubble, so that the machine's speed does not matter. The
+	// transports must not use sockets. Start runs outside the bubble, and the harness's methods run inside it. Default:
+	// real time.
 	VirtualTime bool
 }
 
-// Harness gives the transports under test.
+// A Harness creates the transports under test.
 type Harness interface {
-	// Transport connects one more node. The suite closes it, through its bus.
+	// Transport returns the transport for a new node. The suite closes it by closing the node's bus.
 	Transport(t testing.TB) broadcast.Transport
 }
 
-// Gatherer is a Harness whose nodes have to find each other. Gather returns when each knows all others. What is published before may be lost on the
-// way to those that are not known yet, and is reported to them.
+// Gatherer is a Harness whose nodes must discover each other, as with gossip. Gather returns when each node knows all
+// others. Before that, a message may miss the nodes that its publisher does not know yet, and those nodes get a gap.
 type Gatherer interface{ Gather(t testing.TB) }
 
 // Stopper is a Harness whose broker can be stopped and started again on the same address.
@@ -83,53 +89,57 @@ type Stopper interface {
 // Breaker is a Harness that can break all connections at once, as the broker or a firewall would.
 type Breaker interface{ Break(t testing.TB) }
 
-// Isolator is a Harness that can cut one node's transport off, so that its connections break and fail until heal.
+// Isolator is a Harness that can cut off one node. The node's connections break, and new connections fail until heal is
+// called.
 type Isolator interface {
 	Isolate(t testing.TB, node broadcast.Transport) (heal func())
 }
 
-// BlackHoler is a Harness that can make one node's packets vanish, without closing its connections, until heal.
+// BlackHoler is a Harness that can drop all packets of one node without closing its connections, until heal is called.
 type BlackHoler interface {
 	BlackHole(t testing.TB, node broadcast.Transport) (heal func())
 }
 
-// Mover is a Harness whose broker is reached by a name. Move makes the name lead to another server, while the old one lives on as
-// a replica, and returns when that is so.
+// Mover is a Harness whose broker is reached through a name, as with a DNS failover. Move points the name to another
+// server, and keeps the old server running as a replica. It returns when the move is complete.
 type Mover interface{ Move(t testing.TB) }
 
-// Alarmer is a Harness whose broker can run short of memory or disk, so that it takes no messages until end is called.
+// Alarmer is a Harness whose broker can run out of memory or disk space, so that it accepts no messages until end is
+// called.
 type Alarmer interface {
 	Alarm(t testing.TB) (end func())
 }
 
-// Narrower is a Harness whose broker can be told to take only messages of up to a number of bytes. The limit holds for transports
-// that are made later, until restore is called. If only a new connection learns a raised limit, restore breaks the old ones.
+// Narrower is a Harness that can lower the broker's limit on message size to bytes. The limit applies to transports
+// that are created later, until restore is called. If only new connections learn of a raised limit, restore must break
+// the existing connections.
 type Narrower interface {
 	Narrow(t testing.TB, bytes int) (restore func())
 }
 
-// Expirer is a Harness whose broker can turn out all nodes, because their credentials have ended. Nodes get in again when renew
-// has put new credentials where they look for them.
+// Expirer is a Harness that can expire the credentials of all nodes, so that the broker locks them out. renew gives the
+// nodes' credential source new credentials, with which they can reconnect.
 type Expirer interface {
 	Expire(t testing.TB) (renew func())
 }
 
-// Upgrader is a Harness whose broker can be replaced by its next version while nodes use it, in the way that the broker's
-// documentation describes. Upgrade returns when the next version is at work.
+// Upgrader is a Harness that can upgrade the broker to its next version under traffic, by the broker's documented
+// procedure. Upgrade returns when the new version is serving.
 type Upgrader interface{ Upgrade(t testing.TB) }
 
-// Skewer is a Harness that can make nodes whose clocks are off, for brokers to which a node's clock matters. It holds for
-// transports that are made later.
+// Skewer is a Harness that can give nodes a wrong clock, for brokers that depend on the client's clock. The offset
+// applies to transports that are created later.
 type Skewer interface {
 	Skew(t testing.TB, off time.Duration)
 }
 
-// Trimmer is a Harness whose broker stores messages and can drop all those stored on a topic.
+// Trimmer is a Harness whose broker stores messages, and can drop all stored messages of a topic.
 type Trimmer interface {
 	Trim(t testing.TB, topic string)
 }
 
-// Disturber is a Harness whose network can lose and duplicate frames at random. loss is a probability; 0 ends it.
+// Disturber is a Harness whose network can lose and duplicate frames at random. loss is a probability, and 0 ends the
+// fault.
 type Disturber interface {
 	Disturb(t testing.TB, loss float64)
 }
@@ -139,7 +149,8 @@ type Forbidder interface {
 	Forbid(t testing.TB, topic string) (allow func())
 }
 
-// Misconfigurer is a Harness that can prepare its broker in a way that cannot carry a topic, as an operator might by mistake.
+// Misconfigurer is a Harness that can misconfigure its broker so that a topic cannot work, as an operator might by
+// mistake.
 type Misconfigurer interface {
 	Misconfigure(t testing.TB, topic string)
 }
@@ -159,7 +170,7 @@ func (c Config) withDefaults(t *testing.T) Config {
 	return c
 }
 
-// faultNodes is how many nodes faults have without Config.FaultNodes.
+// faultNodes returns the default of Config.FaultNodes, from the environment.
 func faultNodes(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv(faultNodesVariable)
@@ -175,7 +186,7 @@ func faultNodes(t *testing.T) int {
 
 const faultNodesVariable = "NEARCACHE_FAULT_NODES"
 
-// minFaultNodes is two that publish and two that listen.
+// minFaultNodes is the smallest fleet of a fault scenario: two publishers and two subscribers.
 const minFaultNodes = 4
 
 // Run runs every scenario as a subtest.
@@ -237,23 +248,27 @@ func (c Config) run(t *testing.T, scenario func(*suite)) {
 		return
 	}
 	virtualtime.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(c.Patience) }) // time stops when the bubble ends, and a closed transport may still wait for a timer
+		// Virtual time stops when the bubble ends, but a closed transport may still wait for a timer. Sleep to let such
+		// timers fire.
+		t.Cleanup(func() { time.Sleep(c.Patience) })
 		scenario(&suite{T: t, config: c, harness: harness})
 	})
 }
 
-// suite is one scenario under way.
+// A suite is the state of one running scenario.
 type suite struct {
 	*testing.T
 	config  Config
 	harness Harness
 	nodes   int
-	replay  bool      // the transports say that they replay
-	fences  bool      // the transports must have a fence
-	prepare func(int) // if set, is called before each node of a crew is made, with its number: 0 and 1 publish
+	replay  bool // the transports declare Capabilities.Replay
+	fences  bool // the transports must have a fence
+	// prepare, if set, is called before crew creates each node, with the node's index. Nodes 0 and 1 are the
+	// publishers.
+	prepare func(int)
 }
 
-// node is a bus and the transport below it.
+// A node is a bus together with its transport.
 type node struct {
 	*broadcast.Bus
 	transport broadcast.Transport
@@ -261,16 +276,18 @@ type node struct {
 
 const (
 	heartbeat = 200 * time.Millisecond
-	// silentBeats is how many of its own heartbeat intervals a subscriber waits, at least, before it reports a silent publisher as lost.
+	// silentBeats is the minimum time that a subscriber waits before it reports an unresponsive publisher as lost, in
+	// multiples of the subscriber's Options.Heartbeat.
 	silentBeats = 10
 )
 
-// tolerate is for a subscriber that must not take a publisher for lost while a busy machine delays it for this long.
+// tolerate raises a subscriber's Options.Heartbeat, so that a publisher may be unresponsive for the given time without
+// an OriginLost gap. A busy machine can delay a healthy publisher that long.
 func tolerate(silence time.Duration) func(*broadcast.Options) {
 	return func(o *broadcast.Options) { o.Heartbeat = max(o.Heartbeat, silence/silentBeats) }
 }
 
-// node connects one more node. It is closed when the test ends, if not before.
+// node creates a new node. The node is closed when the test ends, at the latest.
 func (s *suite) node(options ...func(*broadcast.Options)) node {
 	s.Helper()
 	s.nodes++
@@ -283,7 +300,7 @@ func (s *suite) node(options ...func(*broadcast.Options)) node {
 	s.Cleanup(func() { _ = t.Close() })
 	o := broadcast.Options{
 		Transport: transport, Heartbeat: heartbeat, Telemetry: t,
-		OutboxTimeout: 10 * s.config.Patience, // a broker takes long to start on a busy machine
+		OutboxTimeout: 10 * s.config.Patience, // a broker can take long to start on a busy machine
 		Origin:        fmt.Sprintf("node-%d-%s", s.nodes, unique()),
 	}
 	if s.config.Options != nil {
@@ -310,17 +327,17 @@ func (s *suite) closeBus(bus *broadcast.Bus) {
 
 func unique() string { return fmt.Sprintf("%08x", rand.Uint32()) }
 
-// topic returns a name that nothing else uses.
+// topic returns a new, unique topic name.
 func (s *suite) topic() string { return "conformance-" + unique() }
 
-// patient returns a context that ends when the suite's patience does.
+// patient returns a context that times out after Config.Patience.
 func (s *suite) patient() context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.Patience)
 	s.Cleanup(cancel)
 	return ctx
 }
 
-// check ends the test at an error.
+// check fails the test at once if err is not nil.
 func (s *suite) check(err error) {
 	s.Helper()
 	if err != nil {
@@ -328,7 +345,7 @@ func (s *suite) check(err error) {
 	}
 }
 
-// listen subscribes a new recorder.
+// listen subscribes a node to a topic, and returns the Recorder of that subscription.
 func (s *suite) listen(n node, topic string, options ...broadcast.SubscribeOption) *Recorder {
 	s.Helper()
 	r := NewRecorder(nil)
@@ -344,13 +361,14 @@ func (s *suite) subscribe(n node, topic string, r *Recorder, options ...broadcas
 	return subscription
 }
 
-// publish sends one message that must be accepted.
+// publish publishes one message, and fails the test if the broker does not accept it.
 func (s *suite) publish(n node, topic, payload string) {
 	s.Helper()
 	s.check(n.Publish(s.patient(), broadcast.Message{Topic: topic, Payload: []byte(payload)}))
 }
 
-// offered returns the scenario of a fault that some harnesses can cause. With another harness the scenario is not run, and the log says so.
+// offered wraps a scenario that needs the harness to implement the fault interface Causer. If the harness does not, the
+// wrapper logs that and skips the scenario.
 func offered[Causer any](fault string, run func(*suite, Causer)) func(*suite) {
 	return func(s *suite) {
 		if causer, ok := s.harness.(Causer); ok {
@@ -361,15 +379,15 @@ func offered[Causer any](fault string, run func(*suite, Causer)) func(*suite) {
 	}
 }
 
-// traffic is publishers at work.
+// traffic is a set of goroutines that publish continuously during a scenario.
 type traffic struct {
 	ledger  *ledger
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
 
-// traffic publishes from every node, about one message a millisecond, or fewer if there are more nodes than usual, until it is stopped. What is not
-// accepted in time is not booked: its publisher knows.
+// traffic starts publishing from each given node, about one message a millisecond, or fewer in a large fleet. The
+// ledger records only accepted messages: a failed Publish is no silent loss, because its caller gets an error.
 func (s *suite) traffic(topic string, publishers ...node) *traffic {
 	ctx, stop := context.WithCancel(context.Background())
 	t := &traffic{ledger: newLedger(), stop: stop}
@@ -398,7 +416,7 @@ func (t *traffic) end() {
 	t.running.Wait()
 }
 
-// flowing waits until every recorder has had a number of further messages from every node.
+// flowing waits until every recorder has received at least further new messages from each node in from.
 func (s *suite) flowing(within time.Duration, further int, from []node, recorders ...*Recorder) {
 	s.Helper()
 	starts := make([]int, len(recorders))
@@ -423,7 +441,7 @@ func (s *suite) flowing(within time.Duration, further int, from []node, recorder
 	}
 }
 
-// crew connects two nodes that publish, and those that listen.
+// crew creates the nodes of a fault scenario: two publishers, and subscribers with a Recorder each.
 func (s *suite) crew(topic string) (publishers, subscribers []node, recorders []*Recorder) {
 	s.Helper()
 	for number := range s.config.FaultNodes {
@@ -431,7 +449,7 @@ func (s *suite) crew(topic string) (publishers, subscribers []node, recorders []
 			s.prepare(number)
 		}
 		n := s.node(func(o *broadcast.Options) {
-			o.Heartbeat = s.scaled(heartbeat) // each goes to all
+			o.Heartbeat = s.scaled(heartbeat) // every heartbeat goes to all nodes, so a large fleet sends fewer
 			if number >= 2 {
 				tolerate(s.config.ReconnectWithin)(o)
 			}
@@ -450,13 +468,13 @@ func (s *suite) crew(topic string) (publishers, subscribers []node, recorders []
 	return publishers, subscribers, recorders
 }
 
-// scaled makes a time as much longer as there are more nodes under a fault than usual.
+// scaled lengthens d in proportion to the number of nodes, relative to the minimum of four.
 func (s *suite) scaled(d time.Duration) time.Duration {
 	return d * time.Duration(s.config.FaultNodes) / minFaultNodes
 }
 
-// underFault runs publishers and subscribers, lets fault happen (which returns when it is over), demands that messages flow again
-// within the bound, and audits.
+// underFault runs cause while messages are being published. cause injects a fault, and returns when the fault is over.
+// Delivery must then resume within Config.ReconnectWithin, and every accepted message must be delivered or reported.
 func (s *suite) underFault(fault string, cause func(topic string, publishers, subscribers []node)) account {
 	s.Helper()
 	topic := s.topic()
@@ -475,13 +493,14 @@ func (s *suite) underFault(fault string, cause func(topic string, publishers, su
 	return a
 }
 
-// closeAll closes nodes at the same time.
+// closeAll closes the nodes concurrently.
 func (s *suite) closeAll(nodes []node) {
 	s.Helper()
 	s.each(nodes, func(_ int, n node) { s.closeBus(n.Bus) })
 }
 
-// each does something with all nodes at the same time: in a large fleet one after the other takes long. The test ends if do ends it.
+// each calls do for all nodes concurrently, because a large fleet would take long in sequence. If any call fails the
+// test with Fatal, each stops the test too.
 func (s *suite) each(nodes []node, do func(int, node)) {
 	s.Helper()
 	var running sync.WaitGroup

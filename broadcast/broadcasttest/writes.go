@@ -7,19 +7,21 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// This file has the faults in which a broker answers, but may not accept messages.
+// This file has the faults in which a broker is reachable, but may not accept messages.
 
 // WriteRefuser is a Harness whose broker can refuse all messages while its connections stay up, until accept is called.
 type WriteRefuser interface {
 	RefuseWrites(t testing.TB) (accept func())
 }
 
-// MemberStopper is a Harness with three brokers. StopMember stops one that the topic depends on, and it stays down.
+// MemberStopper is a Harness with a cluster of three brokers. StopMember permanently stops a broker that the topic
+// depends on.
 type MemberStopper interface {
 	StopMember(t testing.TB, topic string)
 }
 
-// refusesWrites: a publisher and a node that only listens both notice the refusal, and its end. Nothing is lost.
+// refusesWrites checks that SendError reports a broker that refuses messages, and clears afterwards, on both a
+// publisher and a node that only subscribes. A transport with replay must lose nothing.
 func (s *suite) refusesWrites(refuser WriteRefuser) {
 	s.replays(s.underFault("refuses-writes", func(topic string, publishers, _ []node) {
 		listener := s.node()
@@ -39,7 +41,8 @@ func (s *suite) refusesWrites(refuser WriteRefuser) {
 	}))
 }
 
-// oneOfThreeStops: the other two brokers accept and deliver messages, also for a node that starts meanwhile.
+// oneOfThreeStops checks that two of three brokers still accept and deliver messages, also for a node that starts
+// later.
 func (s *suite) oneOfThreeStops(stopper MemberStopper) {
 	s.takeover("one-of-three-stops", stopper.StopMember)
 }
