@@ -1,4 +1,5 @@
-// Package listen has the state machine that the listeners of transports share: not yet live, live, down, closed.
+// Package listen has the state machine that the transports' listeners share. A listener starts as not yet live, becomes
+// live when the broker delivers its topic, alternates between live and down, and ends as closed.
 package listen
 
 import (
@@ -11,29 +12,30 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 )
 
-// State tells a receiver the frames and the gaps of one topic. Its methods may be called from any goroutine.
+// State passes one topic's frames to a receiver, and reports disconnects and reconnects to it as gaps. Its methods may
+// be called from any goroutine.
 type State struct {
 	// Ctx ends when the listener or its transport is closed.
 	Ctx     context.Context
 	stop    context.CancelFunc
-	outcome chan error // takes the result of Listen
+	outcome chan error // receives the result that Await returns
 
 	mu       sync.Mutex // held while the receiver is called
 	receiver broadcast.Receiver
-	started  bool  // the topic has been live
+	started  bool  // the topic has been live at least once
 	down     bool  // an open gap has been reported
-	trouble  error // why frames do not flow
+	trouble  error // the last cause passed to CutOff
 }
 
-// New makes the state of a listener that is not live yet. transport ends when the transport is closed.
+// New returns the state of a listener that is not live yet. The context transport ends when the transport is closed.
 func New(transport context.Context, receiver broadcast.Receiver) *State {
 	s := &State{receiver: receiver, outcome: make(chan error, 1)}
 	s.Ctx, s.stop = context.WithCancel(transport)
 	return s
 }
 
-// Await waits until the topic is live. If the broker refuses it or ctx ends first, Await closes the listener. The error then
-// includes the last cause given to CutOff, or else the result of why, which may be nil.
+// Await waits until the topic is live. If the broker refuses the topic or ctx ends first, Await closes the listener and
+// fails. When ctx ends, the error includes the last cause passed to CutOff, or else the result of why. why may be nil.
 func (s *State) Await(ctx context.Context, why func() error) (err error) {
 	select {
 	case err = <-s.outcome:
@@ -61,7 +63,7 @@ func (s *State) Status() (started, down bool) {
 	return s.started, s.down
 }
 
-// Frame delivers a frame.
+// Frame passes a frame to the receiver, unless the listener is closed.
 func (s *State) Frame(data []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,8 +72,8 @@ func (s *State) Frame(data []byte) {
 	}
 }
 
-// Flowing notes that frames flow. The first call ends Await. A later one closes an open gap with the reason; [broadcast.Trimmed]
-// is reported even if no gap is open.
+// Flowing records that the broker delivers the topic's frames. The first call lets Await return. A later call closes an
+// open gap with the given reason. [broadcast.Trimmed] is reported even if no gap is open.
 func (s *State) Flowing(reason broadcast.Reason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +87,8 @@ func (s *State) Flowing(reason broadcast.Reason) {
 	}
 }
 
-// CutOff notes that frames do not flow, and reports whether they did. Before the topic is live, [broadcast.ErrRejected] ends Await.
+// CutOff records that the broker does not deliver the topic's frames. If the topic was live, CutOff reports an open gap
+// and returns true. If it has never been live, a cause that wraps [broadcast.ErrRejected] makes Await fail.
 func (s *State) CutOff(cause error) (flowed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
