@@ -1,4 +1,5 @@
-// Package plumbing has what every transport needs: retries, goroutine ownership, option defaults, name escaping and learned size limits.
+// Package plumbing has helpers that every transport needs: retries, goroutine ownership, option defaults, name escaping
+// and learned size limits.
 package plumbing
 
 import (
@@ -25,7 +26,7 @@ func Retry(ctx context.Context, attempt func() error, final ...error) (reason er
 			return err
 		}
 		if reason == nil || ctx.Err() == nil {
-			reason = err // an attempt that the deadline cut short does not know what is wrong
+			reason = err // keep the earlier error if the end of ctx interrupted this attempt
 		}
 		if !pause.Wait(ctx) {
 			return Overdue(ctx, reason)
@@ -33,7 +34,8 @@ func Retry(ctx context.Context, attempt func() error, final ...error) (reason er
 	}
 }
 
-// Overdue returns why ctx has ended, and what was wrong until then if trouble is not nil.
+// Overdue returns the error for a wait that ctx has ended. It wraps the context's cause and, if not nil, trouble: the
+// last failure during the wait.
 func Overdue(ctx context.Context, trouble error) error {
 	if trouble == nil {
 		return background.Cause(ctx)
@@ -41,7 +43,8 @@ func Overdue(ctx context.Context, trouble error) error {
 	return fmt.Errorf("%w: %w", background.Cause(ctx), trouble)
 }
 
-// Within calls do on a goroutine and waits for it. If ctx ends first, the error begins with undone.
+// Within runs do on a new goroutine, and waits until do returns or ctx ends. If ctx ends first, do keeps running, and
+// the error's text begins with undone.
 func Within(ctx context.Context, undone string, do func()) error {
 	done := make(chan struct{})
 	go func() {
@@ -51,7 +54,7 @@ func Within(ctx context.Context, undone string, do func()) error {
 	return Await(ctx, undone, done)
 }
 
-// Await waits until done is closed. If ctx ends first, the error begins with undone.
+// Await waits until done is closed. If ctx ends first, it returns an error whose text begins with undone.
 func Await(ctx context.Context, undone string, done <-chan struct{}) error {
 	if err := background.Wait(ctx, done); err != nil {
 		return fmt.Errorf("%s: %w", undone, err)
@@ -59,14 +62,14 @@ func Await(ctx context.Context, undone string, done <-chan struct{}) error {
 	return nil
 }
 
-// Group owns goroutines. None starts after Close.
+// A Group is a sync.WaitGroup that refuses to start goroutines after Close.
 type Group struct {
 	mu      sync.Mutex
 	closed  bool
 	running sync.WaitGroup
 }
 
-// Go starts a goroutine; false means that the group is closed.
+// Go runs f on a new goroutine. If the group is closed, it does not run f and reports false.
 func (g *Group) Go(f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -76,7 +79,7 @@ func (g *Group) Go(f func()) bool {
 	return !g.closed
 }
 
-// Close refuses further goroutines, and waits for those that run.
+// Close makes the group refuse new goroutines, and waits for the running goroutines.
 func (g *Group) Close() {
 	g.mu.Lock()
 	g.closed = true
@@ -84,7 +87,8 @@ func (g *Group) Close() {
 	g.running.Wait()
 }
 
-// Default gives an option that is 0 its default, and refuses one that is too small. The error begins with name.
+// Default sets *option to standard if it is 0. If the value is below minimum, it returns an error that begins with
+// name.
 func Default[N int | int64 | time.Duration](name string, option *N, standard, minimum N) error {
 	if *option = cmp.Or(*option, standard); *option < minimum {
 		return fmt.Errorf("%s is %v: at least %v is required", name, *option, minimum)
@@ -103,7 +107,8 @@ func Alphanumeric(b byte) bool {
 	return 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9'
 }
 
-// Escape replaces each byte of name that keep refuses with the escape byte and two upper-case hexadecimal digits.
+// Escape makes a name safe for a broker. It replaces each byte for which keep returns false with the escape byte and
+// two upper-case hexadecimal digits.
 func Escape(name string, escape byte, keep func(name string, i int) bool) string {
 	const digits = "0123456789ABCDEF"
 	escaped := make([]byte, 0, 64)
@@ -120,7 +125,8 @@ func Escape(name string, escape byte, keep func(name string, i int) bool) string
 	return string(escaped)
 }
 
-// Shorten cuts an escaped name to limit bytes. A name that is cut ends in separator and a hash of the original.
+// Shorten truncates an escaped name to limit bytes. A truncated name ends in separator and a hash of the original name,
+// so that different names stay different.
 func Shorten(escaped, original, separator string, limit int) string {
 	if len(escaped) <= limit {
 		return escaped
@@ -130,7 +136,8 @@ func Shorten(escaped, original, separator string, limit int) string {
 	return escaped[:limit-len(suffix)] + suffix
 }
 
-// SizeLimit is a frame size that was learned from a refusal. It expires, because an operator may raise the broker's limit.
+// A SizeLimit is a maximum frame size that a transport has learned when the broker refused a frame. It expires, because
+// an operator may raise the broker's limit.
 type SizeLimit struct{ learned atomic.Pointer[learnedSize] }
 
 type learnedSize struct {
@@ -138,7 +145,7 @@ type learnedSize struct {
 	until time.Time
 }
 
-// Learn sets the limit for a while.
+// Learn sets the limit to bytes, until ttl has passed.
 func (l *SizeLimit) Learn(bytes int, ttl time.Duration) {
 	l.learned.Store(&learnedSize{bytes, time.Now().Add(ttl)})
 }
