@@ -1,5 +1,7 @@
-// Package relay is what a relay of package source needs beyond the public interfaces Outbox and Target: claims, resumable prefix
-// deletions and health. The root package implements [Client], and source/postgres implements [Store].
+// Package relay has the internal interfaces of a relay, which turns the changes in a database's outbox table into
+// invalidations (see package source). They add claims, resumable prefix deletions and health reports to the public
+// interfaces source.Outbox and source.Target. The root package implements [Client], and source/postgres implements
+// [Store].
 package relay
 
 import (
@@ -8,39 +10,44 @@ import (
 	"time"
 )
 
-// A Claim says that a client caches the keys under a prefix. Relays delete only keys that some client has claimed.
+// A Claim tells the database that a client caches the keys under a prefix. Relays delete only keys that some client has
+// claimed.
 type Claim struct {
 	Prefix string
 
-	// Kind is empty if deleting a key in Redis invalidates it. Otherwise it lists, with spaces, why only a client with the same claim
-	// can invalidate the key. The database stores these words.
+	// Kind is empty if deleting a key in Redis is enough to invalidate it. Otherwise only a client with the same claim
+	// can invalidate the key, and Kind lists the reasons, separated by spaces. The database stores these words.
 	Kind string
 
-	// Cache tells a reopened cache from the closed one. It is 0 for a prefix of the client. The database does not store it.
+	// Cache is the serial number of the claiming cache, which distinguishes a reopened cache from its predecessor. It
+	// is 0 for one of the client's Options.Prefixes. The database does not store it.
 	Cache uint64
 }
 
-// The words of Claim.Kind.
+// The words in Claim.Kind. Each is a reason why a plain deletion in Redis does not invalidate a key.
 const (
 	Bus       = "bus"       // the client has no Redis
 	Announced = "announced" // the deletion in Redis must be announced on a bus
 	Tagged    = "tagged"    // the Redis key depends on the item's tags
-	Lag       = "lag"       // a deletion leaves a marker for SourceLag
-	FailSafe  = "failsafe"  // a deletion leaves a marker for FailSafe
+	Lag       = "lag"       // a deletion leaves a tombstone for SourceLag
+	FailSafe  = "failsafe"  // a deletion leaves a tombstone for FailSafe
 )
 
-// A Sweep is the deletion of many keys, in steps. Any relay can resume it at its cursor.
+// A Sweep is a job that scans for the keys under a prefix and deletes them, in steps. Any relay can resume it at its
+// cursor.
 type Sweep struct {
 	ID      int64
-	Prefix  string   // of the keys
-	Pattern string   // a regular expression that the keys match; empty for all keys
-	Scopes  []string // the claimed prefixes; keys outside them stay. Without any, only Tagged caches are affected.
-	Cursor  string   // empty at the start
-	First   bool     // no step has been saved, or another relay made the last one
-	Done    bool
+	Prefix  string // the prefix of the keys to delete
+	Pattern string // a regular expression that the keys must also match; empty for all keys
+	// Scopes are the claimed prefixes. Keys outside them are not deleted. If Scopes is empty, the job affects only
+	// Tagged caches.
+	Scopes []string
+	Cursor string // where the scan continues; empty at the start
+	First  bool   // no step has been saved, or another relay made the last one
+	Done   bool
 }
 
-// A Client is the node through which a relay delivers.
+// A Client is the nearcache client through which a relay invalidates keys.
 type Client interface {
 	// Join adds a relay to the client's Health and Stats.
 	Join() *Member
@@ -48,61 +55,69 @@ type Client interface {
 	// Claims returns the claims of the client's current caches, sorted.
 	Claims() []Claim
 
-	// Step advances a sweep by at least one batch of keys, and then until the deadline. The cursor is valid after an error, too.
+	// Step scans and deletes at least one batch of keys, and continues until the deadline. It updates the cursor, which
+	// is valid even after an error.
 	Step(ctx context.Context, sweep *Sweep, deadline time.Time) error
 }
 
-// A Store is an outbox that routes changes by claims. Register and Take run on the goroutine that calls the outbox's Wait.
-// The other methods may run beside them, after Register has succeeded once.
+// A Store is an outbox table that routes each change to a relay that has claimed its key. Register and Take run on the
+// goroutine that calls the outbox's Wait. The other methods may run concurrently with them, once Register has
+// succeeded.
 type Store interface {
-	// Register makes these the relay's claims. It must be repeated every [Renewal].
+	// Register replaces the relay's claims in the database. It must be repeated every [Renewal].
 	Register(ctx context.Context, claims []Claim) error
 
-	// Take is Outbox.Take for the claimed keys. deliver gets the keys of this relay's claims and those of others separately.
-	// Take calls it once for each stage of keys that must follow the previous one. Prefixes become sweeps.
+	// Take is Outbox.Take for the claimed keys. deliver gets the keys that this relay has claimed (own) separately from
+	// those that other relays have claimed (foreign). If some keys must be invalidated after others, Take calls deliver
+	// once for each stage, in order. A change of a whole prefix becomes a [Sweep].
 	Take(ctx context.Context, limit int, deliver func(ctx context.Context, own, foreign []string) (failed []string)) (Batch, error)
 
-	// TakeSweep leases the next sweep. It returns nil if there is none.
+	// TakeSweep reserves the next prefix deletion for this relay, for the duration lease. It returns nil if none is
+	// waiting.
 	TakeSweep(ctx context.Context, lease time.Duration) (*Sweep, error)
 
-	// SaveSweep stores the progress of a sweep, and renews its lease. A zero lease leaves the sweep to any relay.
+	// SaveSweep stores the progress of a prefix deletion, and renews its lease. A zero lease releases the job, so that
+	// any relay can take it.
 	SaveSweep(ctx context.Context, sweep *Sweep, lease time.Duration) error
 
-	// Status reads the state of the database.
+	// Status reads the age of the oldest pending change, and any problems, from the database.
 	Status(ctx context.Context) (Status, error)
 }
 
-// A Housekeeper is a Store with work that no delivery waits for.
+// A Housekeeper is a Store with background maintenance that invalidations do not wait for.
 type Housekeeper interface {
-	// Housekeep makes one bounded step, beside the other methods. more asks for the next step soon, also after an error.
+	// Housekeep does one bounded step of maintenance, concurrently with the other methods. If more is true, the caller
+	// should call it again soon, even after an error.
 	Housekeep(ctx context.Context) (more bool, err error)
 }
 
-// Renewal is how often a relay repeats its claims.
+// Renewal is how often a relay registers its claims again.
 const Renewal = time.Minute
 
-// ErrOldSchema is the error of Store.Register for a database without claims. The relay then uses the public interface.
+// ErrOldSchema is the error of Store.Register if the database's schema does not support claims. The relay then falls
+// back to the public interface source.Outbox.
 var ErrOldSchema = errors.New("the schema is that of an earlier release, and relays may delete any key: run postgres.Install")
 
 // A Batch is the result of one Take.
 type Batch struct {
 	Delivered int
-	Progress  bool // something was delivered, routed, or set aside for a retry
+	Progress  bool // some change was delivered, routed to another relay, or scheduled for a retry
 	More      bool // the next Take may find more at once
-	Sweeps    bool // a sweep waits for this relay
-	Failing   bool // keys that have failed wait for a retry
+	Sweeps    bool // a prefix deletion waits for this relay
+	Failing   bool // some keys have failed, and wait for a retry
 }
 
-// Status is the state of a database, as one relay sees it.
+// Status is the state of a database's outbox, as one relay sees it.
 type Status struct {
-	Oldest    time.Time // when the oldest undelivered change was made; zero if there is none
+	Oldest    time.Time // when the oldest pending change was made; zero if there is none
 	Unclaimed int
 	Problems  []string
 }
 
 type deliveryKey struct{}
 
-// Delivering marks the context of a relay. Its keys come from a database that other services share.
+// Delivering marks a context as a relay's. The client then does not warn of keys outside Options.Prefixes, which are
+// normal in a database that other services share.
 func Delivering(ctx context.Context) context.Context {
 	return context.WithValue(ctx, deliveryKey{}, true)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A Set is the running relays of one client. The zero value is empty.
+// A Set holds the running relays of one client, for the client's Health and Stats. The zero value is empty.
 type Set struct {
 	mu       sync.Mutex
 	members  []*Member
@@ -18,14 +18,14 @@ type Set struct {
 
 // A Member is one relay of a Set.
 type Member struct {
-	CachesChanged background.Signal // the client has opened a cache
+	CachesChanged background.Signal // signaled when the client opens a cache, whose prefix the relay must claim
 
 	set    *Set
 	status Status
 	err    string
 }
 
-// Stats sums up a Set. The root package documents the fields.
+// Stats sums up the relays of a Set. nearcache.SourceStats documents the fields.
 type Stats struct {
 	Relays    int
 	OldestAge time.Duration
@@ -53,7 +53,7 @@ func (s *Set) CachesChanged() {
 	}
 }
 
-// Stats returns the current state.
+// Stats returns the combined state of all relays in the set.
 func (s *Set) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +76,7 @@ func (m *Member) SetStatus(status Status) {
 	m.status = status
 }
 
-// SetError records why the relay is failing, or nil, and counts new failures.
+// SetError records why the relay is failing, or nil if it works. It adds failures to the set's total.
 func (m *Member) SetError(err error, failures uint64) {
 	m.set.mu.Lock()
 	defer m.set.mu.Unlock()
@@ -86,7 +86,7 @@ func (m *Member) SetError(err error, failures uint64) {
 	}
 }
 
-// Leave removes the relay. Its failures stay counted.
+// Leave removes the relay from its set. Its failures stay in the set's total.
 func (m *Member) Leave() {
 	m.set.mu.Lock()
 	defer m.set.mu.Unlock()
