@@ -1,10 +1,12 @@
-// Package adapter is all that the module goredis may use of the root module's internals: the cache of replies, for a client library that sends its own commands.
+// Package adapter is the API through which the module goredis uses the root module's internals. It exposes L1's cache
+// of Redis replies to a client library that sends its own commands.
 //
-// Users can upgrade the root module alone, so this API must stay compatible: see scripts/boundary. It names no type of another internal package.
-// Its types are concrete, because arguments would escape to the heap through an interface, and a hit would allocate.
+// Users can upgrade the root module without goredis, so this API must stay compatible: see scripts/boundary. It names
+// no type of another internal package. Its types are concrete, because an interface would make arguments escape to the
+// heap, and a hit would allocate.
 //
-// A command is given as its parts: the name that [CacheableName] returns, the key, and the other arguments. A read calls [Cache.Lookup], and then [Cache.Begin] if L1 has no reply.
-// Every other command reports its [Effects].
+// A command is passed as its parts: the name that [CacheableName] returns, the key, and the other arguments. A read
+// calls [Cache.Lookup], and then [Cache.Begin] if L1 has no reply. Every other command reports its [Effects].
 package adapter
 
 import (
@@ -23,13 +25,14 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Cache is the cache of replies of one nearcache client. The caches of the same client are equal.
+// A Cache is a handle to the Redis replies that one nearcache client caches in L1. Handles of the same client compare
+// equal.
 type Cache struct {
 	client *dropin.Cache
 	redis  *rueidisclient.Client
 }
 
-// CacheOf returns the cache of a client. Its errors are those of [nearcache.Client.Rueidis].
+// CacheOf returns the reply cache of a client. Its errors are those of [nearcache.Client.Rueidis].
 func CacheOf(client *nearcache.Client) (Cache, error) {
 	redis, err := extension.DropInOf(client)
 	if err != nil {
@@ -53,10 +56,11 @@ func (c Cache) Addresses() []string { return c.client.Addresses() }
 // Logger returns Options.Logger.
 func (c Cache) Logger() *slog.Logger { return c.client.Logger() }
 
-// Advice returns the context for a log line that is shown even without Options.Logger.
+// Advice returns a context that makes a log record appear even if Options.Logger is not set.
 func Advice() context.Context { return usercode.Advice(context.Background()) }
 
-// NoteUnknownVersion makes Health.Reason say that the version of the client library keeps reads from L1.
+// NoteUnknownVersion records that reads bypass L1 because the client library's version is not supported. Health.Reason
+// then shows reason.
 func (c Cache) NoteUnknownVersion(reason string) { c.client.NoteUnknownVersion(reason) }
 
 // Closed reports whether the nearcache client is closed.
@@ -71,16 +75,17 @@ func LiteralPrefixes(given []string) ([]string, error) { return dropin.LiteralPr
 // UnderOneOf reports whether a key has one of the prefixes.
 func UnderOneOf(key string, prefixes []string) bool { return lists.UnderOneOf(key, prefixes) }
 
-// CacheableName returns a command name in lower case if L1 may answer commands of that name, and otherwise "".
+// CacheableName returns a command's name in lower case if L1 can cache that command, and otherwise "".
 func CacheableName(name string) string { return dropin.CacheableName(name) }
 
 // Caches reports whether L1 may answer a command with these arguments.
 func (c Cache) Caches(parts []string) bool { return c.client.Caches(parts) }
 
-// A Query is the freshness that the reads of one call ask for.
+// A Query holds the freshness requirements for the reads of one call.
 type Query struct{ query dropin.Query }
 
-// Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness.
+// Query returns the freshness requirements of a call that begins now. bound is the staleness bound, and a negative
+// value means Options.MaxStaleness.
 func (c Cache) Query(ctx context.Context, bound time.Duration) Query {
 	return Query{c.client.Query(ctx, bound)}
 }
@@ -88,28 +93,30 @@ func (c Cache) Query(ctx context.Context, bound time.Duration) Query {
 // Began returns when the call began.
 func (q *Query) Began() localcache.Instant { return q.query.Began }
 
-// NotBefore returns the instant before which every acknowledged write must be visible to the call.
+// NotBefore returns the freshness limit of the call: its reads must see every write acknowledged before that instant.
 func (q *Query) NotBefore() localcache.Instant { return q.query.NotBefore }
 
-// Bounded reports whether the caller has chosen the bound, so that no policy may relax it.
+// Bounded reports whether the caller set the staleness bound explicitly. No policy may then relax the bound.
 func (q *Query) Bounded() bool { return q.query.Bounded }
 
-// Recorded reports whether a Compute makes the call. The caller must then use [Cache.Record].
+// Recorded reports whether the call comes from the Compute function of a derived value. The caller must then record the
+// call's commands with [Cache.Record].
 func (q *Query) Recorded() bool { return q.query.Inputs != nil }
 
-// Absent returns the value that stands for a nil reply.
+// Absent returns the value that represents a nil reply from Redis in L1.
 func Absent() any { return dropin.Absent{} }
 
-// IsAbsent reports whether a value stands for a nil reply.
+// IsAbsent reports whether a value from L1 represents a nil reply from Redis.
 func IsAbsent(value any) bool {
 	_, absent := value.(dropin.Absent)
 	return absent
 }
 
-// Hit is a shortcut of Lookup for GET with the default bound. If it returns nil, Lookup decides.
+// Hit is the fast path of Lookup, for a GET with the default staleness bound. If it returns nil, call Lookup.
 func (c Cache) Hit(ctx context.Context, key string) any { return c.client.HitValue(ctx, key) }
 
-// Lookup returns the value that L1 may give to a command with one key, or nil. The value is shared. An error fails the read.
+// Lookup returns the cached reply to a command with one key, or nil if L1 has no reply that is fresh enough. The value
+// is shared. After an error, the caller must fail the read.
 func (c Cache) Lookup(ctx context.Context, parts []string, q *Query) (any, error) {
 	return c.client.LookupValue(ctx, parts, &q.query)
 }

@@ -7,61 +7,72 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
-// Effects are what commands that bypass L1 mean for it. The zero value has none.
+// Effects describe how commands that go directly to Redis affect L1: which keys they read or write, and whether later
+// reads must be ordered after them. The zero value has no effects.
 type Effects struct{ effects dropin.Effects }
 
-// Add adds a command, whose name may be in any case.
+// Add adds the effects of a command. The command's name is case-insensitive.
 func (e *Effects) Add(parts, prefixes []string) { e.effects.Add(parts, prefixes) }
 
-// AddExempting is Add for a client with [Cache.UnorderedPrefixes]. The parts must include all keys under those, and the number of keys if the command has one.
+// AddExempting is Add for a client with [Cache.UnorderedPrefixes]. parts must include every key under those prefixes,
+// and the numkeys argument if the command has one.
 func (e *Effects) AddExempting(parts, prefixes, unordered []string) {
 	e.effects.Add(parts, prefixes, unordered...)
 }
 
-// Keys returns the keys under the prefixes that the commands name. The slice may be shared.
+// Keys returns the commands' keys that are under the cached prefixes. The slice may be shared.
 func (e *Effects) Keys() []string { return e.effects.Keys() }
 
-// Writes reports whether a command may change a key under the prefixes.
+// Writes reports whether a command may change a key under the cached prefixes.
 func (e *Effects) Writes() bool { return e.effects.Writes() }
 
-// ReadsCachedKeys reports whether a command reads a key under the prefixes.
+// ReadsCachedKeys reports whether a command reads a key under the cached prefixes.
 func (e *Effects) ReadsCachedKeys() bool { return e.effects.ReadsCachedKeys() }
 
-// ReadsValues reports whether a command reads a key under the prefixes, or is of a kind that L1 caches.
+// ReadsValues reports whether a command reads a key under the cached prefixes, or is of a kind that L1 caches.
 func (e *Effects) ReadsValues() bool { return e.effects.ReadsValues() }
 
-// Synchronizes reports whether later reads must see every write that preceded the commands.
+// Synchronizes reports whether later reads must see every write that preceded the commands, as after a SETNX that takes
+// a lock.
 func (e *Effects) Synchronizes() bool { return e.effects.Synchronizes() }
 
-// Opaque reports whether the commands can change the reply to a later read in the same pipeline, whatever its key.
+// Opaque reports whether the commands can change the reply to a later read of any key in the same pipeline, as SELECT
+// or FLUSHDB can.
 func (e *Effects) Opaque() bool { return e.effects.Opaque() }
 
-// Plain reports whether the commands neither are opaque nor can block, whatever is exempt from ordering.
+// Plain reports whether no command can block or is opaque (see [Effects.Opaque]). It ignores the exemptions of
+// Options.UnorderedPrefixes.
 func (e *Effects) Plain() bool { return e.effects.Plain() }
 
-// NoteWrites tells the context's session if the commands write. It is for a server without a [Cache], whose Before does the same.
+// NoteWrites tells the context's session, if any, that the commands write. Use it for a server that has no [Cache].
+// Otherwise [Cache.Before] does the same.
 func (e *Effects) NoteWrites(ctx context.Context) {
 	if e.effects.Writes() {
 		wrote.Note(ctx)
 	}
 }
 
-// Before must be called before commands are sent. It may wait for pending deletions, for at most Options.RemoteTimeout.
+// Before must be called before commands are sent. It may wait for pending deletions of their keys, for at most
+// Options.RemoteTimeout.
 func (c Cache) Before(ctx context.Context, e *Effects) { c.client.BeforeBriefly(ctx, &e.effects) }
 
 // After must be called when commands have returned, with or without an error, and before their caller sees the replies.
+// It evicts the written keys from L1, and orders later reads after the commands.
 func (c Cache) After(e *Effects) { c.client.After(&e.effects) }
 
-// Evict evicts the keys that commands of another cache's client have written. It does not order later reads.
+// Evict evicts the keys that a client attached to another Cache has written. Unlike After, it does not order later
+// reads after the commands.
 func (c Cache) Evict(e *Effects) { c.client.Evict(&e.effects) }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Options.UnorderedReads is set.
 func (c Cache) Synchronize() { c.client.Synchronize() }
 
-// A Transaction follows MULTI on one connection. The zero value is outside a transaction.
+// A Transaction collects the effects of the commands that are queued after MULTI on one connection, because Redis runs
+// them only at EXEC. The zero value is outside a transaction.
 type Transaction struct{ transaction dropin.Transaction }
 
-// Pass adds the effects e of the command with this name to all. For EXEC it also adds those of the queued commands.
+// Pass adds e, the effects of the command called name, to all. For EXEC it also adds the effects of the queued
+// commands.
 func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	t.transaction.Pass(name, e.effects, &all.effects)
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// The methods in this file describe the one server of a client that is not for a cluster.
+// The methods in this file describe the client's single server. Do not use them for a cluster.
 
 // Tracking is the state of a server's tracking connection.
 type Tracking struct {
-	Degraded  bool               // L1 does not rely on tracking
+	Degraded  bool               // the server sends no invalidations, so L1 has no staleness bound
 	Live      bool               // the connection is up
-	Watermark localcache.Instant // L1 has seen every write before it
+	Watermark localcache.Instant // L1 has applied the invalidations of all writes before this instant
 }
 
-// Tracking returns the current state.
+// Tracking returns the current state of the server's tracking connection.
 func (c Cache) Tracking() Tracking {
 	s := c.client.Server()
 	return Tracking{Degraded: s.Degraded(), Live: s.Shard.Live(), Watermark: s.Shard.AsOf()}
@@ -27,16 +27,17 @@ func (c Cache) Tracking() Tracking {
 // RunID returns the server's run ID, or "" if that is unknown.
 func (c Cache) RunID() string { return c.client.Server().RunID() }
 
-// Peer returns the peer address of the latest tracking connection, or "".
+// Peer returns the remote address of the latest tracking connection, or "".
 func (c Cache) Peer() string { return c.client.Server().Peer() }
 
-// Process returns a comparable value that changes when another process takes the server's place.
+// Process returns a comparable value that identifies the server's process. It changes after a restart or a failover.
 func (c Cache) Process() any { return c.client.Server().Process() }
 
-// IsProcess reports whether Process would return this value. It does not allocate.
+// IsProcess reports whether Process would return the given value. Unlike Process, it does not allocate.
 func (c Cache) IsProcess(process any) bool { return process == c.client.Server().Process() }
 
-// AvoidsRole reports whether the server has refused ROLE, or may drop other replies because of it.
+// AvoidsRole reports whether ROLE must not be sent, because the server has refused it or may drop other replies after
+// it.
 func (c Cache) AvoidsRole() bool { return c.client.Server().AvoidsRole() }
 
 // SendRole sends ROLE on the nearcache client's own connections, and returns its error.
@@ -49,23 +50,23 @@ func (c Cache) SendClientInfo(ctx context.Context) (string, error) {
 	return c.redis.Do(ctx, c.redis.B().ClientInfo().Build()).ToString()
 }
 
-// IsClusterNode reports whether nearcache.Open has failed because ForceSingleClient is set and the server is a node of a cluster.
-// The options must not name sentinels.
+// IsClusterNode reports whether nearcache.Open failed because ForceSingleClient is set and the server is a cluster
+// node. The result is valid only for options without Sentinel.
 func IsClusterNode(err error) bool {
 	wrong, ok := errors.AsType[errs.OptionError](err)
 	return ok && wrong.Field == "Redis.ForceSingleClient"
 }
 
-// IsRefusal reports whether the server lacks a command, or the ACL denies it.
+// IsRefusal reports whether err means that the server lacks a command, or that the ACL denies it.
 func IsRefusal(err error) bool { return reply.IsDenied(err) || reply.Is(err, reply.UnknownCommand) }
 
-// IsRedirection reports whether a node of a cluster has replied with MOVED or ASK.
+// IsRedirection reports whether err is a MOVED or ASK reply.
 func IsRedirection(err error) bool { return reply.Is(err, reply.Moved, reply.Ask) }
 
-// IsReadOnly reports whether a replica has refused a write.
+// IsReadOnly reports whether err means that a replica has refused a write.
 func IsReadOnly(err error) bool { return reply.Is(err, reply.ReadOnly) }
 
-// IsLoading reports whether the server is still loading its data.
+// IsLoading reports whether err means that the server is still loading its data.
 func IsLoading(err error) bool { return reply.Is(err, reply.Loading) }
 
 // IsReplica reports whether a decoded reply of ROLE, HELLO or INFO names a role other than primary.
