@@ -1,13 +1,88 @@
-// Package mirror keeps a complete local copy of the Redis keys under one prefix. It is for small data sets, such as feature flags
-// and revocation lists, where "not there" must be as fast and as certain as a hit. docs/mirror.md is the guide.
+// Package mirror keeps a complete local copy of the Redis keys under one prefix. It is for small data sets, such as
+// feature flags, configuration and revocation lists, where "not there" must be as fast and as certain as a hit.
+//
+//	revoked, err := mirror.New(ctx, client, mirror.Config[string]{
+//		Name: "revoked", Prefix: "revoked:", Codec: nearcache.String(),
+//	})
+//
+//	_, err = revoked.Get(ctx, tokenID)
+//	allowed := errors.Is(err, nearcache.ErrNotFound) // any other error means "unknown"
+//
+// [New] returns after the first scan, unless Redis is down and the client has StartWithoutRedis. Options.Prefixes must
+// cover the prefix. Readers share values, so treat them as read-only.
 //
 // # Guarantees
 //
-//   - A value, an absence, a count and a listing reflect every write from more than Options.MaxStaleness before the read.
-//     Within that bound, reads do not use the network. Past it, Get asks Redis, and other reads wait. They fail after Options.RemoteTimeout.
+//   - [Mirror.Get], [Mirror.Len] and [Mirror.All] reflect every write from more than Options.MaxStaleness before the
+//     read. That includes not-found results.
+//   - While the copy is that recent, reads do not use the network. Otherwise the mirror is behind: Get asks Redis, and
+//     Len and All wait.
 //   - Fresh, MaxStaleness, Client.Fence, sessions, read-your-writes and monotonic reads work as they do for a cache.
-//   - Only [nearcache.ErrNotFound] means that a key is absent. An outage, a lease, an undecodable value and the byte limit are other errors.
-//     Config.StaleLimit relaxes that for an outage.
+//   - Only [nearcache.ErrNotFound] means that a key is absent. An outage, a lease, an undecodable value and the byte
+//     limit are other errors. Config.StaleLimit relaxes that for an outage.
+//   - Items expire at most one round trip after they do in Redis.
 //
-// A mirror only reads. Write its keys with any Redis client, such as that of [nearcache.Client.Rueidis]. Redis must not evict them.
+// # Writing
+//
+// A mirror only reads, and has no loader. So a key that Redis loses reads as absent.
+//
+//   - Write with any Redis client. Writes through [nearcache.Client.Rueidis] also give this node's mirrors
+//     read-your-writes.
+//   - Use the eviction policy noeviction, or a volatile-* policy and keys without a TTL. Otherwise Health.Reason and
+//     the log warn you, if the ACL user has +info. Turn on persistence, and do not use SWAPDB.
+//   - The store of package embedded evicts no key of an open mirror, so open the mirror before you write. If that store
+//     refuses writes, raise embedded.Options.MaxBytes.
+//   - An untagged cache with the same Prefix, Codec and Version can also write. But its TTL applies, and Invalidate or
+//     a failed write deletes the key.
+//
+// # Watching
+//
+// [Mirror.Watch] yields every existing key, and then the latest state of each changed key. MaxStaleness does not apply:
+// Watch yields nothing during an outage, and yields the differences afterwards. Nothing marks the end of the existing
+// keys, so use All for a complete state.
+//
+// # Failures
+//
+// A mirror recovers by itself. Stats.Err, Health.Reason and [the metrics] show failures.
+//
+//   - While the mirror is behind, reads fail with [nearcache.ErrUnavailable] after Options.RemoteTimeout, unless Redis
+//     answers Get. Len and All fail at once while tracking is down.
+//   - With Config.StaleLimit, default reads instead get the last state at once, up to that age. After a fence, Get
+//     first tries Redis. GetItem and All set Item.Stale and Item.Age. Do not use StaleLimit for a revocation list.
+//   - While the keys exceed Config.MaxBytes (default 64 MiB), all reads fail with [ErrTooLarge]. A mirror never evicts.
+//   - While a cache holds a key's lease, to load or write it, the key keeps its previous state for MaxStaleness. Reads
+//     of that key and Len then fail with [ErrLeased]: retry them.
+//   - A key reads as an error if its value does not decode, has another version, or is not a string. Len counts that
+//     key. A codec's own ErrNotFound, as for a null pointer, means absent.
+//   - New and reads fail with [nearcache.ErrNoTracking] if the client is degraded, has RequireBus or
+//     RequireKeyTracking, or does not track the prefix. With only a bus, the error is [nearcache.ErrNoRedis].
+//
+// # Cost
+//
+//   - Each node reads every changed key from its primary.
+//   - A reconnect, FLUSHDB or FLUSHALL starts a new scan of that primary's whole database. A slot move concerns only
+//     that slot, except with FollowReplicas.
+//   - Len and All fail during a long scan, so prefer Get in requests. New, Len and All also fail while a new primary
+//     imports its first slot.
+//   - Memory can briefly reach twice MaxBytes. Changed keys that wait to be read take up to MaxBytes more, or 1 MiB.
+//   - The client's invalidations wait briefly while the copy grows, and while it is listed after a change.
+//   - In a cluster, the least current primary decides whether the mirror is behind. Each heartbeat and fence adds a
+//     CLUSTER NODES per primary. A prefix with a hash tag, such as "{flags}:", needs only one primary.
+//
+// # Limits
+//
+//   - After a disconnect, a mirror keeps serving until MaxStaleness has passed, or until a fence fails.
+//     Config.StaleLimit extends that time.
+//   - With Config.StaleLimit, a default read may return a state from before a successful Fence, as when a scan outlasts
+//     the read. Item.Stale marks that answer. Get, Len and an empty All have no such mark, so pass them MaxStaleness if
+//     that matters.
+//   - A mirror sees a longer TTL as late as any other write. If the TTL is extended within MaxStaleness of the expiry,
+//     the key may read as absent until the invalidation arrives.
+//   - A key keeps its previous state while the mirror reads it again. That state may outlast its TTL, but not
+//     MaxStaleness.
+//   - A mirror may keep the keys that an aborted slot migration has lost, if the whole migration fell between two
+//     heartbeats.
+//   - A mirror's reads are not ordered with reads of typed caches, derived values or drop-in clients, even for one key.
+//
+// [the metrics]: https://github.com/go-nearcache/nearcache/blob/main/docs/observability.md#mirrors
 package mirror

@@ -1,27 +1,61 @@
 // Package session gives each user read-your-writes across nodes.
 //
-// A node reads its own writes at once, but other nodes may serve the old value until the invalidation arrives. A user's next request
-// can reach another node first. If that request reads, modifies and writes, an update is lost.
+// A node reads its own writes at once. But the user's next request may reach another node before the invalidation does,
+// and see the old value. A handler that reads, modifies and writes without a lock, as session stores do, then loses an
+// update.
 //
-// A [Guard] closes this gap. The response to a request that wrote carries a token. A request with a token fences before its handler
-// runs, so it sees every earlier write. The token expires once Options.MaxStaleness has passed, because the staleness bound then gives
-// the same guarantee. This holds for typed caches and for both drop-in clients.
+// A [Guard] prevents that, for typed caches and for both drop-in clients:
 //
-// Use [Guard.Middleware] for net/http, and [Guard.Begin] and [Guard.Token] for gRPC and queues.
+//	guard, err := session.New(session.Options{Clients: []*nearcache.Client{client}}) // with go-redis: near.Clients()
+//	handler = guard.Middleware(handler) // outside all middleware that uses Redis, such as a session manager
+//
+// The response to a write carries a token, in a cookie and in the header Nearcache-Token. A request with a token first
+// waits until its node has applied all earlier writes (a fence). The token lasts for about Options.MaxStaleness, after
+// which every node has seen the write anyway.
+//
+// If the fence fails, the handler still runs, unless Options.OnFenceError refuses the request.
+//
+// # Which requests get a token
+//
+// A request gets a token if its handler writes with the request's context, or if its method is not GET, HEAD, OPTIONS
+// or TRACE. Options.MayWrite replaces the rule about methods.
+//
+// Keep public pages outside the middleware. Filling a cache with SET is a write, and a CDN may not store a response
+// with a cookie.
 //
 // # Tokens
 //
-// A token is the number of milliseconds for which the user must send it back, counted from when it arrives. Nodes only check that a
-// token is present. So no clocks are compared, and a forged, expired or oversized token costs one fence. Concurrent fences share
-// their round trips. A client without a cookie jar must not let a new token shorten an earlier one.
+// A token is the number of milliseconds for which the user must send it back, counted from when it arrives. A client
+// without a cookie jar sends it in the header, and must not let a new token shorten an earlier one.
 //
-// A response may go on for long after its header, and so may its handler's writes. The token of such a response lasts a minute longer.
-// If that is not enough, or if the header has left without a token, the end of a response that wrote waits for MaxStaleness instead.
+// Nodes only check that a token is present. So no clocks are compared, and a forged, expired or oversized token costs
+// one fence. Concurrent fences share their round trips.
+//
+// # Streams and large responses
+//
+// The middleware holds back the response's headers until the handler returns, flushes, or has written more than 4 KiB.
+// A handler may still write to Redis after that. So a token that leaves before the handler returns lasts one minute
+// longer, and also goes into the cookie nearcache_wrote_long.
+//
+// If a response that wrote outlasts that minute, or its headers had no token, its end is delayed by MaxStaleness. So a
+// streaming GET that writes late ends a second later by default. To avoid that, let MayWrite return true for its route.
+//
+// # gRPC and queues
+//
+// Carry the token in the metadata or in the message, with [Guard.Begin] and [Guard.Token]:
+//
+//	ctx, err := guard.Begin(ctx, received) // fences, unless received is ""
+//	err = carts.Set(ctx, "ada", cart)
+//	token := guard.Token(ctx) // "" if nothing was written with ctx
+//
+// A service that passes work on also passes on the token that it has received.
 //
 // # Limits
 //
-// A Guard orders a request after the requests whose responses the user has received. It does not serialize concurrent requests: those
-// need Cache.Update, a transaction or a lock, as they do without a cache. All nodes must have the same Options.MaxStaleness.
+//   - A Guard orders a request after the requests whose responses the user has received. Concurrent requests still need
+//     Cache.Update, a transaction or a lock, as they do without a cache.
+//   - Writes after the end of the response are not covered.
+//   - All nodes must have the same Options.MaxStaleness.
 package session
 
 import (
