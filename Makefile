@@ -45,9 +45,9 @@ bench: ## measure side by side with other caches, and write bench/RESULTS.md and
 hitratio: ## replay accesses on L1, ristretto, otter and theine: TRACES="file ..." (one key a line) replaces the generated workloads
 	@cd bench && go run ./hitratio $(HITRATIOFLAGS) $(abspath $(TRACES))
 
-patterns: ## compare the transports, check the staleness bound on them, and write the tables of docs/transports.md: ONLY (speed or bound)
+patterns: ## compare the transports, check the staleness bound on them, and write the tables of docs/design/bus.md: ONLY (speed or bound)
 	@scripts/install redis-server rabbitmq-server
-	@cd bench/patterns && go run . -only '$(ONLY)' -docs ../../docs -details RESULTS.md
+	@cd bench/patterns && go run . -only '$(ONLY)' -docs ../../docs/design -details RESULTS.md
 
 incidents: ## cause incidents in real fleets and check the alerts, in four minutes on an idle machine; TESTFLAGS go to go test
 	@scripts/install redis-server

@@ -40,7 +40,7 @@ func TestSystems(t *testing.T) {
 	t.Log("\n" + report.details)
 
 	directory := t.TempDir()
-	document := filepath.Join(directory, "transports.md")
+	document := filepath.Join(directory, "bus.md")
 	const old = "before\n<!-- measured: make patterns, speed -->\nold\n<!-- end -->\nafter\n"
 	if err := os.WriteFile(document, []byte(old), 0o600); err != nil {
 		t.Fatal(err)

@@ -125,7 +125,7 @@ func reportBound(results []boundResult) report {
 
 // writeDocs writes the short table into the manual.
 func (r report) writeDocs(directory string) error {
-	return replace(filepath.Join(directory, "transports.md"), r.part, r.short)
+	return replace(filepath.Join(directory, "bus.md"), r.part, r.short)
 }
 
 func replace(document, part, tables string) error {
