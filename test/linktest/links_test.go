@@ -19,8 +19,11 @@ var (
 	fence   = regexp.MustCompile("(?ms)^[ \t]*```.*?^[ \t]*```[ \t]*$")
 	code    = regexp.MustCompile("`[^`\n]+`")
 	heading = regexp.MustCompile(`(?m)^#+ +(.+?)\s*$`)
-	// mention is a page that a comment, a script or an error names.
-	mention = regexp.MustCompile(`\bdocs/[\w-]+\.(?:md|svg|html|png)\b`)
+	// mention is a page that a comment, a script or an error names, and its anchor if it has one.
+	mention = regexp.MustCompile(`\b(docs/(?:design/)?[\w-]+\.(?:md|svg|html|png))\b(?:#([\w-]+))?`)
+	// published is a link to a file of this repository on GitHub, and its anchor if it has one. Go comments use this
+	// form, because pkg.go.dev does not resolve relative links.
+	published = regexp.MustCompile(`https://github\.com/go-nearcache/nearcache/(?:blob|tree)/main/([\w./-]*\w)(?:#([\w-]+))?`)
 )
 
 func TestLinksLeadSomewhere(t *testing.T) {
@@ -61,11 +64,9 @@ func TestThePagesThatAreNamedExist(t *testing.T) {
 	for name, text := range files(t, ".go", ".md", ".yaml", ".json", "Makefile", "") {
 		// The regular expression is slow, so it sees only the lines that can match.
 		lines := slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool { return !strings.Contains(line, "docs/") })
-		for _, page := range mention.FindAllString(strings.Join(lines, "\n"), -1) {
+		for _, found := range mention.FindAllStringSubmatch(strings.Join(lines, "\n"), -1) {
 			mentions++
-			if _, err := os.Stat(filepath.Join(root, page)); err != nil {
-				t.Errorf("%s names %s, and there is no such file", name, page)
-			}
+			checkTarget(t, name, found[1], found[2])
 		}
 	}
 	if mentions == 0 {
@@ -73,20 +74,68 @@ func TestThePagesThatAreNamedExist(t *testing.T) {
 	}
 }
 
-func TestTheReadmeLeadsToEveryPage(t *testing.T) {
+func TestLinksToGitHubLeadSomewhere(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	pages, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no pages: %v", err)
-	}
-	for _, page := range pages {
-		if name := "docs/" + filepath.Base(page); !strings.Contains(string(readme), "]("+name) {
-			t.Errorf("README.md has no link to %s", name)
+	links := 0
+	for name, text := range files(t, ".go", ".md") {
+		for _, found := range published.FindAllStringSubmatch(text, -1) {
+			links++
+			checkTarget(t, name, found[1], found[2])
 		}
+	}
+	if links == 0 {
+		t.Error("no file links to GitHub: does the test still know the repository's address?")
+	}
+}
+
+// Programs and alert rules of published commits send their readers to these places, and cannot be changed.
+func TestThePlacesThatReleasesNameExist(t *testing.T) {
+	t.Parallel()
+	for _, place := range []struct{ namedBy, page, anchor string }{
+		{"dashboard.json of every release", "docs/observability.md", ""},
+		{"alerts.yaml of a33135fa", "docs/operations.md", "a-writer-who-forgets-the-cache"},
+		{"alerts.yaml from 462ac501 on", "docs/operations.md", "missing-invalidations"},
+		{"Health.Reason and the log from cfe6183f on", "docs/transports.md", "adding-redis-to-a-fleet"},
+	} {
+		checkTarget(t, place.namedBy, place.page, place.anchor)
+	}
+}
+
+func TestEveryPageIsListed(t *testing.T) {
+	t.Parallel()
+	for _, list := range []struct{ index, folder string }{
+		{"README.md", "docs"},
+		{"docs/design/README.md", "docs/design"},
+	} {
+		index := filepath.Join(root, list.index)
+		text, err := os.ReadFile(index)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pages, err := filepath.Glob(filepath.Join(root, list.folder, "*.md"))
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("no pages in %s: %v", list.folder, err)
+		}
+		for _, page := range pages {
+			target, err := filepath.Rel(filepath.Dir(index), page)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if page != index && !strings.Contains(string(text), "]("+filepath.ToSlash(target)) {
+				t.Errorf("%s has no link to %s", list.index, target)
+			}
+		}
+	}
+}
+
+// checkTarget checks that a file exists, and has the heading of the anchor unless that is empty.
+func checkTarget(t *testing.T, namedBy, file, anchor string) {
+	t.Helper()
+	path := filepath.Join(root, file)
+	if _, err := os.Stat(path); err != nil {
+		t.Errorf("%s names %s, and there is no such file", namedBy, file)
+	} else if anchor != "" && !anchors(t, path)[anchor] {
+		t.Errorf("%s names %s#%s, and the page has no such heading", namedBy, file, anchor)
 	}
 }
 
