@@ -1,6 +1,6 @@
 /*
  * A counter in the source, two nodes that increment it with Update and Store, a reader that loads it, and deletions of its key.
- * See "Writes to the source" in docs/design/coherence.md. The only property, COUNTED, is that each commit adds one to the source.
+ * See "Writes to the database" in docs/design/coherence.md. The only property, COUNTED, is that each commit adds one to the source.
  *
  * A lock may expire at any time before its renewal, and after the commit. A Store that outlasts the lock is excluded.
  */

@@ -13,7 +13,7 @@ import (
 
 func TestLogTable(t *testing.T) {
 	t.Parallel()
-	documented := entries(section(t, "docs/observability.md", "Logs"))
+	documented := entries(section(t, "docs/design/logs.md", "Messages"))
 	used := make(map[string]bool)
 	for _, line := range logLines(t) {
 		longest := ""
@@ -26,14 +26,14 @@ func TestLogTable(t *testing.T) {
 		switch level := documented[longest]; {
 		case line.level == "DEBUG": // not for operators
 		case longest == "":
-			t.Errorf("%s logs %q (%s): add its beginning to the table in docs/observability.md", line.file, line.message, line.level)
+			t.Errorf("%s logs %q (%s): add its beginning to the table in docs/design/logs.md", line.file, line.message, line.level)
 		case level != line.level && level != "varies":
-			t.Errorf("%s logs %q as %s, and docs/observability.md says %s", line.file, line.message, line.level, level)
+			t.Errorf("%s logs %q as %s, and docs/design/logs.md says %s", line.file, line.message, line.level, level)
 		}
 	}
 	for beginning := range documented {
 		if !used[beginning] {
-			t.Errorf("docs/observability.md lists %q, which nothing logs", beginning)
+			t.Errorf("docs/design/logs.md lists %q, which nothing logs", beginning)
 		}
 	}
 }
