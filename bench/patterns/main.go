@@ -1,8 +1,8 @@
 // Command patterns puts ways of telling other nodes what changed side by side: Redis server-assisted tracking, Redis Pub/Sub, Redis Streams,
 // Kafka, RabbitMQ, NATS and gossip run the same workload, healthy and under the same faults.
 //
-//	go run .                                        prints the tables
-//	go run . -only bound                            only the staleness bound of RequireBus
+//	go run .                                               prints the tables
+//	go run . -only bound                                   only the staleness bound of RequireBus
 //	go run . -systems pubsub,gossip -phase 1s
 //	go run . -docs ../../docs/design -details RESULTS.md   also writes the tables
 //
