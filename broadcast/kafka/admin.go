@@ -15,37 +15,37 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// partition is the one partition of a topic that is used. One partition gives a total order, and there is nothing to share out,
-// because every node consumes everything.
+// partition is the only partition that the transport uses in each topic. One partition gives a total order. More
+// partitions would not spread the consumers' load, because every node consumes every record.
 const partition = 0
 
 const (
 	requestTimeout = 5 * time.Second
-	fromStart      = -2 // the timestamps by which ListOffsets tells the ends of a log
+	fromStart      = -2 // ListOffsets takes these special timestamps for the earliest and the latest offset
 	fromEnd        = -1
 )
 
-// view is what a cluster says about a topic at one moment.
+// view is a snapshot of a topic's metadata: its ID, its start and end offsets, and its partition's leader.
 type view struct {
 	id         [16]byte
 	start, end int64
-	epoch      int32 // of the leader, at the end
+	epoch      int32 // the leader epoch that ListOffsets returned with the end offset
 	leader     int32
 }
 
 var (
-	errMissing = kerr.UnknownTopicOrPartition // there is no such topic
+	errMissing = kerr.UnknownTopicOrPartition // the topic does not exist
 	errSilent  = errors.New("kafka: the broker did not answer about a topic")
 )
 
-// answer is what inspect found out about one topic.
+// answer is the result of inspect for one topic: its metadata and offsets, or an error.
 type answer struct {
 	view
 	err    error
-	unread bool // nobody has tried to fetch
+	unread bool // tryFetch has not checked that the topic is readable
 }
 
-// inspect asks for the identity of topics and for the ends of their logs.
+// inspect asks the cluster for each topic's ID, leader, and start and end offsets.
 func inspect(ctx context.Context, client *kgo.Client, topics []string) map[string]answer {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -63,11 +63,12 @@ func noteEnd(a *answer, p kmsg.ListOffsetsResponseTopicPartition) {
 // hedgeDelay is how long a request for metadata waits for one broker before it also asks the next.
 const hedgeDelay = 250 * time.Millisecond
 
-// anyBroker sends a request for metadata, and returns the first answer. The client picks a broker at random. A broker that has crashed stays in its list
-// for a while, and would take all of the request's time.
+// anyBroker sends a Metadata request as a hedged request, and returns the first result. franz-go picks a broker at
+// random, and a crashed broker stays in its list for a while. Without hedging, a request to that broker would use up
+// the whole timeout.
 type anyBroker struct{ client *kgo.Client }
 
-// Request implements [kmsg.Requestor]. Its other attempts end with ctx.
+// Request implements [kmsg.Requestor]. The attempts that lose the race run until they finish or ctx ends.
 func (a anyBroker) Request(ctx context.Context, request kmsg.Request) (kmsg.Response, error) {
 	type outcome struct {
 		response kmsg.Response
@@ -75,7 +76,7 @@ func (a anyBroker) Request(ctx context.Context, request kmsg.Request) (kmsg.Resp
 	}
 	first := make(chan outcome, 1)
 	for delay := hedgeDelay; ; delay *= 2 {
-		attempt := *request.(*kmsg.MetadataRequest) // the client sets its version
+		attempt := *request.(*kmsg.MetadataRequest) // a copy, because franz-go writes the version into it
 		go func() {
 			response, err := a.client.Request(ctx, &attempt)
 			select {
@@ -93,7 +94,8 @@ func (a anyBroker) Request(ctx context.Context, request kmsg.Request) (kmsg.Resp
 	}
 }
 
-// identify asks for the topics' IDs, by which one that was deleted and made anew is told apart.
+// identify stores each topic's ID and partition leader in answers. A changed ID shows that a topic was deleted and
+// recreated.
 func identify(ctx context.Context, client kmsg.Requestor, topics []string, answers map[string]answer) {
 	request := kmsg.NewPtrMetadataRequest()
 	for _, topic := range topics {
@@ -122,14 +124,16 @@ func identify(ctx context.Context, client kmsg.Requestor, topics []string, answe
 	}
 }
 
-// listOffsets asks for one end of the logs of those topics about which no question has failed so far.
+// listOffsets asks for the start or end offset, as at selects, and passes each result to note. It skips the topics
+// whose answer already has an error.
 func listOffsets(
 	ctx context.Context, client kmsg.Requestor, answers map[string]answer, at int64,
 	note func(*answer, kmsg.ListOffsetsResponseTopicPartition),
 ) {
 	request := kmsg.NewPtrListOffsetsRequest()
 	request.ReplicaID = -1
-	// Brokers use the timeout only for tiered storage. But the client waits that long for a silent broker, and its requests for metadata queue behind.
+	// Keep this timeout short. Brokers use it only for tiered storage, but franz-go waits that long for an unresponsive
+	// broker, and Metadata requests queue behind this request.
 	request.TimeoutMillis = 1000
 	for topic, a := range answers {
 		if a.err != nil {
@@ -165,12 +169,14 @@ func listOffsets(
 	}
 }
 
-// tryFetch fetches at the end of the topics that inspect has found. Only that needs the permission to read, and the consuming client
-// does not tell when a fetch has succeeded without records. The publishing client sends it, because it has no fetch to wait behind.
+// tryFetch checks that the topics in answers are readable, with a Fetch at each end offset. Only a Fetch needs the Read
+// permission, and the consumer client does not report a successful fetch without records. The producer client sends the
+// request, because in the consumer client it would queue behind a long poll.
 func (t *transport) tryFetch(ctx context.Context, answers map[string]answer) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	requests, names := make(map[int32]*kmsg.FetchRequest), make(map[[16]byte]string) // by leader; by ID
+	// requests has one Fetch for each leader. names maps topic IDs back to topic names.
+	requests, names := make(map[int32]*kmsg.FetchRequest), make(map[[16]byte]string)
 	for topic, a := range answers {
 		if a.err != nil {
 			continue
@@ -206,14 +212,15 @@ func (t *transport) tryFetch(ctx context.Context, answers map[string]answer) {
 	}
 }
 
-// newProbe returns a Fetch that does not wait, opens no session, and returns at most one batch.
+// newProbe returns a Fetch request that does not wait for records, opens no fetch session, and returns at most one
+// record batch.
 func newProbe() *kmsg.FetchRequest {
 	request := kmsg.NewPtrFetchRequest()
 	request.ReplicaID, request.MaxBytes = -1, 1
 	return request
 }
 
-// probeAt is the part of a probe that reads a topic at an offset.
+// probeAt returns the entry of a Fetch request that reads at most one record batch of a topic, at offset.
 func probeAt(topic string, id [16]byte, offset int64) kmsg.FetchRequestTopic {
 	askedPartition := kmsg.NewFetchRequestTopicPartition()
 	askedPartition.Partition, askedPartition.FetchOffset, askedPartition.PartitionMaxBytes = partition, offset, 1
@@ -222,7 +229,7 @@ func probeAt(topic string, id [16]byte, offset int64) kmsg.FetchRequestTopic {
 	return asked
 }
 
-// ensure makes a topic if it is missing and may be made.
+// ensure checks that a topic exists. It creates a missing topic, unless Options.Existing is set.
 func (t *transport) ensure(ctx context.Context, client *kgo.Client, h *health, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -247,24 +254,25 @@ func (t *transport) ensure(ctx context.Context, client *kgo.Client, h *health, t
 	return t.rejection(err)
 }
 
-// refusals are errors that do not go away by trying again.
+// refusals are the Kafka errors that a retry cannot fix.
 var refusals = []error{
 	kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.SaslAuthenticationFailed,
 	kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.InvalidTopicException, kerr.PolicyViolation,
 	kerr.InvalidConfig, kerr.UnsupportedVersion, kerr.InvalidTimestamp, kerr.InvalidRecord,
 }
 
-// remedies say what to do about refusals that do not say it themselves.
+// remedies has the advice that is appended to Kafka errors whose own text does not say how to fix them.
 var remedies = map[error]string{
 	kerr.TopicAuthorizationFailed: "grant the user Describe, Read and Write on the topic",
 	kerr.InvalidTimestamp:         "the clock of this node is wrong: correct it, or set message.timestamp.type=LogAppendTime on the topic",
 	kerr.InvalidRecord:            "the topic must have cleanup.policy=delete: a compacted one takes no messages without a key",
 }
 
-// rejection marks errors that do not go away by trying again.
+// rejection wraps a permanent Kafka error in [broadcast.ErrRejected] or [broadcast.ErrTooLarge], so that the bus does
+// not retry. It returns other errors unchanged.
 func (t *transport) rejection(err error) error {
 	if errors.Is(err, kerr.SaslAuthenticationFailed) && t.known.Load() {
-		return err // credentials that were good have ended: somebody renews them
+		return err // the credentials worked before, so they have probably expired: retry until they are renewed
 	}
 	for _, refusal := range refusals {
 		if errors.Is(err, refusal) {

@@ -11,13 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// dialPause is how long a broker is not dialed after a connection attempt has timed out. The client finds a new leader in less time.
+// dialPause is how long dials to a broker fail at once after a connection attempt has timed out. franz-go finds a new
+// partition leader in less time.
 const dialPause = time.Second
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// pausingDialer fails at once for a broker whose dial or handshake has just timed out. The client queues its requests to a broker, and
-// connects twice for each. A record would wait out all of those timeouts before it could go to the new leader.
+// pausingDialer fails at once for a broker whose dial or handshake has just timed out. franz-go queues its requests to
+// a broker, and tries to connect twice for each request. Without the pause, a record would wait for all those timeouts
+// before it could go to the new partition leader.
 type pausingDialer struct {
 	next     dialFunc
 	timeouts sync.Map // address → its latest connectTimeout
@@ -37,7 +39,8 @@ func (d *pausingDialer) dial(ctx context.Context, network, address string) (net.
 	return d.next(ctx, network, address)
 }
 
-// OnBrokerConnect implements [kgo.HookBrokerConnect]. A short attempt does not count: the pause or a request's own deadline has ended it.
+// OnBrokerConnect implements [kgo.HookBrokerConnect]. It records a timeout, which starts the pause. It ignores attempts
+// shorter than dialPause, because the pause itself or a request's deadline has ended those.
 func (d *pausingDialer) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() && took >= dialPause {
 		d.timeouts.Store(net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port))), connectTimeout{failure, time.Now()})

@@ -16,26 +16,28 @@ var (
 	errMoved     = errors.New("the position was reset")
 )
 
-// maxEpochs is how many leader epochs a listener remembers between two fences. A fence that finds this many reports a gap.
+// maxEpochs is how many leader epochs a listener records between two fences. If the list is full, the fence cannot
+// check every epoch for log truncation, so it reports a gap.
 const maxEpochs = 8
 
-// fencing is the part of a listener that only fences use.
+// fencing holds the fields of a listener that only Fence needs.
 type fencing struct {
-	leader leadership // owned by the running fence
+	leader leadership // the cached partition leader; only the running Fence call uses it
 
-	// Under the subscriber's lock.
+	// The subscriber's lock guards these fields.
 	epochs   []epochEnd              // how far the listener has read in each leader epoch since the last fence
-	progress background.Signal       // wakes the running fence
-	abort    context.CancelCauseFunc // ends the latest fence; nil before the first
+	progress background.Signal       // wakes the Fence call that waits for the listener to advance
+	abort    context.CancelCauseFunc // cancels the latest Fence call; nil before the first call
 }
 
-// epochEnd says that the log reached an offset in a leader epoch.
+// epochEnd records that the listener has read up to the offset next, exclusive, in a leader epoch.
 type epochEnd struct {
 	epoch int32
 	next  int64
 }
 
-// Fence implements [broadcast.Fencer]. It asks the partition's leader for the high watermark, and waits until the listener has reached it.
+// Fence implements [broadcast.Fencer]. It asks the partition's leader for the high watermark, and waits until the
+// listener has read up to that offset.
 func (t *transport) Fence(ctx context.Context, topic string) error {
 	s, name := t.subscriber, t.options.TopicName(topic)
 	ctx, abort := background.WithCancelCause(ctx)
@@ -62,8 +64,8 @@ func (t *transport) Fence(ctx context.Context, topic string) error {
 	return t.rejection(fmt.Errorf("kafka: fence on topic %s: %w", name, err))
 }
 
-// steady runs do while the polling goroutine leaves the listener alone. It fails if the listener has stopped reading, or its
-// position was reset since it stood at before.
+// steady calls do under the subscriber's lock, so that the polling goroutine cannot change the listener meanwhile. It
+// fails instead if the listener is closed or disconnected, or if its position was reset after the snapshot before.
 func (l *listener) steady(before standing, do func() error) error {
 	l.subscriber.mu.Lock()
 	defer l.subscriber.mu.Unlock()
@@ -78,13 +80,13 @@ func (l *listener) steady(before standing, do func() error) error {
 	return do()
 }
 
-// fence makes one attempt.
+// fence makes one attempt at Fence. It returns errMoved if the listener's position was reset, and the caller retries.
 func (l *listener) fence(ctx context.Context) error {
 	before := l.standing()
 	if err := l.steady(before, func() error { return nil }); err != nil {
 		return err
 	}
-	client := l.subscriber.transport.sender.client // it has no long fetch to wait behind
+	client := l.subscriber.transport.sender.client // in the consumer client, the request would queue behind a long poll
 	end, err := l.leader.highWatermark(ctx, client, l.topic, before.next)
 	if err != nil {
 		return err
@@ -122,13 +124,14 @@ func (l *listener) fence(ctx context.Context) error {
 	})
 }
 
-// checkLog fails if the position does not belong to the leader's log, which ends at end.
+// checkLog fails if the topic was recreated, or if the log was truncated below the listener's position. end is the
+// leader's high watermark.
 func (l *listener) checkLog(end int64, before standing) error {
 	switch {
 	case l.isOther(l.leader.id):
 		l.subscriber.amiss.Give()
 		return errRecreated
-	case end < before.next: // the log may grow again before an inspection sees this
+	case end < before.next: // report the truncation now: the log may grow again before the next periodic check
 		l.lose()
 		l.moveTo(end)
 		l.subscriber.wake(nil)
@@ -137,7 +140,8 @@ func (l *listener) checkLog(end int64, before standing) error {
 	return nil
 }
 
-// readUpTo notes the position in a leader epoch. Brokers without epochs give -1.
+// readUpTo records how far the listener has read in a leader epoch, so that the next fence can check for log
+// truncation. It ignores the epoch -1, which comes from brokers without leader epochs.
 func (f *fencing) readUpTo(epoch int32, next int64) {
 	switch last := len(f.epochs) - 1; {
 	case epoch < 0:
@@ -148,7 +152,7 @@ func (f *fencing) readUpTo(epoch int32, next int64) {
 	}
 }
 
-// interrupt ends the running fence, if there is one.
+// interrupt cancels the running Fence call, if there is one.
 func (f *fencing) interrupt(cause error) {
 	if f.abort != nil {
 		f.abort(cause)

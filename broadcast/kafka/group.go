@@ -8,12 +8,13 @@ import (
 )
 
 const (
-	commitPeriod = 5 * time.Second // how often the group learns the positions
-	leaveTimeout = time.Second     // a member cannot leave before it has joined, which may take a minute
+	commitPeriod = 5 * time.Second // how often the offsets are committed to the consumer group
+	leaveTimeout = time.Second     // limits Close's wait: leaving waits for a pending join, up to a minute
 )
 
-// showLag keeps this node in Options.Group and commits its positions, until the transport is closed. The group's client fetches nothing.
-// So no subscription waits for a rebalance, or for the session of a crashed member to expire.
+// showLag keeps this node in the consumer group Options.Group and commits its offsets, so that monitoring tools show
+// its lag. It returns when the transport is closed. The group's client fetches no records, so no subscription waits for
+// a rebalance, or for a crashed member's session timeout.
 func (s *subscriber) showLag() {
 	ctx, group := s.transport.ctx, s.transport.group
 	joined := make(map[string]bool)
@@ -33,7 +34,8 @@ func (s *subscriber) showLag() {
 				group.AddConsumeTopics(topic)
 			}
 		}
-		// The client logs its errors and rejoins by itself. They only delay the next commit, and must not pile up.
+		// Drain the client's errors, so that they do not pile up. franz-go logs them and rejoins the group by itself,
+		// so an error only delays the next commit.
 		group.PollFetches(nil) //nolint:staticcheck // a nil context means not to wait
 		if _, generation := group.GroupMetadata(); generation > 0 {
 			committing, cancel := context.WithTimeout(ctx, requestTimeout)

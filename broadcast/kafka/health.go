@@ -14,19 +14,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// health learns from a client whether requests of one kind are answered. The client itself reconnects and asks again without
-// telling.
+// health uses franz-go's hooks to track whether the brokers respond to one kind of request, Fetch or Produce. The hooks
+// are needed because franz-go reconnects and retries without returning an error.
 type health struct {
-	key    int16  // of the requests
-	onLoss func() // called when they are not answered any more; it must not block
+	key    int16  // the Kafka API key of the tracked requests
+	onLoss func() // called when the tracked requests start to fail; it must not block
 	known  *atomic.Bool
 	topics sync.Map // topic → the *kgo.Client that uses it
 
 	mu      sync.Mutex
-	broken  chan struct{} // closed while they are not
-	cause   error         // why
-	lost    time.Time     // the latest failure
-	good    time.Time     // the latest answer
+	broken  chan struct{} // closed while the tracked requests fail
+	cause   error         // the error of the latest failure
+	lost    time.Time     // when a request last failed
+	good    time.Time     // when a request last got a response
 	waiting map[context.Context]context.CancelCauseFunc
 }
 
@@ -57,10 +57,12 @@ func (h *health) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ n
 	}
 }
 
-// isBystander reports whether only other brokers lead the client's topics. The client asks any broker for metadata.
+// isBystander reports whether the client's topics are led only by other brokers. The client asks any broker for
+// metadata, so a failed connection to such a broker does not mean that the topics are unavailable.
 func (h *health) isBystander(broker int32) (bystander bool) {
 	for topic, client := range h.topics.Range {
-		leader, _, _ := client.(*kgo.Client).PartitionLeader(topic.(string), partition) // the leader is negative if it is unknown
+		// The leader is negative if it is unknown.
+		leader, _, _ := client.(*kgo.Client).PartitionLeader(topic.(string), partition)
 		if leader == broker {
 			return false
 		}
@@ -88,14 +90,14 @@ func (h *health) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.
 	case h.key:
 		h.answered()
 	case kmsg.ApiVersions.Int16(), kmsg.SASLHandshake.Int16(), kmsg.SASLAuthenticate.Int16():
-		return // anybody is answered
+		return // brokers answer these before authentication, so they do not prove that the credentials work
 	}
 	h.known.Store(true)
 }
 
 func (h *health) fail(err error) {
 	if errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
-		return // the client itself has broken it off
+		return // the client canceled the request, so the broker is not at fault
 	}
 	h.mu.Lock()
 	h.cause, h.lost = err, time.Now()
@@ -127,16 +129,16 @@ func (h *health) isBroken() bool {
 	}
 }
 
-// state returns a channel that is closed when requests are not answered, now or from some time on. cause says why they were not
-// answered the last time.
+// state returns a channel that is closed when the tracked requests fail. The channel is already closed if they are
+// failing now. cause is the error of the latest failure.
 func (h *health) state() (broken <-chan struct{}, cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.broken, h.cause
 }
 
-// impatient returns a context that ends when the client cannot connect, with that as its cause. Otherwise the client would go on
-// trying until the time is up, and say only that the time is up.
+// impatient returns a context that is canceled as soon as a connection attempt fails, with that error as its cause.
+// Otherwise franz-go would retry until the deadline, and the caller would see only "deadline exceeded".
 func (h *health) impatient(ctx context.Context) (context.Context, context.CancelFunc) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,14 +152,15 @@ func (h *health) impatient(ctx context.Context) (context.Context, context.Cancel
 	}
 }
 
-// lastLoss is when a request was not answered the last time.
+// lastLoss returns when a tracked request last failed.
 func (h *health) lastLoss() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lost
 }
 
-// allSince reports whether no request has failed since a time, and one has been answered.
+// allSince reports whether the connection has been healthy since at: the latest failure was earlier, and a response has
+// arrived after that failure.
 func (h *health) allSince(at time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

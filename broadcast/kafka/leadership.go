@@ -11,11 +11,17 @@ import (
 // fetchByID is the first version of Fetch that names a topic by its ID. Kafka 3.1 introduced it.
 const fetchByID = 13
 
-// leadership is one broker's term as the leader of a topic's partition. Its zero value knows no leader.
+// leadership caches the leader of a topic's partition for one leader epoch. The zero value means that no leader is
+// known.
 //
-// A new leader's high watermark can lag behind what the old leader acknowledged. ListOffsets fails until it has caught up (KIP-207), but
-// cannot tell a recreated topic from the old one. Fetch can, but lacks that guard. So ListOffsets confirms each term once, and
-// afterwards one Fetch that names the term's epoch and topic ID is enough.
+// A fence needs the high watermark, and neither of the two requests that return it is safe alone:
+//
+//   - Just after an election, the new leader's high watermark can lag behind what the old leader acknowledged.
+//     ListOffsets fails until the leader has caught up (KIP-207), but Fetch returns the low value.
+//   - Fetch names the topic by its ID, so it detects a recreated topic. ListOffsets does not.
+//
+// So ListOffsets confirms each leader epoch once. After that, one Fetch that names the epoch and the topic ID is
+// enough.
 type leadership struct {
 	id     [16]byte
 	broker int32
@@ -23,7 +29,8 @@ type leadership struct {
 	byID   bool // a Fetch can name the epoch and the topic ID
 }
 
-// highWatermark returns an offset beyond every record that was acknowledged before the call. next is the listener's position.
+// highWatermark returns an offset beyond every record that was acknowledged before the call. next is the offset that
+// the listener reads next.
 func (l *leadership) highWatermark(ctx context.Context, client *kgo.Client, topic string, next int64) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -35,14 +42,17 @@ func (l *leadership) highWatermark(ctx context.Context, client *kgo.Client, topi
 	return l.confirm(ctx, client, topic)
 }
 
-// fetchEnd reads the high watermark from a Fetch that does not wait. It fails if the term is over or the topic is gone.
+// fetchEnd gets the high watermark from the cached leader, with a Fetch that does not wait for records. ok is false if,
+// for example, the leader epoch has changed or the topic was deleted.
 func (l *leadership) fetchEnd(ctx context.Context, client *kgo.Client, topic string, next int64) (end int64, ok bool) {
 	request := newProbe()
 	request.Topics = append(request.Topics, probeAt(topic, l.id, next))
 	request.Topics[0].Partitions[0].CurrentLeaderEpoch = l.epoch
 	response, err := request.RequestWith(ctx, client.Broker(int(l.broker)))
 	if err != nil {
-		*l = leadership{} // a silent broker takes all of this fence's time, so the next one must look for the leader
+		// Forget the leader. An unresponsive broker uses up this fence's timeout, so the next fence must look up the
+		// leader again.
+		*l = leadership{}
 		return 0, false
 	}
 	l.byID = response.Version >= fetchByID
@@ -53,7 +63,9 @@ func (l *leadership) fetchEnd(ctx context.Context, client *kgo.Client, topic str
 	return p.HighWatermark, p.ErrorCode == 0 && p.HighWatermark >= next
 }
 
-// confirm finds the leader and asks it for the high watermark. It then asks the same broker which topic that was: others may lag.
+// confirm looks up the partition's leader, gets the high watermark with ListOffsets, and caches the leader. It then
+// asks the same broker for the topic's ID, to detect a topic that was recreated meanwhile. Another broker's metadata
+// could be out of date.
 func (l *leadership) confirm(ctx context.Context, client *kgo.Client, topic string) (int64, error) {
 	answers := make(map[string]answer, 1)
 	identify(ctx, anyBroker{client}, []string{topic}, answers)
@@ -83,7 +95,8 @@ func (l *leadership) confirm(ctx context.Context, client *kgo.Client, topic stri
 	return listed.end, nil
 }
 
-// retains reports whether the leader confirms that it has what was read in an earlier epoch. An unclean election drops such records.
+// retains reports whether the current leader still has the records that the listener read in an earlier leader epoch.
+// An unclean leader election can truncate them.
 func (l *leadership) retains(ctx context.Context, client *kgo.Client, topic string, read epochEnd) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -104,6 +117,7 @@ func (l *leadership) retains(ctx context.Context, client *kgo.Client, topic stri
 	if err := kerr.ErrorForCode(p.ErrorCode); kerr.IsRetriable(err) {
 		return false, err
 	}
-	current := p.EndOffset < 0 && read.epoch < l.epoch // the log has no later epoch, so no offset was used twice
+	// A negative EndOffset means that the log has no records of a later epoch, so no offset has been reused.
+	current := p.EndOffset < 0 && read.epoch < l.epoch
 	return p.ErrorCode == 0 && (current || p.EndOffset >= read.next), nil
 }

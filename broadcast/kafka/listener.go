@@ -11,48 +11,51 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// listener is one topic that is consumed from the exact position it holds: no group and no broker keeps one. Everything that
-// concerns a listener happens on the subscriber's goroutine, or in a fence that holds the subscriber's lock exclusively.
+// listener consumes one topic. The listener itself holds the position; no consumer group stores it. Only the
+// subscriber's polling goroutine changes a listener, or a Fence call that holds the subscriber's write lock.
 type listener struct {
 	subscriber *subscriber
-	topic      string // Kafka's
+	topic      string // the name of the Kafka topic, not of the bus topic
 	receiver   broadcast.Receiver
 
-	next  atomic.Int64 // offset of the record that comes next
-	moves atomic.Int64 // how often it was set to something else than what came next
+	next  atomic.Int64 // the position: the offset of the next record to deliver
+	moves atomic.Int64 // counts resets of the position, so that checks that began before a reset are discarded
 
-	id        [16]byte  // of the topic that the position is in; noID where brokers give none
-	epoch     int32     // of the leader when the position was found, or -1
-	assigned  bool      // the client consumes the topic from the position
-	disturbed bool      // the client has reported an error, and may have stopped
-	down      bool      // an open gap has been reported
-	lost      time.Time // when that was due
-	target    int64     // an end of the log after that: when it is reached all is delivered; -1 while none is known
-	asked     time.Time // when that was asked for
-	stalled   int64     // the position when there was more for the first time, so that progress can be seen
-	since     time.Time // when that was; zero when there was not
+	id        [16]byte  // the ID of the Kafka topic; noID if the brokers have no topic IDs
+	epoch     int32     // the leader epoch in which the start offset was looked up, or -1
+	assigned  bool      // the partition is assigned to the client; false makes assign seek to the position
+	disturbed bool      // the client has returned a fetch error, and may have stopped consuming
+	down      bool      // the receiver has been told that delivery is interrupted (an open gap)
+	lost      time.Time // when delivery last failed
+	target    int64     // the end offset to reach before the open gap can close; -1 while unknown
+	asked     time.Time // when the request that returned target began
+	stalled   int64     // the position at which a check first found unread records, to detect a stall
+	since     time.Time // when stalled was recorded; zero if the listener has caught up
 
 	fencing
 }
 
-// verdict is what an inspection says about a listener's position.
+// verdict is the result of comparing a listener's position with the topic's ID and offsets on the cluster.
 type verdict uint8
 
 const (
 	sound   verdict = iota
-	trimmed         // records were dropped before they were read
-	cut             // the log has lost its end, and with it what was read last
-	remade          // it is another topic by the same name
-	stuck           // there is more, and the client does not deliver it
+	trimmed         // the broker deleted records before they were read
+	cut             // the log was truncated below the position
+	remade          // the topic was deleted and recreated
+	stuck           // there are unread records, but the client delivers none
 )
 
-// noID is the ID of topics before Kafka 2.8, and in older versions of Redpanda. They get one when the brokers are upgraded.
+// noID is the topic ID that brokers report before Kafka 2.8, and in older versions of Redpanda. Topics get a real ID
+// when the brokers are upgraded.
 var noID [16]byte
 
-// isOther reports whether an ID belongs to another topic than the one that the position is in.
+// isOther reports whether id differs from the ID of the listener's topic, which means that the topic was recreated. It
+// returns false if either ID is unknown.
 func (l *listener) isOther(id [16]byte) bool { return id != l.id && id != noID && l.id != noID }
 
-// judge compares the position with what the cluster says. next is the position before the cluster was asked.
+// judge compares the listener's position with the topic's ID and offsets in v. next is the position from before the
+// request for v: the current position may have passed v.end without any truncation.
 func (l *listener) judge(v view, next int64, now time.Time) verdict {
 	current := l.next.Load()
 	switch {
@@ -72,28 +75,29 @@ func (l *listener) judge(v view, next int64, now time.Time) verdict {
 	return sound
 }
 
-// standing is where a listener stood when an inspection began.
+// standing is a snapshot of a listener's position, taken before a request for the topic's offsets.
 type standing struct{ moves, next int64 }
 
 func (l *listener) standing() standing {
-	moves := l.moves.Load() // first: if the position is moved in between, the inspection is not heeded
+	moves := l.moves.Load() // load moves first, so that a reset between the two loads invalidates the snapshot
 	return standing{moves: moves, next: l.next.Load()}
 }
 
-// apply takes what an inspection has found.
+// apply acts on the result of inspect: it reports lost records, and resets the position if necessary. before is the
+// listener's position at the time began, when the inspection started.
 func (l *listener) apply(a answer, before standing, began time.Time) {
 	if before.moves != l.moves.Load() {
-		return // it is about another position
+		return // the position was reset during the inspection, so the result is out of date
 	}
 	if a.err != nil {
-		l.cutOff(began) // nobody can consume it now
+		l.cutOff(began) // the topic is unavailable, so report an open gap
 		return
 	}
 	switch l.judge(a.view, before.next, began) {
 	case remade:
 		l.id = a.id
 		l.lose()
-		l.moveTo(a.start) // all that is in it is unread
+		l.moveTo(a.start) // every record of the recreated topic is unread
 	case trimmed:
 		l.lose()
 		l.moveTo(a.start)
@@ -116,19 +120,20 @@ func (l *listener) apply(a answer, before standing, began time.Time) {
 	}
 }
 
-// moveTo makes the client consume the topic anew, from the offset.
+// moveTo resets the position to offset. The polling goroutine then assigns the partition again, from that offset.
 func (l *listener) moveTo(offset int64) {
 	l.moves.Add(1)
 	l.next.Store(offset)
 	l.epoch, l.assigned, l.disturbed, l.since = -1, false, false, time.Time{}
 }
 
-// offset is the position, as the client takes it.
+// offset returns the listener's position and leader epoch as a franz-go offset.
 func (l *listener) offset() kgo.Offset {
 	return kgo.NewOffset().At(l.next.Load()).WithEpoch(l.epoch)
 }
 
-// disturb takes an error that the client has met, and reports whether it stops the reading. The next inspection shows what the error means.
+// disturb handles a fetch error, and reports whether consuming has stopped. The next check of the topic's offsets finds
+// out whether records were lost.
 func (l *listener) disturb(err error) (stopped bool) {
 	l.disturbed = true
 	loss, ok := errors.AsType[*kgo.ErrDataLoss](err)
@@ -136,21 +141,22 @@ func (l *listener) disturb(err error) (stopped bool) {
 		l.cutOff(time.Now())
 		return true
 	}
-	// Brokers agreed on a log without what was read last. The client goes on from where they differ.
+	// The log was truncated below the position, as after an unclean leader election. franz-go continues from the
+	// truncation point.
 	l.lose()
 	l.moves.Add(1)
 	l.next.Store(loss.ResetTo)
 	return false
 }
 
-// take hands over one record.
+// take delivers one record to the receiver. It skips duplicates and control records, and reports missing offsets.
 func (l *listener) take(r *kgo.Record) {
 	next := l.next.Load()
 	if r.Offset < next {
-		return // it has been delivered: the client began again at an earlier place
+		return // a duplicate: the client has restarted from an earlier offset
 	}
 	if r.Offset > next {
-		l.lose() // a hole: somebody's transaction was aborted, or the topic is compacted
+		l.lose() // offsets are missing: a producer's transaction was aborted, or the topic is compacted
 	}
 	l.next.Store(r.Offset + 1)
 	l.readUpTo(r.LeaderEpoch, r.Offset+1)
@@ -159,13 +165,13 @@ func (l *listener) take(r *kgo.Record) {
 	}
 }
 
-// lose reports that something was lost before what comes next.
+// lose tells the receiver that records were lost before the next record. That report also closes an open gap.
 func (l *listener) lose() {
 	l.down, l.target = false, -1
 	l.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
 }
 
-// cutOff reports that nothing is being delivered.
+// cutOff tells the receiver that delivery is interrupted (an open gap), and fails a running Fence call.
 func (l *listener) cutOff(now time.Time) {
 	l.lost, l.target = now, -1
 	if !l.down {
@@ -175,7 +181,8 @@ func (l *listener) cutOff(now time.Time) {
 	l.interrupt(errDown)
 }
 
-// resume reports that everything has been delivered that was stored while nothing was delivered, if that is so.
+// resume closes the open gap with [broadcast.Resumed], once the listener has read all records from the outage and
+// fetches succeed again.
 func (l *listener) resume() {
 	if l.down && l.target >= 0 && l.next.Load() >= l.target && l.subscriber.health.allSince(l.asked) {
 		l.down, l.target = false, -1

@@ -2,16 +2,19 @@ package kafka
 
 import "github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 
-// Kafka allows letters, digits, "-", "." and "_" in the name of a topic, up to 249 of them, and refuses a topic whose
-// name differs from another's only in "." and "_".
+// A Kafka topic name has up to 249 letters, digits, "-", "." and "_". These limits keep the prefix and the encoded bus
+// topic within that length.
 const (
 	maxPrefix  = 60
 	maxEncoded = 180
 )
 
-// encode maps a name of any bytes to one that Kafka allows, one to one: different names give different results, even to Kafka.
-// Letters, digits and "-" are kept, and so is "." if it cannot be mistaken for an "_" of ours. Any other byte becomes "_" and two
-// digits. A name that is too long ends in a hash of the whole, after "__", which is nowhere else.
+// encode turns a bus topic, which may contain any bytes, into a valid Kafka topic name of at most limit bytes.
+// Different topics get different names, even though Kafka refuses two names that differ only in "." and "_".
+//
+// Letters, digits and "-" stay as they are. So does ".", unless it could collide with an escape. Any other byte becomes
+// "_" and two hexadecimal digits. A name that is too long is cut, and ends in "__" and a hash of the whole name. No
+// other name contains "__".
 func encode(name string, limit int) string {
 	keep := func(name string, i int) bool { return isPlain(name[i]) || name[i] == '.' && keepsDot(name[i+1:]) }
 	return plumbing.Shorten(plumbing.Escape(name, '_', keep), name, "__", limit)
@@ -19,7 +22,8 @@ func encode(name string, limit int) string {
 
 func isPlain(b byte) bool { return plumbing.Alphanumeric(b) || b == '-' }
 
-// keepsDot reports whether a dot with this behind it looks unlike anything that begins with "_".
+// keepsDot reports whether a dot that is followed by rest can stay unescaped. Kafka treats "." and "_" as colliding, so
+// ".2F", for example, would collide with the escape "_2F".
 func keepsDot(rest string) bool {
 	if rest == "" || !isPlain(rest[0]) {
 		return false

@@ -11,26 +11,27 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 )
 
-// Options configure [New]. The zero value of every field but Brokers means its default.
+// Options configure [New]. Only Brokers is required. A zero field takes its default.
 type Options struct {
-	// Brokers are addresses of some of the cluster's brokers, "host:port"; the others are learned from them. Required.
+	// Brokers are the "host:port" addresses of the bootstrap brokers. The clients discover the other brokers. Required.
 	Brokers []string
 
 	// Client holds further options for the transport's Kafka clients, such as kgo.DialTLSConfig, kgo.SASL or
 	// kgo.WithLogger. The transport sets the topics, offsets and acknowledgements itself.
 	Client []kgo.Opt
 
-	// Prefix begins the names of Kafka's topics, so that several fleets can share a cluster. Letters, digits, "-" and
-	// ".", up to 60. Default "nearcache.bus.". Must be the same on all nodes.
+	// Prefix begins the name of each Kafka topic, so that several fleets can share a cluster. It has up to 60 letters,
+	// digits, "-" and ".", and must be the same on all nodes. Default "nearcache.bus.".
 	Prefix string
 
 	// TopicName maps each topic of the bus to a distinct Kafka topic. It must be the same on all nodes. Default: Prefix
 	// and the topic, with forbidden characters in hexadecimal.
 	TopicName func(topic string) string
 
-	// Existing says that somebody else makes the topics. While one is missing, publishing to it fails and subscribing waits.
-	// Topics need one partition, as only the first is used, cleanup.policy=delete and message.timestamp.type=LogAppendTime.
-	// Default false: a topic is made when it is first used.
+	// Existing stops the transport from creating topics, for clusters where an operator creates them. While a topic is
+	// missing, publishing to it fails and subscribing waits. A topic needs cleanup.policy=delete,
+	// message.timestamp.type=LogAppendTime and one partition; further partitions are not used. Default false: the
+	// transport creates each topic on first use.
 	Existing bool
 
 	// ReplicationFactor applies to the topics that the transport creates. Default: the cluster's default.
@@ -50,9 +51,10 @@ type Options struct {
 
 const (
 	defaultPrefix = "nearcache.bus."
-	minSegment    = 1 << 20 // the least that Kafka allows
+	minSegment    = 1 << 20 // the smallest segment.bytes that Kafka allows
 
-	// maxFrame fits a record batch of 1,000,012 bytes, which is what brokers and the client allow as they are installed.
+	// maxFrame is the largest payload of a record. Its batch fits in 1,000,012 bytes, which both the brokers and
+	// franz-go accept by default.
 	maxFrame = 1_000_012 - batchOverhead
 )
 

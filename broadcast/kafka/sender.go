@@ -16,8 +16,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// sender publishes. The client repeats by itself what has not been acknowledged, and cannot be told to stop without losing its
-// order. So at most one record a topic is on its way. If a frame is sent again meanwhile, it takes the outcome of that record.
+// sender produces records. franz-go retries an unacknowledged record by itself, and canceling the retries would break
+// the order. So each topic has at most one record in flight. If the bus resends the same data meanwhile, send waits for
+// the record in flight instead of producing a duplicate.
 type sender struct {
 	transport *transport
 	client    *kgo.Client
@@ -27,21 +28,22 @@ type sender struct {
 	topics map[string]*outgoing
 }
 
-// outgoing is a topic of Kafka that is published to.
+// outgoing is the producer's state for one Kafka topic.
 type outgoing struct {
-	turn    chan struct{} // held while a frame is being sent
-	made    bool          // the topic exists
+	turn    chan struct{} // a semaphore that allows one send at a time
+	made    bool          // the topic is known to exist
 	limit   plumbing.SizeLimit
-	attempt *attempt // on its way, since before the frame at hand if that is another one
+	attempt *attempt // the record in flight, or nil; an earlier send that gave up may have left it
 }
 
-// limitHolds is for how long a limit is believed. Somebody may raise it, and another refusal costs little.
+// limitHolds is how long a topic's size limit is cached after the broker has refused a record. An operator may raise
+// the limit, and another refusal costs little.
 const limitHolds = time.Minute
 
-// attempt is a record that the client has taken.
+// attempt is a record that has been passed to franz-go's Produce, and its result.
 type attempt struct {
 	data []byte
-	done chan struct{} // closed when the outcome is known
+	done chan struct{} // closed when the record is acknowledged or has failed
 	err  error
 }
 
@@ -79,7 +81,7 @@ func (s *sender) send(ctx context.Context, topic string, data []byte) error {
 			return nil
 		}
 	}
-	// The data is copied, since the client keeps it after ctx has ended.
+	// Copy the data, because franz-go may still hold the record after send has returned.
 	o.attempt = s.produce(topic, bytes.Clone(data))
 	_, err := s.await(ctx, topic, o)
 	return err
@@ -95,7 +97,8 @@ func (s *sender) produce(topic string, data []byte) *attempt {
 	return a
 }
 
-// await waits for the outcome of the attempt that is on its way, but not while the broker is away.
+// await waits for the result of the topic's record in flight. It returns early, with known false, if the broker is
+// unreachable, the transport is closed or ctx ends.
 func (s *sender) await(ctx context.Context, topic string, o *outgoing) (known bool, err error) {
 	broken, _ := s.health.state()
 	select {
@@ -121,7 +124,7 @@ func (s *sender) await(ctx context.Context, topic string, o *outgoing) (known bo
 		defer cancel()
 		o.limit.Learn(largestFrame(asking, s.client, topic, refused), limitHolds)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
-		// It was deleted. The client would go on asking for the one it knew, even if there is another by the name.
+		// The topic was deleted. franz-go caches the topic's ID, so purge the topic in case it was created again.
 		s.client.PurgeTopicsFromProducing(topic)
 		o.made = false
 	case errors.Is(err, kgo.ErrClientClosed):

@@ -15,35 +15,35 @@ import (
 )
 
 const (
-	inspectPeriod = 5 * time.Second        // between inspections while all is well …
-	inspectSoon   = 200 * time.Millisecond // … and while it is not
-	stuckAfter    = 5 * time.Second        // without progress, though there is more, a topic is consumed anew
+	inspectPeriod = 5 * time.Second        // between checks of the topics' IDs and offsets
+	inspectSoon   = 200 * time.Millisecond // the same, while a listener is disconnected or has had an error
+	stuckAfter    = 5 * time.Second        // a topic with unread records is reassigned after this long a stall
 )
 
-// subscriber consumes all topics with one client. One goroutine polls the client and does all that concerns the listeners.
-// Another asks the cluster now and then, and at once when something is amiss, whether the positions are still sound. The client
-// does not tell when a topic is another one by the same name, nor how far behind it is.
+// subscriber consumes all topics with one franz-go client, and runs two goroutines. run polls the client and updates
+// the listeners. inspectAll fetches the topics' IDs and offsets, periodically and after a failure. That check is needed
+// because the client reports neither a recreated topic nor its own lag.
 type subscriber struct {
 	transport *transport
 	client    *kgo.Client
 	health    *health
-	amiss     background.Signal // asks for an inspection
-	unsettled atomic.Bool       // a listener is cut off, or was disturbed
+	amiss     background.Signal // makes inspectAll check the topics' offsets at once
+	unsettled atomic.Bool       // a listener is disconnected, or has had a fetch error
 
-	mu        sync.RWMutex // held for reading while a receiver is called: forgetting a listener waits for that
+	mu        sync.RWMutex // read-locked while a receiver is called, so that forget waits for the call
 	listeners map[string]*listener
 	started   bool
 	ended     bool
 
 	wakeMu    sync.Mutex
-	interrupt context.CancelFunc // ends the poll under way
-	lost      bool               // requests are not answered
-	found     *inspection        // the latest, until it is applied
+	interrupt context.CancelFunc // cancels the running PollFetches
+	lost      bool               // fetches have started to fail, and run has not told the listeners yet
+	found     *inspection        // the latest result of inspectAll, until run applies it
 
-	consumed map[string]bool // topics that the client knows of; of the polling goroutine only
+	consumed map[string]bool // the topics assigned to the client; only the polling goroutine uses it
 }
 
-// inspection is what the cluster said about the topics at one time.
+// inspection holds the topics' IDs and offsets from one check, and the listeners' positions from just before it.
 type inspection struct {
 	began   time.Time
 	before  map[*listener]standing
@@ -59,7 +59,7 @@ func newSubscriber(t *transport) *subscriber {
 	return s
 }
 
-// add begins to consume a topic.
+// add registers a listener, so that its topic is consumed. The first call starts the subscriber's goroutines.
 func (s *subscriber) add(l *listener) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +80,7 @@ func (s *subscriber) add(l *listener) error {
 	return nil
 }
 
-// forget removes a listener; its receiver is not called any more.
+// forget removes a listener. After forget returns, the listener's receiver is not called again.
 func (s *subscriber) forget(l *listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *subscriber) forget(l *listener) {
 	}
 }
 
-// end removes all.
+// end removes all listeners, fails their running Fence calls, and makes add refuse new listeners.
 func (s *subscriber) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +102,8 @@ func (s *subscriber) end() {
 	clear(s.listeners)
 }
 
-// wake makes the polling goroutine look for news. note leaves the news, and may be nil.
+// wake interrupts the running poll, so that the polling goroutine handles a change. If note is not nil, wake first
+// calls it under wakeMu to record the change.
 func (s *subscriber) wake(note func()) {
 	s.wakeMu.Lock()
 	defer s.wakeMu.Unlock()
@@ -114,10 +115,10 @@ func (s *subscriber) wake(note func()) {
 	}
 }
 
-// tellLoss is called by the client when the broker does not answer.
+// tellLoss tells the polling goroutine that fetches have started to fail. A franz-go hook calls it.
 func (s *subscriber) tellLoss() { s.wake(func() { s.lost = true }) }
 
-// run polls until the transport is closed.
+// run polls the client and delivers its records, until the transport is closed.
 func (s *subscriber) run() {
 	for s.transport.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(s.transport.ctx)
@@ -155,7 +156,7 @@ func (s *subscriber) cutOffAll(at time.Time) {
 	s.amiss.Give()
 }
 
-// settle ends the gaps that can be closed, and wakes the fences.
+// settle closes the open gap of each listener that has caught up, and wakes the waiting Fence calls.
 func (s *subscriber) settle() {
 	unsettled := false
 	for _, l := range s.listeners {
@@ -166,16 +167,17 @@ func (s *subscriber) settle() {
 	s.unsettled.Store(unsettled)
 }
 
-// take hands over what was polled.
+// take passes the errors and records of one poll to their listeners.
 func (s *subscriber) take(fetches kgo.Fetches) {
 	fetches.EachError(func(topic string, p int32, err error) {
 		switch {
 		case errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed):
-		case topic == "": // it concerns all topics
+		case topic == "": // an error without a topic affects all topics
 			s.cutOffAll(time.Now())
-		case s.listeners[topic] != nil && p <= partition: // a negative one means the topic
+		case s.listeners[topic] != nil && p <= partition: // a negative partition means the whole topic
 			if s.listeners[topic].disturb(err) {
-				s.client.PauseFetchTopics(topic) // until an inspection has succeeded: the client would retry at once
+				// The client would retry at once, so pause the topic until a check of its offsets succeeds.
+				s.client.PauseFetchTopics(topic)
 			}
 		}
 	})
@@ -186,7 +188,7 @@ func (s *subscriber) take(fetches kgo.Fetches) {
 	})
 }
 
-// apply compares the listeners' positions with what the cluster has said.
+// apply passes an inspection's results to the listeners, and resumes fetching the topics that had no error.
 func (s *subscriber) apply(found *inspection) {
 	for l, before := range found.before {
 		if s.listeners[l.topic] == l {
@@ -198,7 +200,8 @@ func (s *subscriber) apply(found *inspection) {
 	}
 }
 
-// assign makes the client consume what is listened on, from the listeners' positions.
+// assign updates the client's partition assignment. It removes the topics without a listener, and assigns new or reset
+// listeners at their positions.
 func (s *subscriber) assign() {
 	s.mu.RLock()
 	var unwanted []string
@@ -216,7 +219,7 @@ func (s *subscriber) assign() {
 	}
 	s.mu.RUnlock()
 	if len(unwanted) > 0 {
-		// The client forgets all it knows of the topic, so that it learns anew which topic that is.
+		// Purging drops franz-go's cached topic ID, so that the client can consume a recreated topic.
 		s.client.PurgeTopicsFromConsuming(unwanted...)
 		s.client.ResumeFetchTopics(unwanted...)
 		for _, topic := range unwanted {
@@ -232,7 +235,8 @@ func (s *subscriber) assign() {
 	s.client.AddConsumePartitions(wanted)
 }
 
-// inspectAll asks the cluster about the topics until the transport is closed.
+// inspectAll periodically fetches the IDs and offsets of the consumed topics, and passes them to the polling goroutine.
+// It returns when the transport is closed.
 func (s *subscriber) inspectAll() {
 	look := time.NewTicker(inspectSoon)
 	defer look.Stop()
@@ -262,7 +266,8 @@ func (s *subscriber) inspectAll() {
 		found.answers = inspect(s.transport.ctx, s.client, topics)
 		for topic, a := range found.answers {
 			if errors.Is(a.err, errMissing) && !s.transport.options.Existing {
-				// It was deleted. With a new one the publishers can go on; what is in it the next inspection tells.
+				// The topic was deleted. Recreate it, so that publishers can continue. The next check finds the new
+				// topic's offsets.
 				_ = makeTopic(s.transport.ctx, s.client, topic, s.transport.options)
 			}
 		}

@@ -19,21 +19,24 @@ const (
 	maxMessage    = "max.message.bytes"
 )
 
-// topicConfig describes a topic that is made. Retention counts from the timestamps of the records, and brokers refuse timestamps
-// that are far ahead. So the broker sets them, because the clock of a node may be wrong.
+// topicConfig returns the configuration of the topics that the transport creates. The broker sets the records'
+// timestamps, because a node's clock may be wrong. Retention counts from those timestamps, and brokers refuse
+// timestamps that are far in the future.
 func (o Options) topicConfig() map[string]string {
 	return map[string]string{
 		"cleanup.policy":  "delete",
 		timestampType:     brokersClock,
 		"retention.ms":    fmt.Sprint(o.Retention.Milliseconds()),
 		"retention.bytes": fmt.Sprint(o.RetentionBytes),
-		"segment.ms":      fmt.Sprint(o.Retention.Milliseconds()), // what is being written is not dropped before it is closed
-		"segment.bytes":   fmt.Sprint(max(o.RetentionBytes/8, minSegment)),
+		// Retention deletes only closed segments, so the active segment must roll.
+		"segment.ms":    fmt.Sprint(o.Retention.Milliseconds()),
+		"segment.bytes": fmt.Sprint(max(o.RetentionBytes/8, minSegment)),
 	}
 }
 
-// makeTopic makes a topic. If it exists already, that is no error. Providers of clusters refuse some configurations, those of
-// segments first of all, or any. Then the cluster's own are taken.
+// makeTopic creates a topic, and succeeds if the topic already exists. Managed services may refuse the segment
+// settings, or all settings. makeTopic then retries without the segment settings, and finally with the cluster's
+// defaults alone.
 func makeTopic(ctx context.Context, client *kgo.Client, topic string, options Options) error {
 	config := options.topicConfig()
 	err := createTopic(ctx, client, topic, options.ReplicationFactor, config)
@@ -81,8 +84,8 @@ func createTopic(ctx context.Context, client *kgo.Client, topic string, replicat
 	return nil
 }
 
-// adopt gives an existing topic the broker's clock, because earlier versions of this package made topics with the publishers'. If
-// the user may not look at configurations, or change them, the topic stays as it is.
+// adopt switches an existing topic from CreateTime to LogAppendTime, because earlier releases created topics with
+// CreateTime. Without the permissions DescribeConfigs and AlterConfigs, the topic stays unchanged.
 func adopt(ctx context.Context, client *kgo.Client, topic string) {
 	if configOf(ctx, client, topic, timestampType) != "CreateTime" {
 		return
@@ -97,7 +100,7 @@ func adopt(ctx context.Context, client *kgo.Client, topic string) {
 	_, _ = request.RequestWith(ctx, client)
 }
 
-// configOf returns a topic's configuration, or "" if it is not told.
+// configOf returns one setting of a topic's configuration, or "" if the request fails or the broker omits the setting.
 func configOf(ctx context.Context, client *kgo.Client, topic, name string) string {
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	asked := kmsg.NewDescribeConfigsRequestResource()
@@ -117,10 +120,11 @@ func configOf(ctx context.Context, client *kgo.Client, topic, name string) strin
 	return ""
 }
 
-// batchOverhead is what a batch has besides its one frame, at most.
+// batchOverhead is an upper bound on the bytes that a record batch adds to the payload of its single record.
 const batchOverhead = 512
 
-// largestFrame returns how large a frame a topic takes, after one of a size was refused.
+// largestFrame returns a topic's payload limit after the broker has refused a payload of refused bytes. It derives the
+// limit from max.message.bytes. If that setting is unavailable or does not explain the refusal, it returns refused-1.
 func largestFrame(ctx context.Context, client *kgo.Client, topic string, refused int) int {
 	limit, err := strconv.Atoi(configOf(ctx, client, topic, maxMessage))
 	if err != nil || limit-batchOverhead <= 0 || limit-batchOverhead >= refused {

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// A connection that has silently died is noticed when a request gets no answer within these two together.
-	fetchWait     = 500 * time.Millisecond // how long the broker holds a request for records if there are none
+	// The client notices a dead connection when a fetch gets no response within fetchWait plus answerTimeout.
+	fetchWait     = 500 * time.Millisecond // how long the broker holds a fetch while there are no records
 	answerTimeout = 4 * time.Second
 
-	produceTimeout = 5 * time.Second // for the broker to replicate a record
+	produceTimeout = 5 * time.Second // how long the broker may take to replicate a record
 )
 
-// transport carries frames over one topic of Kafka for each of the bus.
+// transport implements [broadcast.Transport] with one Kafka topic for each topic of the bus.
 type transport struct {
 	options    Options
 	sender     *sender
 	subscriber *subscriber
-	group      *kgo.Client // the member of Options.Group; nil without one
-	known      atomic.Bool // the cluster has taken the credentials before
+	group      *kgo.Client // the client that joins the consumer group Options.Group; nil without a group
+	known      atomic.Bool // the cluster has accepted the credentials at least once
 
 	ctx     context.Context
 	stop    context.CancelFunc
@@ -37,14 +37,14 @@ type transport struct {
 }
 
 // New returns a transport on Kafka. It delivers at least once and in order, from the moment of Subscribe. After a
-// disconnect, a node continues from its last position. It gets [broadcast.Resumed] when it has caught up, or
-// [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new messages.
+// disconnect, a node continues from its last position. The node gets [broadcast.Resumed] when it has caught up, or
+// [broadcast.Trimmed] if the broker has deleted unread records. A restarted node gets only new messages.
 //
 // The transport connects on first use, so New succeeds while the cluster is unavailable.
 //
-// A user with ACLs needs Describe on the cluster, and Describe, Read and Write on the topics with the prefix. It also
-// needs Create unless Options.Existing is set, and Read on any Options.Group. With DescribeConfigs and AlterConfigs,
-// the transport switches the topics of earlier releases to the broker's timestamps.
+// With ACLs, the user needs Describe on the cluster, and Describe, Read and Write on the topics with the prefix. The
+// user also needs Create unless Options.Existing is set, and Read on any Options.Group. With DescribeConfigs and
+// AlterConfigs, the transport switches topics that earlier releases created to LogAppendTime.
 func New(options Options) (broadcast.Transport, error) {
 	options, err := options.validate()
 	if err != nil {
@@ -59,13 +59,13 @@ func New(options Options) (broadcast.Transport, error) {
 	return t, nil
 }
 
-// connect makes the clients. They do nothing before they are used.
+// connect creates the franz-go clients. They open no connection until their first use.
 func (t *transport) connect() error {
 	defaults := []kgo.Opt{
 		kgo.RequestTimeoutOverhead(answerTimeout),
 		kgo.DialTimeout(answerTimeout),
 		kgo.RetryBackoffFn(background.Delay),
-		kgo.MetadataMinAge(250 * time.Millisecond), // how soon a new leader is found
+		kgo.MetadataMinAge(250 * time.Millisecond), // limits how soon a new leader is found
 		kgo.DisableClientMetrics(),
 	}
 	own := []kgo.Opt{kgo.SeedBrokers(t.options.Brokers...), kgo.WithContext(t.ctx)}
@@ -73,9 +73,9 @@ func (t *transport) connect() error {
 	t.subscriber = newSubscriber(t)
 	consuming := []kgo.Opt{
 		kgo.FetchMaxWait(fetchWait),
-		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // a position that is gone is to be told, not mended
-		kgo.KeepControlRecords(),                    // without them there would be holes where nothing is lost
-		kgo.KeepRetryableFetchErrors(),              // nothing is read while the client retries, which is a gap
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // an offset out of range must be reported as a gap, not reset
+		kgo.KeepControlRecords(),                    // skipped transaction markers would look like lost offsets
+		kgo.KeepRetryableFetchErrors(),              // nothing is read during retries, so they must open a gap
 		kgo.WithHooks(t.subscriber.health),
 	}
 	var err error
@@ -84,13 +84,14 @@ func (t *transport) connect() error {
 	}
 	t.sender = &sender{transport: t, topics: make(map[string]*outgoing)}
 	t.sender.health = newHealth(kmsg.Produce.Int16(), &t.known, func() {})
-	dialer := &pausingDialer{next: t.subscriber.client.OptValue(kgo.Dialer).(dialFunc)} // it includes the user's TLS settings
+	// The producer wraps the consumer's dialer, which already applies the user's TLS settings.
+	dialer := &pausingDialer{next: t.subscriber.client.OptValue(kgo.Dialer).(dialFunc)}
 	t.sender.client, err = kgo.NewClient(slices.Concat(defaults, []kgo.Opt{kgo.ProduceRequestTimeout(produceTimeout)}, t.options.Client, own, []kgo.Opt{
 		kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), // the bus has packed what can travel together
+		kgo.ProducerLinger(0), // the bus has already batched its messages
 		kgo.WithHooks(t.sender.health, dialer),
-		kgo.DialTLSConfig(nil), // the client refuses both
+		kgo.DialTLSConfig(nil), // franz-go refuses a TLS config together with a custom dialer
 		kgo.Dialer(dialer.dial),
 	})...)
 	if err != nil {
@@ -129,8 +130,9 @@ func (t *transport) FrameLimit(topic string) int {
 	return t.sender.outgoing(t.options.TopicName(topic)).limit.Bytes()
 }
 
-// Listen implements [broadcast.Transport]. The topic is live as soon as the end of its log is known and readable: what is added after that
-// will be read. A client that is told to begin at the end finds out only later where that is, and misses what comes meanwhile.
+// Listen implements [broadcast.Transport]. It looks up the topic's end offset, checks that the topic is readable, and
+// consumes from that offset. franz-go's AtEnd is no substitute: the client resolves it later, and would miss the
+// records that are produced in between.
 func (t *transport) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	l := &listener{subscriber: t.subscriber, topic: t.options.TopicName(topic), receiver: receiver, target: -1}
 	l.progress = background.NewSignal()
@@ -145,7 +147,7 @@ func (t *transport) Listen(ctx context.Context, topic string, receiver broadcast
 	return l, t.subscriber.add(l)
 }
 
-// locate finds the end of a topic's log.
+// locate creates the listener's topic if necessary, and sets the listener's position to the topic's end offset.
 func (t *transport) locate(ctx context.Context, l *listener) error {
 	if err := t.ensure(ctx, t.subscriber.client, t.subscriber.health, l.topic); err != nil {
 		return err
@@ -171,7 +173,7 @@ func (t *transport) Close(ctx context.Context) error {
 		t.sender.client.Close()
 		if t.group != nil {
 			leaving, cancel := context.WithTimeout(ctx, leaveTimeout)
-			_ = t.group.LeaveGroupContext(leaving) // otherwise the member expires
+			_ = t.group.LeaveGroupContext(leaving) // if leaving fails, the member's session times out
 			cancel()
 			defer t.group.Close()
 		}
