@@ -19,41 +19,42 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-const answerTimeout = 5 * time.Second // for an answer of the server
+const answerTimeout = 5 * time.Second // how long a request or flush waits for the server
 
 var errLost = errors.New("natsbus: the connection was lost")
 
-// client keeps one connection. nats.go mends it by itself, and tells of it here; one that nats.go gives up is made anew.
+// client maintains one NATS connection. nats.go reconnects by itself, and its callbacks update the client's state. If
+// nats.go gives up and closes the connection, the client opens a new connection.
 type client struct {
 	options   nats.Options
 	where     string
-	address   string // of the first server
-	apiPrefix string // begins the subjects of JetStream's API
+	address   string // "host:port" of the first configured server
+	apiPrefix string // the subject prefix of the JetStream API, which includes any domain
 	ctx       context.Context
 	stop      context.CancelFunc
-	limit     atomic.Int64 // the server's max_payload, which it tells when a client connects; 0 until then
+	limit     atomic.Int64 // the max_payload that the server announced at connect; 0 before the first connect
 	refusals  refusals
 	start     sync.Once
-	running   plumbing.Group // the connection's goroutine
-	users     plumbing.Group // the listeners' goroutines, which end first
+	running   plumbing.Group // the goroutine that maintains the connection
+	users     plumbing.Group // the listeners' goroutines, which must end before the connection closes
 
 	mu      sync.Mutex
 	link    *link         // nil while there is no connection
-	trouble error         // why there is none; nil until an attempt has failed
-	known   bool          // there has been a connection
-	changed chan struct{} // closed and replaced when link or trouble is another one
+	trouble error         // why there is no connection; nil until an attempt has failed
+	known   bool          // a connection has succeeded at least once, so the credentials were valid
+	changed chan struct{} // closed and replaced whenever link or trouble changes
 }
 
-// link is a time during which the connection is up.
+// link is one uninterrupted period of a connection, from a connect or reconnect to the next disconnect.
 type link struct {
 	client    *client
 	conn      *nats.Conn
-	ctx       context.Context // ends with it
+	ctx       context.Context // canceled at the disconnect
 	end       context.CancelFunc
 	jetStream func() (jetstream.JetStream, error)
 	since     time.Time
 	reconnect sync.Once
-	deaf      atomic.Pointer[error] // the server has refused the subscription on which all replies arrive
+	deaf      atomic.Pointer[error] // set if the server has denied the inbox subscription, which gets all replies
 }
 
 func newClient(options nats.Options) *client {
@@ -63,7 +64,8 @@ func newClient(options nats.Options) *client {
 	c.refusals.watched = make(map[*refusal]struct{})
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	o := &c.options
-	// The transport must hear of everything, and what is published while there is no connection is not to be kept by the client: the bus does that.
+	// Turn off nats.go's reconnect buffer, because the bus queues and retries messages itself. Keep callbacks on after
+	// Close, because run waits for ClosedCB.
 	o.ReconnectBufSize, o.NoCallbacksAfterClientClose = -1, false
 	connected, reconnected, reconnectErr, asyncErr := o.ConnectedCB, o.ReconnectedCB, o.ReconnectErrCB, o.AsyncErrorCB
 	disconnected := o.DisconnectedErrCB
@@ -75,7 +77,8 @@ func newClient(options nats.Options) *client {
 	o.DisconnectedErrCB = func(conn *nats.Conn, err error) { c.down(err); tellError(disconnected, conn, err) }
 	o.ReconnectErrCB = func(conn *nats.Conn, err error) { c.down(err); tellError(reconnectErr, conn, err) }
 	o.AsyncErrorCB = func(conn *nats.Conn, subscription *nats.Subscription, err error) {
-		if operation, subject := refusedSubject(err); operation == "Subscription" && strings.HasSuffix(subject, ".*") { // only that one has a wildcard
+		// Only nats.go's inbox subscription for replies ends in a wildcard.
+		if operation, subject := refusedSubject(err); operation == "Subscription" && strings.HasSuffix(subject, ".*") {
 			if link, _, _ := c.state(); link != nil {
 				link.deaf.Store(new(deniedError(operation, subject, err)))
 			}
@@ -100,7 +103,7 @@ func tellError(handler nats.ConnErrHandler, conn *nats.Conn, err error) {
 	}
 }
 
-// run keeps a connection until the transport is closed.
+// run connects, and connects again whenever nats.go gives up, until the transport is closed.
 func (c *client) run() {
 	var pause background.Backoff
 	for c.ctx.Err() == nil {
@@ -124,7 +127,8 @@ func (c *client) run() {
 	}
 }
 
-// up notes that there is a connection, after the subscriptions were made on it again.
+// up records a connect or reconnect, and wakes the callers that wait for it. nats.go calls it after it has restored the
+// subscriptions.
 func (c *client) up(conn *nats.Conn) {
 	c.limit.Store(conn.MaxPayload())
 	c.mu.Lock()
@@ -136,7 +140,7 @@ func (c *client) up(conn *nats.Conn) {
 	c.changedLocked()
 }
 
-// down notes that there is no connection, and why.
+// down records a disconnect or a failed connection attempt, and its cause.
 func (c *client) down(cause error) {
 	if cause == nil {
 		cause = errLost
@@ -145,7 +149,8 @@ func (c *client) down(cause error) {
 	defer c.mu.Unlock()
 	c.endLocked()
 	c.trouble = fmt.Errorf("natsbus: no connection to %s: %w", c.where, cause)
-	// Credentials that have ended are waited for: somebody renews them. Those that never were good are a mistake.
+	// Credentials that have never worked are a configuration error, so fail at once. Credentials that worked before
+	// have probably expired, so retry until they are renewed.
 	if !c.known && isRefusedLogin(cause) {
 		c.trouble = fmt.Errorf("%w: %w", broadcast.ErrRejected, c.trouble)
 	}
@@ -164,7 +169,8 @@ func (c *client) changedLocked() {
 	c.changed = make(chan struct{})
 }
 
-// isRefusedLogin reports whether the server does not accept the credentials. The client keeps the server's text only.
+// isRefusedLogin reports whether the server has rejected the credentials. It matches the error's text, because nats.go
+// keeps only the server's message.
 func isRefusedLogin(err error) bool {
 	text := strings.ToLower(err.Error())
 	return strings.Contains(text, "authorization violation") || strings.Contains(text, "authentication expired") ||
@@ -177,12 +183,14 @@ func (c *client) state() (*link, <-chan struct{}, error) {
 	return c.link, c.changed, c.trouble
 }
 
-// use returns the link to publish on. It waits for the first attempt to connect, and fails at once after one that has failed.
+// use returns the current connection, for publishing. It waits for the first connection attempt. After a failed attempt
+// or a disconnect, it fails at once until the connection is up.
 func (c *client) use(ctx context.Context) (*link, error) {
 	return c.await(ctx, func(error) bool { return true })
 }
 
-// await returns the link when there is one, or why there is none if that ends the wait.
+// await waits until the connection is up, and starts connecting on first use. It returns a connection error instead if
+// ends returns true for that error.
 func (c *client) await(ctx context.Context, ends func(trouble error) bool) (*link, error) {
 	if link, _, _ := c.state(); link != nil {
 		return link, nil
@@ -224,14 +232,22 @@ func (c *client) Close(ctx context.Context) error {
 	})
 }
 
-// confirm performs an operation ("Publish" or "Subscription") on a subject, and returns when the server has accepted or refused it.
+// confirm calls perform, flushes the connection, and returns the server's verdict on the operation ("Publish" or
+// "Subscription") on subject.
 //
-// The server sends a refusal before it answers the flush. The client keeps only the last error of the connection, which may be another
-// caller's. It also passes every error to its handler, later but in order, so confirm waits until the handler has seen the last one.
+// NATS acknowledges neither operation, but the server sends any error before it answers the flush. Checking
+// Conn.LastError is not enough, because all callers share it:
+//
+//  1. The server denies A's publish, and LastError holds A's error.
+//  2. The server denies B's publish, which overwrites LastError.
+//  3. A's flush returns, and A sees only B's error.
+//
+// nats.go also passes every error to the asynchronous error handler, later but in order. So if LastError has changed,
+// confirm reads the handler's errors until it finds its own error or the last one.
 func (l *link) confirm(ctx context.Context, operation, subject string, perform func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	var told []error // under the lock of refusals
+	var told []error // the errors that the asynchronous handler has received; guarded by refusals.mu
 	news, refusals := background.NewSignal(), &l.client.refusals
 	defer refusals.watch(func(string, string) bool { return true }, func(err error) { told = append(told, err); news.Give() })()
 	before, err := l.conn.LastError(), perform()
@@ -267,22 +283,25 @@ func (l *link) confirm(ctx context.Context, operation, subject string, perform f
 	return fmt.Errorf("natsbus: an error came while the server was being asked: %w", after)
 }
 
-// deafRetry is how long a link that gets no replies is kept.
+// deafRetry is how long a connection is kept if the server has denied its inbox subscription for replies.
 const deafRetry = time.Second
 
-// checkReplies returns an error if no reply can arrive. nats.go subscribes to replies once for each connection, so it then reconnects now and then.
+// checkReplies returns an error if the server has denied the inbox subscription, so that no reply can arrive. nats.go
+// makes that subscription only once for each connection. So checkReplies forces a reconnect after deafRetry, in case
+// the permission has been granted.
 func (l *link) checkReplies() error {
 	refusal := l.deaf.Load()
 	if refusal == nil {
 		return nil
 	}
 	if time.Since(l.since) > deafRetry {
-		l.reconnect.Do(func() { _ = l.conn.ForceReconnect() }) // it fails only if the connection is closed
+		l.reconnect.Do(func() { _ = l.conn.ForceReconnect() }) // fails only on a closed connection
 	}
 	return *refusal
 }
 
-// explain says why an answer did not come.
+// explain turns the error of a failed request into its cause: the transport was closed, ctx ended, or the connection
+// was lost. It returns other errors unchanged.
 func (l *link) explain(ctx context.Context, err error) error {
 	switch {
 	case l.client.ctx.Err() != nil:
@@ -295,10 +314,11 @@ func (l *link) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// violation is how a server refuses an operation for which the user has no permission.
+// violation matches the server's error for a denied publish or subscription, and captures the operation and the
+// subject.
 var violation = regexp.MustCompile(`Permissions Violation for (Publish|Subscription) to "([^"]+)"`)
 
-// refusedSubject returns the operation and the subject that the server has refused; both are empty for any other error.
+// refusedSubject returns the operation and the subject of a permissions violation. Both are empty for any other error.
 func refusedSubject(err error) (operation, subject string) {
 	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return "", ""
@@ -309,24 +329,27 @@ func refusedSubject(err error) (operation, subject string) {
 	return "", ""
 }
 
-// fullError is of a server that takes no more subscriptions, until others end.
+// fullError adds the remedy to the server's error "maximum subscriptions exceeded". The error is temporary, because
+// other subscriptions may end.
 func fullError(err error) error {
 	return fmt.Errorf("natsbus: %w: raise max_subscriptions of the server or the account: a node needs one for each topic", err)
 }
 
-// refusals passes on what the server refuses without being asked.
+// refusals dispatches the connection's asynchronous errors to the callers that watch for them: permissions violations,
+// the subscription limit, and slow consumers.
 type refusals struct {
 	mu      sync.Mutex
 	watched map[*refusal]struct{}
 }
 
-// refusal is what somebody looks out for. The subject may be empty, if the server does not name it. tell must not block.
+// refusal is one watcher of asynchronous errors. concerns selects the errors, and gets an empty subject if the server
+// names none. tell receives the selected errors, and must not block.
 type refusal struct {
 	concerns func(operation, subject string) bool
 	tell     func(error)
 }
 
-// watch looks out for refusals until forget is called.
+// watch calls tell with each asynchronous error that concerns selects, until forget is called.
 func (r *refusals) watch(concerns func(operation, subject string) bool, tell func(error)) (forget func()) {
 	w := &refusal{concerns: concerns, tell: tell}
 	r.mu.Lock()
@@ -339,7 +362,7 @@ func (r *refusals) watch(concerns func(operation, subject string) bool, tell fun
 	}
 }
 
-// deniedError is of a permission that the user lacks.
+// deniedError wraps a permissions violation in [broadcast.ErrRejected], and names the missing permission.
 func deniedError(operation, subject string, err error) error {
 	verb := map[string]string{"Publish": "publish", "Subscription": "subscribe"}[operation]
 	return fmt.Errorf("natsbus: %w: the user needs permission to %s on %q: %w", broadcast.ErrRejected, verb, subject, err)
@@ -351,9 +374,9 @@ func (r *refusals) tell(subscription *nats.Subscription, err error) {
 	switch {
 	case operation != "":
 		refusal = deniedError(operation, subject, err)
-	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded): // the server does not say which one
+	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded): // the server does not name the subject
 		operation, refusal = "Subscription", fullError(err)
-	case errors.Is(err, nats.ErrSlowConsumer) && subscription != nil: // nats.go drops messages
+	case errors.Is(err, nats.ErrSlowConsumer) && subscription != nil: // nats.go has dropped messages
 		operation, subject, refusal = "Delivery", subscription.Subject, fmt.Errorf("natsbus: %w", err)
 	default:
 		return

@@ -11,31 +11,34 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// core carries frames over core NATS, one subject a topic.
+// core implements [broadcast.Transport] on core NATS, with one subject for each topic.
 type core struct {
 	*client
 	prefix string
 }
 
 // New returns a transport on core NATS. It delivers at most once and in order. It has no replay, so a node that was
-// disconnected gets a gap. A frame takes one round trip to publish, and about as long again to arrive. For a fence, use
-// [NewJetStream].
+// disconnected gets a gap. A message takes one round trip to publish, and about as long again to arrive. Core NATS has
+// no fence, and can lose messages between servers without a report: see the package comment. [NewJetStream] has a fence
+// and replay.
 //
 // The transport connects on first use, so New succeeds while the servers are unavailable.
 //
-// A user with permissions needs publish and subscribe on "nearcache.bus.topic.>" (the prefix).
+// If the server restricts subjects, the user needs to publish and subscribe on "nearcache.bus.topic.>", for the default
+// prefix.
 func New(options Options) (broadcast.Transport, error) {
 	options, client, err := options.validate("Options")
 	if err != nil {
 		return nil, err
 	}
-	client.NoEcho = true // the bus gives its own messages to its own subscriptions
+	client.NoEcho = true // the bus itself delivers a node's messages to that node's subscriptions
 	return &core{client: newClient(client), prefix: options.Prefix + topicName}, nil
 }
 
 // Capabilities implements [broadcast.Transport].
 func (t *core) Capabilities() broadcast.Capabilities {
-	// No signals: the servers of a cluster lose what is on its way between them without a word. Sequence numbers find that.
+	// Signals is false, because a cluster can lose messages between its servers without reporting it. The bus's
+	// sequence numbers detect that loss.
 	return broadcast.Capabilities{System: "nats", Address: t.address, Ordered: true}
 }
 
@@ -57,19 +60,22 @@ func tooLarge(frame broadcast.Frame, setting string, limit int64) error {
 	return fmt.Errorf("natsbus: %w: %d bytes, and %s is %d", broadcast.ErrTooLarge, len(frame.Data), setting, limit)
 }
 
-// Listen implements [broadcast.Transport]. The topic is live when the server has taken the subscription. The other servers of a cluster learn
-// of it a moment later, and the bus finds what they did not pass on until then.
+// Listen implements [broadcast.Transport]. It returns when the connected server has accepted the subscription. The
+// other servers of a cluster learn of the subscription a moment later. The bus detects the messages that they did not
+// forward until then.
 func (t *core) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	return t.listen(ctx, t.prefix+encode(topic), receiver, subscribe)
 }
 
-// A refusal that names no subject comes within so long of the subscription, if it is of it.
+// The server's error "maximum subscriptions exceeded" names no subject. So a listener assumes that the error is its own
+// if the error arrives soon after it has subscribed.
 const (
-	refusalDelay = 200 * time.Millisecond // mostly
+	refusalDelay = 200 * time.Millisecond // the usual time within which the error arrives
 	refusalLimit = 10 * time.Second
 )
 
-// subscribe serves a listener.
+// subscribe subscribes to the listener's subject on one connection. It blocks until the subscription fails or the
+// listener is closed, and returns the cause.
 func subscribe(l *listener, link *link) error {
 	refused, began := make(chan error, 1), time.Now()
 	defer l.client.refusals.watch(func(operation, subject string) bool {
@@ -84,14 +90,16 @@ func subscribe(l *listener, link *link) error {
 	if err := link.confirm(l.Ctx, "Subscription", l.subject, func() error {
 		subscription, err := link.conn.Subscribe(l.subject, l.take)
 		if err == nil {
-			l.release = func() { _ = subscription.Unsubscribe() } // it fails if the connection is closed, and the subscription with it
+			// Unsubscribe fails only if the connection is closed, which has ended the subscription too.
+			l.release = func() { _ = subscription.Unsubscribe() }
 		}
 		return err
 	}); err != nil {
 		return err
 	}
 	if errors.Is(before, nats.ErrMaxSubscriptionsExceeded) {
-		// The same error again looks as if there was none. It is also told to the client's handler, a moment later.
+		// LastError already held this error, so confirm cannot see a second occurrence. nats.go also passes the error
+		// to the asynchronous error handler a moment later, so wait for that.
 		select {
 		case err := <-refused:
 			return err
@@ -106,12 +114,13 @@ func subscribe(l *listener, link *link) error {
 		return errLost
 	case <-l.Ctx.Done():
 		return broadcast.ErrClosed
-	case err := <-refused: // the permissions have changed, or messages were dropped
+	case err := <-refused: // the permission was revoked, or nats.go dropped messages (slow consumer)
 		return err
 	}
 }
 
-// take hands over one frame. What comes while a gap is open is covered by it.
+// take delivers one message to the receiver. It drops messages that arrive before Listen has succeeded, or while an
+// outage is reported (an open gap): the gap already says that messages are missing.
 func (l *listener) take(m *nats.Msg) {
 	if started, down := l.Status(); started && !down {
 		l.Frame(m.Data)

@@ -18,7 +18,8 @@ var (
 	errReplaced   = errors.New("natsbus: the stream was recreated")
 )
 
-// stamp identifies a stored message. The timestamp tells it from a message with the same number in a recreated stream.
+// stamp identifies a stored message. The timestamp distinguishes it from a message with the same sequence number in a
+// recreated stream.
 type stamp struct {
 	Seq  uint64    `json:"seq"`
 	Time time.Time `json:"time"`
@@ -26,7 +27,8 @@ type stamp struct {
 
 func (a stamp) is(b stamp) bool { return a.Seq != 0 && a.Seq == b.Seq && a.Time.Equal(b.Time) }
 
-// Fence implements [broadcast.Fencer]. It asks the stream's leader for the topic's last message, and waits until that has been read.
+// Fence implements [broadcast.Fencer]. It asks the stream's leader for the topic's last message, and waits until the
+// listener has read that message.
 func (t *stored) Fence(ctx context.Context, topic string) error {
 	found, ok := t.sessions.Load(t.subject(topic))
 	if !ok {
@@ -63,14 +65,16 @@ func (s *session) fence(ctx context.Context) error {
 		return err
 	}
 	return s.whileReading(func() {
-		if last.Time.After(r.time) { // the position has passed the message, but the consumer has not delivered it
+		// If the topic's last message is newer than the last delivery, the position has passed an undelivered message.
+		if last.Time.After(r.time) {
 			s.lose()
 		}
 		r.fenced = last
 	})
 }
 
-// whileReading runs do under the reader's lock. It fails if the session is over or a gap is open.
+// whileReading calls do under the reader's lock. It fails instead if the session has ended, or delivery is interrupted
+// (an open gap).
 func (s *session) whileReading(do func()) error {
 	s.reader.mu.Lock()
 	defer s.reader.mu.Unlock()
@@ -81,7 +85,7 @@ func (s *session) whileReading(do func()) error {
 	return nil
 }
 
-// reach waits until the position has passed a sequence number.
+// reach waits until the reader has read past the stream sequence number seq.
 func (s *session) reach(ctx context.Context, seq uint64) error {
 	for {
 		var reached bool
@@ -94,8 +98,9 @@ func (s *session) reach(ctx context.Context, seq uint64) error {
 	}
 }
 
-// checkStream finds out why the stream has no message of the topic from the position on. The topic may be idle, or the consumer's
-// replica may be ahead of the leader. Otherwise the stream is another one, or has removed unread messages.
+// checkStream is called when a fence finds no message of the topic at or after the reader's position. That is harmless
+// if the topic is idle, or the consumer's replica is ahead of the leader. checkStream detects the harmful causes: the
+// stream was recreated, or has removed unread messages.
 func (s *session) checkStream(ctx context.Context) error {
 	r := s.reader
 	info, err := r.transport.find(ctx, s.link, s.subject)
@@ -116,8 +121,9 @@ func (s *session) checkStream(ctx context.Context) error {
 	return errors.Join(err, replaced)
 }
 
-// lastMessage returns the last stored message of a subject, or the zero stamp if there is none. Only the stream's leader answers
-// this request. The client's own method prefers a direct get, which a lagging replica or mirror may answer.
+// lastMessage returns the last stored message of a subject, or the zero stamp if there is none. It sends STREAM.MSG.GET
+// itself, because only the stream's leader answers that request. nats.go's GetLastMsgForSubject prefers a direct get,
+// which a lagging replica or mirror may answer.
 func (t *stored) lastMessage(ctx context.Context, link *link, subject string) (stamp, error) {
 	api := t.apiPrefix + "STREAM.MSG.GET." + t.options.Stream
 	var answer struct {
@@ -125,7 +131,8 @@ func (t *stored) lastMessage(ctx context.Context, link *link, subject string) (s
 		Error   *jetstream.APIError `json:"error"`
 	}
 	err := t.ask(ctx, link, func(refused string) bool { return refused == api }, func(ctx context.Context, _ jetstream.JetStream) error {
-		reply, err := link.conn.RequestWithContext(ctx, api, fmt.Appendf(nil, `{"last_by_subj":%q}`, subject)) // subjects are plain ASCII
+		// %q gives valid JSON here, because subjects are printable ASCII.
+		reply, err := link.conn.RequestWithContext(ctx, api, fmt.Appendf(nil, `{"last_by_subj":%q}`, subject))
 		if err != nil {
 			return err
 		}

@@ -17,26 +17,38 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// stored carries frames over one stream, in which each topic has a subject.
+// stored implements [broadcast.Transport] on one JetStream stream, with one subject for each topic.
 type stored struct {
 	*client
 	options JetStreamOptions
 	copies  atomic.Bool        // the stream is a mirror, or has sources
-	maxSize plumbing.SizeLimit // the stream's max_msg_size
+	maxSize plumbing.SizeLimit // the stream's max_msg_size, cached after the stream has refused a message
 
-	sessions sync.Map // the current *session of each subject, for fences
+	sessions sync.Map // subject → its current *session, which Fence looks up
 }
 
 // NewJetStream returns a transport on a JetStream stream. It delivers at least once and in order, from the moment of
-// Subscribe. After a disconnect, a node continues from its last position. It gets [broadcast.Resumed] when it has
-// caught up, or [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new messages.
+// Subscribe. After a disconnect, a node continues from its last position. The node gets [broadcast.Resumed] when it has
+// caught up, or [broadcast.Trimmed] if the stream has removed unread messages. A restarted node gets only new messages.
 //
 // The transport connects on first use, so NewJetStream succeeds while the servers are unavailable.
 //
-// A user with permissions needs publish on "nearcache.bus.stream.>" (the prefix), "$JS.API.STREAM.INFO.nearcache-bus"
-// (the stream), "$JS.API.CONSUMER.*.nearcache-bus.>" and "$JS.FC.nearcache-bus.>", subscribe on "_INBOX.>", and
-// "$JS.API.STREAM.CREATE.nearcache-bus" unless the stream exists. A fence also needs publish on
-// "$JS.API.STREAM.MSG.GET.nearcache-bus".
+// The names below are those of the default prefix and stream. The stream must own the subjects
+// "nearcache.bus.stream.>", or copy them from another stream as a mirror or through sources. The transport rejects a
+// stream with no_ack, with a subject_transform of those subjects, or with work-queue retention.
+//
+// Avoid max_msgs_per_subject, which removes messages from the middle of the stream. The server does not say which
+// subject a removed message had. So the removal is a gap on every topic after a disconnect, and on empty topics at a
+// fence.
+//
+// If the server restricts subjects, the user needs to subscribe on "_INBOX.>", and to publish on:
+//
+//   - "nearcache.bus.stream.>"
+//   - "$JS.API.STREAM.INFO.nearcache-bus"
+//   - "$JS.API.CONSUMER.*.nearcache-bus.>"
+//   - "$JS.FC.nearcache-bus.>"
+//   - "$JS.API.STREAM.CREATE.nearcache-bus", unless the stream exists
+//   - "$JS.API.STREAM.MSG.GET.nearcache-bus", for fences
 func NewJetStream(options JetStreamOptions) (broadcast.Transport, error) {
 	options, client, err := options.validate()
 	if err != nil {
@@ -51,22 +63,25 @@ func NewJetStream(options JetStreamOptions) (broadcast.Transport, error) {
 
 // Capabilities implements [broadcast.Transport].
 func (t *stored) Capabilities() broadcast.Capabilities {
-	// No signals: a stream may drop what a connected node has not read yet. Sequence numbers find that.
+	// Signals is false, because a stream can remove a message that a connected node has not read, without reporting it.
+	// The bus's sequence numbers detect that loss.
 	return broadcast.Capabilities{System: "nats", Address: t.address, Ordered: true, Replay: true, Echo: true}
 }
 
 func (t *stored) subject(topic string) string { return t.options.Prefix + streamName + encode(topic) }
 
-// subjects are those of all topics.
+// subjects returns the wildcard subject that covers all topics.
 func (t *stored) subjects() string { return t.options.Prefix + streamName + ">" }
 
-// drop deletes a consumer without waiting for it. If that does not reach the server, it deletes the consumer some seconds later.
+// drop asks the server to delete a consumer, and does not wait for the reply. If the request is lost, the server
+// deletes the consumer after its inactive threshold.
 func (t *stored) drop(conn *nats.Conn, consumer string) {
 	_ = conn.PublishRequest(t.apiPrefix+"CONSUMER.DELETE."+t.options.Stream+"."+consumer, conn.NewInbox(), nil)
 }
 
-// ask runs requests. It breaks them off when the connection is lost, or when the server refuses what they need: no answer would come.
-// own recognizes the subjects that the requests publish on. Refusals of other subjects belong to other callers.
+// ask calls requests with a timeout. It cancels the call early when no reply can come: the connection is lost, or the
+// server denies a subscription or one of the call's subjects. own reports whether the call publishes on a subject, so
+// that ask can ignore other callers' permission errors.
 func (t *stored) ask(ctx context.Context, link *link, own func(subject string) bool, requests func(context.Context, jetstream.JetStream) error) error {
 	js, err := link.jetStream()
 	if err != nil {
@@ -84,7 +99,7 @@ func (t *stored) ask(ctx context.Context, link *link, own func(subject string) b
 	return t.explain(ctx, link, requests(ctx, js))
 }
 
-// explain says what went wrong, and what to do about it if trying again does not help.
+// explain adds the remedy to a JetStream error. It wraps the errors that a retry cannot fix in [broadcast.ErrRejected].
 func (t *stored) explain(ctx context.Context, link *link, err error) error {
 	if err == nil || errors.Is(err, broadcast.ErrTooLarge) || errors.Is(err, errFull) {
 		return err
@@ -107,7 +122,7 @@ func (t *stored) explain(ctx context.Context, link *link, err error) error {
 		remedy = fmt.Sprintf("JetStreamOptions.Replicas is %d: a single server keeps 1, and an account may have limits for other numbers only", t.options.Replicas)
 	case codeWorkQueue:
 		remedy = fmt.Sprintf("the stream %q gives each message to one reader: it needs the retention \"limits\"", t.options.Stream)
-	case codeTooManyConsumers: // until other nodes leave
+	case codeTooManyConsumers: // not permanent: consumers are freed when other nodes stop
 		return fmt.Errorf("natsbus: JetStream: %w: allow the account more consumers: each node needs one for each topic", err)
 	case codeOverlap:
 		remedy = fmt.Sprintf("another stream takes %q: name it in JetStreamOptions.Stream, or choose another Prefix", t.subjects())
@@ -124,10 +139,10 @@ func (t *stored) explain(ctx context.Context, link *link, err error) error {
 	return fmt.Errorf("natsbus: %w: JetStream: %w: %s", broadcast.ErrRejected, err, remedy)
 }
 
-// errFull passes as messages are dropped, of this stream or of others.
+// errFull is temporary: storage is freed when this stream or another stream of the account removes messages.
 var errFull = errors.New("natsbus: the account's storage is full: give it more, or have its streams keep less")
 
-// Codes of JetStream's errors that its client has no names for.
+// JetStream error codes for which nats.go has no constants.
 const (
 	codeNoResources      jetstream.ErrorCode = 10002
 	codeTooManyConsumers jetstream.ErrorCode = 10026
@@ -144,7 +159,7 @@ const (
 	codeWorkQueue        jetstream.ErrorCode = 10098
 )
 
-// code returns the code of an error of JetStream, or 0.
+// code returns the JetStream API error code in err, or 0 if there is none.
 func code(err error) jetstream.ErrorCode {
 	if answer, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return answer.ErrorCode
@@ -185,21 +200,25 @@ func (t *stored) Send(ctx context.Context, frame broadcast.Frame) error {
 			return tooLarge(frame, "the stream's max_msg_size", int64(info.Config.MaxMsgSize))
 		}
 	case err == nil && ack.Stream != t.options.Stream && !t.copies.Load():
-		_, err = t.find(ctx, link, subject) // another stream has taken the frame: ours must copy from there
+		// Another stream has stored the message. Check that the configured stream is a mirror or has sources.
+		_, err = t.find(ctx, link, subject)
 		t.copies.Store(err == nil)
 	}
 	return err
 }
 
-// maxSizeTTL is how long a max_msg_size is believed. Another refusal costs two round trips.
+// maxSizeTTL is how long a stream's max_msg_size is cached. An operator may raise the limit, and another refusal costs
+// two round trips.
 const maxSizeTTL = 5 * time.Second
 
 // FrameLimit implements [broadcast.Limiter].
 func (t *stored) FrameLimit(topic string) int {
-	return cmp.Or(t.maxSize.Bytes(), t.client.FrameLimit(topic)) // the stream only sees frames that the server takes
+	// A cached max_msg_size is the lower limit, because the stream has refused a message that passed max_payload.
+	return cmp.Or(t.maxSize.Bytes(), t.client.FrameLimit(topic))
 }
 
-// Listen implements [broadcast.Transport]. The topic is live as soon as the end of the stream is known: what is added after that will be read.
+// Listen implements [broadcast.Transport]. It looks up the stream's last sequence number, and delivers every message of
+// the topic that is stored after it.
 func (t *stored) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	r := &reader{transport: t}
 	return t.listen(ctx, t.subject(topic), receiver, r.serve)

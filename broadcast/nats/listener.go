@@ -9,21 +9,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// listener is one topic. A goroutine of its own keeps it subscribed, over one link after the other.
+// listener is the subscription to one topic. Its goroutine subscribes again after each reconnect or failure.
 type listener struct {
 	*listen.State
 	client  *client
 	subject string
-	release func() // ends what serve has begun; of the goroutine of run only
+	release func() // undoes the current subscription; only the goroutine of run uses it
 }
 
-// listen keeps a topic subscribed by serve, and returns when it is live. serve subscribes on a link, sets release, says that frames flow, and
-// returns when they no longer do.
+// listen starts a listener, and returns when its first subscription works. The listener calls serve again after each
+// failure. serve must subscribe on the given connection, set release, call Flowing, and block until delivery stops.
 func (c *client) listen(
 	ctx context.Context, subject string, receiver broadcast.Receiver, serve func(*listener, *link) error,
 ) (broadcast.Listener, error) {
 	l := &listener{State: listen.New(c.ctx, receiver), client: c, subject: subject}
-	c.users.Go(func() { l.run(serve) }) // if the transport is closed, Await says so
+	c.users.Go(func() { l.run(serve) }) // if the transport is closed, nothing starts and Await returns ErrClosed
 	if err := l.Await(ctx, func() error { _, _, trouble := c.state(); return trouble }); err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func (l *listener) run(serve func(*listener, *link) error) {
 		if err == nil {
 			err = serve(l, link)
 		}
-		flowed := l.CutOff(err) // before the release, which waits for an attempt to connect that is under way
+		flowed := l.CutOff(err) // report the outage first: release blocks during a connection attempt
 		if l.release != nil {
 			l.release()
 			l.release = nil

@@ -7,15 +7,17 @@ import (
 )
 
 const (
-	topicName  = "topic."  // behind the prefix: a topic of core NATS
-	streamName = "stream." // behind the prefix: a topic that JetStream stores
+	topicName  = "topic."  // follows Options.Prefix in the subjects of core NATS
+	streamName = "stream." // follows Options.Prefix in the subjects that JetStream stores
 )
 
-// encode maps a name of any bytes to one that is valid in a subject, one to one. Letters, digits and "-_:" are kept. So is a dot between two
-// of them, which makes a subject of several tokens. Any other byte becomes "%" and two digits, so that nothing is a wildcard or an empty token.
+// encode turns a bus topic, which may contain any bytes, into valid subject tokens. Different topics get different
+// results. Letters, digits and "-_:" stay as they are. So does a dot between two such characters, which separates
+// tokens. Any other byte becomes "%" and two hexadecimal digits, so that the subject has no wildcard and no empty
+// token.
 func encode(name string) string { return plumbing.Escape(name, '%', isKept) }
 
-// isKept reports whether a byte stands for itself.
+// isKept reports whether name[i] can appear in a subject without escaping.
 func isKept(name string, i int) bool {
 	if name[i] != '.' {
 		return isPlain(name[i])

@@ -15,23 +15,27 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Options say how to reach the servers. The zero value of every field means its default. One of URLs and Conn is required.
+// Options configure [New], and the connection of [NewJetStream]. Set either URLs or Conn. Any other zero field takes
+// its default.
 type Options struct {
-	// URLs are addresses of some of the cluster's servers, "nats://host:4222" or "tls://host:4222". The others are learned from them. A string
-	// may hold several, separated by commas.
+	// URLs are the addresses of some of the cluster's servers, "nats://host:4222" or "tls://host:4222". The client
+	// discovers the other servers. A string may hold several URLs, separated by commas.
 	URLs []string
 
-	// Conn is a connection that the service has already. The transport makes one of its own with the same servers, credentials, TLS and
-	// dialler, and leaves this one alone.
+	// Conn is an existing connection whose settings the transport copies: servers, credentials, TLS and dialer. The
+	// transport opens its own connection, and neither uses nor closes Conn.
 	Conn *nats.Conn
 
-	// Client holds further options of the client, such as nats.UserCredentials, nats.Nkey, nats.Token or nats.RootCAs. Its handlers are called
-	// too, and must not block. A connection that has silently died is noticed after up to three times nats.PingInterval, which is 2 s here.
+	// Client holds further options of nats.go, such as nats.UserCredentials, nats.Nkey, nats.Token or nats.RootCAs.
+	// Handlers that you set here are called, and must not block. A dead connection is noticed after up to three times
+	// nats.PingInterval, which defaults to 2 s here.
 	Client []nats.Option
 
-	// Prefix begins the subjects, so that several fleets can share an account. Words of letters, digits and "-_:", each with a dot behind it,
-	// up to 60 bytes. Default "nearcache.bus.". It must lead to the same subjects on all nodes: a node whose account imports them under
-	// another name has that name here.
+	// Prefix begins every subject, so that several fleets can share an account. It consists of tokens of letters,
+	// digits and "-_:", each followed by a dot, and has up to 60 bytes. Default "nearcache.bus.".
+	//
+	// The prefix must lead to the same subjects on all nodes. If a node's account imports the subjects under another
+	// prefix, set that prefix on that node.
 	Prefix string
 }
 
@@ -39,18 +43,21 @@ type Options struct {
 type JetStreamOptions struct {
 	Options
 
-	// Stream is the name of the stream that keeps the messages of all topics. Default: the prefix, with "-" for dots: "nearcache-bus". Must be the
-	// same on all nodes.
+	// Stream is the name of the stream that stores the messages of all topics. It must be the same on all nodes.
+	// Default: Prefix with "-" between its tokens, "nearcache-bus".
 	Stream string
 
-	// Existing says that somebody else makes the stream, with the subject "nearcache.bus.stream.>" (the prefix). While it is missing, publishing
-	// fails and subscribing waits. Without it the stream is made when it is first used.
+	// Existing stops the transport from creating the stream, for accounts where an operator creates it. The stream
+	// needs the subject Prefix + "stream.>", by default "nearcache.bus.stream.>". While the stream is missing,
+	// publishing fails and subscribing waits. Default false: the transport creates the stream on first use.
 	Existing bool
 
-	// Domain is the JetStream domain of the stream, for nodes that connect to a leaf node of another domain. Default: that of the server.
+	// Domain is the JetStream domain of the stream, for nodes that connect to a leaf node of another domain. Default:
+	// the domain of the connected server.
 	Domain string
 
-	// Replicas is the number of copies, if the transport creates the stream: 1, 3 or 5. Default 1. Use 3 in a cluster.
+	// Replicas is the stream's number of replicas, if the transport creates the stream: 1, 3 or 5. Default 1. Use 3 in
+	// a cluster.
 	Replicas int
 
 	// MaxAge and MaxBytes limit the stream, if the transport creates it. A node can fall that far behind without a
@@ -64,14 +71,15 @@ const (
 	maxPrefix     = 60
 
 	pingInterval   = 2 * time.Second
-	connectTimeout = 2 * time.Second // for a server to accept a connection; also how long Close may have to wait for an attempt
-	writeTimeout   = 5 * time.Second // for the network to take what was written
+	connectTimeout = 2 * time.Second // for one connection attempt; Close may also wait this long for an attempt
+	writeTimeout   = 5 * time.Second // for one write to the socket
 
-	// writeBuffer has room for a full frame and the question whether the server has it, so that both are one write to the network.
+	// writeBuffer holds a full message and the PING of the flush that follows it, so that both take one socket write.
 	writeBuffer = 128 << 10
 )
 
-// validate returns the options with their defaults filled in, and what the client is to be made with.
+// validate returns the options with their defaults filled in, and the options for nats.go. name is the struct's name in
+// errors.
 func (o Options) validate(name string) (Options, nats.Options, error) {
 	client := nats.GetDefaultOptions()
 	if o.Conn != nil {
@@ -91,7 +99,7 @@ func (o Options) validate(name string) (Options, nats.Options, error) {
 			if server = strings.TrimSpace(server); !strings.Contains(server, "://") {
 				server = "nats://" + server
 			}
-			// The error of the parser is left out, since it may hold the password.
+			// Omit the parser's error, because it may contain the password.
 			u, err := url.Parse(server)
 			if err != nil || u.Hostname() == "" || !slices.Contains([]string{"nats", "tls", "ws", "wss"}, u.Scheme) {
 				return o, client, fmt.Errorf(`natsbus: %s.URLs holds what is no URL of a server: it must be like "nats://user:password@host:4222"`, name)

@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	idleHeartbeat = time.Second      // between signs of life of a consumer that has nothing to deliver
-	silence       = 3 * time.Second  // without any the consumer is gone
-	lingering     = 10 * time.Second // the server deletes a consumer that nobody has listened to for so long
+	idleHeartbeat = time.Second      // the interval of a consumer's idle heartbeats
+	silence       = 3 * time.Second  // a consumer that sends nothing for this long counts as gone
+	lingering     = 10 * time.Second // the server deletes a consumer that has had no subscriber for this long
 )
 
 // Headers of a consumer's control messages.
 const (
 	headerStatus   = "Status"
-	headerConsumer = "Nats-Last-Consumer"    // how many messages it has sent
-	headerStream   = "Nats-Last-Stream"      // how far it has come in the stream
-	headerStalled  = "Nats-Consumer-Stalled" // where to say that they were taken, for it to go on
+	headerConsumer = "Nats-Last-Consumer"    // how many messages the consumer has sent
+	headerStream   = "Nats-Last-Stream"      // the last stream sequence number that the consumer has passed
+	headerStalled  = "Nats-Consumer-Stalled" // the subject for the flow control reply that a stalled consumer awaits
 )
 
 var (
@@ -36,44 +36,48 @@ var (
 	errSilent = errors.New("natsbus: the consumer has fallen silent")
 )
 
-// reader reads a topic from the position it holds. The server's consumers come and go: each session has one. A session begins by
-// reading the last message again, which proves that the stream still has the history that the position refers to.
+// reader holds a topic's position in the stream across reconnects. Each session creates a new ephemeral push consumer.
+// That consumer starts at the last message that was read, and the reader compares the two. A mismatch shows that the
+// stream has lost or replaced messages meanwhile.
 type reader struct {
 	transport *stored
 
-	mu   sync.Mutex // guards the fields below, and the state of the sessions
-	next uint64     // the position: all of the topic before this sequence number has been read; 0 before the first session
+	mu   sync.Mutex // guards the fields below, and the mutable fields of the sessions
+	next uint64     // the position: the topic is read below this stream sequence number; 0 at first
 	last uint64     // the sequence number of the message read last; 0 if there is none
-	time time.Time  // its timestamp, or else that of the stream's end when the position was found
-	made time.Time  // tells the stream from another one by the same name
-	lost bool       // something may be lost, and that has not been reported yet
+	time time.Time  // the last read message's timestamp; before any, that of the stream's last message
+	made time.Time  // the stream's creation time, which reveals a recreated stream
+	lost bool       // messages may be lost, and the receiver has not been told yet
 
-	fenced stamp // the topic's last message at the latest fence: it was read, precedes Listen, or was reported lost
+	// fenced is the topic's last message at the latest fence. A later fence that finds the same message need not wait:
+	// the message was read, is older than Listen, or was reported as lost.
+	fenced stamp
 }
 
-// session is one consumer.
+// session is the lifetime of one ephemeral JetStream consumer, which delivers one topic on one connection.
 type session struct {
 	*listener
 	reader *reader
 	link   *link
 	name   string
-	inbox  string        // where the consumer delivers
-	ready  chan struct{} // closed when it is known how much waits
+	inbox  string        // the consumer's deliver subject
+	ready  chan struct{} // closed when the consumer's setup has ended; deliveries wait until then
 	broken chan error
 
 	copied   bool              // the stream is a mirror, or has sources
-	progress background.Signal // wakes the running fence
+	progress background.Signal // wakes the Fence call that waits for the reader to advance
 
-	// Under the reader's lock.
+	// The reader's lock guards these fields.
 	over      bool
 	heard     bool
-	verify    bool   // the first message must be the one read last
-	delivered uint64 // messages of this consumer
-	waiting   uint64 // how many of those that were stored at the start are still to come
-	end       uint64 // the highest sequence number that one of them can have
+	verify    bool   // the first delivery must repeat the last message that the reader has read
+	delivered uint64 // how many messages this consumer has delivered
+	waiting   uint64 // how many messages that were pending at the consumer's creation have not arrived
+	end       uint64 // the highest stream sequence number that an initially pending message can have
 }
 
-// serve serves a listener.
+// serve runs one session: it creates a push consumer at the reader's position, and delivers the consumer's messages. It
+// blocks until the session fails or the listener is closed, and returns the cause.
 func (r *reader) serve(l *listener, link *link) error {
 	s := &session{listener: l, reader: r, link: link, name: "nearcache-" + rand.Text(), ready: make(chan struct{}), broken: make(chan error, 1)}
 	s.inbox, s.progress = link.conn.NewInbox(), background.NewSignal()
@@ -88,7 +92,8 @@ func (r *reader) serve(l *listener, link *link) error {
 		Name: s.name, DeliverSubject: s.inbox, FilterSubject: l.subject, DeliverPolicy: jetstream.DeliverByStartSequencePolicy,
 		OptStartSeq: s.place(info), AckPolicy: jetstream.AckNonePolicy, MaxDeliver: 1, FlowControl: true, IdleHeartbeat: idleHeartbeat,
 		InactiveThreshold: min(lingering, cmp.Or(info.Config.ConsumerLimits.InactiveThreshold, lingering)), MemoryStorage: true, Replicas: 1,
-		MaxAckPending: -1, // with 0 the stream's limit applies, which the server refuses for a consumer that acknowledges nothing
+		// With 0, the consumer would inherit the stream's limit, which the server refuses with AckNonePolicy.
+		MaxAckPending: -1,
 	}
 	err = r.transport.ask(l.Ctx, link, s.owns, func(ctx context.Context, js jetstream.JetStream) error {
 		subscription, err := link.conn.Subscribe(config.DeliverSubject, s.take)
@@ -96,7 +101,8 @@ func (r *reader) serve(l *listener, link *link) error {
 			return err
 		}
 		l.release = func() {
-			_ = subscription.Unsubscribe() // it fails if the connection is closed, and the subscription with it
+			// Unsubscribe fails only if the connection is closed, which has ended the subscription too.
+			_ = subscription.Unsubscribe()
 			r.transport.drop(link.conn, s.name)
 		}
 		consumer, err := js.CreatePushConsumer(ctx, r.transport.options.Stream, config)
@@ -123,12 +129,14 @@ func (r *reader) serve(l *listener, link *link) error {
 	return s.watch(link)
 }
 
-// owns reports whether a subject is one by which the session's consumer is created, delivers or is kept going.
+// owns reports whether a subject belongs to the session's consumer: its deliver subject, or an API or flow control
+// subject with its name.
 func (s *session) owns(subject string) bool {
 	return subject == s.inbox || strings.Contains(subject, s.name)
 }
 
-// place compares the stream with the position, and returns the sequence number at which the consumer starts.
+// place returns the stream sequence number at which a new consumer starts. It first checks the reader's position
+// against the stream's state, and records a loss if the stream no longer has all unread messages.
 func (s *session) place(info *jetstream.StreamInfo) uint64 {
 	r := s.reader
 	r.mu.Lock()
@@ -136,9 +144,9 @@ func (s *session) place(info *jetstream.StreamInfo) uint64 {
 	first, end, made := info.State.FirstSeq, info.State.LastSeq+1, r.made
 	r.made = info.Created
 	switch {
-	case r.next != 0 && !made.Equal(r.made): // all that is in the new stream is unread
+	case r.next != 0 && !made.Equal(r.made): // the stream was recreated, so all its messages are unread
 		r.next, r.last, r.time, r.lost = 1, 0, time.Time{}, true
-	case r.next == 0 || end < r.next: // this is the first session, or the stream has lost its end
+	case r.next == 0 || end < r.next: // the first session, or the stream was truncated below the position
 		r.next, r.last, r.time, r.lost = end, 0, info.State.LastTime, r.next != 0
 		return end
 	case first > r.next || hasHoles(info.State, r.next):
@@ -148,15 +156,17 @@ func (s *session) place(info *jetstream.StreamInfo) uint64 {
 	return max(r.last, 1)
 }
 
-// lose reports a loss. The caller holds the reader's lock, or no message has been taken yet.
+// lose tells the receiver that messages were lost. The caller must hold the reader's lock, unless deliveries have not
+// started.
 func (s *session) lose() {
 	s.reader.lost, s.verify = false, false
 	s.Flowing(broadcast.Trimmed)
 }
 
-// watch returns when the session is of no more use, and why.
+// watch blocks until the session fails or the listener is closed, and returns the cause.
 func (s *session) watch(link *link) error {
-	// Without permission to say that messages were taken, no more would come. Neither do any if the server took no subscription.
+	// Two asynchronous errors stop the deliveries, so they end the session. The server may deny the flow control
+	// replies. It may also refuse the subscription at its subscription limit, with an error that names no subject.
 	began := time.Now()
 	defer s.client.refusals.watch(func(_, subject string) bool {
 		return s.owns(subject) || subject == "" && time.Since(began) < refusalLimit
@@ -179,7 +189,7 @@ func (s *session) watch(link *link) error {
 	}
 }
 
-// fail ends the session. The first reason counts.
+// fail ends the session. If it is called several times, watch returns the first cause.
 func (s *session) fail(cause error) {
 	select {
 	case s.broken <- cause:
@@ -202,15 +212,16 @@ func (s *session) stop() {
 	s.progress.Give()
 }
 
-// take is called with what the consumer sends, one message at a time.
+// take handles the consumer's messages, including heartbeats and flow control requests. nats.go calls it with one
+// message at a time.
 func (s *session) take(m *nats.Msg) {
 	<-s.ready
 	control := len(m.Data) == 0 && m.Header.Get(headerStatus) != ""
 	if control {
-		// The server sends no more until it hears that what came before was taken.
+		// Answer flow control requests, because the server pauses the consumer until it gets the reply.
 		for _, reply := range []string{m.Reply, m.Header.Get(headerStalled)} {
 			if reply != "" {
-				_ = s.link.conn.Publish(reply, nil) // if that fails the connection is lost
+				_ = s.link.conn.Publish(reply, nil) // an error means a lost connection, which watch notices
 			}
 		}
 	}
@@ -233,7 +244,8 @@ func (s *session) take(m *nats.Msg) {
 	}
 }
 
-// deliver hands over one frame.
+// deliver passes one stored message to the receiver, unless it is a duplicate, and advances the position. It returns
+// errMissed if the consumer's sequence numbers show a skipped delivery.
 func (s *session) deliver(m *nats.Msg) error {
 	about, err := m.Metadata()
 	if err != nil {
@@ -244,13 +256,16 @@ func (s *session) deliver(m *nats.Msg) error {
 	}
 	s.delivered++
 	r, seq := s.reader, about.Sequence.Stream
-	// The stream has lost its end and grown again, or has dropped a message that was still to come.
+	// Messages were lost in two cases. If the first delivery is not the last message read, the stream was truncated and
+	// has grown again. If a newer message arrives while initially pending messages are outstanding, the stream has
+	// removed one of them.
 	if s.verify && (seq != r.last || !about.Timestamp.Equal(r.time)) || s.waiting > 0 && seq > s.end {
 		s.waiting, r.next = 0, min(r.next, seq)
 		s.lose()
 	}
 	s.verify = false
-	if seq >= r.next || about.Timestamp.After(r.time) { // otherwise it has been delivered, or is from before Listen
+	// Skip a message that was already delivered, or that is older than Listen.
+	if seq >= r.next || about.Timestamp.After(r.time) {
 		r.next, r.last, r.time = seq+1, seq, about.Timestamp
 		s.Frame(m.Data)
 	}
@@ -262,20 +277,22 @@ func (s *session) deliver(m *nats.Msg) error {
 	return nil
 }
 
-// heartbeat takes what the consumer says of its progress.
+// heartbeat handles a control message of the consumer. An idle heartbeat reveals missed deliveries, and advances the
+// position.
 func (s *session) heartbeat(m *nats.Msg) error {
 	delivered, err := strconv.ParseUint(m.Header.Get(headerConsumer), 10, 64)
 	if err != nil {
-		return nil // a request to say that messages were taken
+		return nil // a flow control request, which has no sequence numbers
 	}
 	if delivered != s.delivered {
 		return errMissed
 	}
-	// The consumer has also passed what other topics have in the stream.
+	// The consumer has skipped the messages of other topics, so move the position past them.
 	if passed, err := strconv.ParseUint(m.Header.Get(headerStream), 10, 64); err == nil {
 		s.reader.next = max(s.reader.next, passed+1)
 	}
-	if s.waiting > 0 && m.Header.Get(headerStalled) == "" { // it has nothing to send: the stream no longer had what was still to come
+	// The consumer is idle although initially pending messages have not arrived, so the stream has removed them.
+	if s.waiting > 0 && m.Header.Get(headerStalled) == "" {
 		s.waiting = 0
 		s.lose()
 	}

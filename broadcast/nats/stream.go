@@ -12,10 +12,12 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// maxHoles is how many deleted sequence numbers find asks the server to list.
+// maxHoles is the most deleted sequence numbers that find asks the server to list. With more, hasHoles assumes that
+// unread messages were deleted.
 const maxHoles = 10_000
 
-// find returns the state of the stream, and creates the stream if there is none. It refuses a stream that cannot carry the subject.
+// find returns the stream's configuration and state. It creates a missing stream, unless Existing is set. It fails if
+// the stream's configuration cannot store the subject.
 func (t *stored) find(ctx context.Context, link *link, subject string) (info *jetstream.StreamInfo, err error) {
 	err = t.ask(ctx, link, func(refused string) bool { return strings.Contains(refused, ".API.STREAM.") && refused[0] == '$' },
 		func(ctx context.Context, js jetstream.JetStream) error {
@@ -25,7 +27,8 @@ func (t *stored) find(ctx context.Context, link *link, subject string) (info *je
 					Name: t.options.Stream, Description: "messages of nearcache's bus", Subjects: []string{t.subjects()},
 					MaxAge: t.options.MaxAge, MaxBytes: t.options.MaxBytes, Replicas: t.options.Replicas, Discard: jetstream.DiscardOld,
 				})
-				if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another node was faster, and has other options
+				// Another node has just created the stream, with different options.
+				if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
 					stream, err = js.Stream(ctx, t.options.Stream)
 				}
 			}
@@ -43,7 +46,8 @@ func (t *stored) find(ctx context.Context, link *link, subject string) (info *je
 	return info, t.check(info.Config, subject)
 }
 
-// check refuses a stream in which the frames of the subject never arrive. A stream that copies from another may own no subject.
+// check returns an error, with its remedy, if the stream would not store and acknowledge the subject's messages. A
+// mirror, or a stream with sources, need not own the subject.
 func (t *stored) check(config jetstream.StreamConfig, subject string) error {
 	owns := slices.ContainsFunc(config.Subjects, func(pattern string) bool { return matches(pattern, subject) })
 	var remedy string
@@ -69,8 +73,8 @@ func matches(pattern, subject string) bool {
 	return slices.EqualFunc(want, got, func(w, g string) bool { return w == g || w == "*" })
 }
 
-// hasHoles reports whether messages from a sequence number on may have been removed from the middle of the stream, for example by
-// max_msgs_per_subject. The server does not say which subjects they had.
+// hasHoles reports whether a message at or after the sequence number from may have been deleted from the middle of the
+// stream, for example by max_msgs_per_subject. The server does not say which subjects the deleted messages had.
 func hasHoles(state jetstream.StreamState, from uint64) bool {
 	return from <= state.LastSeq && state.NumDeleted > len(state.Deleted) ||
 		slices.ContainsFunc(state.Deleted, func(seq uint64) bool { return seq >= from })
