@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	prefetch = 128                   // deliveries on their way to this node, unacknowledged
-	ackCount = prefetch / 4          // are acknowledged together …
-	ackDelay = 20 * time.Millisecond // … or after this time
+	prefetch = 128                   // the most unacknowledged deliveries that the broker sends to a consumer
+	ackCount = prefetch / 4          // how many deliveries are acknowledged in one batch
+	ackDelay = 20 * time.Millisecond // how long a smaller batch waits for its acknowledgement
 
-	markTimeout = 10 * time.Second // without any delivery, for what is known to be stored
+	markTimeout = 10 * time.Second // the wait for a marker message, or for a delivery from a nonempty queue
 
-	// markType is the type of the messages by which a node learns that everything before them in a stream or queue has been delivered.
+	// markType is the AMQP type of a marker message ("mark"). A node publishes a marker to a queue or stream that it
+	// consumes. When the marker arrives, all earlier messages have been delivered.
 	markType = "nearcache-mark"
 )
 
@@ -25,14 +26,15 @@ var (
 	errNoMark    = errors.New("rabbitmq: the broker does not deliver what it has stored")
 )
 
-// acknowledger tells the broker what has been delivered, several messages at once. What is not acknowledged when the connection
-// is lost comes again. The latest delivery is never acknowledged: it proves that a queue has dropped nothing.
+// acknowledger acknowledges deliveries in batches. It never acknowledges the latest delivery, so the broker redelivers
+// that message after a reconnect. A queue drops its oldest messages first, so the redelivery proves that the queue has
+// dropped nothing.
 type acknowledger struct {
 	channel *amqp.Channel
-	timer   *time.Timer // when to flush
-	count   int         // of deliveries since the last flush
-	tag     uint64      // of the latest
-	before  uint64      // of the one before it; marks in between are acknowledged singly
+	timer   *time.Timer // fires when the current batch is due
+	count   int         // deliveries since the last acknowledgement
+	tag     uint64      // the delivery tag of the latest delivery
+	before  uint64      // the previous delivery's tag; not tag-1 if a marker, acknowledged alone, came between
 }
 
 func newAcknowledger(channel *amqp.Channel) *acknowledger {
@@ -53,12 +55,13 @@ func (a *acknowledger) add(d amqp.Delivery) {
 
 func (a *acknowledger) flush() {
 	if a.count > 0 && a.before > 0 {
-		_ = a.channel.Ack(a.before, true) // an error means that the connection is lost, which the end of the deliveries tells
+		// An error means a lost connection, which the consumer notices when its deliveries end.
+		_ = a.channel.Ack(a.before, true)
 	}
 	a.count = 0
 }
 
-// lossOf says why a channel was closed.
+// lossOf returns errLost, with the broker's reason for closing the channel if there is one.
 func lossOf(closes <-chan *amqp.Error) error {
 	select {
 	case reason := <-closes:

@@ -20,23 +20,24 @@ import (
 )
 
 const (
-	dialTimeout  = 5 * time.Second // to connect to one broker, handshakes included …
-	maxLate      = 3               // … and twice as long after each attempt that was too slow, up to so many
-	closeTimeout = 2 * time.Second // for the farewell to the broker
+	dialTimeout  = 5 * time.Second // for the TCP dial to one broker, and again for the TLS and AMQP handshakes
+	maxLate      = 3               // how many times a timeout may double while the broker is slow
+	closeTimeout = 2 * time.Second // for closing an AMQP connection gracefully
 )
 
-// client is what a transport's connections have in common.
+// client holds the state that a transport's publishing and consuming connections share.
 type client struct {
 	options Options
 
-	// ctx ends when the transport is closed; abort closes every socket, with which all that still waits for the broker fails.
+	// ctx ends when Close is called. aborted ends when Close stops waiting for a graceful shutdown. That closes every
+	// socket, so that all calls that still wait for the broker fail.
 	ctx     context.Context
 	stop    context.CancelFunc
 	aborted context.Context
 	abort   context.CancelFunc
 
-	known atomic.Bool  // a broker has taken the credentials before
-	late  atomic.Int32 // how many handshakes in a row have taken too long
+	known atomic.Bool  // a broker has accepted the credentials at least once
+	late  atomic.Int32 // how many handshakes in a row have timed out
 
 	running plumbing.Group
 }
@@ -48,7 +49,7 @@ func newClient(options Options) *client {
 	return c
 }
 
-// Close implements [broadcast.Transport]. Connections get closeTimeout to end in good order, within ctx.
+// Close implements [broadcast.Transport]. Connections get closeTimeout to close gracefully, or less if ctx ends first.
 func (c *client) Close(ctx context.Context) error {
 	c.stop()
 	defer c.abort()
@@ -56,16 +57,17 @@ func (c *client) Close(ctx context.Context) error {
 	return plumbing.Within(ctx, "rabbitmq: connections are still closing", c.running.Close)
 }
 
-// connection is one connection to a broker.
+// connection is an AMQP connection together with its socket, so that it can be dropped without the broker's help.
 type connection struct {
 	*amqp.Connection
 	socket  net.Conn
 	dead    atomic.Bool
 	unabort func() bool
-	link    *link // what a publisher has on it
+	link    *link // the publisher's channel and state; nil on a consuming connection
 }
 
-// dial connects to the first broker that answers.
+// dial tries the configured brokers in turn, and returns the first connection. purpose appears in the connection's
+// name.
 func (c *client) dial(purpose string) (*connection, error) {
 	var failures []error
 	first := rand.IntN(len(c.options.URLs)) // spreads the nodes over the brokers
@@ -84,7 +86,7 @@ func (c *client) dial(purpose string) (*connection, error) {
 
 func (c *client) dialOne(url, purpose string) (*connection, error) {
 	config := c.options.Config
-	// The client writes into both, so each connection has its own.
+	// amqp091-go modifies Properties and TLSClientConfig, so each connection needs its own copies.
 	config.Properties = maps.Clone(config.Properties)
 	if config.Properties == nil {
 		config.Properties = amqp.NewConnectionProperties()
@@ -101,7 +103,8 @@ func (c *client) dialOne(url, purpose string) (*connection, error) {
 		dial = func(network, address string) (net.Conn, error) { return dialer.DialContext(c.ctx, network, address) }
 	}
 	conn := &connection{}
-	// A broker that has just started is slow when thousands of nodes come back at once. If all gave up and came again, none would ever get in.
+	// Double the handshake timeout after each timeout. A restarted broker is slow while thousands of nodes reconnect.
+	// If they all timed out and retried at a fixed interval, no handshake would ever finish.
 	patience := dialTimeout << min(c.late.Load(), maxLate)
 	var deadline time.Time
 	handshaking := func() bool { return true }
@@ -112,7 +115,7 @@ func (c *client) dialOne(url, purpose string) (*connection, error) {
 		}
 		conn.socket = socket
 		handshaking = context.AfterFunc(c.ctx, func() { _ = socket.Close() })
-		// The client lifts the deadline when the handshakes are over.
+		// amqp091-go clears this deadline after the TLS and AMQP handshakes.
 		deadline = time.Now().Add(patience)
 		return socket, socket.SetDeadline(deadline)
 	}
@@ -129,7 +132,7 @@ func (c *client) dialOne(url, purpose string) (*connection, error) {
 			}
 		}
 		if c.known.Load() {
-			return nil, err // credentials that were good have ended: somebody renews them
+			return nil, err // the credentials worked before, so they may have expired: retry until they are renewed
 		}
 		return nil, rejection(err)
 	}
@@ -139,7 +142,7 @@ func (c *client) dialOne(url, purpose string) (*connection, error) {
 	return conn, nil
 }
 
-// do runs f on a channel of its own, because a request that the broker refuses costs its channel.
+// do calls f with a temporary channel, because the broker closes the channel of a request that it refuses.
 func (c *connection) do(f func(*amqp.Channel) error) error {
 	channel, err := c.Channel()
 	if err != nil {
@@ -155,30 +158,31 @@ func (c *connection) kill() {
 	_ = c.socket.Close()
 }
 
-// close says goodbye to the broker, if it listens, and drops the connection.
+// close closes the AMQP connection gracefully, waiting at most closeTimeout for the broker, and then closes the socket.
 func (c *connection) close() {
 	c.dead.Store(true)
-	_ = c.CloseDeadline(time.Now().Add(closeTimeout)) // the only errors are that it is closed, or that the broker does not answer
+	// An error means that the connection is already closed or the broker is unresponsive. kill handles both.
+	_ = c.CloseDeadline(time.Now().Add(closeTimeout))
 	c.kill()
 	c.unabort()
 }
 
-// connector keeps one connection for several users, who ask for it whenever they need it.
+// connector shares one connection among several goroutines. It dials on demand, with backoff after a failure.
 type connector struct {
 	client  *client
 	purpose string
-	setup   func(*connection) error // makes a new connection ready, if set
+	setup   func(*connection) error // prepares each new connection; may be nil
 
 	mu        sync.Mutex
 	current   *connection
-	attempt   chan struct{} // closed when the attempt under way has ended; nil when there is none
-	trouble   error         // of the last attempt
-	failures  int           // in a row
-	notBefore time.Time     // of the next attempt
+	attempt   chan struct{} // closed when the running connection attempt ends; nil if none runs
+	trouble   error         // the error of the last connection attempt
+	failures  int           // consecutive failed attempts
+	notBefore time.Time     // the earliest time for the next attempt
 }
 
-// get returns the connection if it is up, and dials otherwise. After a failed attempt it fails at once until it is time for
-// another one.
+// get returns the connection if it is up, and dials otherwise. During the backoff after a failed attempt, it returns
+// that attempt's error at once.
 func (c *connector) get(ctx context.Context) (*connection, error) {
 	c.mu.Lock()
 	if c.current != nil && !c.current.dead.Load() && !c.current.IsClosed() {
@@ -212,7 +216,7 @@ func (c *connector) get(ctx context.Context) (*connection, error) {
 	return c.current, nil
 }
 
-// connect makes one attempt.
+// connect makes one connection attempt, stores the result, and closes attempt to wake the waiting callers.
 func (c *connector) connect(attempt chan struct{}) {
 	conn, err := c.client.dial(c.purpose)
 	if err == nil && c.setup != nil {
@@ -237,23 +241,24 @@ func (c *connector) connect(attempt chan struct{}) {
 	close(attempt)
 }
 
-// watch closes a connection when it is lost, which frees what belongs to it, or when the transport is closed.
+// watch waits until the connection is lost or the transport is closed, and then releases the connection's resources.
 func (c *connector) watch(conn *connection) {
 	lost := conn.NotifyClose(make(chan *amqp.Error, 1))
 	select {
-	case <-lost: //nolint:errcheck // why it was lost is told to those who use it
+	case <-lost: //nolint:errcheck // the users of the connection get the error from their own calls
 	case <-c.client.ctx.Done():
 	}
 	conn.close()
 }
 
-// limited is what the broker says when an operator's limit on connections, channels, queues or exchanges is reached. There is room again when others
-// leave, as in a deployment that starts the new nodes first.
+// limited matches the broker's error for a limit on connections, channels, queues or exchanges. That error is
+// temporary. For example, a rolling deployment starts new nodes first, and frees capacity when the old nodes stop.
 var limited = regexp.MustCompile(`limit.* reached|reached .*limit`)
 
-// rejection marks errors that do not go away by trying again.
+// rejection wraps a permanent AMQP error in [broadcast.ErrRejected], so that the bus does not retry. It returns other
+// errors unchanged.
 func rejection(err error) error {
-	// Only what the broker says counts: the client guesses that credentials are wrong whenever a handshake breaks off.
+	// Trust only errors that the broker has sent. amqp091-go reports wrong credentials for any interrupted handshake.
 	if answer, ok := errors.AsType[*amqp.Error](err); ok && answer.Server && !limited.MatchString(answer.Reason) {
 		switch answer.Code {
 		case amqp.AccessRefused, amqp.NotAllowed, amqp.PreconditionFailed, amqp.NotImplemented, amqp.InvalidPath:

@@ -17,57 +17,77 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// fanout carries frames over one fanout exchange a topic and one durable queue a node. The queue is bound to the exchanges of the
-// topics that the node listens on. It outlives a lost connection, and is deleted when the transport is closed.
+// fanout implements [broadcast.Transport] with one fanout exchange for each topic and one durable queue for each node.
+// The queue is bound to the exchanges of the node's topics. It survives a lost connection, and Close deletes it.
 type fanout struct {
 	*client
 	options   FanoutOptions
 	publisher *publisher
-	changed   background.Signal     // tells the session that there is something to bind, unbind or check
-	inbox     atomic.Pointer[inbox] // of the current queue
+	changed   background.Signal     // wakes the consuming goroutine to add, remove or check bindings
+	inbox     atomic.Pointer[inbox] // the exchange that routes marker messages to the current queue
 	eviction  eviction
 
 	mu        sync.RWMutex
-	listeners map[string]*fanoutListener // by exchange
-	trouble   error                      // why there is no session
+	listeners map[string]*fanoutListener // keyed by the name of the topic's exchange
+	trouble   error                      // the error that ended the latest consuming connection
 	start     sync.Once
 
-	// Of the goroutine of run only.
-	queue  string          // its name; empty if the node has none
-	quorum bool            // it is a quorum queue
-	bound  map[string]bool // exchanges that it is known to be bound to
-	// last is the ID of the latest delivery, which stays unacknowledged at the head of the queue. A queue drops its oldest messages
-	// first, so nothing is lost if the next session gets it again. Until then missing holds the ID.
+	// Only the goroutine of run uses these fields.
+	queue  string          // the name of the node's queue; empty if the node has none
+	quorum bool            // the node's queue is a quorum queue
+	bound  map[string]bool // the exchanges to which the queue is known to be bound
+	// last is the message ID of the latest delivery, which stays unacknowledged at the head of the queue. After a
+	// reconnect, missing holds that ID until the broker redelivers the message. A queue drops its oldest messages
+	// first, so the redelivery proves that nothing was lost.
 	last, missing string
-	abandoned     []string // earlier queues that may still exist
+	abandoned     []string // this node's earlier queues, which may still exist and are to be deleted
 }
 
-// fanoutListener is one topic.
+// fanoutListener is the subscription to one topic. It also detects a deleted binding, by checking that this node's own
+// messages come back.
 type fanoutListener struct {
 	*listen.State
 	transport *fanout
 	exchange  string
-	fence     atomic.Pointer[fence] // the running one
+	fence     atomic.Pointer[fence] // the running Fence call, or nil
 
 	mu      sync.Mutex
 	sent    uint64    // the number of this node's last message on the topic that the broker has confirmed
-	echoed  uint64    // the last number that need not come back any more: it did, or was sent before the topic was bound
-	check   bool      // sent is to be compared with echoed
-	due     time.Time // when the next check may be
-	awaited uint64    // a number that was sent, and is not in the queue any more: it has been delivered, or never got there
-	asked   time.Time // since when it is awaited
-	lost    bool      // a check has failed
+	echoed  uint64    // own messages up to this number have come back, or were sent before the binding
+	check   bool      // a check is due that the last confirmed message has come back
+	due     time.Time // the earliest time for the next check of the binding
+	awaited uint64    // an own message that is not in the queue, so it is in transit or was never routed
+	asked   time.Time // when awaited was set
+	lost    bool      // an own message has not come back, so the topic must be bound again
 }
 
 // NewFanout returns a transport on fanout exchanges, with one queue for each node. It delivers at least once and in
 // order, from the moment of Subscribe. After a disconnect or a restart of the broker, a node continues where it
-// stopped. It gets [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the broker has deleted its
-// queue. A restarted node gets only new messages.
+// stopped. The node gets [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the broker has deleted
+// its queue. A restarted node gets only new messages.
 //
 // The transport connects on first use, so NewFanout succeeds while the broker is unavailable.
 //
-// A user of the broker needs configure, write and read permission on "nearcache\.bus\..*" (the prefix). That includes
-// fences.
+// The broker's user needs configure, write and read permission on "nearcache\.bus\..*", for the default prefix. That
+// also covers fences.
+//
+// # Clusters
+//
+// In a cluster, use RabbitMQ 4 with the default quorum queues, so that one broker of three may stop.
+// [FanoutOptions.ClassicQueues] is cheaper, but only for a single broker: while the broker of a classic queue is down,
+// RabbitMQ 4 refuses every message of that queue's topics. On RabbitMQ 3 all queues are classic, and a node loses
+// messages while the broker of its queue is down.
+//
+// If one broker of three freezes, writes fail for about 15 s. A node that was connected to that broker may receive
+// nothing until the cluster's net_ticktime (60 s) has passed.
+//
+// # Full queues
+//
+// Under a policy with "overflow: reject-publish", a full quorum queue refuses every message of its topics. A publisher
+// then deletes that queue and publishes the message again. If the queue's node is alive, it gets [broadcast.Trimmed].
+//
+// Writes wait while the publisher finds the full queues, which takes about 500 round trips for the pods of one
+// deployment. While a broker is down, the deletions delay writes for some seconds more.
 func NewFanout(options FanoutOptions) (broadcast.Transport, error) {
 	options, err := options.validate()
 	if err != nil {
@@ -87,8 +107,8 @@ func (t *fanout) newQueueName() string {
 
 // Capabilities implements [broadcast.Transport].
 func (t *fanout) Capabilities() broadcast.Capabilities {
-	// No signals: a queue may overflow, or fall under a policy of the broker, or under the loss of a cluster's node, without
-	// a word. Sequence numbers find that.
+	// Signals is false, because a queue can lose messages without a report: by overflow, by a broker policy, or when a
+	// broker of the cluster fails. The bus's sequence numbers detect that loss.
 	return broadcast.Capabilities{System: "rabbitmq", Address: t.options.address(), Ordered: true, Replay: true, Echo: true, MaxFrame: maxFrame}
 }
 
@@ -102,7 +122,8 @@ func (t *fanout) declare(conn *connection, topic string) error {
 	})
 }
 
-// unrouted frames are a loss only if this node itself listens: then its queue should have had them.
+// unrouted handles a message that the broker has routed to no queue. That is normal for a topic without subscribers. If
+// this node subscribes to the topic, its binding must be gone.
 func (t *fanout) unrouted(topic string, number uint64) error {
 	if l := t.listener(t.exchange(topic)); l != nil {
 		l.missed(number)
@@ -116,8 +137,8 @@ func (t *fanout) listener(exchange string) *fanoutListener {
 	return t.listeners[exchange]
 }
 
-// Send implements [broadcast.Transport]. A refusal by another node's queue is no failure of the broker, so Send evicts
-// that queue and repeats the frame once.
+// Send implements [broadcast.Transport]. If the broker nacks the message, one node's queue may be full. Send then
+// deletes the rejecting queues, and publishes the message once more.
 func (t *fanout) Send(ctx context.Context, frame broadcast.Frame) error {
 	number, err := t.publisher.send(ctx, frame)
 	if errors.Is(err, errNoAck) && t.awaitEviction(ctx) == nil {
@@ -135,7 +156,7 @@ func (t *fanout) Send(ctx context.Context, frame broadcast.Frame) error {
 // FrameLimit implements [broadcast.Limiter].
 func (t *fanout) FrameLimit(string) int { return t.publisher.limit.Bytes() }
 
-// Listen implements [broadcast.Transport]. The topic is live when the queue is bound to its exchange.
+// Listen implements [broadcast.Transport]. It returns when the node's queue is bound to the topic's exchange.
 func (t *fanout) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	l := &fanoutListener{State: listen.New(t.ctx, receiver), transport: t, exchange: t.exchange(topic)}
 	t.mu.Lock()
@@ -151,7 +172,7 @@ func (t *fanout) Listen(ctx context.Context, topic string, receiver broadcast.Re
 	return l, nil
 }
 
-// Close implements [broadcast.Listener]. What is in the queue for the topic is dropped as it comes.
+// Close implements [broadcast.Listener]. Messages of the topic that are still in the queue are discarded on delivery.
 func (l *fanoutListener) Close(ctx context.Context) error {
 	t := l.transport
 	t.mu.Lock()
@@ -163,14 +184,14 @@ func (l *fanoutListener) Close(ctx context.Context) error {
 	return l.State.Close(ctx)
 }
 
-// all returns the listeners.
+// all returns a snapshot of the listeners.
 func (t *fanout) all() []*fanoutListener {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return slices.Collect(maps.Values(t.listeners))
 }
 
-// run keeps a session up until the transport is closed.
+// run consumes the node's queue, and reconnects with backoff, until the transport is closed.
 func (t *fanout) run() {
 	var pause background.Backoff
 	for t.ctx.Err() == nil {
@@ -185,10 +206,12 @@ func (t *fanout) run() {
 	}
 }
 
-// The broker tells nobody that a binding is gone: somebody has deleted the exchange, say. But this node's own messages
-// come back to it as everybody's do, and each topic has some, be it heartbeats. So now and then one is waited for.
+// The methods below detect a deleted binding. The broker does not report one, for example when an operator deletes the
+// exchange. But a node receives its own messages through the same binding, and it sends at least heartbeats on each
+// topic. So the listener periodically checks that a confirmed message of its own has come back.
 
-// sentOwn notes that a message of this node was confirmed. It is in the queue then, if the queue is bound.
+// sentOwn records that the broker has confirmed a message of this node. At most once per checkPeriod, it schedules a
+// check that the message comes back, which proves that the binding exists.
 func (l *fanoutListener) sentOwn(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -200,14 +223,15 @@ func (l *fanoutListener) sentOwn(number uint64) {
 	}
 }
 
-// cameBack notes that a message of this node has come back.
+// cameBack records that this node has received its own message with this number, so the binding existed then.
 func (l *fanoutListener) cameBack(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.echoed = max(l.echoed, number)
 }
 
-// overdue returns the number of a message that has been confirmed and has not come back, if it is time to check that.
+// overdue returns the number of this node's last confirmed message. ok is true if a check of the binding is due, and
+// that message has not come back.
 func (l *fanoutListener) overdue() (number uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,14 +240,16 @@ func (l *fanoutListener) overdue() (number uint64, ok bool) {
 	return l.sent, ok
 }
 
-// await notes a number that comes back now, or never.
+// await starts the timeout for an own message that has not come back although the queue is empty. Either the message is
+// in transit, or the binding is gone.
 func (l *fanoutListener) await(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.awaited, l.asked = number, time.Now()
 }
 
-// verify is called now and then: what is awaited has had its time.
+// verify marks the binding as lost if the own message passed to await has not come back within echoTimeout. The session
+// calls it periodically.
 func (l *fanoutListener) verify() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -234,7 +260,8 @@ func (l *fanoutListener) verify() {
 	l.awaited = 0
 }
 
-// missed is called when the broker has put a message of this node into no queue.
+// missed marks the binding as lost after the broker has returned a message of this node as unroutable. It ignores a
+// message from before the binding.
 func (l *fanoutListener) missed(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -248,7 +275,7 @@ func (l *fanoutListener) judgeLocked(number uint64) {
 	}
 }
 
-// takeLost reports, once, whether the topic must be bound anew.
+// takeLost reports whether the topic's binding was found to be lost, and clears that flag.
 func (l *fanoutListener) takeLost() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

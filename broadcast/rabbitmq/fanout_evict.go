@@ -13,19 +13,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// The broker refuses a message if one bound queue does. A quorum queue does that when it is full and a policy has
-// replaced its drop-head with reject-publish, or when it has lost its processes. Ignoring the refusal would break
-// fences, which rely on an accepted frame being in every bound queue. So the publisher evicts that queue: it deletes
-// it. If the queue's node is alive, it makes a new one and reports [broadcast.Trimmed], as after any deletion.
+// This file deletes ("evicts") a node's queue that blocks all publishers.
 //
-// A refusal names no queue, AMQP cannot list queues, and the node may have died before the publisher started. So each
-// quorum queue is bound to the roster, a headers exchange, under all suffixes of its name. A probe is a mark that goes
-// to the queues with given suffixes. The probes that are refused spell the name: see fanout_search.go.
+// The broker nacks a message if any bound queue rejects it. A quorum queue rejects messages when it is full and a
+// policy has replaced drop-head with reject-publish, or when it has lost its Erlang processes. A publisher cannot
+// ignore the nack, because fences rely on an accepted message being in every bound queue. So the publisher deletes that
+// queue. If the queue's node is alive, it declares a new queue and reports [broadcast.Trimmed], as after any deletion.
+//
+// The publisher must first find the queue's name. A nack names no queue, AMQP cannot list queues, and the queue's node
+// may have died before the publisher started. So each quorum queue is bound to a headers exchange, the roster, under
+// every suffix of its name. A probe is a marker message that the roster routes to the queues with given suffixes. The
+// nacked probes reveal the name, one character at a time: see fanout_search.go.
 
-// nameStart precedes a name in the roster. No name contains it.
+// nameStart is prepended to a queue's name in the roster exchange, so that a search knows when it has found the whole
+// name. No queue name contains it.
 const nameStart = "/"
 
-// A probe is the route of a mark to the queues whose names have certain suffixes.
+// A probe routes a marker message through the roster exchange, to the queues whose names end in one of the suffixes. A
+// nack shows that one of those queues rejects messages.
 type probe struct {
 	roster   string
 	suffixes amqp.Table
@@ -41,8 +46,8 @@ func (t *fanout) declareRoster(channel *amqp.Channel) error {
 	return channel.ExchangeDeclare(t.roster(), amqp.ExchangeHeaders, true, false, false, false, nil)
 }
 
-// suffixHeaders returns a header for each suffix. The asterisk keeps a name from beginning with "x-", which the
-// exchange would ignore.
+// suffixHeaders returns one AMQP header for each suffix. The leading asterisk keeps a header's name from beginning with
+// "x-", because a headers exchange ignores such headers.
 func suffixHeaders(suffixes []string) amqp.Table {
 	headers := make(amqp.Table, len(suffixes))
 	for _, suffix := range suffixes {
@@ -51,7 +56,8 @@ func suffixHeaders(suffixes []string) amqp.Table {
 	return headers
 }
 
-// enroll binds the node's queue to the roster. That must precede its bindings to topics.
+// enroll binds the node's queue to the roster exchange, under every suffix of the queue's name. It must run before the
+// queue is bound to a topic, or the queue could nack messages while publishers cannot find it.
 func (s *session) enroll() error {
 	name := s.rosterName(s.queue)
 	suffixes := make([]string, len(name))
@@ -68,13 +74,14 @@ func (s *session) enroll() error {
 	})
 }
 
-// eviction lets all refused publishers of a node share one search.
+// eviction lets all Send calls of a node that get a nack share one search for the rejecting queues.
 type eviction struct {
 	mu   sync.Mutex
-	done chan struct{} // of the running search, or nil
+	done chan struct{} // closed when the running search ends; nil if none runs
 }
 
-// awaitEviction returns when the queues that refuse messages are deleted, or cannot be. That goes on after ctx ends.
+// awaitEviction starts or joins the search that deletes the queues that nack messages, and waits until it has succeeded
+// or failed. If ctx ends first, the search continues in the background.
 func (t *fanout) awaitEviction(ctx context.Context) error {
 	e := &t.eviction
 	e.mu.Lock()
@@ -97,7 +104,8 @@ func (t *fanout) awaitEviction(ctx context.Context) error {
 	return background.Wait(ctx, done)
 }
 
-// evictAll deletes the queues that refuse messages. It stops at a failed probe: the next refusal starts it again.
+// evictAll finds and deletes the queues that nack messages. It stops if a probe fails with any other error; the next
+// nack starts a new search.
 func (t *fanout) evictAll() {
 	if t.administer(t.declareRoster) != nil {
 		return
@@ -119,7 +127,9 @@ func (t *fanout) evictAll() {
 	}.run(t.rosterName(t.newQueueName()))
 }
 
-// sendProbe uses the channel of the frames, because each channel has its own view of which queues are full.
+// sendProbe publishes a probe message to the queues whose names have one of the suffixes, and returns errNoAck if it is
+// nacked. It uses the same channel as ordinary messages, because each channel has its own view of which queues are
+// full.
 func (t *fanout) sendProbe(ctx context.Context, suffixes []string) error {
 	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
@@ -136,7 +146,7 @@ func (t *fanout) deleteQueue(name string) error {
 	})
 }
 
-// administer runs f on a channel of the publishing connection.
+// administer calls f with a temporary channel on the publishing connection.
 func (t *fanout) administer(f func(*amqp.Channel) error) error {
 	conn, err := t.publisher.connector.get(t.ctx)
 	if err != nil {

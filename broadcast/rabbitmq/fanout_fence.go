@@ -16,14 +16,14 @@ var (
 	errNotReading = errors.New("rabbitmq: no fence while the topic is not being read: the connection is down, or the node is catching up")
 	errUnbound    = errors.New("rabbitmq: a message of this node has not come back: its binding was deleted, or its queue has dropped messages")
 	errNoQueue    = errors.New("rabbitmq: the queue of the node is missing")
-	errArrived    = errors.New("rabbitmq: the mark has arrived") // ends a fence that has succeeded
+	errArrived    = errors.New("rabbitmq: the mark has arrived") // the cancellation cause that signals success
 )
 
-// inbox is an exchange that leads only to this node's queue. It has the queue's name, so it needs no further permission, unlike the
-// default exchange. The broker deletes it with the queue.
+// inbox is an exchange that routes only to this node's queue, for marker messages. It has the queue's name, so it needs
+// no further permission, unlike the default exchange. The broker auto-deletes it with the queue.
 type inbox struct{ name string }
 
-// declare creates the exchange and binds the queue to it.
+// declare creates the exchange for this node's marker messages, and binds the node's queue to it.
 func (i *inbox) declare(conn *connection) error {
 	const durable, autoDelete, internal, noWait = true, true, false, false
 	err := conn.do(func(channel *amqp.Channel) error {
@@ -33,7 +33,7 @@ func (i *inbox) declare(conn *connection) error {
 		return channel.QueueBind(i.name, "", i.name, noWait, nil)
 	})
 	if err != nil {
-		const ifUnused = true // the broker never deletes an exchange that had no binding
+		const ifUnused = true // auto-delete never removes an exchange that has had no binding
 		_ = conn.do(func(channel *amqp.Channel) error { return channel.ExchangeDelete(i.name, ifUnused, noWait) })
 	}
 	return err
@@ -41,19 +41,21 @@ func (i *inbox) declare(conn *connection) error {
 
 // fence is a running call of Fence.
 type fence struct {
-	mark string // the ID of its mark
-	sent uint64 // this node's last message on the topic that was confirmed before the mark
+	mark string // the message ID of the call's marker message
+	sent uint64 // the number of this node's last confirmed message on the topic, before the marker
 	end  context.CancelCauseFunc
 }
 
-// Fence implements [broadcast.Fencer]. It sends a mark to this node's queue and waits for it. The broker confirms a frame when it is in
-// every bound queue, so each frame that was confirmed before the call is ahead of the mark.
+// Fence implements [broadcast.Fencer]. It publishes a marker message to this node's queue, and waits for its delivery.
+// The broker confirms a message only when it is in every bound queue. So each message that was confirmed before the
+// call is ahead of the marker.
 func (t *fanout) Fence(ctx context.Context, topic string) error {
 	l := t.listener(t.exchange(topic))
 	if l == nil {
 		return broadcast.ErrClosed
 	}
-	ctx, stop := background.WithTimeoutCause(ctx, markTimeout, errNoMark) // a purge may remove the mark
+	// Limit the wait, because a purge of the queue may remove the marker.
+	ctx, stop := background.WithTimeoutCause(ctx, markTimeout, errNoMark)
 	defer stop()
 	ctx, end := background.WithCancelCause(ctx)
 	defer end(nil)
@@ -80,7 +82,8 @@ func (t *fanout) Fence(ctx context.Context, topic string) error {
 	return nil
 }
 
-// takeMark ends the fence that has sent a mark. It ignores the mark of a fence that has given up.
+// takeMark completes the Fence call whose marker message has arrived. It ignores the marker of a call that has already
+// returned.
 func (l *fanoutListener) takeMark(id string) {
 	f := l.fence.Load()
 	if f == nil || f.mark != id {
@@ -89,7 +92,9 @@ func (l *fanoutListener) takeMark(id string) {
 	_, down := l.Status()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.judgeLocked(f.sent) // the mark does not pass the topic's binding, but this node's own messages do
+	// The marker bypasses the topic's exchange, so it does not prove that the binding exists. Check that this node's
+	// own earlier messages on the topic have come back.
+	l.judgeLocked(f.sent)
 	switch {
 	case down:
 		f.end(errNotReading)
@@ -100,7 +105,7 @@ func (l *fanoutListener) takeMark(id string) {
 	}
 }
 
-// cutOff notes that frames do not flow, which fails a running fence.
+// cutOff tells the receiver that delivery is interrupted (an open gap), and fails a running Fence call.
 func (l *fanoutListener) cutOff(cause error) {
 	l.CutOff(cause)
 	if f := l.fence.Load(); f != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A classic queue lives on one broker. While that broker is down, RabbitMQ 4 keeps the queue bound, and refuses every
-// message of its exchanges. A quorum queue goes on while most of its brokers run. AMQP does not tell a client whether
-// there is a cluster, so the version decides.
+// A node needs a quorum queue in a RabbitMQ 4 cluster. A classic queue lives on one broker. While that broker is down,
+// RabbitMQ 4 keeps the queue bound, and nacks every message to its exchanges. A quorum queue works while a majority of
+// its replicas run. AMQP does not tell a client whether there is a cluster, so the broker's version decides.
 
 // needsQuorum reports whether the queue of a node must be a quorum queue on this broker.
 func (c *connection) needsQuorum() bool {
@@ -22,16 +22,19 @@ func (c *connection) needsQuorum() bool {
 	return c.Properties["product"] == "RabbitMQ" && major >= 4
 }
 
-// endMarkPeriod is the pause between the copies of an end mark. A queue may drop one.
+// endMarkPeriod is the interval at which an endMark's marker message is published again, because a full queue may drop
+// it.
 const endMarkPeriod = time.Second
 
-// An endMark finds the end of a backlog whose length is unknown.
+// An endMark is a marker message that a node publishes to its own queue after a reconnect, if the queue's length is
+// unknown. When the marker arrives, the node has caught up.
 type endMark struct {
 	id   string
 	stop context.CancelFunc
 }
 
-// sendEndMark sends a mark to the node's queue again and again, until it is stopped.
+// sendEndMark publishes a marker message to the node's own queue every endMarkPeriod, until the result's stop is
+// called.
 func (t *fanout) sendEndMark() *endMark {
 	ctx, stop := context.WithCancel(t.ctx)
 	mark, inbox := &endMark{id: rand.Text(), stop: stop}, t.inbox.Load()

@@ -6,20 +6,23 @@ import (
 	"sync"
 )
 
-// nameAlphabet has the characters of a queue's name. A search that meets no refusal ends at the last one.
+// nameAlphabet has every character that can occur in a queue's name in the roster. nameStart must be last: bisect picks
+// the last character if no probe is nacked, and nameStart then ends the search.
 const nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyz-_.:%~" + nameStart
 
-// A search evicts the queues that refuse messages. It spells their names in the roster from their random ends.
+// A search finds and deletes the queues that make the broker nack messages. It discovers each name one character at a
+// time, starting at the name's random end. For each character it bisects the alphabet with probe messages: see
+// fanout_evict.go.
 type search struct {
-	refuses func(suffixes ...string) bool // probes the queues that have one of the suffixes
+	refuses func(suffixes ...string) bool // reports whether a queue whose name has one of the suffixes nacks a probe
 	evict   func(name string) error
 }
 
-// run evicts one queue, and then all others at once. Pods that die together have similar names, so the first name saves
-// most probes for the others. like is a name that the first one may resemble.
+// run finds and deletes one nacking queue, and then all others in parallel. Pods that die together have similar names,
+// so the first name saves most probes for the others. like is a guess at the first name.
 func (s search) run(like string) {
 	endings := extensions("")
-	// Each writer begins with another queue.
+	// Shuffle, so that concurrent publishers start with different queues.
 	rand.Shuffle(len(endings), func(i, j int) { endings[i], endings[j] = endings[j], endings[i] })
 	first := s.evictOne(endings, like, make(map[string]bool))
 	if first == "" {
@@ -36,7 +39,8 @@ func (s search) run(like string) {
 	all.Wait()
 }
 
-// evictOne evicts a queue with one of the suffixes, and returns its name or "". It gives up when it spells a name again.
+// evictOne deletes one nacking queue whose name has one of the suffixes, and returns that name or "". spelled holds the
+// names that were already found. evictOne gives up when it finds one of them again, so that it cannot loop forever.
 func (s search) evictOne(suffixes []string, like string, spelled map[string]bool) string {
 	for s.refuses(suffixes...) {
 		name, refused := s.spell(s.bisect(suffixes), like)
@@ -51,8 +55,9 @@ func (s search) evictOne(suffixes []string, like string, spelled map[string]bool
 	return ""
 }
 
-// spell extends a suffix to a name. Before each character, it tries whether the name begins as like does.
-// A queue that recovers or is deleted meanwhile leads it astray, so refused says whether that very name refuses.
+// spell extends the suffix of a nacking queue's name to the whole name, one character at a time. Before each step, it
+// guesses that the rest of the name is the same as in like. The result can be wrong if a queue recovers or is deleted
+// meanwhile. So refused reports whether a probe to exactly that name was nacked.
 func (s search) spell(suffix, like string) (name string, refused bool) {
 	for !strings.HasPrefix(suffix, nameStart) {
 		guess := like[:max(len(like)-len(suffix), len(nameStart))] + suffix
@@ -64,7 +69,8 @@ func (s search) spell(suffix, like string) (name string, refused bool) {
 	return suffix, s.refuses(suffix)
 }
 
-// bisect returns a suffix that a refusing queue has, or else the last one.
+// bisect finds by binary search a suffix that a nacking queue's name has. It returns the last suffix if no probe is
+// nacked.
 func (s search) bisect(suffixes []string) string {
 	for len(suffixes) > 1 {
 		if half := len(suffixes) / 2; s.refuses(suffixes[:half]...) {
@@ -76,7 +82,7 @@ func (s search) bisect(suffixes []string) string {
 	return suffixes[0]
 }
 
-// extensions returns the suffixes that are one character longer.
+// extensions returns suffix with each character of nameAlphabet prepended in turn.
 func extensions(suffix string) (longer []string) {
 	for _, character := range nameAlphabet {
 		longer = append(longer, string(character)+suffix)

@@ -13,26 +13,27 @@ import (
 )
 
 const (
-	checkPeriod = 5 * time.Second // at least, between two checks of a topic's binding
-	echoTimeout = time.Second     // for a message that has left the queue to arrive
-	rebindDelay = time.Second     // before a binding that failed is tried again
+	checkPeriod = 5 * time.Second // the shortest time between two checks of a topic's binding
+	echoTimeout = time.Second     // how long this node's own message may take to arrive from an empty queue
+	rebindDelay = time.Second     // the wait before a failed binding is retried
 )
 
-// session is one connection that consumes the queue. It never publishes. During an alarm the broker stops reading from
-// connections that publish, acknowledgements included, and what waits in the queue would stay there. Everything about a session
-// happens on the goroutine of run.
+// session is one connection that consumes the node's queue. Only the goroutine of fanout.run uses it. A session never
+// publishes, because during a memory or disk alarm the broker stops reading from connections that publish. The broker
+// would then get no acknowledgements, and stop delivering.
 type session struct {
 	*fanout
 	conn    *connection
 	channel *amqp.Channel
 
-	waiting   int      // how many messages of those that were in the queue at the start are still to come
-	uncounted bool     // that number is unknown, and the delivery may not even have begun
-	end       *endMark // ends that state
+	waiting   int      // how many messages that were queued at the session's start have not arrived
+	uncounted bool     // the queue's length at the start is unknown, and delivery may not have begun
+	end       *endMark // the marker message whose arrival clears uncounted
 	again     bool     // a binding has failed and must be tried again
 }
 
-// serve holds one session until it is lost. It calls up when messages are being delivered.
+// serve connects and consumes the node's queue, until the connection fails or the transport is closed. It calls up once
+// the consumer and the bindings are set up.
 func (t *fanout) serve(up func()) error {
 	conn, err := t.dial("consumes")
 	if err != nil {
@@ -43,7 +44,8 @@ func (t *fanout) serve(up func()) error {
 	if err := s.claimQueue(); err != nil {
 		return err
 	}
-	// Consuming comes first, because a topic is live once it is bound. What is bound anew is told so before deliver begins.
+	// Start the consumer before binding, because Listen returns as soon as its topic is bound. Bind before deliver, so
+	// that a topic whose binding was lost reports its gap before any message.
 	deliveries, err := s.consume()
 	if hasCode(err, amqp.InternalError) {
 		s.abandonQueue()
@@ -58,13 +60,14 @@ func (t *fanout) serve(up func()) error {
 	return s.deliver(deliveries)
 }
 
-// claimQueue makes sure that the node has a queue, and that publishers can evict it.
+// claimQueue declares the node's queue if it is missing. It binds a quorum queue to the roster exchange, so that
+// publishers can find and delete the queue if it nacks their messages.
 func (s *session) claimQueue() error {
 	if s.queue != "" {
 		_, err := s.inspect()
 		switch {
 		case hasCode(err, amqp.NotFound):
-			clear(s.bound) // it was deleted, and what was in it is lost
+			clear(s.bound) // the queue was deleted, with its messages and bindings
 			s.queue = ""
 		case err != nil:
 			return err
@@ -75,8 +78,9 @@ func (s *session) claimQueue() error {
 			return fmt.Errorf("rabbitmq: declare the queue of the node: %w", rejection(err))
 		}
 	}
-	// No policy overrides the drop-head of a classic queue. A queue with topics is enrolled already, and resuming it must
-	// not wait for the cluster's metadata store.
+	// Skip the roster in two cases. A classic queue never nacks when it is full, because no policy overrides its
+	// drop-head. A queue with topic bindings is already in the roster, and a reconnect must not wait for the cluster's
+	// metadata store.
 	if !s.quorum || len(s.bound) > 0 {
 		return nil
 	}
@@ -86,8 +90,9 @@ func (s *session) claimQueue() error {
 	return nil
 }
 
-// declareQueue makes a queue with a new name. An earlier name may belong to a queue that will never work: a declaration
-// that timed out can leave a record without processes. Such a queue never expires, so it is deleted.
+// declareQueue declares the node's queue, always under a new name. A declaration that timed out can leave a queue
+// record without Erlang processes, and that queue never works or expires. So declareQueue also deletes the queues of
+// earlier attempts.
 func (s *session) declareQueue() error {
 	name, quorum := s.newQueueName(), !s.options.ClassicQueues && s.conn.needsQuorum()
 	err := s.conn.do(func(channel *amqp.Channel) error {
@@ -95,7 +100,7 @@ func (s *session) declareQueue() error {
 		return err
 	})
 	if err != nil {
-		if s.conn.IsClosed() { // a plain refusal closes only the channel
+		if s.conn.IsClosed() { // the queue may exist; an ordinary refusal would close only the channel
 			s.abandoned = append(s.abandoned, name)
 		}
 		return err
@@ -103,21 +108,23 @@ func (s *session) declareQueue() error {
 	s.queue, s.quorum = name, quorum
 	s.inbox.Store(&inbox{name: name})
 	for _, old := range s.abandoned {
-		s.running.Go(func() { _ = s.deleteQueue(old) }) // after a failure it is like the queue of a killed node
+		// If the deletion fails, the queue remains, like the queue of a killed node.
+		s.running.Go(func() { _ = s.deleteQueue(old) })
 	}
 	s.abandoned = nil
 	return nil
 }
 
-// abandonQueue gives up a queue that the broker has but cannot serve. For example, a queue never elects a leader if its
-// broker has crashed just after the declaration. The next session makes a new queue, and reports the loss.
+// abandonQueue gives up a queue that exists but cannot be consumed. For example, a quorum queue never elects a leader
+// if its broker has crashed just after the declaration. The next session declares a new queue, and reports the loss.
 func (s *session) abandonQueue() {
 	s.abandoned = append(s.abandoned, s.queue)
 	s.queue = ""
 	clear(s.bound)
 }
 
-// inspect returns the state of the queue. Its count of messages omits those that are on their way to a consumer.
+// inspect returns the queue's message and consumer counts, with a passive declare. The message count omits
+// unacknowledged deliveries.
 func (s *session) inspect() (queue amqp.Queue, err error) {
 	err = s.conn.do(func(channel *amqp.Channel) (err error) {
 		queue, err = channel.QueueDeclarePassive(s.queue, true, false, false, false, nil)
@@ -129,7 +136,7 @@ func (s *session) inspect() (queue amqp.Queue, err error) {
 	return queue, nil
 }
 
-// countBacklog finds out how many messages wait in the queue.
+// countBacklog records how many messages wait in the queue, so that the session knows when it has caught up.
 func (s *session) countBacklog() error {
 	queue, err := s.inspect()
 	resumes := len(s.bound) > 0
@@ -137,7 +144,8 @@ func (s *session) countBacklog() error {
 	case err != nil:
 		return err
 	case s.quorum && resumes && (queue.Consumers > 0 || queue.Messages == 0):
-		// A quorum queue lists the consumer on a stopped broker until that returns. Without a leader it reports zeros.
+		// The counts are unreliable here. A quorum queue lists a consumer on a stopped broker until that broker
+		// returns, and reports zeros while it has no leader.
 		s.uncounted = true
 	case !s.quorum && queue.Consumers > 0:
 		return errConsumed
@@ -147,8 +155,9 @@ func (s *session) countBacklog() error {
 	return nil
 }
 
-// consume counts what waits in the queue and begins the delivery. A dead connection of this node must not take a share
-// of it. Until the broker has noticed that connection, consume fails, or a quorum queue delays the delivery.
+// consume counts the queue's messages and starts the consumer. The consumer must be the only active one, or this node's
+// previous, dead connection would get some of the messages. Until the broker notices that dead connection, consume
+// fails on a classic queue, and a quorum queue delays the deliveries.
 func (s *session) consume() (<-chan amqp.Delivery, error) {
 	err := s.countBacklog()
 	if err != nil {
@@ -164,7 +173,8 @@ func (s *session) consume() (<-chan amqp.Delivery, error) {
 	exclusive := !s.quorum
 	deliveries, err := s.channel.Consume(s.queue, "", autoAck, exclusive, noLocal, noWait, nil)
 	if err != nil {
-		if hasCode(err, amqp.AccessRefused) && !strings.Contains(err.Error(), "exclusive") { // that is the dead connection
+		// An error about exclusive use is temporary: this node's dead connection still holds the queue.
+		if hasCode(err, amqp.AccessRefused) && !strings.Contains(err.Error(), "exclusive") {
 			err = rejection(err)
 		}
 		return nil, fmt.Errorf("rabbitmq: consume the queue of the node: %w", err)
@@ -172,7 +182,8 @@ func (s *session) consume() (<-chan amqp.Delivery, error) {
 	return deliveries, nil
 }
 
-// deliver hands over what comes until the session is lost or the transport closed.
+// deliver passes deliveries to the listeners and maintains the bindings, until the connection fails or the transport is
+// closed.
 func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 	closes := s.channel.NotifyClose(make(chan *amqp.Error, 1))
 	acks := newAcknowledger(s.channel)
@@ -219,7 +230,7 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			s.verifyEchoes()
 			rebind.Reset(rebindDelay)
 		case <-quiet.C:
-			if s.waiting > 0 { // messages may leave the queue by a limit
+			if s.waiting > 0 { // the counted messages may never arrive, if a limit has dropped them
 				queue, err := s.inspect()
 				if err != nil {
 					return err
@@ -232,14 +243,15 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			}
 			quiet.Reset(markTimeout)
 		case <-s.ctx.Done():
-			_, _ = s.channel.QueueDelete(s.queue, false, false, false) // if that fails it expires
+			_, _ = s.channel.QueueDelete(s.queue, false, false, false) // if this fails, the queue expires
 			return broadcast.ErrClosed
 		}
 	}
 }
 
-// verifyEchoes finds the bindings that are lost. A missing echo proves nothing while the queue may still deliver to an
-// earlier connection, and binding again would close the gap of a node that receives nothing.
+// verifyEchoes detects deleted bindings, by checking that this node's own messages have come back. It does nothing
+// while the queue may still deliver to this node's previous connection. A missing message proves nothing then, and
+// rebinding would report a recovery although the node receives nothing.
 func (s *session) verifyEchoes() {
 	if s.uncounted {
 		return
@@ -249,17 +261,18 @@ func (s *session) verifyEchoes() {
 	}
 }
 
-// ended says why the deliveries have ended.
+// ended returns the reason why the delivery channel was closed.
 func (s *session) ended(closes <-chan *amqp.Error) error {
 	if !s.channel.IsClosed() {
-		// It was the broker's will. What the queue has lost meanwhile nobody knows.
+		// The broker canceled the consumer, so the queue may have lost messages. Rebinding every topic reports that
+		// loss.
 		clear(s.bound)
 		return errCancelled
 	}
 	return lossOf(closes)
 }
 
-// take hands over one delivery.
+// take passes one delivery to its topic's listener, and records its ID for loss detection.
 func (s *session) take(d amqp.Delivery) {
 	if s.last = d.MessageId; s.last == s.missing {
 		s.missing = ""
@@ -274,7 +287,9 @@ func (s *session) take(d amqp.Delivery) {
 	l.Frame(d.Body)
 }
 
-// takeMark handles the mark of a fence, an end mark or a probe. A mark does not survive a restart of the broker, so it cannot serve as the latest delivery.
+// takeMark handles a marker message: that of a Fence call, an endMark or a probe. Markers are transient and do not
+// survive a broker restart. So a marker is acknowledged at once, and never serves as the unacknowledged latest
+// delivery.
 func (s *session) takeMark(d amqp.Delivery) {
 	if s.end != nil && s.end.id == d.MessageId {
 		s.end.stop()
@@ -284,10 +299,11 @@ func (s *session) takeMark(d amqp.Delivery) {
 	if l := s.listener(d.RoutingKey); l != nil {
 		l.takeMark(d.MessageId)
 	}
-	_ = d.Ack(false) // an error means that the connection is lost, which the end of the deliveries tells
+	_ = d.Ack(false) // an error means a lost connection, which deliver notices
 }
 
-// caughtUp tells the listeners that were cut off that the queue has been read, and whether it had dropped messages.
+// caughtUp tells the disconnected listeners that the messages from the outage have been delivered. It reports
+// [broadcast.Trimmed] instead of [broadcast.Resumed] if the queue has dropped messages.
 func (s *session) caughtUp() {
 	reason := broadcast.Resumed
 	if s.missing != "" {
@@ -300,7 +316,8 @@ func (s *session) caughtUp() {
 	}
 }
 
-// reconcile binds the queue to the topics that are listened on, unbinds it from the others, and checks the bindings that are due.
+// reconcile binds the queue to the exchange of each topic that has a listener, and unbinds it from other exchanges. It
+// also starts the checks for deleted bindings that are due.
 func (s *session) reconcile() error {
 	for exchange := range s.bound {
 		if s.listener(exchange) != nil {
@@ -356,7 +373,8 @@ func (s *session) bind(exchange string) error {
 	return nil
 }
 
-// rebound notes that the queue is bound to a listener's exchange: for the first time, or again after messages were lost.
+// rebound records that the queue is bound to a listener's exchange. The first binding lets Listen return. A later
+// binding reports [broadcast.Trimmed], because messages were lost while the queue was unbound.
 func (s *session) rebound(l *fanoutListener) {
 	s.bound[l.exchange] = true
 	l.cameBack(s.publisher.number.Load())

@@ -13,18 +13,20 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 )
 
-// Options are what both transports need. The zero value of every field but URLs means its default.
+// Options are the settings that [NewFanout] and [NewStreams] share. Only URLs is required. A zero field takes its
+// default.
 type Options struct {
-	// URLs say how to reach the broker: "amqp://user:password@host:5672/vhost", or "amqps://…" for TLS. Those of a
-	// cluster's nodes are tried in turn. Required.
+	// URLs are the brokers' addresses: "amqp://user:password@host:5672/vhost", or "amqps://…" for TLS. For a cluster,
+	// list several brokers; the transport tries them in turn. Required.
 	URLs []string
 
-	// Config is handed to the client: TLS, SASL, Dial, the size of frames, properties. Heartbeat decides how soon a connection
-	// that has silently died is noticed. This node notices after one and a half times Heartbeat, and the broker after up to twice
-	// of it. Its default is 5 s here. A heartbeat in a URL overrides it.
+	// Config is passed to the AMQP client: TLS, SASL, Dial, the frame size and the connection's properties.
 	//
-	// Recovery must be nil. The client would reconnect on its own, and declare queues anew, without telling what was lost
-	// meanwhile.
+	// Config.Heartbeat decides how soon a dead connection is noticed. This node notices after 1.5 times Heartbeat, and
+	// the broker after up to twice Heartbeat. The default is 5 s here, and a heartbeat parameter in a URL overrides it.
+	//
+	// Config.Recovery must be nil. With it, the client would reconnect and redeclare queues without reporting lost
+	// messages.
 	Config amqp.Config
 
 	// Prefix begins the names of exchanges and queues, so that several fleets can share a virtual host. Letters, digits
@@ -40,19 +42,19 @@ type Options struct {
 type FanoutOptions struct {
 	Options
 
-	// Expires is how long a node may be cut off and still get everything on its return. After that the broker deletes its queue,
-	// and the node is told [broadcast.Trimmed]. The queue of a node that crashed stays as long, too. Default 10 min; at least 10
-	// s; at most 49 days, which is RabbitMQ's limit.
+	// Expires is how long a node may be disconnected and still get every message when it returns (x-expires). After
+	// that time the broker deletes the node's queue, and the node gets [broadcast.Trimmed]. The queue of a crashed node
+	// remains for the same time. Default 10 min; at least 10 s; at most 49 days, which is RabbitMQ's limit.
 	Expires time.Duration
 
-	// MaxBytes is how much may wait in a node's queue while it is cut off. Beyond that the broker drops the oldest
-	// messages. Under a policy with "overflow: reject-publish", a publisher deletes the full queue instead. Either way
-	// the node gets a gap. Default 64 MiB; at least 1 MiB.
+	// MaxBytes limits the messages that wait in a node's queue while the node is disconnected. Beyond the limit, the
+	// broker drops the oldest messages. Under a policy with "overflow: reject-publish", a publisher deletes the full
+	// queue instead. Either way the node gets a gap. Default 64 MiB; at least 1 MiB.
 	MaxBytes int64
 
 	// ClassicQueues gives the node a classic queue on RabbitMQ 4 too, which costs the broker less CPU and fewer disk
-	// writes. Set it only for a single broker: a cluster refuses all messages while the broker of a classic queue is down.
-	// Nodes with both kinds of queue can share a bus. Default false: a quorum queue on RabbitMQ 4 and later.
+	// writes. Set it only for a single broker: a cluster refuses all messages while the broker of a classic queue is
+	// down. Nodes with both kinds of queue can share a bus. Default false: a quorum queue on RabbitMQ 4 and later.
 	ClassicQueues bool
 }
 
@@ -73,7 +75,7 @@ const (
 	maxExpires    = 49 * 24 * time.Hour
 	minBytes      = 1 << 20
 
-	// maxFrame is the largest message that a broker takes as it is installed: RabbitMQ 4 refuses more than 16 MiB.
+	// maxFrame is the largest message that a broker accepts by default: max_message_size is 16 MiB in RabbitMQ 4.
 	maxFrame = 16 << 20
 )
 
@@ -83,7 +85,7 @@ func (o Options) validate(name string) (Options, error) {
 		return o, fmt.Errorf(`rabbitmq: %s.URLs is empty: it needs at least one, such as "amqp://guest:guest@localhost:5672/"`, name)
 	}
 	for _, url := range o.URLs {
-		// The error of the client is left out, since it may hold the password.
+		// Omit the parser's error, because it may contain the password.
 		if _, err := amqp.ParseURI(url); err != nil {
 			return o, fmt.Errorf(`rabbitmq: %s.URLs holds what is no AMQP URL: it must be like "amqp://user:password@host:5672/vhost"`, name)
 		}
@@ -125,7 +127,7 @@ func (o Options) address() string {
 	return net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port))
 }
 
-// queueArguments describe the queue of a node.
+// queueArguments returns the arguments with which a node declares its queue.
 func (o FanoutOptions) queueArguments(quorum bool) amqp.Table {
 	arguments := amqp.Table{
 		amqp.QueueTypeArg:    amqp.QueueTypeClassic,
@@ -135,15 +137,15 @@ func (o FanoutOptions) queueArguments(quorum bool) amqp.Table {
 	}
 	if quorum {
 		arguments[amqp.QueueTypeArg] = amqp.QueueTypeQuorum
-		arguments[amqp.SingleActiveConsumerArg] = true // it has no exclusive consumers
+		arguments[amqp.SingleActiveConsumerArg] = true // quorum queues do not support exclusive consumers
 	}
 	return arguments
 }
 
-// streamSegments is in how many files a stream is kept: the broker drops whole ones.
+// streamSegments is how many segment files make up a full stream. Retention deletes only whole segments.
 const streamSegments = 8
 
-// streamArguments describe the stream of a topic.
+// streamArguments returns the arguments with which a topic's stream is declared.
 func (o StreamsOptions) streamArguments() amqp.Table {
 	return amqp.Table{
 		amqp.QueueTypeArg:                 amqp.QueueTypeStream,

@@ -26,58 +26,60 @@ var (
 	errNoAck = errors.New("rabbitmq: the broker could not store the message: a queue is full or unavailable")
 )
 
-// publisher sends frames over a connection of its own. The broker holds up a connection that publishes too fast, and must not
-// hold up deliveries with it. On each connection one goroutine writes, and another takes the broker's answers.
+// publisher publishes with confirms, on a connection of its own. The broker's flow control blocks a connection that
+// publishes too fast, which must not block deliveries too. On each connection, one goroutine publishes and another
+// reads the confirms.
 type publisher struct {
 	connector connector
 	target    target
-	id        string // begins the IDs of this node's messages
+	id        string // the random prefix of this node's message IDs
 	number    atomic.Uint64
-	limit     plumbing.SizeLimit // the largest message that the broker takes; 0 until it has refused one
+	limit     plumbing.SizeLimit // the broker's max_message_size; 0 until the broker has refused a message
 	wary      atomic.Bool        // the broker has closed a channel for a missing permission
-	stalls    atomic.Int32       // for the next link: see silence
+	stalls    atomic.Int32       // how often the next connection doubles stallTimeout
 }
 
-// target is where a transport's frames go.
+// target is the part of publishing that differs between the fanout and the streams transport.
 type target interface {
-	// exchange is what a topic's frames are published to.
+	// exchange returns the exchange to which a topic's messages are published.
 	exchange(topic string) string
-	// declare makes sure that the exchange, and what must be behind it, exists. It is called before the first frame of
-	// each topic and connection, and again after unrouted has returned an error.
+	// declare creates the topic's exchange, and any stream and binding behind it. It is called before a topic's first
+	// message on each connection, and again after unrouted has returned an error.
 	declare(conn *connection, topic string) error
-	// unrouted says what it means that the broker has accepted a frame and put it in no queue. number is that of the frame.
+	// unrouted is called when the broker has confirmed a message but routed it to no queue. number identifies the
+	// message, and the result becomes the result of its Send.
 	unrouted(topic string, number uint64) error
 }
 
-// publication is a frame on its way.
+// publication is one message that waits to be published or confirmed.
 type publication struct {
-	ctx     context.Context // of whoever waits
+	ctx     context.Context // the context of the caller that waits for the confirm
 	topic   string
 	data    []byte
-	mark    string // the message's ID, if it is a mark
-	inbox   *inbox // where the mark of a fence goes instead of the topic's exchange
-	probe   *probe // where a probe goes instead
+	mark    string // the message ID of a marker message; empty for an ordinary message
+	inbox   *inbox // if set, the marker goes to this node's own queue, not to the topic's exchange
+	probe   *probe // if set, the marker goes to the roster exchange, not to the topic's exchange
 	number  uint64
-	nowhere bool // the broker has put it in no queue
+	nowhere bool // the broker has returned the message as unroutable
 	outcome chan error
 }
 
-// link is what a publisher has on one connection.
+// link is the publisher's state on one connection: a channel in confirm mode, and its unconfirmed messages.
 type link struct {
 	publisher *publisher
 	conn      *connection
 	channel   *amqp.Channel
 	requests  chan *publication
-	blocked   atomic.Pointer[string] // why the broker takes no messages at the moment
+	blocked   atomic.Pointer[string] // the reason of the broker's connection.blocked, such as an alarm; or nil
 	silence   *silence
 
-	inbox *inbox // the one that was declared last; of the goroutine of write only
+	inbox *inbox // the marker exchange that was declared last; only the goroutine of write uses it
 
-	lost  chan struct{} // closed when the link is of no more use
-	cause error         // why: set before that
+	lost  chan struct{} // closed when the channel or the connection has closed
+	cause error         // why the channel has closed; set before lost is closed
 
 	mu       sync.Mutex
-	tag      uint64 // of the last publication; the broker counts in the same way
+	tag      uint64 // the last message's delivery tag, counted as the broker counts its confirms
 	pending  map[uint64]*publication
 	declared map[string]bool
 }
@@ -88,12 +90,13 @@ func newPublisher(c *client, t target, id string) *publisher {
 	return p
 }
 
-// messageID is the ID of this node's message of that number.
+// messageID returns the AMQP message ID of this node's message with the given number.
 func (p *publisher) messageID(number uint64) string {
 	return p.id + "-" + strconv.FormatUint(number, 10)
 }
 
-// ownNumber is the reverse of messageID; false means that the message is another node's.
+// ownNumber extracts the number from a message ID that messageID has built. It returns false for another node's
+// message.
 func (p *publisher) ownNumber(messageID string) (uint64, bool) {
 	digits, own := strings.CutPrefix(messageID, p.id+"-")
 	if !own {
@@ -103,17 +106,17 @@ func (p *publisher) ownNumber(messageID string) (uint64, bool) {
 	return number, err == nil
 }
 
-// send hands a frame to the broker and waits until it has accepted it. It returns the number that the message got.
+// send publishes a frame and waits for the broker's confirm. It returns the number in the message's ID.
 func (p *publisher) send(ctx context.Context, frame broadcast.Frame) (uint64, error) {
 	if limit := p.limit.Bytes(); limit > 0 && len(frame.Data) > limit {
 		return 0, tooLarge(len(frame.Data), limit)
 	}
-	// The data is copied, since the client may still be writing it after ctx has ended.
+	// Copy the data, because the writing goroutine may still use it after send has returned.
 	return p.deliver(&publication{ctx: ctx, topic: frame.Topic, data: bytes.Clone(frame.Data)})
 }
 
-// mark puts a mark where a topic's frames go. It tries until ctx ends, because a broker that is short of memory or disk takes
-// none.
+// mark publishes a marker message to a topic's exchange. It retries until ctx ends, because the broker accepts no
+// messages during a memory or disk alarm.
 func (p *publisher) mark(ctx context.Context, topic, id string) error {
 	return plumbing.Retry(ctx, func() error {
 		attempt, cancel := context.WithTimeout(ctx, markTimeout)
@@ -156,7 +159,7 @@ func (p *publisher) deliver(request *publication) (uint64, error) {
 	}
 }
 
-// setup makes a new connection ready to publish.
+// setup opens a channel in confirm mode on a new connection, and starts its reading and writing goroutines.
 func (p *publisher) setup(conn *connection) error {
 	l := &link{
 		publisher: p, conn: conn, requests: make(chan *publication), lost: make(chan struct{}),
@@ -170,8 +173,8 @@ func (p *publisher) setup(conn *connection) error {
 		return err
 	}
 	l.silence = newSilence(p.stalls.Swap(0))
-	// Neither has a buffer: the client's reader hands over one answer after the other, so that a return is always seen before
-	// the confirmation of the same message.
+	// These two Go channels must be unbuffered. amqp091-go then passes on one notification at a time, so a message's
+	// return is always seen before its confirm.
 	returns := l.channel.NotifyReturn(make(chan amqp.Return))
 	confirmations := l.channel.NotifyPublish(make(chan amqp.Confirmation))
 	closes := l.channel.NotifyClose(make(chan *amqp.Error, 1))
@@ -184,7 +187,7 @@ func (p *publisher) setup(conn *connection) error {
 	return nil
 }
 
-// write publishes what it is asked to, in order.
+// write publishes the requested messages in order, until the channel closes.
 func (l *link) write() {
 	for {
 		select {
@@ -198,7 +201,7 @@ func (l *link) write() {
 
 func (l *link) publish(request *publication) {
 	if request.ctx.Err() != nil {
-		return // nobody waits any more, and what is tried again must not come twice for that
+		return // the caller has given up and may retry, so publishing could create a duplicate
 	}
 	exchange := l.exchangeOf(request)
 	l.silence.ask(exchange)
@@ -221,21 +224,22 @@ func (l *link) publish(request *publication) {
 	key := ""
 	if request.inbox != nil {
 		key = l.publisher.target.exchange(request.topic)
-		message.DeliveryMode = amqp.Transient // the broker need not write it to disk
+		message.DeliveryMode = amqp.Transient // the broker need not write a marker to disk
 	}
 	if request.probe != nil {
 		message.Headers, message.DeliveryMode = request.probe.suffixes, amqp.Transient
 	}
-	// Mandatory: a frame that reaches no queue is confirmed like any other, but returned first.
+	// The broker confirms an unroutable message like any other. With mandatory, it returns the message first.
 	const mandatory, immediate = true, false
 	_, err := l.channel.PublishWithDeferredConfirm(exchange, key, mandatory, immediate, message)
 	if err != nil {
-		// The connection is broken, or the channel closed by the broker: read will know why.
+		// The connection is broken, or the broker has closed the channel. read reports the reason to the waiting
+		// callers.
 		l.conn.kill()
 	}
 }
 
-// exchangeOf returns where a publication goes.
+// exchangeOf returns the exchange to which a message is published.
 func (l *link) exchangeOf(request *publication) string {
 	switch {
 	case request.inbox != nil:
@@ -246,13 +250,13 @@ func (l *link) exchangeOf(request *publication) string {
 	return l.publisher.target.exchange(request.topic)
 }
 
-// prepare declares what a topic needs, once.
+// prepare declares a message's exchange, and any stream behind it, before its first use on this connection.
 func (l *link) prepare(request *publication) error {
 	if request.inbox != nil {
 		return l.prepareInbox(request.inbox)
 	}
 	if request.probe != nil {
-		return nil // the search has declared the roster
+		return nil // evictAll has already declared the roster exchange
 	}
 	topic := request.topic
 	l.mu.Lock()
@@ -264,14 +268,16 @@ func (l *link) prepare(request *publication) error {
 	if err := l.publisher.target.declare(l.conn, topic); err != nil {
 		return fmt.Errorf("rabbitmq: declare what topic %q needs: %w", topic, rejection(err))
 	}
-	// A refused message closes the channel that all topics share. After one, each topic tries its first frame on a channel of its own.
+	// A publish without permission closes the channel that all topics share. Once that has happened, try each topic's
+	// first message on a temporary channel, so that a forbidden topic cannot fail the others.
 	if l.publisher.wary.Load() && request.mark == "" {
 		if err := l.conn.do(func(channel *amqp.Channel) error {
 			closes := channel.NotifyClose(make(chan *amqp.Error, 1))
 			_ = channel.Publish(l.publisher.target.exchange(topic), "", false, false, amqp.Publishing{
 				MessageId: rand.Text(), DeliveryMode: amqp.Persistent, Body: request.data,
 			})
-			if channel.Qos(prefetch, 0, false) != nil { // the broker answers in order
+			// Qos is only a round trip here. It fails if the publish has closed the channel.
+			if channel.Qos(prefetch, 0, false) != nil {
 				return cmp.Or(<-closes, amqp.ErrClosed)
 			}
 			return nil
@@ -295,7 +301,7 @@ func (l *link) prepareInbox(i *inbox) error {
 	return nil
 }
 
-// read takes the broker's answers until the channel is closed.
+// read handles the broker's returns, confirms and connection.blocked notifications, until the channel closes.
 func (l *link) read(
 	returns <-chan amqp.Return, confirmations <-chan amqp.Confirmation, blockings <-chan amqp.Blocking, closes <-chan *amqp.Error,
 ) {
@@ -333,7 +339,7 @@ func (l *link) read(
 	}
 }
 
-// returned notes that a message is in no queue. Its confirmation follows.
+// returned marks a message that the broker has returned as unroutable. The message's confirm arrives afterwards.
 func (l *link) returned(r amqp.Return) {
 	number, own := l.publisher.ownNumber(r.MessageId)
 	l.mu.Lock()
@@ -372,11 +378,13 @@ func (l *link) confirmed(c amqp.Confirmation) {
 	}
 }
 
-// sizeRefusal is what the broker says when it closes the channel for a message over its max_message_size.
+// sizeRefusal matches the broker's reason for closing a channel after a message above max_message_size, and captures
+// that limit.
 var sizeRefusal = regexp.MustCompile(`message size \d+ is larger than (?:configured )?max size (\d+)`)
 
-// learn takes note of why the channel was closed. If one message was too large, the others that were on their way are not to
-// blame, and are tried again. After any other loss the limit is forgotten, because the broker may have been given a higher one.
+// learn records why the broker has closed the publishing channel. After an oversized message it caches the broker's
+// limit, so that only oversized messages fail permanently and the other unconfirmed messages are retried. After any
+// other close it forgets the limit, because the broker may have restarted with a higher limit.
 func (p *publisher) learn(reason *amqp.Error) {
 	if reason != nil && reason.Code == amqp.AccessRefused {
 		p.wary.Store(true)
@@ -384,10 +392,12 @@ func (p *publisher) learn(reason *amqp.Error) {
 	var limit int
 	if reason != nil && reason.Code == amqp.PreconditionFailed {
 		if match := sizeRefusal.FindStringSubmatch(reason.Reason); match != nil {
-			limit, _ = strconv.Atoi(match[1]) // what is no number is no limit
+			limit, _ = strconv.Atoi(match[1]) // a number that cannot be parsed means no limit
 		}
 	}
-	p.limit.Learn(limit, time.Minute) // a node that sends nothing else has no connection whose loss would end it
+	// The limit must also expire. A node that sends only oversized messages never reconnects, so no close would reset
+	// it.
+	p.limit.Learn(limit, time.Minute)
 }
 
 func tooLarge(size, limit int) error {

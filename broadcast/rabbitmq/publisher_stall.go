@@ -5,23 +5,26 @@ import (
 	"time"
 )
 
-// A channel registers with each quorum queue before its first message. If the queue's leader is on a frozen broker,
-// the channel waits until the cluster gives that broker up, which takes a minute. The queue has a new leader within
-// seconds, and the connection's heartbeats go on. So only a new connection ends the wait.
+// This file detects a publishing connection that the broker has stopped answering.
 //
-// An overloaded broker must be able to finish the registrations too. So the timeout doubles for the link that replaces
-// a stalled one. Each exchange has its own queues, so a timely answer restores the timeout only for its exchange.
+// A channel registers with each quorum queue before its first message to that queue. If the queue's leader is on a
+// frozen broker, the channel waits until the cluster declares that broker down, which takes a minute. The queue elects
+// a new leader within seconds, and the AMQP heartbeats continue. So only a new connection ends the wait.
+//
+// An overloaded broker is slow to register too, and must be able to finish. So the timeout doubles for the connection
+// that replaces a stalled one. Each exchange has its own queues, so a timely confirm resets the timeout only for its
+// exchange.
 
-// stallTimeout is how long a link may owe answers without giving any.
+// stallTimeout is how long a connection with unconfirmed messages may get no confirm before it is replaced.
 const stallTimeout = 10 * time.Second
 
-// silence measures how long the broker has answered none of a link's publications.
+// silence measures how long a publishing connection has had unconfirmed messages without getting any confirm.
 type silence struct {
-	stalls int32 // of the links before this one, in a row
+	stalls int32 // how many connections in a row have stalled before this one
 
 	mu         sync.Mutex
-	unanswered map[string]int  // by exchange, without zeros
-	timely     map[string]bool // the exchanges that have answered within stallTimeout
+	unanswered map[string]int  // the number of unconfirmed messages by exchange; zero counts are deleted
+	timely     map[string]bool // the exchanges that have had a confirm within stallTimeout
 	since      time.Time
 }
 
@@ -51,7 +54,7 @@ func (s *silence) answer(exchange string) {
 	s.since = time.Now()
 }
 
-// stalled reports whether the silence has exceeded its timeout, and how often that timeout was doubled.
+// stalled reports whether the wait for a confirm has exceeded its timeout, and how often that timeout was doubled.
 func (s *silence) stalled() (doublings int32, stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +66,8 @@ func (s *silence) stalled() (doublings int32, stalled bool) {
 	return doublings, len(s.unanswered) > 0 && time.Since(s.since) >= stallTimeout<<doublings
 }
 
-// dropIfStalled closes a link that the broker no longer answers, unless an alarm explains that.
+// dropIfStalled closes a connection on which confirms have stopped, so that the next message reconnects. It keeps a
+// connection that the broker has blocked for a memory or disk alarm.
 func (l *link) dropIfStalled() {
 	doublings, stalled := l.silence.stalled()
 	if stalled && l.blocked.Load() == nil && l.conn.dead.CompareAndSwap(false, true) {

@@ -14,11 +14,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// streamOffset is the name of a consumer's argument, where to begin, and of a delivery's header, its place in the stream.
+// streamOffset names both the consumer argument that sets the start offset, and the header with a delivery's offset.
 const streamOffset = "x-stream-offset"
 
-// ownEntries is how many offsets may be missing between two deliveries although nothing is lost: each segment of a
-// stream begins with an entry of the broker's own.
+// ownEntries is how many offsets may be missing between two deliveries although no message is lost. Each segment of a
+// stream begins with an internal entry of the broker, which has an offset but is not delivered.
 const ownEntries = 1
 
 var (
@@ -27,17 +27,17 @@ var (
 	errNoOffset = errors.New("rabbitmq: a delivery without an offset: there is a queue by the name of the stream")
 )
 
-// streamListener is one topic, and the goroutine that reads it.
+// streamListener consumes the stream of one topic on its own goroutine, and remembers its offset across reconnects.
 type streamListener struct {
 	*listen.State
 	transport *streams
 	topic     string
 
-	// Of the goroutine of run only.
-	lossy    bool   // something may be lost between what was read last and what comes next
-	placed   bool   // position and identity are known
-	position int64  // of the message read last
-	identity string // its ID, by which a stream that was made anew is told apart
+	// Only the goroutine of run uses these fields.
+	lossy    bool   // messages may be lost before the next delivery, which must report a gap
+	placed   bool   // position and identity are set, so a new consumer can resume there
+	position int64  // the offset of the last message read
+	identity string // the ID of the last message read; another ID at its offset reveals a recreated stream
 }
 
 // run reads the stream until the listener is closed.
@@ -49,7 +49,7 @@ func (l *streamListener) run() {
 	}
 }
 
-// read consumes the stream until that fails. It calls up when something has been delivered.
+// read consumes the stream until an error occurs. It calls up when the listener has caught up.
 func (l *streamListener) read(up func()) error {
 	conn, err := l.transport.consumer.get(l.Ctx)
 	if err != nil {
@@ -65,14 +65,15 @@ func (l *streamListener) read(up func()) error {
 	defer channel.Close()
 	deliveries, err := l.consume(channel)
 	if err != nil {
-		if hasCode(err, amqp.AccessRefused) { // other refusals pass: a stream that is just being made has no replica to read
+		// Other refusals are temporary. For example, a stream that is being created has no replica to read from yet.
+		if hasCode(err, amqp.AccessRefused) {
 			err = rejection(err)
 		}
 		return fmt.Errorf("rabbitmq: consume the stream of topic %q: %w", l.topic, err)
 	}
 	mark := rand.Text()
-	// Another connection sends it. During an alarm the broker stops reading from connections that publish: acknowledgements would not get
-	// through, and what is stored would not be delivered.
+	// Publish the marker on the publisher's connection. During a memory or disk alarm, the broker stops reading from
+	// connections that publish. It would then get no acknowledgements from this consumer, and stop delivering.
 	ctx, cancel := context.WithCancel(l.Ctx)
 	defer cancel()
 	sent := make(chan error, 1)
@@ -82,7 +83,8 @@ func (l *streamListener) read(up func()) error {
 	return l.deliver(channel, deliveries, mark, sent, up)
 }
 
-// consume begins at what was read last, to see that it is still there, or else at the end.
+// consume starts a consumer at the last message read, so that take can check that the stream still has that message.
+// Without a known offset, it starts at the end of the stream.
 func (l *streamListener) consume(channel *amqp.Channel) (<-chan amqp.Delivery, error) {
 	if err := channel.Qos(prefetch, 0, false); err != nil {
 		return nil, err
@@ -96,19 +98,20 @@ func (l *streamListener) consume(channel *amqp.Channel) (<-chan amqp.Delivery, e
 	if err != nil {
 		return nil, err
 	}
-	// The broker answers before it has found the place in the stream. The answer to another request comes after that.
+	// The broker confirms the consumer before it has resolved the start offset. Its reply to a second request, Qos,
+	// comes after that.
 	return deliveries, channel.Qos(prefetch, 0, false)
 }
 
-// deliver hands over what comes. mark is the ID of a message that is being put into the stream after consuming has begun, and
-// sent tells when it is there.
+// deliver passes the stream's messages to the receiver, until an error occurs. mark is the ID of a marker message that
+// is being published; when it arrives, the listener has caught up. sent receives the result of publishing the marker.
 func (l *streamListener) deliver(channel *amqp.Channel, deliveries <-chan amqp.Delivery, mark string, sent <-chan error, up func()) error {
 	closes := channel.NotifyClose(make(chan *amqp.Error, 1))
 	acks := newAcknowledger(channel)
 	defer acks.timer.Stop()
 	stuck := time.NewTimer(markTimeout)
 	stuck.Stop()
-	stored := false // the mark is in the stream
+	stored := false // the broker has confirmed the marker message
 	defer stuck.Stop()
 	anything := false
 	for {
@@ -127,7 +130,7 @@ func (l *streamListener) deliver(channel *amqp.Channel, deliveries <-chan amqp.D
 			if d.Type == markType && d.MessageId == mark {
 				mark = ""
 				stuck.Stop()
-				l.Flowing(broadcast.Resumed) // everything that was stored when reading began has been delivered
+				l.Flowing(broadcast.Resumed) // all messages from before the marker have been delivered
 				up()
 			}
 			acks.add(d)
@@ -152,21 +155,23 @@ func (l *streamListener) deliver(channel *amqp.Channel, deliveries <-chan amqp.D
 	}
 }
 
-// ended says why the deliveries have ended.
+// ended returns the reason why the delivery channel was closed.
 func (l *streamListener) ended(channel *amqp.Channel, closes <-chan *amqp.Error) error {
 	if channel.IsClosed() {
 		return lossOf(closes)
 	}
-	l.displace() // it was the broker's will: the stream is gone
+	l.displace() // the broker canceled the consumer, so the stream is gone
 	return errCancelled
 }
 
-// displace gives up the position: reading goes on at the end, and what lies between is lost.
+// displace forgets the listener's offset. The next consumer starts at the end of the stream, and reports the skipped
+// messages as lost.
 func (l *streamListener) displace() {
 	l.placed, l.lossy = false, true
 }
 
-// take hands over one delivery. The first one after a new start should be what was read last.
+// take passes one delivery to the receiver, and reports skipped offsets as a loss. The first delivery of a resumed
+// consumer must repeat the last message read; otherwise messages were lost.
 func (l *streamListener) take(d amqp.Delivery, first bool) error {
 	offset, ok := d.Headers[streamOffset].(int64)
 	if !ok {

@@ -11,8 +11,9 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/listen"
 )
 
-// streams carries frames over one stream a topic, which every node reads from the position it holds. An exchange stands
-// before the stream, so that permissions and tools see one kind of name.
+// streams implements [broadcast.Transport] with one RabbitMQ stream for each topic. Every node reads the stream from
+// its own offset. Messages reach the stream through an exchange of the same name, so that permissions and tools deal
+// with one kind of name.
 type streams struct {
 	*client
 	options   StreamsOptions
@@ -21,16 +22,17 @@ type streams struct {
 }
 
 // NewStreams returns a transport on streams, RabbitMQ's replicated logs. It delivers at least once and in order, from
-// the moment of Subscribe. After a disconnect, a node continues from its last position. It gets [broadcast.Resumed]
-// when it has caught up, or [broadcast.Trimmed] if the broker has dropped unread frames. A restarted node gets only new
-// messages.
+// the moment of Subscribe. After a disconnect, a node continues from its last position. The node gets
+// [broadcast.Resumed] when it has caught up, or [broadcast.Trimmed] if the broker has deleted unread messages. A
+// restarted node gets only new messages.
 //
-// Each message is stored once for all nodes, and survives the loss of one broker in a cluster. There is no fence.
+// Each message is stored once for all nodes, and survives the loss of one broker in a cluster. This transport has no
+// fence.
 //
 // The transport connects on first use, so NewStreams succeeds while the broker is unavailable. It exchanges no messages
 // with [NewFanout].
 //
-// A user of the broker needs configure, write and read permission on "nearcache\.bus\..*" (the prefix).
+// The broker's user needs configure, write and read permission on "nearcache\.bus\..*", for the default prefix.
 func NewStreams(options StreamsOptions) (broadcast.Transport, error) {
 	options, err := options.validate()
 	if err != nil {
@@ -49,12 +51,12 @@ func (t *streams) Capabilities() broadcast.Capabilities {
 	}
 }
 
-// exchange is the name of a topic's stream too.
+// exchange returns the name of a topic's exchange, which is also the name of its stream.
 func (t *streams) exchange(topic string) string {
 	return t.options.Prefix + streamName + encode(topic, maxEncoded)
 }
 
-// declare makes the exchange, the stream and the binding between them, where they are missing.
+// declare creates a topic's exchange, its stream and the binding between them, unless they exist.
 func (t *streams) declare(conn *connection, topic string) error {
 	name := t.exchange(topic)
 	err := conn.do(func(channel *amqp.Channel) error {
@@ -67,13 +69,15 @@ func (t *streams) declare(conn *connection, topic string) error {
 		_, err := channel.QueueDeclare(name, true, false, false, false, t.options.streamArguments())
 		return err
 	})
-	if err != nil && !hasCode(err, amqp.PreconditionFailed) { // that means that it is there, with other limits
+	// PreconditionFailed means that the stream exists with other limits, which is acceptable.
+	if err != nil && !hasCode(err, amqp.PreconditionFailed) {
 		return err
 	}
 	return conn.do(func(channel *amqp.Channel) error { return channel.QueueBind(name, "", name, false, nil) })
 }
 
-// unrouted frames are not stored: the stream or its binding is gone. Send fails, and makes them anew when it is called again.
+// unrouted fails the Send of a message that the broker could not route, because the stream or its binding was deleted.
+// The next Send declares them again.
 func (t *streams) unrouted(string, uint64) error { return errNoStream }
 
 // Send implements [broadcast.Transport].
@@ -82,7 +86,8 @@ func (t *streams) Send(ctx context.Context, frame broadcast.Frame) error {
 	return err
 }
 
-// Fence implements [broadcast.Fencer], to name the remedy. AMQP cannot ask for the end of a stream, and a mark would reach every node.
+// Fence implements [broadcast.Fencer] only to return an error that names the remedy. AMQP cannot query a stream's last
+// offset, and a marker message in the stream would reach every node.
 func (t *streams) Fence(context.Context, string) error {
 	return fmt.Errorf("rabbitmq: only NewFanout has a fence, not NewStreams: %w", broadcast.ErrNoFence)
 }
@@ -90,11 +95,12 @@ func (t *streams) Fence(context.Context, string) error {
 // FrameLimit implements [broadcast.Limiter].
 func (t *streams) FrameLimit(string) int { return t.publisher.limit.Bytes() }
 
-// Listen implements [broadcast.Transport]. It puts a mark into the stream, and the topic is live when the mark has come back.
-// After a lost connection reading goes on from the position of the mark.
+// Listen implements [broadcast.Transport]. It starts to consume at the end of the stream, publishes a marker message,
+// and returns when the marker arrives. The marker gives the listener an offset to resume from after a reconnect, even
+// if the topic is idle.
 func (t *streams) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	l := &streamListener{State: listen.New(t.ctx, receiver), transport: t, topic: topic}
-	t.running.Go(l.run) // if the transport is closed, Await says so
+	t.running.Go(l.run) // if the transport is closed, nothing starts and Await returns ErrClosed
 	if err := l.Await(ctx, nil); err != nil {
 		return nil, err
 	}
