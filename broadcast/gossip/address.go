@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// outward finds the address by which others reach a node that listens on all of them. It is the one from which the seeds are reached, since
-// the seeds have to find their way back; without seeds, that of the default route.
+// outward returns the IP address to advertise for a node that listens on all interfaces. It prefers the source address
+// of the route to a seed, because the seeds must be able to reply. Otherwise it picks an interface's address,
+// preferably that of the default route.
 func outward(seeds []netip.AddrPort) net.IP {
 	for _, seed := range seeds {
 		if source := sourceTo(seed); usable(source) {
@@ -34,7 +35,8 @@ func outward(seeds []netip.AddrPort) net.IP {
 			if err != nil || !usable(prefix.Addr()) {
 				continue
 			}
-			// The default route counts most: a bridge of containers is private too, and leads nowhere.
+			// Rank the default route above a private address: a container bridge is also private, but other machines
+			// cannot reach it.
 			r := 0
 			if slices.Contains(standard, i.Name) {
 				r += 4
@@ -51,14 +53,15 @@ func outward(seeds []netip.AddrPort) net.IP {
 		}
 	}
 	if rank < 0 {
-		return net.IPv4(127, 0, 0, 1).To4() // there is no network: nodes on this machine alone
+		return net.IPv4(127, 0, 0, 1).To4() // no usable interface, so only nodes on this machine can join
 	}
 	return best.AsSlice()
 }
 
 func usable(a netip.Addr) bool { return a.IsValid() && a.IsGlobalUnicast() }
 
-// sourceTo asks the kernel from which address it would send to another. Nothing is sent.
+// sourceTo returns the source address that the kernel would use to reach to. It connects a UDP socket, which sends no
+// packet.
 func sourceTo(to netip.AddrPort) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {
@@ -68,7 +71,8 @@ func sourceTo(to netip.AddrPort) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
 }
 
-// defaultInterfaces are the names of those that a default route leads to, as far as Linux tells them.
+// defaultInterfaces returns the names of the network interfaces that have a default route. It reads /proc, so it finds
+// none outside Linux.
 func defaultInterfaces() (names []string) {
 	for _, table := range []struct {
 		path        string
@@ -84,7 +88,7 @@ func defaultInterfaces() (names []string) {
 			if len(fields) <= max(table.name, table.destination) || strings.Trim(fields[table.destination], "0") != "" {
 				continue
 			}
-			if table.name == 9 && fields[1] != "00" { // a prefix of zeros, not the route for everything
+			if table.name == 9 && fields[1] != "00" { // an IPv6 default route also needs the prefix length 0
 				continue
 			}
 			if name := fields[table.name]; name != "lo" {

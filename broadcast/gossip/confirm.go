@@ -13,53 +13,56 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Members confirm that they have heard of a number. So a sender knows whom its packets reach, whom only connections do, and whom
-// nothing does:
+// Members acknowledge a sender's highest sequence number on request. So the sender learns which members it reaches by
+// UDP, which only by TCP, and which not at all:
 //
-//	asked after the last frame, and now and then
-//	→ no answer: asked again, by packet            packetAsks times
-//	→ no answer: asked over TCP                    streamAsks times; who answers gets its frames over TCP from then on
-//	→ no answer: out of reach, and still asked
+//  1. The sender requests an acknowledgement by UDP after its last frame, and periodically from a few members.
+//  2. Without an answer, it repeats the request by UDP, up to packetAsks requests in all.
+//  3. It then asks over TCP, streamAsks times. A member that answers only over TCP gets its frames over TCP.
+//  4. A member that still does not answer counts as unreachable. The sender keeps asking it.
 //
-// Where nodes or the network are busy, answers take longer, and questions that are repeated too soon would keep them busy. So a packet counts as
-// lost only after twice the time that answers have taken of late.
+// Busy nodes and networks answer slowly, and early retries would add to their load. So a packet counts as lost only
+// after twice the recent response time.
 //
-// A newcomer knows all members before all of them have heard of it, and a member answers only whom it knows. So a connection is tried only when the
-// news has had time to spread.
+// A new node knows all members before all of them know the new node, and a member answers only nodes that it knows. So
+// the new node tries TCP only after the gossip about its join has had time to spread.
 const (
 	packetAsks  = 3
-	packetDelay = 150 * time.Millisecond // before a packet counts as lost, at least; twice as long for each that follows …
-	maxDelay    = 5 * time.Second        // … and at most
+	packetDelay = 150 * time.Millisecond // the shortest wait for a UDP acknowledgement; retries double it
+	maxDelay    = 5 * time.Second        // the longest wait for an acknowledgement, however slow members are
 	streamAsks  = 3
-	streamDelay = time.Second // the same for a connection
+	streamDelay = time.Second // the shortest wait for a TCP acknowledgement
 
-	checkInterval = time.Second // between asking some members, while nothing is sent
-	maxStreams    = 8           // connections that are made at the same time …
-	maxMeetings   = 2           // … and those beside them on which all members are exchanged
+	checkInterval = time.Second // between reachability probes of a few members, even while nothing is sent
+	maxStreams    = 8           // the most concurrent TCP sends
+	maxMeetings   = 2           // the most concurrent TCP sends that first exchange member lists
 
-	newsRound = 200 * time.Millisecond // in which the members that have heard of a newcomer at least double: memberlist's GossipInterval
+	// newsRound is memberlist's GossipInterval. In each round, the number of members that know of a new node at least
+	// doubles.
+	newsRound = 200 * time.Millisecond
 )
 
-// peer is another member.
+// peer is another member, and this node's knowledge of how to reach it.
 type peer struct {
-	node  *memberlist.Node // a copy, which does not change
-	aware bool             // it confirms; a released node may not
+	node  *memberlist.Node // a copy that is never modified, so it is safe to use without the lock
+	aware bool             // the member sends acknowledgements; nodes of early releases do not
 
-	asks  int       // how often it has been asked since it last confirmed
-	asked time.Time // when it was asked first
-	askAt time.Time // when it is asked again; zero: it owes no answer
-	due   uint64    // the number that it has been asked to confirm
-	given uint64    // the highest number that it has heard of by packet, and so can ask for, or that it was sent over TCP
+	asks  int       // acknowledgement requests since the member last answered
+	asked time.Time // when the first unanswered request was sent
+	askAt time.Time // when the request is repeated; zero if no acknowledgement is outstanding
+	due   uint64    // the sequence number that the member must acknowledge
+	given uint64    // the highest sequence number that the member has acknowledged by UDP or got over TCP
 
-	answered time.Time // when it last confirmed by packet
-	proved   bool      // it has confirmed at all
-	deaf     bool      // packets do not get through, connections do
-	away     bool      // nothing gets through
-	dead     bool      // … because nothing listens at its address
-	carried  bool      // a goroutine sends it frames over TCP
+	answered time.Time // when the member last acknowledged by UDP
+	proved   bool      // the member has acknowledged at least once, so it can reach this node
+	deaf     bool      // TCP reaches the member, but UDP does not
+	away     bool      // neither UDP nor TCP reaches the member
+	dead     bool      // the member's address refuses connections, so its process has exited
+	carried  bool      // a goroutine is sending frames to the member over TCP
 }
 
-// askLocked notes that a member has been sent a digest that asks.
+// askLocked records that a member is being sent an acknowledgement request, and schedules the retry. It does nothing if
+// a request is already outstanding.
 func (t *Transport) askLocked(p *peer, now time.Time) {
 	if !p.aware || !p.askAt.IsZero() {
 		return
@@ -72,15 +75,15 @@ func (t *Transport) askLocked(p *peer, now time.Time) {
 	t.remindAt = earliest(t.remindAt, p.askAt)
 }
 
-// patienceLocked is how long an answer is waited for.
+// patienceLocked returns the timeout for an acknowledgement: twice the recent response time, but not below least.
 func (t *Transport) patienceLocked(least time.Duration) time.Duration { return max(least, 2*t.lag) }
 
-// answeredLocked notes how long an answer took. The estimate rises at once, and falls slowly.
+// answeredLocked updates the estimate of the members' response time. The estimate rises at once, and falls slowly.
 func (t *Transport) answeredLocked(took time.Duration) {
 	t.lag = max(min(took, maxDelay/2), t.lag-t.lag/8)
 }
 
-// askSoonLocked has a member asked for the first time.
+// askSoonLocked schedules an immediate acknowledgement request to a member, unless a request is outstanding.
 func (t *Transport) askSoonLocked(p *peer, now time.Time) {
 	if p.aware && p.askAt.IsZero() {
 		p.asks, p.due, p.asked, p.askAt = 0, t.number, now, now
@@ -96,14 +99,16 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// askingLocked is a digest that asks to be confirmed.
+// askingLocked returns a digest of this node's own sequence numbers that requests an acknowledgement, over TCP if
+// stream is set.
 func (t *Transport) askingLocked(stream bool) []byte {
 	own := t.ownStateLocked()
 	own.asks, own.stream = true, stream
 	return appendState(wire.AppendString([]byte{kindDigest}, t.name), own)
 }
 
-// remindLocked asks again who has not confirmed, and returns when the next one is due.
+// remindLocked returns the acknowledgement requests that are due for a retry, and the time of the next retry. It marks
+// a member as unreachable once its UDP and TCP attempts are used up.
 func (t *Transport) remindLocked(now time.Time) (packets []packet, next time.Time) {
 	if t.remindAt.IsZero() || t.remindAt.After(now) {
 		return nil, t.remindAt
@@ -128,7 +133,8 @@ func (t *Transport) remindLocked(now time.Time) (packets []packet, next time.Tim
 	return packets, t.remindAt
 }
 
-// remindOneLocked asks a member once more.
+// remindOneLocked returns the next acknowledgement request for a member that has not answered. After packetAsks
+// attempts by UDP, it adds a request over TCP.
 func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	to := []*memberlist.Node{p.node}
 	packets := []packet{{targets: to, message: t.askingLocked(false)}}
@@ -148,7 +154,7 @@ func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	}
 	select {
 	case slot <- struct{}{}:
-	default: // a connection that is not made says nothing of the member
+	default: // no TCP slot is free, so this attempt does not count against the member
 		return packets
 	}
 	p.asks++
@@ -156,7 +162,8 @@ func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	return append(packets, packet{targets: to, message: t.askingLocked(true), stream: true, slot: slot})
 }
 
-// checkLocked asks some members although nothing is sent, so that this node notices when it is cut off.
+// checkLocked requests acknowledgements from a few random members, at most about once per checkInterval. So even an
+// idle node notices when it is partitioned.
 func (t *Transport) checkLocked(now time.Time) []packet {
 	if now.Before(t.checkAt) || len(t.targets) == 0 || t.closed {
 		return nil
@@ -169,12 +176,12 @@ func (t *Transport) checkLocked(now time.Time) []packet {
 	return []packet{{targets: targets, message: t.askingLocked(false)}}
 }
 
-// repliesLocked confirms what others have asked about.
+// repliesLocked returns the acknowledgements that other members have requested.
 func (t *Transport) repliesLocked() (packets []packet) {
 	for name, stream := range t.owed {
 		p, s := t.peers[name], t.senders[name]
 		if p == nil && s != nil {
-			continue // until this node hears of it
+			continue // keep the request until memberlist reports the member and its address
 		}
 		delete(t.owed, name)
 		if s == nil {
@@ -189,7 +196,7 @@ func (t *Transport) repliesLocked() (packets []packet) {
 	return packets
 }
 
-// confirmed takes a message of kind heard.
+// confirmed handles an acknowledgement (kindHeard), and updates whether UDP or only TCP reaches its sender.
 func (t *Transport) confirmed(body []byte) {
 	r := wire.Reader{Rest: body}
 	name, number, flags := string(r.Bytes(maxString)), r.Uvarint(), r.Byte()
@@ -201,14 +208,17 @@ func (t *Transport) confirmed(body []byte) {
 		return
 	}
 	if flags&flagStream == 0 {
-		// Whoever was away, or had to hear of this node first, did not answer slowly.
+		// Leave two cases out of the response time: a member that was unreachable, and one that first had to learn of
+		// this node. The very first sample is used anyway.
 		if !p.askAt.IsZero() && number >= p.due && !p.away && (p.proved || t.lag == 0) {
 			t.answeredLocked(now.Sub(p.asked))
 		}
 		p.answered = now
 		p.given = max(p.given, min(number, t.number))
 	}
-	if p.deaf = now.Sub(p.answered) > t.patienceLocked(streamDelay); p.deaf { // a packet and a connection may both have asked
+	// A request may have gone by both UDP and TCP. So an answer over TCP means that UDP is blocked only if no UDP
+	// answer has arrived recently.
+	if p.deaf = now.Sub(p.answered) > t.patienceLocked(streamDelay); p.deaf {
 		t.deaf[name] = p
 	} else {
 		delete(t.deaf, name)
@@ -224,7 +234,8 @@ func (t *Transport) confirmed(body []byte) {
 	t.carryLocked(p)
 }
 
-// stream sends a message over TCP without waiting for it. It returns false if there is no slot for it.
+// stream sends a message over TCP in the background. slot is a semaphore that the caller has acquired, or nil to
+// acquire t.streams. stream returns false if that semaphore is full.
 func (t *Transport) stream(to *memberlist.Node, message []byte, slot chan struct{}) bool {
 	if slot == nil {
 		slot = t.streams
@@ -237,7 +248,7 @@ func (t *Transport) stream(to *memberlist.Node, message []byte, slot chan struct
 	t.running.Go(func() {
 		defer func() { <-slot }()
 		if slot == t.meetings {
-			// It may not know this node yet, since news of members travels in packets too.
+			// Exchange member lists first. Membership gossip also uses UDP, so the member may not know this node yet.
 			_, _ = t.members.Join([]string{byName(to.Name, to.Address())})
 		}
 		t.sentOver(to, t.members.SendReliable(to, message))
@@ -245,7 +256,7 @@ func (t *Transport) stream(to *memberlist.Node, message []byte, slot chan struct
 	return true
 }
 
-// sentOver notes whether a connection found a process at a member's address.
+// sentOver records whether a TCP send was refused, which means that the member's process has exited.
 func (t *Transport) sentOver(to *memberlist.Node, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -254,7 +265,7 @@ func (t *Transport) sentOver(to *memberlist.Node, err error) {
 	}
 }
 
-// carryLocked sees to it that a member whom packets do not reach gets what has been sent.
+// carryLocked starts a goroutine that sends the outstanding frames over TCP, if UDP does not reach the member.
 func (t *Transport) carryLocked(p *peer) {
 	if p.deaf && !p.carried && p.given < t.number && !t.closed {
 		p.carried = true
@@ -272,7 +283,7 @@ func (t *Transport) carry(p *peer) {
 		err := t.members.SendReliable(node, message)
 		t.mu.Lock()
 		if err != nil {
-			t.askSoonLocked(p, time.Now()) // and goes on when it answers
+			t.askSoonLocked(p, time.Now()) // the member's acknowledgement restarts the sending
 			break
 		}
 		p.given = max(p.given, last)
@@ -280,7 +291,9 @@ func (t *Transport) carry(p *peer) {
 	p.carried = false
 }
 
-// sinceLocked returns a message with the frames after a number, and the last one's number. If they are retained no more it tells that.
+// sinceLocked returns a message with this node's frames after number, and the last sequence number that the message
+// covers. If the first of those frames has been evicted, it returns a digest that tells the member to skip the evicted
+// frames.
 func (t *Transport) sinceLocked(number uint64) (message []byte, last uint64) {
 	if oldest := t.sent.oldest(); oldest > number+1 {
 		return t.ownDigestLocked(), oldest - 1
@@ -292,12 +305,12 @@ func (t *Transport) sinceLocked(number uint64) (message []byte, last uint64) {
 	return message, last
 }
 
-// streamAll sends a message to members over TCP, and waits until that is done or has taken too long.
+// streamAll sends a message to each target over TCP, and waits for the sends for at most timeout.
 func (t *Transport) streamAll(targets []*memberlist.Node, message []byte, timeout time.Duration) {
 	sent := make(chan struct{}, len(targets))
 	for _, target := range targets {
 		t.running.Go(func() {
-			_ = t.members.SendReliable(target, message) // who does not hear of it notices that this node is gone
+			_ = t.members.SendReliable(target, message) // a member that misses this detects the exit as a failure
 			sent <- struct{}{}
 		})
 	}

@@ -1,32 +1,42 @@
 // Package gossip is a transport for package broadcast that needs no broker. The nodes (members) send messages directly
-// to each other, and discover each other with the SWIM protocol of HashiCorp's memberlist.
+// to each other, and discover each other with the SWIM protocol of HashiCorp's memberlist. The manual compares the
+// [transports].
 //
-//	transport, err := gossip.New(gossip.Options{Bind: "10.0.0.7:7946", Seeds: []string{"10.0.0.5:7946", "10.0.0.6:7946"}})
+//	transport, err := gossip.New(gossip.Options{
+//		Bind:  "10.0.0.7:7946",
+//		Seeds: []string{"10.0.0.5:7946", "10.0.0.6:7946"},
+//	})
 //	bus, err := broadcast.New(broadcast.Options{Transport: transport})
 //
 // # Guarantees
 //
-// The guarantees of package broadcast hold, with these additions.
+// The guarantees of package broadcast hold, with these additions. A frame is a batch of the bus's messages, or a
+// heartbeat.
 //
 // Delivery. A sender numbers its frames. It sends a small frame to every member in a UDP packet. It only announces a
 // large frame, which the members then fetch over TCP. A member that misses a frame requests it from the sender or
 // another member. The bus reports a gap only if no member retains the frame (Options.RetainBytes), or if the repair
 // takes more than five seconds.
 //
-// Order. The frames of one node arrive in order, across all topics. Later frames wait until a missing one is repaired.
+// Unreported loss. If a publisher joins and leaves before a subscriber learns of it, the subscriber gets neither its
+// messages nor a gap. Any transport with a broker avoids this loss.
 //
-// Fences. Gossip has none, because no broker orders a topic. [broadcast.ErrNoFence] names the transports that have one.
+// Order. The frames of one node arrive in order, across all topics. Later frames wait until a missing frame is
+// repaired.
+//
+// Fences. Gossip has no fence, because no broker orders a topic. So it does not support nearcache's RequireBus.
+// [broadcast.ErrNoFence] names the transports that have a fence.
 //
 // Blocking. Send does not wait for the members. It fails until this node has joined, and while too few members are
 // reachable.
 //
-// Goroutines. A transport runs a few goroutines and those of memberlist, and listens on one UDP and one TCP port.
-// All methods may be called from any goroutine. Close leaves no goroutine and no connection behind.
+// Goroutines. A transport runs a few goroutines and those of memberlist, and listens on one UDP and one TCP port. All
+// methods may be called from any goroutine. Close leaves no goroutine and no connection behind.
 //
 // # Discovery
 //
 // A node keeps looking for members at its seeds, and at the addresses of members that have vanished. It resolves names
-// again each time, so a headless service is a good seed. You can replace the seeds one at a time.
+// again and again, so a Kubernetes headless service is a good seed. You can replace the seeds one at a time.
 //
 // Members acknowledge the frames that they receive. So a node notices if its advertised address is unreachable. If a
 // firewall drops UDP, messages go over TCP. Open the port for both, because TCP costs a connection for each message and
@@ -39,8 +49,8 @@
 // continues, and also reports a gap, because messages of the vanished members may be missing. When the partition ends,
 // each message from that time is delivered or reported as a gap.
 //
-// A crashed member is no longer expected once its machine refuses connections. A member whose machine does not answer
-// is expected for another minute, and for as long as a seed resolves to it. During that time, the survivor of two nodes
+// A crashed member stops being expected once its machine refuses connections. A member whose machine is unresponsive is
+// expected for another minute, and for as long as a seed resolves to it. During that time, the survivor of two nodes
 // cannot send, unless MinMembers is 1. Detecting a partition takes seconds, so a cache on gossip should also set a
 // LocalTTL.
 //
@@ -53,11 +63,13 @@
 //
 // The transport suits up to a few hundred nodes. A sender sends each small frame directly to every member, so each
 // message costs one packet per member. Every node receives the frames of all topics, and retains them to repair the
-// losses of others.
+// losses of other members.
 //
 // # Security
 //
-// Without Options.Keyring, anyone who reaches the port can join, read and forge messages. With it, all traffic is
-// encrypted and authenticated with AES-GCM, and a node without a key is refused. To rotate a key at run time, call the
-// Keyring's AddKey on all nodes, then UseKey on all nodes, and then RemoveKey.
+// Without Options.Keyring, anyone who reaches the port can join, read and forge messages. With a Keyring, all traffic
+// is encrypted and authenticated with AES-GCM, and a node without a key is refused. To rotate a key at run time, call
+// the Keyring's AddKey on all nodes, then UseKey on all nodes, and then RemoveKey.
+//
+// [transports]: https://github.com/go-nearcache/nearcache/blob/main/docs/transports.md
 package gossip

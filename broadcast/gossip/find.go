@@ -21,28 +21,28 @@ import (
 )
 
 const (
-	lookInterval    = time.Second      // between looks for members, for ever
-	resolveInterval = 5 * time.Second  // between looking names up, while others are in reach
-	resolveTimeout  = 2 * time.Second  // for all names, at the same time
-	revisitInterval = 30 * time.Second // before an address is tried again that answered and led to no new member
-	maxVisits       = 8                // how many addresses are tried at the same time
+	lookInterval    = time.Second      // between searches for members, which never stop
+	resolveInterval = 5 * time.Second  // between DNS lookups of the seeds, while enough members are reachable
+	resolveTimeout  = 2 * time.Second  // for the concurrent DNS lookups of all seeds
+	revisitInterval = 30 * time.Second // the wait before retrying an address that answered but is no member's
+	maxVisits       = 8                // the most concurrent join attempts
 )
 
-// seed is an entry of Options.Seeds.
+// seed is a parsed entry of Options.Seeds.
 type seed struct {
 	text string
-	host string     // a name that is looked up again and again, or empty
-	addr netip.Addr // an address, if host is empty
+	host string     // a DNS name, which is resolved periodically; empty for an IP address
+	addr netip.Addr // the IP address, if host is empty
 	port uint16
 }
 
-// place is an address that seeds lead to.
+// place is the state of one address to which a seed resolves.
 type place struct {
 	seed     string
-	err      error     // why the last visit found no member
-	silent   bool      // … because nothing answered, not even a refusal
-	answered time.Time // when somebody did who is no member at this address
-	busy     bool      // it is being visited
+	err      error     // why the last join attempt failed
+	silent   bool      // the last connection attempt got no response, not even a refusal
+	answered time.Time // when the address last answered without being a member's, as a load balancer does
+	busy     bool      // a join attempt is running
 }
 
 func parseSeed(text string) (seed, error) {
@@ -71,7 +71,8 @@ func notInNames(b byte) bool {
 	return !named
 }
 
-// resolver looks names up as the system does, or as memberlist's configuration says.
+// resolver returns the DNS resolver for the seeds. configuration is memberlist's DNSConfigPath. The default path
+// selects the system's resolver, and any other path selects the first server in that file.
 func resolver(configuration string) *net.Resolver {
 	if configuration == "" || configuration == memberlist.DefaultLANConfig().DNSConfigPath {
 		return net.DefaultResolver
@@ -92,14 +93,14 @@ func resolver(configuration string) *net.Resolver {
 	}}
 }
 
-// resolution is what looking up the seeds has come to.
+// resolution is the result of resolving all seeds.
 type resolution struct {
 	places    map[netip.AddrPort]*place
-	failures  map[string]error // by seed: why a name leads nowhere
-	uncertain map[string]bool  // … though it may have addresses, since nobody said that it has none
+	failures  map[string]error // the DNS error of each seed that did not resolve
+	uncertain map[string]bool  // true for a failed seed whose name may still exist, as after a timeout
 }
 
-// resolve looks all seeds up at the same time.
+// resolve resolves all seeds concurrently.
 func (t *Transport) resolve(ctx context.Context) resolution {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
@@ -130,7 +131,8 @@ func (t *Transport) resolve(ctx context.Context) resolution {
 	return r
 }
 
-// resolved notes where the seeds lead now.
+// resolved updates the seeds' addresses from a DNS result. After a temporary DNS failure, a seed keeps its previous
+// addresses.
 func (t *Transport) resolved(r resolution) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +141,7 @@ func (t *Transport) resolved(r resolution) {
 			continue
 		}
 		delete(t.places, at)
-		for _, l := range t.lost { // whoever keeps the name says that it is not there any more
+		for _, l := range t.lost { // DNS has dropped the address, so a vanished member there is gone for good
 			l.gone = l.gone || l.address == at.String()
 		}
 	}
@@ -156,7 +158,7 @@ func (t *Transport) resolved(r resolution) {
 	t.unresolved = r.failures
 }
 
-// find finds the others, and finds them again when they get lost.
+// find joins the fleet, and then keeps looking for new and vanished members until the transport is closed.
 func (t *Transport) find() {
 	if !t.begin() {
 		return
@@ -179,7 +181,8 @@ func (t *Transport) find() {
 	}
 }
 
-// begin looks for a first member until one answers, or it has taken too long. It returns false when the transport is closed.
+// begin tries the seeds until a member answers, or until a timeout lets this node start alone. It returns false if the
+// transport is closed first.
 func (t *Transport) begin() bool {
 	if len(t.seeds) == 0 {
 		return true
@@ -210,7 +213,8 @@ func (t *Transport) begin() bool {
 	}
 }
 
-// joinedLocked reports whether this node has found somebody, and is reached by somebody. Released nodes cannot say that.
+// joinedLocked reports whether a member has acknowledged this node, which proves that both directions work. A member of
+// an early release sends no acknowledgements, so knowing such a member is enough.
 func (t *Transport) joinedLocked() bool {
 	for _, p := range t.peers {
 		if p.knowsThisNode() {
@@ -220,7 +224,7 @@ func (t *Transport) joinedLocked() bool {
 	return false
 }
 
-// ownSeedsLocked reports whether all seeds lead to this node itself.
+// ownSeedsLocked reports whether all seeds resolve to this node itself, and no other member is known.
 func (t *Transport) ownSeedsLocked() bool {
 	for at := range t.places {
 		if at.String() != t.advertised {
@@ -237,7 +241,8 @@ func (t *Transport) tellFound() {
 	}
 }
 
-// look begins to visit the addresses where members may be.
+// look resolves the seeds if that is due. It then starts join attempts at the seeds' addresses, and at those of a few
+// vanished members.
 func (t *Transport) look() {
 	t.mu.Lock()
 	lonely := len(t.peers) == 0 || t.doubt != nil
@@ -262,7 +267,7 @@ func (t *Transport) look() {
 			t.running.Go(func() { t.visitLost(l) })
 		}
 	}
-	for at, p := range t.places { // in no order
+	for at, p := range t.places { // map order is random, so each address gets its turn
 		switch {
 		case taken[at.String()]:
 			p.err, p.silent, p.answered = nil, false, time.Time{}
@@ -275,20 +280,21 @@ func (t *Transport) look() {
 	}
 }
 
-// takenLocked are the addresses at which nobody new is to be found.
+// takenLocked returns the addresses that need no join attempt: those of this node and of the reachable members.
 func (t *Transport) takenLocked() map[string]bool {
 	taken := map[string]bool{t.advertised: true}
 	for _, p := range t.peers {
-		if !p.away { // or somebody else may have its address by now
+		if !p.away { // an unreachable member's address may belong to a new node by now
 			taken[p.node.Address()] = true
 		}
 	}
 	return taken
 }
 
-// someLostLocked chooses a few of the members that vanished. One that comes back brings its side with it.
+// someLostLocked returns a few vanished members to try. A few are enough, because rejoining one member also finds the
+// others on its side of a partition.
 func (t *Transport) someLostLocked() (some []*loss) {
-	for _, l := range t.lost { // in no order
+	for _, l := range t.lost { // map order is random, so each address gets its turn
 		if some = append(some, l); len(some) == maxVisits/4 {
 			break
 		}
@@ -296,7 +302,8 @@ func (t *Transport) someLostLocked() (some []*loss) {
 	return some
 }
 
-// visitPlace tries to join whoever is at an address that a seed leads to.
+// visitPlace tries to join the node at one of a seed's addresses, and records the result for Health and the count of
+// expected members.
 func (t *Transport) visitPlace(at netip.AddrPort, p *place) {
 	var failure error
 	address := at.String()
@@ -308,7 +315,9 @@ func (t *Transport) visitPlace(at netip.AddrPort, p *place) {
 	switch {
 	case t.ctx.Err() != nil:
 	case err == nil:
-		if !t.takenLocked()[address] { // such as a service in front of all; whoever follows a member is looked for at once
+		// If the address is no member's own, such as a load balancer's, delay the next attempt. A member's address gets
+		// no delay, so that its replacement is found at once.
+		if !t.takenLocked()[address] {
 			p.answered = time.Now()
 		}
 		if failure != nil {
@@ -324,16 +333,18 @@ func (t *Transport) visitPlace(at netip.AddrPort, p *place) {
 	t.lookAroundLocked(time.Now())
 }
 
-// visitLost looks whether a member that vanished is back. Its address may belong to somebody else by now, who is left alone.
+// visitLost tries to rejoin a vanished member. It checks the member's name, so that it does not join another node that
+// has taken over the address.
 func (t *Transport) visitLost(l *loss) {
 	back := false
 	err := t.network.watch(l.address, func() {
 		if l.aware {
 			_, err := t.members.Join([]string{byName(l.name, l.address)})
-			back = err == nil // though others may have to hear first that it lives
+			back = err == nil // the member is alive, even if memberlist does not list it again yet
 			return
 		}
-		// A released node says by a ping whether it has that name.
+		// A node of an early release cannot check the name on a connection. It answers a ping only for its own name, so
+		// ping first.
 		conn, err := t.network.DialAddressTimeout(memberlist.Address{Addr: l.address}, dialTimeout)
 		if err != nil {
 			return
@@ -355,6 +366,6 @@ func (t *Transport) visitLost(l *loss) {
 	if t.ctx.Err() != nil {
 		return
 	}
-	l.gone = err == nil && !back || errors.Is(err, syscall.ECONNREFUSED) // somebody else is there, or nobody
+	l.gone = err == nil && !back || errors.Is(err, syscall.ECONNREFUSED) // another node has the address, or none
 	t.lookAroundLocked(time.Now())
 }

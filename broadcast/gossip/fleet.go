@@ -12,16 +12,17 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// An address that a seed leads to may belong to another service by now: a name that was cached too long, or a machine that was given
-// away. So two groups of nodes become one only if something says that they are one fleet. Each node says of itself where it looks for the
-// others:
+// A seed's address may by now belong to another service, because of a stale DNS record or a reassigned IP address. So
+// two groups of nodes merge only if their seeds show that they are one fleet. Each node publishes its seeds in its
+// memberlist metadata:
 //
 //	meta = version:8 flags:8 { hash:32 }   a hash for each seed
 //
-// Released nodes say nothing, and are taken for members. Options.Label decides alone where it is set.
+// Nodes of early releases publish no metadata, and are always accepted. If Options.Label is set, the label alone
+// decides.
 const (
 	metaVersion = 1
-	flagStrict  = 1 // a node that is alone joins only a group of which it knows that it is its own
+	flagStrict  = 1 // even while alone, this node merges only with a group whose seeds match its own
 
 	maxMetaSeeds = 100
 )
@@ -56,7 +57,8 @@ func readMeta(b []byte) (m meta) {
 
 func placeHash(address string) uint32 { return crc32.ChecksumIEEE([]byte(strings.ToLower(address))) }
 
-// seedHashes says where a node looks for the others. Of a longer list all nodes take the same part.
+// seedHashes returns the sorted hashes of a node's seeds, for its metadata. It keeps the lowest maxMetaSeeds hashes, so
+// that all nodes with the same long list publish the same subset.
 func seedHashes(seeds []seed) (hashes []uint32) {
 	for _, s := range seeds {
 		text := s.text
@@ -79,11 +81,12 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	return b[:min(len(b), limit)]
 }
 
-// strictFor is how long a new node joins only those that are surely its own fleet. The others may be trying to reach who had its address.
+// strictFor is how long a new node merges only with nodes whose seeds match its own. Another fleet may still be trying
+// to reach the previous owner of the node's IP address.
 const strictFor = time.Second
 
-// showStrictness tells others whether this node, while it is alone, joins whomever its seeds lead to: it does if it has never been
-// among others, and has found nobody for a while that is surely its own fleet.
+// showStrictness updates flagStrict in this node's metadata. A node that has never seen another member clears the flag
+// after strictFor. It then joins whichever fleet it finds at its seeds.
 func (t *Transport) showStrictness() {
 	now := time.Now()
 	t.mu.Lock()
@@ -91,26 +94,27 @@ func (t *Transport) showStrictness() {
 		t.lookedAt = now
 	}
 	strict := t.met || now.Sub(t.lookedAt) < strictFor
-	changed := strict != t.strict && len(t.peers) == 0 // among others it does not matter
+	changed := strict != t.strict && len(t.peers) == 0 // the flag matters only while the node is alone
 	if changed {
 		t.strict = strict
 	}
 	t.mu.Unlock()
 	if changed {
-		_ = t.members.UpdateNode(time.Second) // nobody is there who could miss it
+		_ = t.members.UpdateNode(time.Second) // the node is alone, so no member can miss the update
 	}
 }
 
 var errOtherFleet = errors.New("gossip: the address belongs to another fleet, with other seeds: " +
 	"to merge the fleets, give all nodes the same Options.Label, or a seed in common")
 
-// merger is what memberlist asks before it takes in the members of another node.
+// merger is memberlist's merge delegate. It refuses a join with the nodes of another fleet.
 type merger struct {
 	transport *Transport
-	next      memberlist.MergeDelegate // the user's, if any
+	next      memberlist.MergeDelegate // the merge delegate from Options.Configure, or nil
 }
 
-// NotifyMerge implements [memberlist.MergeDelegate]. Both sides are asked, and see the same.
+// NotifyMerge implements [memberlist.MergeDelegate]. Both nodes of a join run this check on the same data, so they
+// agree.
 func (m merger) NotifyMerge(nodes []*memberlist.Node) error {
 	if !m.transport.kin(nodes) {
 		return errOtherFleet
@@ -121,7 +125,8 @@ func (m merger) NotifyMerge(nodes []*memberlist.Node) error {
 	return nil
 }
 
-// kin reports whether the members that another node knows may be of this fleet.
+// kin reports whether nodes, the member list of a joining node, may belong to this node's fleet. For example, the two
+// groups share a member or a seed, or each group has a seed that is a member of the other.
 func (t *Transport) kin(nodes []*memberlist.Node) bool {
 	if t.options.Label != "" {
 		return true
@@ -134,7 +139,7 @@ func (t *Transport) kin(nodes []*memberlist.Node) bool {
 			continue
 		}
 		if node.Name == t.name || t.peers[node.Name] != nil || t.lost[node.Name] != nil {
-			return true // they have met
+			return true // the groups share a current or former member
 		}
 		theirs.add(node.Address(), readMeta(node.Meta))
 	}
@@ -149,13 +154,13 @@ func (t *Transport) kin(nodes []*memberlist.Node) bool {
 	return overlap(ours.places, theirs.addresses) && overlap(theirs.places, ours.addresses)
 }
 
-// group is some members that know each other.
+// group summarizes the metadata of the members on one side of a join.
 type group struct {
 	count     int
-	released  bool            // one of them does not say where it looks
-	strict    bool            // one of them is
-	places    map[uint32]bool // where they look for others
-	addresses map[uint32]bool // where they are
+	released  bool            // a member is of an early release, and publishes no seeds
+	strict    bool            // a member has flagStrict set
+	places    map[uint32]bool // the hashes of the members' seeds
+	addresses map[uint32]bool // the hashes of the members' own addresses
 }
 
 func (g *group) add(address string, m meta) {
@@ -168,7 +173,8 @@ func (g *group) add(address string, m meta) {
 	}
 }
 
-// open reports whether nothing speaks against a group: it has no seeds, or is a single node that has never been among others.
+// open reports whether the group may merge with any fleet. That holds if it has no seeds, has a member of an early
+// release, or is a single new node without flagStrict.
 func (g *group) open() bool {
 	return g.released || len(g.places) == 0 || g.count == 1 && !g.strict
 }

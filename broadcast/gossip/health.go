@@ -39,8 +39,8 @@ func (t *Transport) Health() Health {
 	return h
 }
 
-// countLocked returns how many members are in reach, and how many should be there. It is asked at every piece of news of every member, so it looks at
-// addresses only if a seed is silent.
+// countLocked returns how many members are reachable, and how many are expected. It runs at every membership event, so
+// it must be cheap: it compares addresses only if a seed is unresponsive.
 func (t *Transport) countLocked() (present, expected int) {
 	present = 1
 	expected = max(t.size, 1+len(t.peers))
@@ -59,7 +59,8 @@ func (t *Transport) countLocked() (present, expected int) {
 	return present, expected
 }
 
-// silentLocked returns the places that do not answer, and at which no member is known that counts already.
+// silentLocked describes the unresponsive seed addresses, each of which counts as an expected member. It omits the
+// addresses of members that are already counted.
 func (t *Transport) silentLocked() (silent []string) {
 	for address, p := range t.places {
 		if p.silent && !t.knownLocked(address.String()) {
@@ -83,7 +84,7 @@ func (t *Transport) knownLocked(address string) bool {
 	return false
 }
 
-// missingLocked names those that should be there and are not in reach.
+// missingLocked describes the expected members that are unreachable, for an error message.
 func (t *Transport) missingLocked() []string {
 	missing := t.silentLocked()
 	for _, p := range t.peers {
@@ -100,8 +101,8 @@ func (t *Transport) missingLocked() []string {
 	return missing
 }
 
-// doubtLocked says why messages do not pass; nil: they do. A node that reaches half of the members, or fewer, cannot know whether the
-// others go on without it.
+// doubtLocked returns an error if too few members are reachable for this node to send. A node that reaches half of the
+// members or fewer may be in the minority of a partition, while the other members continue without it.
 func (t *Transport) doubtLocked() error {
 	present, expected := t.countLocked()
 	enough := 2*present > expected
@@ -130,7 +131,8 @@ func (t *Transport) doubtLocked() error {
 		"remove them from Options.Seeds or lower Options.MinMembers", present, expected, where)
 }
 
-// unprovedLocked reports whether others are known, and none has ever answered.
+// unprovedLocked reports whether other members are known, but none has ever acknowledged this node. That suggests an
+// unreachable advertised address.
 func (t *Transport) unprovedLocked() bool {
 	for _, p := range t.peers {
 		if p.knowsThisNode() {
@@ -140,7 +142,7 @@ func (t *Transport) unprovedLocked() bool {
 	return len(t.peers) > 0
 }
 
-// joiningLocked says what a node waits for that has not begun.
+// joiningLocked returns the error for a node that has not joined yet, with the failure of each seed.
 func (t *Transport) joiningLocked() error {
 	var causes []error
 	for _, seed := range t.options.Seeds {

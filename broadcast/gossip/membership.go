@@ -13,26 +13,26 @@ import (
 )
 
 const (
-	returnsWithin = 3 * time.Second  // a member that was lost for a shorter time has its frames repaired, and nobody flushes
-	noticesWithin = 30 * time.Second // after which one that is cut off knows, and sends no more
-	expectedFor   = time.Minute      // how long a member that vanished counts as one that should be there, if no seed leads to it
-	goneFor       = time.Hour        // how long one is still looked for at whose address nobody listens
-	maxLost       = 256              // how many that vanished are remembered, and looked for
+	returnsWithin = 3 * time.Second  // a member that returns this soon causes no gap; its frames are resent
+	noticesWithin = 30 * time.Second // by this time a partitioned member has noticed, and stopped sending
+	expectedFor   = time.Minute      // how long a vanished member stays expected, unless it is also a seed
+	goneFor       = time.Hour        // how long a vanished member is retried if its process is known to be gone
+	maxLost       = 256              // the most vanished members that are remembered and retried
 )
 
-// loss is a member that went without leaving: it has crashed, or cannot be reached.
+// loss records a member that vanished without announcing its exit: it has crashed, or is unreachable.
 type loss struct {
 	name    string
 	address string
 	aware   bool
 	since   time.Time
-	gone    bool // nobody listens at its address, or somebody else
-	counted bool // it counts as one that should be there
-	busy    bool // it is being looked for
-	reports int  // how many gaps have told of it
+	gone    bool // the member's process is gone: its address is closed, reused or removed from DNS
+	counted bool // the member still counts towards the fleet's expected size
+	busy    bool // an attempt to rejoin the member is running
+	reports int  // how many gaps have been reported for this member
 }
 
-// delegate is what memberlist calls.
+// delegate implements memberlist's callbacks for a Transport, without adding them to Transport's exported methods.
 type delegate Transport
 
 // NotifyJoin implements [memberlist.EventDelegate].
@@ -46,7 +46,7 @@ func (t *Transport) arrived(node *memberlist.Node) {
 		return
 	}
 	now := time.Now()
-	own := *node // the original changes
+	own := *node // copy the node, because memberlist modifies the original
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.peers[node.Name]
@@ -60,7 +60,7 @@ func (t *Transport) arrived(node *memberlist.Node) {
 		switch {
 		case name == node.Name:
 			delete(t.lost, name)
-		case l.address == node.Address(): // its place is taken
+		case l.address == node.Address(): // a new member has taken over the vanished member's address
 			l.gone = true
 		}
 	}
@@ -96,7 +96,8 @@ func (d *delegate) NotifyLeave(node *memberlist.Node) {
 	t.retargetLocked()
 }
 
-// partedLocked is told of members that have said goodbye, whether memberlist has told of them yet or not.
+// partedLocked handles a member's announced exit: the member is not a vanished one, and is not expected back. The
+// announcement and memberlist's NotifyLeave can arrive in either order, so both call it.
 func (t *Transport) partedLocked(name string, now time.Time) {
 	if l := t.lost[name]; l != nil {
 		if l.counted {
@@ -112,7 +113,7 @@ func (t *Transport) dropLocked(l *loss) {
 	t.network.introduce(l.name, false)
 }
 
-// shrinkLocked notes that one less should be there.
+// shrinkLocked lowers the fleet's expected size by one, but not below the number of current members.
 func (t *Transport) shrinkLocked() { t.size = max(t.size-1, 1+len(t.peers)) }
 
 func (t *Transport) forgetOldestLocked() {
@@ -138,7 +139,8 @@ func (t *Transport) retargetLocked() {
 	t.lookAroundLocked(time.Now())
 }
 
-// lookAroundLocked tells listeners when this node loses the others and when that is over, and of members that vanished.
+// lookAroundLocked recomputes whether enough members are reachable. It reports an open gap to the listeners when too
+// few are, and closes the gap when enough are again. It also reports a gap for members that have vanished.
 func (t *Transport) lookAroundLocked(now time.Time) {
 	vanished := false
 	for _, l := range t.lost {
@@ -147,7 +149,8 @@ func (t *Transport) lookAroundLocked(now time.Time) {
 			l.counted = false
 			t.shrinkLocked()
 		}
-		// The last messages of one that crashed may be missing. One that is cut off went on sending until it noticed.
+		// Report a vanished member up to twice. The first gap covers its last messages, which may be missing. A
+		// partitioned member keeps sending until it notices the partition, so a second gap covers those messages.
 		if l.reports == 0 && (l.gone || age >= returnsWithin) || l.reports == 1 && !l.gone && age >= noticesWithin {
 			l.reports++
 			vanished = true
@@ -192,7 +195,7 @@ func (d *delegate) NotifyMsg(message []byte) {
 	case kindWant:
 		select {
 		case t.wants <- append([]byte(nil), body...):
-		default: // it asks again
+		default: // the queue is full; the member repeats its request
 		}
 	case kindHeard:
 		t.confirmed(body)
@@ -205,21 +208,23 @@ func (d *delegate) LocalState(bool) []byte { return (*Transport)(d).everything()
 // MergeRemoteState implements [memberlist.Delegate].
 func (d *delegate) MergeRemoteState(message []byte, _ bool) { d.NotifyMsg(message) }
 
-// GetBroadcasts implements [memberlist.Delegate]. Nothing travels with memberlist's own gossip: it is sent at once.
+// GetBroadcasts implements [memberlist.Delegate]. It returns nothing, because the transport sends its messages at once
+// instead of piggybacking them on memberlist's gossip.
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// logger passes on what memberlist logs.
+// logger returns a log.Logger for memberlist that forwards each line to a slog.Logger.
 func logger(to *slog.Logger) *log.Logger { return log.New(&lines{to: to}, "", 0) }
 
 type lines struct{ to *slog.Logger }
 
-// Write takes a line such as "[WARN] memberlist: …".
+// Write logs one line of memberlist, such as "[WARN] memberlist: …", at the level that its tag selects.
 func (l *lines) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
 	level := slog.LevelDebug
 	if tag, rest, ok := strings.Cut(text, " "); ok && strings.HasPrefix(tag, "[") {
 		text = rest
-		// What it calls an error is one packet or connection that went wrong, which is made good.
+		// memberlist's errors concern a single packet or connection, and the protocol recovers from them. So log them
+		// as warnings.
 		if tag == "[WARN]" || tag == "[ERR]" {
 			level = slog.LevelWarn
 		}

@@ -14,11 +14,12 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// What goes to a member by its name begins with a lead: a mark, and a hash of the name. Only that member takes the rest. So what is
-// meant for a member that has died does not reach a service that has its address now, and two fleets do not learn of each other. A
-// released node that knows no leads gets none.
+// A packet or connection to a named member begins with a header, the lead: leadMark and a CRC-32 of the member's name.
+// A node drops traffic whose lead is for another name. So traffic for a dead member does not reach a service that has
+// taken over its address, and two fleets do not discover each other. Nodes of early releases do not understand leads,
+// and get none.
 const (
-	leadMark  = 0xb7 // memberlist begins nothing with it
+	leadMark  = 0xb7 // no memberlist message begins with this byte
 	leadBytes = 5
 )
 
@@ -30,28 +31,29 @@ func leadOf(name string) (l lead) {
 	return l
 }
 
-// network stands between memberlist and the transport below it.
+// network wraps memberlist's transport. It prefixes outgoing traffic with a hash of the recipient's name (a lead), and
+// drops incoming traffic for other names. It also picks the advertised address, and records dial errors.
 type network struct {
 	memberlist.NodeAwareTransport
 	own       lead
-	advertise func() net.IP // finds the address by which others reach this node; nil: the transport below knows it
+	advertise func() net.IP // picks the IP address to advertise; nil if the wrapped transport knows it
 	chosen    sync.Once
 	chosenIP  net.IP
 
-	ctx     context.Context // ends when nothing is passed on any more
+	ctx     context.Context // canceled at Shutdown, after which incoming traffic is dropped
 	stop    context.CancelFunc
-	ended   chan struct{} // closed when the transport below has shut down
+	ended   chan struct{} // closed when the wrapped transport has shut down
 	ending  sync.Once
 	running sync.WaitGroup
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 
 	mu      sync.RWMutex
-	leads   map[string]lead  // of the members that know leads
-	watched map[string]error // by address: how the last attempt to connect ended
+	leads   map[string]lead  // the name-hash header of each member that understands such headers
+	watched map[string]error // the result of the last dial to each address that watch observes
 }
 
-// unaware is a transport that a user made to an older interface.
+// unaware adapts a user's memberlist.Transport to the newer interface memberlist.NodeAwareTransport.
 type unaware struct{ memberlist.Transport }
 
 func (u unaware) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
@@ -62,7 +64,7 @@ func (u unaware) DialAddressTimeout(to memberlist.Address, timeout time.Duration
 	return u.DialTimeout(to.Addr, timeout)
 }
 
-// newNetwork begins to listen, unless the configuration brings a transport of its own.
+// newNetwork wraps config.Transport. If that is nil, it opens the UDP and TCP ports itself.
 func newNetwork(name string, config *memberlist.Config, advertise func() net.IP) (*network, error) {
 	n := &network{
 		own: leadOf(name), ended: make(chan struct{}),
@@ -120,7 +122,8 @@ func (n *network) port() (int, bool) {
 	return own.GetAutoBindPort(), true
 }
 
-// introduce notes whether a member knows leads.
+// introduce records whether a member understands leads, the headers with a hash of the recipient's name. Only such a
+// member is sent them.
 func (n *network) introduce(name string, knows bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -171,12 +174,13 @@ func (n *network) dial(to memberlist.Address, timeout time.Duration) (net.Conn, 
 		return n.NodeAwareTransport.DialAddressTimeout(to, timeout)
 	}
 	dialer := net.Dialer{Timeout: timeout}
-	return dialer.DialContext(n.ctx, "tcp", to.Addr) // closing does not wait for it
+	return dialer.DialContext(n.ctx, "tcp", to.Addr) // Shutdown cancels the dial instead of waiting for it
 }
 
 var errNotTried = fmt.Errorf("no connection was tried")
 
-// watch runs something that connects to an address, and returns how connecting ended.
+// watch calls do, which should dial address, and returns the error of that dial. memberlist's Join returns only the
+// error's text, so its caller could not tell a refused connection from a timeout.
 func (n *network) watch(address string, do func()) error {
 	n.mu.Lock()
 	n.watched[address] = errNotTried
@@ -195,8 +199,8 @@ func (n *network) PacketCh() <-chan *memberlist.Packet { return n.packets }
 // StreamCh implements [memberlist.Transport].
 func (n *network) StreamCh() <-chan net.Conn { return n.streams }
 
-// passPackets passes on what is for this node. The transport below can only shut down while somebody takes what it has received, so this
-// goes on until then.
+// passPackets forwards incoming packets to memberlist, except those addressed to another member's name. It runs until
+// the wrapped transport has shut down, because that transport's Shutdown can block while its packets are not read.
 func (n *network) passPackets() {
 	for {
 		select {
@@ -230,7 +234,7 @@ func (n *network) passStreams() {
 
 func (n *network) passStream(conn net.Conn) {
 	abort := context.AfterFunc(n.ctx, func() { _ = conn.Close() })
-	_ = conn.SetReadDeadline(time.Now().Add(dialTimeout)) // if that fails, reading does
+	_ = conn.SetReadDeadline(time.Now().Add(dialTimeout)) // if this fails, the read fails too
 	first := make([]byte, 1, leadBytes)
 	_, err := io.ReadFull(conn, first)
 	if err == nil && first[0] == leadMark {
@@ -254,7 +258,7 @@ func (n *network) passStream(conn net.Conn) {
 
 var errNotForMe = fmt.Errorf("for another member")
 
-// begun is a connection of which the first bytes have been read.
+// begun is a connection whose first bytes have already been read. Read returns those bytes first.
 type begun struct {
 	net.Conn
 	first []byte
@@ -278,7 +282,8 @@ func (n *network) Shutdown() error {
 	return err
 }
 
-// byName is how memberlist is told to join a member that must have this name. It cuts at the first slash.
+// byName returns "name/address", which makes memberlist's Join address the member by name. memberlist splits at the
+// first slash, so a name that contains a slash is left out.
 func byName(name, address string) string {
 	if strings.Contains(name, "/") {
 		return address

@@ -14,10 +14,10 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 )
 
-// Options configure [New]. The zero value of every field means its default.
+// Options configure [New]. A zero field takes its default.
 type Options struct {
-	// Bind is the address to listen on, "host:port" with an IP address as the host, for UDP and TCP. Port 0 takes a free
-	// one, see [Transport.Addr]. Default "0.0.0.0:7946".
+	// Bind is the "host:port" to listen on, for UDP and TCP. The host must be an IP address. Port 0 picks a free port,
+	// which [Transport.Addr] returns. Default "0.0.0.0:7946".
 	Bind string
 
 	// Advertise is the "host:port" at which other members reach this node. Set it behind NAT, or if a container's ports
@@ -55,8 +55,9 @@ type Options struct {
 	// address of another fleet's seed.
 	Label string
 
-	// RetainBytes limits the sent frames that a node keeps to repair losses. It keeps the same amount of received
-	// frames. A member can fall that far behind without a loss. Default 16 MiB; at least 1 MiB.
+	// RetainBytes limits the sent messages that a node retains, so that it can resend them to members that missed them.
+	// The node retains the same amount of received messages. A member can fall that far behind without a loss. Default
+	// 16 MiB; at least 1 MiB.
 	RetainBytes int
 
 	// Configure may change memberlist's intervals, timeouts or Transport, starting from memberlist.DefaultLANConfig.
@@ -77,13 +78,13 @@ const (
 	maxFrame = 1 << 20
 )
 
-// address is a host and port that have been looked at.
+// address is a validated IP address and port.
 type address struct {
 	host string
 	port int
 }
 
-// validate returns the options with their defaults filled in, and the addresses taken apart.
+// validate returns the options with their defaults filled in, and the parsed Bind and Advertise addresses.
 func (o Options) validate() (_ Options, bind, advertise address, err error) {
 	o.Bind = cmp.Or(o.Bind, defaultBind)
 	if bind, err = parseAddress("Bind", o.Bind); err != nil {

@@ -12,27 +12,32 @@ import (
 )
 
 const (
-	digestInterval = 200 * time.Millisecond // between telling some members what has been sent, while something is …
-	digestPeers    = 16                     // … and so much longer for each so many members
-	idleDigests    = 10                     // intervals from one to the next when nothing is
-	digestFanout   = 3                      // how many members are told
-	tailDelay      = 50 * time.Millisecond  // after the last frame, before all members are told its number
-	maxTailDelay   = 500 * time.Millisecond // … if one follows the other
-	streamAttempts = 4                      // to ask for a frame by packet, before TCP is tried
-	repairAttempts = 2 * streamAttempts     // … and at all: a node that was stopped has not asked while time went by
+	// digestInterval is the time between digests, which tell a few members the senders' highest sequence numbers. The
+	// members detect lost frames from those numbers.
+	digestInterval = 200 * time.Millisecond
+	digestPeers    = 16                     // the interval grows by digestInterval per this many members
+	idleDigests    = 10                     // after this many idle intervals, a digest lists all senders
+	digestFanout   = 3                      // how many random members get each digest
+	tailDelay      = 50 * time.Millisecond  // the idle time after which all members get the last frame's number
+	maxTailDelay   = 500 * time.Millisecond // the longest delay of that announcement while frames keep coming
+	streamAttempts = 4                      // UDP requests for a missing frame before TCP is used
+	// repairAttempts is the fewest requests before a missing frame is given up. repairTimeout alone is not enough,
+	// because a paused process would reach it without having asked.
+	repairAttempts = 2 * streamAttempts
 
-	forgetAfter = 10 * time.Minute // how long the position in a member's frames is kept when it has gone
+	forgetAfter = 10 * time.Minute // how long a departed member's last sequence number is remembered
 )
 
-// packet is something to be sent to a member without holding the lock.
+// packet is an outgoing message. It is built under the transport's lock, and sent after the lock is released.
 type packet struct {
 	targets []*memberlist.Node
 	message []byte
-	stream  bool          // over TCP
-	slot    chan struct{} // … for which this has room, if set
+	stream  bool          // send over TCP instead of UDP
+	slot    chan struct{} // the semaphore that is already acquired for the TCP send, or nil
 }
 
-// maintain asks for what is missing, and tells others what there is, so that they find what they miss.
+// maintain runs the protocol's timers until the transport is closed. It requests missing frames, requests and sends
+// acknowledgements, and sends the digests from which other members detect lost frames.
 func (t *Transport) maintain() {
 	timer := time.NewTimer(digestInterval)
 	defer timer.Stop()
@@ -55,7 +60,8 @@ func (t *Transport) maintain() {
 		if !now.Before(digestAt) {
 			full := idle >= idleDigests
 			digests := t.digestsLocked(now, full)
-			// The more members there are, the more each has to tell, and the more tell the same.
+			// Send digests less often in a large fleet: each digest is longer, and more members send the same
+			// information.
 			interval := digestInterval * time.Duration(1+len(t.peers)/digestPeers)
 			digestAt = now.Add(interval - rand.N(interval/4))
 			if packets = append(packets, digests...); full || len(digests) > 0 {
@@ -84,7 +90,8 @@ func (t *Transport) maintain() {
 	}
 }
 
-// asksLocked returns what is to be asked now, and when the next question is due.
+// asksLocked returns the retransmission requests that are due, and the time of the next one. It gives up frames that
+// have been missing for too long.
 func (t *Transport) asksLocked(now time.Time) (packets []packet, next time.Time) {
 	for _, s := range t.senders {
 		if !s.askAt.IsZero() && now.Sub(s.stuck) >= repairTimeout && s.attempts >= repairAttempts {
@@ -95,7 +102,7 @@ func (t *Transport) asksLocked(now time.Time) (packets []packet, next time.Time)
 		}
 		if !s.askAt.After(now) {
 			if target := t.helperLocked(s); target != nil {
-				// Whom packets do not reach, they do not reach with questions either.
+				// If UDP does not reach the member, the request must use TCP too.
 				stream := t.peers[target.Name].deaf || s.attempts >= streamAttempts
 				packets = append(packets, packet{targets: []*memberlist.Node{target}, message: t.wantLocked(s), stream: stream})
 			}
@@ -111,7 +118,8 @@ func (t *Transport) asksLocked(now time.Time) (packets []packet, next time.Time)
 	return packets, next
 }
 
-// helperLocked chooses whom to ask for what a sender sent: itself, then who told of it, then anybody.
+// helperLocked chooses the member to ask for a sender's missing frames. Successive attempts rotate through the sender,
+// the member whose digest revealed the loss, and a random member.
 func (t *Transport) helperLocked(s *sender) *memberlist.Node {
 	switch s.attempts % 3 {
 	case 0:
@@ -132,7 +140,8 @@ func (t *Transport) helperLocked(s *sender) *memberlist.Node {
 	return nil
 }
 
-// knowsThisNode reports whether a member can answer. While the news of this node spreads some do not know where it is.
+// knowsThisNode reports whether the member can answer this node. Just after this node has joined, some members do not
+// know its address yet. Members of early releases send no acknowledgements, so they are assumed to know it.
 func (p *peer) knowsThisNode() bool { return p.proved || !p.aware }
 
 func (t *Transport) wantLocked(s *sender) []byte {
@@ -151,7 +160,7 @@ func (t *Transport) wantLocked(s *sender) []byte {
 	return message
 }
 
-// ownDigestLocked is what this node says of itself alone.
+// ownDigestLocked returns a digest message with only this node's own highest and oldest retained sequence numbers.
 func (t *Transport) ownDigestLocked() []byte {
 	return appendState(wire.AppendString([]byte{kindDigest}, t.name), t.ownStateLocked())
 }
@@ -160,8 +169,9 @@ func (t *Transport) ownStateLocked() state {
 	return state{sender: t.name, highest: t.number, oldest: t.sent.oldest(), left: t.closed}
 }
 
-// tailLocked tells everybody the last number once no more frames follow that would, or when they have followed for long, and has it
-// confirmed.
+// tailLocked announces this node's last sequence number to all members, and requests their acknowledgement. Without it,
+// no later frame would reveal the loss of the last frame. The announcement is due after tailDelay without a new frame,
+// or after maxTailDelay at the latest. Until then, tailLocked returns the due time.
 func (t *Transport) tailLocked(now time.Time) ([]packet, time.Time) {
 	if t.told == t.number {
 		return nil, time.Time{}
@@ -178,7 +188,7 @@ func (t *Transport) tailLocked(now time.Time) ([]packet, time.Time) {
 	return []packet{{targets: t.targets, message: t.askingLocked(false)}}, time.Time{}
 }
 
-// someLocked chooses a few members.
+// someLocked returns up to digestFanout random members.
 func (t *Transport) someLocked() (targets []*memberlist.Node) {
 	for _, i := range rand.Perm(len(t.targets))[:min(digestFanout, len(t.targets))] {
 		targets = append(targets, t.targets[i])
@@ -186,7 +196,8 @@ func (t *Transport) someLocked() (targets []*memberlist.Node) {
 	return targets
 }
 
-// digestsLocked tells some members, in packets, of the senders that have been active, or of all.
+// digestsLocked returns digests for a few random members, split to fit in UDP packets. The digests list the highest
+// sequence number of each recently active sender, or of all known senders if full is set.
 func (t *Transport) digestsLocked(now time.Time, full bool) []packet {
 	const active = 10 * time.Second
 	if len(t.targets) == 0 {
@@ -217,10 +228,10 @@ func (t *Transport) digestsLocked(now time.Time, full bool) []packet {
 	return packets
 }
 
-// state is what this node can say of another: that it sent so much.
+// state returns the digest entry for another member: its highest known sequence number, and whether it has left.
 func (s *sender) state() state { return state{sender: s.name, highest: s.highest, left: s.left} }
 
-// everything is a digest of all that is known, for memberlist's exchange of states.
+// everything returns a digest of all known senders, for memberlist's push/pull state exchange.
 func (t *Transport) everything() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -231,8 +242,8 @@ func (t *Transport) everything() []byte {
 	return message
 }
 
-// forgetLocked drops the positions in the frames of members that have long gone. Those of members that may come back are kept, or all
-// that they had sent would be delivered again.
+// forgetLocked drops the receive state of members that left more than forgetAfter ago. It keeps the state of vanished
+// members, which may return: without it, all their frames would be delivered again.
 func (t *Transport) forgetLocked(now time.Time) {
 	for name, s := range t.senders {
 		if t.peers[name] == nil && t.lost[name] == nil && now.Sub(s.changed) > forgetAfter {
@@ -241,7 +252,7 @@ func (t *Transport) forgetLocked(now time.Time) {
 	}
 }
 
-// answerAll answers what others ask for, one after the other.
+// answerAll answers queued retransmission requests one at a time, until the transport is closed.
 func (t *Transport) answerAll() {
 	for {
 		select {
@@ -253,7 +264,8 @@ func (t *Transport) answerAll() {
 	}
 }
 
-// maxAnswer bounds an answer, and maxBurst one that consists of packets; the rest is asked for again when this has come.
+// maxAnswer limits the bytes of one retransmission over TCP, and maxBurst those of one over UDP. The member requests
+// the remaining frames afterwards.
 const (
 	maxAnswer = 2 << 20
 	maxBurst  = 32 << 10
@@ -275,7 +287,8 @@ func (t *Transport) answer(want []byte) {
 		return
 	}
 	if frames == nil {
-		// What this node has dropped it must say, or the asker would go on.
+		// This node has none of the requested frames. Its digest names the oldest frame that it retains, so that the
+		// member stops asking for evicted frames.
 		_ = t.members.SendBestEffort(target, digest)
 		return
 	}
@@ -288,13 +301,14 @@ func (t *Transport) answer(want []byte) {
 		message = appendSized(message, encoded)
 	}
 	if reliable {
-		_ = t.members.SendReliable(target, message) // it asks again
+		_ = t.members.SendReliable(target, message) // after a failure, the member repeats its request
 	} else {
 		_ = t.members.SendBestEffort(target, message)
 	}
 }
 
-// findLocked looks up what is asked for, as much as fits an answer. It must be reliable if a frame does not fit a packet.
+// findLocked returns the retained frames that a retransmission request asks for, up to the size limit of an answer. The
+// second result is true if the answer must use TCP: reliable was set, or a frame does not fit in a UDP packet.
 func (t *Transport) findLocked(r *wire.Reader, reliable bool) (frames [][]byte, _ bool) {
 	size := 0
 	for len(r.Rest) > 0 {
@@ -314,7 +328,7 @@ func (t *Transport) findLocked(r *wire.Reader, reliable bool) (frames [][]byte, 
 			}
 			if large := len(encoded)+6 > t.packet; large && !reliable {
 				if len(frames) > 0 {
-					return frames, false // the large one is asked for again
+					return frames, false // send the small frames by UDP; the member requests the large one again
 				}
 				reliable = true
 			}

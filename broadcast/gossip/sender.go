@@ -8,35 +8,37 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
 )
 
-// sender is another member's stream of frames as it is received: what is due, what came too early, and what is missing.
+// sender is the receive state for another member's frames. It restores their order, and tracks the missing sequence
+// numbers.
 type sender struct {
 	name    string
-	next    uint64 // the number that is due
-	highest uint64 // the highest number known to exist
+	next    uint64 // the sequence number to deliver next
+	highest uint64 // the highest sequence number that the member is known to have sent
 	held    map[uint64]frame
-	size    int       // of what is held
-	changed time.Time // when something was last heard of it
-	left    bool      // it has said goodbye: memberlist does not tell that from a failure
+	size    int       // the payload bytes of the out-of-order frames in held
+	changed time.Time // when a frame or a new sequence number of the member last arrived
+	left    bool      // the member has announced its exit; NotifyLeave looks the same for a crash
 
-	// While numbers are missing:
-	informant string    // who told of them
-	attempts  int       // how often the one that is due has been asked for
-	askAt     time.Time // when it is asked for next; zero: nothing is missing
-	stuck     time.Time // since when it has been missing
+	// These fields are used while frames are missing.
+	informant string    // the member whose digest revealed the missing frames
+	attempts  int       // how often the next frame has been requested
+	askAt     time.Time // when the next request is due; zero if no frame is missing
+	stuck     time.Time // since when the next frame has been missing
 }
 
 const (
 	maxHeld      = 4096
 	maxHeldBytes = 16 << 20
 
-	repairTimeout = 5 * time.Second       // after which what cannot be had is given up
-	reorderDelay  = 5 * time.Millisecond  // before a hole counts as a loss
-	moreDelay     = 2 * time.Millisecond  // before the rest is asked for when a part has come
-	minAskDelay   = 30 * time.Millisecond // before it is asked for again …
+	repairTimeout = 5 * time.Second       // a frame that is missing for this long is given up as lost
+	reorderDelay  = 5 * time.Millisecond  // the wait for a reordered packet before a frame is requested
+	moreDelay     = 2 * time.Millisecond  // the wait after a partial repair before the rest is requested
+	minAskDelay   = 30 * time.Millisecond // the first backoff between requests for a missing frame
 	maxAskDelay   = 400 * time.Millisecond
 )
 
-// senderLocked finds a sender, or makes its acquaintance: what it sent before first is not asked for.
+// senderLocked returns the receive state for a member, and creates it if necessary. A new state starts at the sequence
+// number first, so earlier frames are never requested.
 func (t *Transport) senderLocked(name string, first uint64) *sender {
 	s := t.senders[name]
 	if s == nil {
@@ -46,7 +48,7 @@ func (t *Transport) senderLocked(name string, first uint64) *sender {
 	return s
 }
 
-// takeFrames takes a message of kind frames.
+// takeFrames handles a kindFrames message. It drops duplicates, and delivers or buffers the other frames.
 func (t *Transport) takeFrames(body []byte) {
 	now := time.Now()
 	r := wire.Reader{Rest: body}
@@ -63,7 +65,7 @@ func (t *Transport) takeFrames(body []byte) {
 		}
 		first := uint64(1)
 		if !t.begun {
-			first = f.number // what came before this node had joined is not its business
+			first = f.number // frames from before this node joined are not requested
 		}
 		s := t.senders[string(f.sender)]
 		if s == nil {
@@ -73,7 +75,7 @@ func (t *Transport) takeFrames(body []byte) {
 		if _, again := s.held[f.number]; again || f.number < s.next {
 			continue
 		}
-		encoded = bytes.Clone(encoded) // the rest of the packet goes
+		encoded = bytes.Clone(encoded) // copy, so that the retained frame does not pin the whole packet
 		f, _ = parseFrame(encoded)
 		t.takeLocked(s, f, encoded, now)
 	}
@@ -94,12 +96,13 @@ func (t *Transport) takeLocked(s *sender, f frame, encoded []byte, now time.Time
 		s.size += len(f.data)
 		t.missLocked(s, "", now, reorderDelay)
 	default:
-		return // it is asked for when those before it have come
+		return // the reorder buffer is full; the frame is requested after the earlier ones arrive
 	}
 	t.received.add(id{s.name, f.number}, encoded)
 }
 
-// progressLocked passes on what was held and is due now, and looks at what is still missing.
+// progressLocked delivers the buffered frames that are next in order, and schedules a request for any frames that are
+// still missing.
 func (t *Transport) progressLocked(s *sender, now time.Time) {
 	for {
 		f, ok := s.held[s.next]
@@ -116,7 +119,8 @@ func (t *Transport) progressLocked(s *sender, now time.Time) {
 	t.missLocked(s, "", now, moreDelay)
 }
 
-// missLocked sees to it that what is missing is asked for.
+// missLocked schedules a retransmission request after delay, if frames of the sender are missing. informant is the
+// member that revealed the loss, or "".
 func (t *Transport) missLocked(s *sender, informant string, now time.Time, delay time.Duration) {
 	if s.next > s.highest {
 		return
@@ -137,8 +141,8 @@ func (t *Transport) missLocked(s *sender, informant string, now time.Time, delay
 	t.news.Give()
 }
 
-// skipLocked gives up what is missing before number n. The bus sees from the numbers of the messages behind it what of that
-// was on which topic.
+// skipLocked gives up the missing frames below the sequence number n, and delivers the buffered ones. It reports no
+// gap: the bus's own sequence numbers in later messages show which topics have lost messages.
 func (t *Transport) skipLocked(s *sender, n uint64, now time.Time) {
 	for lowest := s.lowestHeld(); lowest < n; lowest = s.lowestHeld() {
 		t.deliverLocked(s.held[lowest])
@@ -149,7 +153,7 @@ func (t *Transport) skipLocked(s *sender, n uint64, now time.Time) {
 	t.progressLocked(s, now)
 }
 
-// lowestHeld returns the number of the held frame that is nearest to its turn, or maxNumber.
+// lowestHeld returns the lowest sequence number among the buffered out-of-order frames, or maxNumber if there are none.
 func (s *sender) lowestHeld() uint64 {
 	lowest := uint64(maxNumber)
 	for n := range s.held {
@@ -158,10 +162,10 @@ func (s *sender) lowestHeld() uint64 {
 	return lowest
 }
 
-// abandonLocked gives up the number that is due and those missing right behind it.
+// abandonLocked gives up the missing frames before the first buffered frame, or all missing frames if none is buffered.
 func (t *Transport) abandonLocked(s *sender, now time.Time) {
 	if len(s.held) == 0 {
-		// No message behind the loss is here to tell of it.
+		// No later frame has arrived from which the bus could detect the loss, so report a gap on every topic.
 		s.next = s.highest + 1
 		s.askAt = time.Time{}
 		if t.doubt == nil {
@@ -178,7 +182,8 @@ func (t *Transport) deliverLocked(f frame) {
 	}
 }
 
-// missing lists what a sender lacks, lowest numbers first, as much as is worth asking for at once.
+// missing returns the ranges of the sender's frames that have not arrived, lowest first. It limits them to a size that
+// suits one request.
 func (s *sender) missing() []span {
 	const maxSpans, maxNumbers = 16, 512
 	var spans []span
@@ -200,12 +205,14 @@ func (s *sender) missing() []span {
 	return spans
 }
 
-// strangerLocked reports whether this node remembers no member of that name.
+// strangerLocked reports whether this node has no record of a member: not as a sender, a live member or a vanished
+// member.
 func (t *Transport) strangerLocked(name string) bool {
 	return t.senders[name] == nil && t.peers[name] == nil && t.lost[name] == nil
 }
 
-// learn takes a digest: what somebody says of what all have sent.
+// learn handles a digest, which lists senders' highest sequence numbers. It schedules requests for the frames that this
+// node lacks, and any acknowledgement that the digest asks for.
 func (t *Transport) learn(body []byte) {
 	now := time.Now()
 	r := wire.Reader{Rest: body}
@@ -221,11 +228,11 @@ func (t *Transport) learn(body []byte) {
 			continue
 		}
 		if t.begun && teller != about.sender && t.strangerLocked(about.sender) {
-			continue // it is gone, and what it sent would be delivered again
+			continue // this node may have forgotten the departed sender, and would deliver its frames again
 		}
 		first := max(1, about.oldest)
 		if !t.begun {
-			first = about.highest + 1 // what came before this node had joined is not its business
+			first = about.highest + 1 // frames from before this node joined are not requested
 		}
 		s := t.senderLocked(about.sender, first)
 		if about.left && !s.left {
@@ -247,7 +254,7 @@ func (t *Transport) learn(body []byte) {
 		s.changed = now
 		delay := reorderDelay
 		if teller == s.name {
-			delay = 0 // a frame that is too large for a packet is announced so
+			delay = 0 // request at once: senders announce frames too large for UDP this way
 		}
 		t.missLocked(s, teller, now, delay)
 	}

@@ -13,11 +13,12 @@ import (
 
 const (
 	maxPacket     = 64 << 10
-	receiveBuffer = 2 << 20 // that the kernel is asked to keep of packets which have not been read
+	receiveBuffer = 2 << 20 // the requested size of the UDP socket's receive buffer (SO_RCVBUF)
 )
 
-// sockets are the ports of a node. memberlist's own transport takes 64 KiB of memory for each packet that arrives, which keeps the garbage collector
-// busier than everything else does. This one takes as much as the packet has.
+// sockets is a memberlist.Transport on one UDP and one TCP port. It replaces memberlist's NetTransport, which allocates
+// 64 KiB for each received packet and would cause most of the garbage collector's work. sockets allocates only the
+// packet's size.
 type sockets struct {
 	udp     *net.UDPConn
 	tcp     *net.TCPListener
@@ -28,7 +29,8 @@ type sockets struct {
 	running sync.WaitGroup
 }
 
-// listen opens both ports. With port 0 the kernel finds one for TCP, which may be taken for UDP.
+// listen opens a TCP and a UDP socket on the same port. With port 0, the kernel picks a free TCP port. That port may be
+// in use for UDP, so listen retries.
 func listen(host string, port int) (*sockets, error) {
 	ip := net.ParseIP(host)
 	attempts := 1
@@ -47,7 +49,8 @@ func listen(host string, port int) (*sockets, error) {
 			failure = err
 			continue
 		}
-		for size := receiveBuffer; size > 0 && udp.SetReadBuffer(size) != nil; size /= 2 { // some systems refuse what is too much
+		// Some systems refuse a large receive buffer, so halve the size until one is accepted.
+		for size := receiveBuffer; size > 0 && udp.SetReadBuffer(size) != nil; size /= 2 {
 		}
 		s := &sockets{
 			udp: udp, tcp: tcp, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
@@ -98,7 +101,7 @@ func (s *sockets) accept() {
 	}
 }
 
-// pause waits after an error, such as one of too many open files; false means that the ports are closed.
+// pause waits briefly after a socket error, such as "too many open files". It returns false if the sockets are closed.
 func (s *sockets) pause() bool {
 	timer := time.NewTimer(10 * time.Millisecond)
 	defer timer.Stop()
@@ -110,7 +113,8 @@ func (s *sockets) pause() bool {
 	}
 }
 
-// GetAutoBindPort has the name that it has in memberlist's transport.
+// GetAutoBindPort returns the bound port. It has the same name as the method of memberlist.NetTransport, so that
+// network.port works with both.
 func (s *sockets) GetAutoBindPort() int { return s.tcp.Addr().(*net.TCPAddr).Port }
 
 // FinalAdvertiseAddr implements [memberlist.Transport].

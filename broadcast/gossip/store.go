@@ -1,11 +1,11 @@
 package gossip
 
-// store retains encoded frames for repair, the newest ones that fit.
+// store retains encoded frames for retransmission. Above limit bytes, it evicts the oldest frames.
 type store struct {
 	limit  int
 	bytes  int
 	frames map[id][]byte
-	order  []id // oldest first, from head on
+	order  []id // order[head:] lists the retained frames, oldest first
 	head   int
 }
 
@@ -16,7 +16,7 @@ type id struct {
 
 func newStore(limit int) *store { return &store{limit: limit, frames: make(map[id][]byte)} }
 
-// overhead is what retaining a frame costs besides its bytes.
+// overhead estimates the bytes of bookkeeping for each retained frame, which count towards the store's limit.
 const overhead = 128
 
 func (s *store) add(key id, encoded []byte) {
@@ -26,7 +26,7 @@ func (s *store) add(key id, encoded []byte) {
 	s.frames[key] = encoded
 	s.order = append(s.order, key)
 	s.bytes += len(encoded) + overhead
-	for s.bytes > s.limit && s.head < len(s.order)-1 { // the newest stays whatever its size
+	for s.bytes > s.limit && s.head < len(s.order)-1 { // the newest frame stays, even if it exceeds the limit
 		s.bytes -= len(s.frames[s.order[s.head]]) + overhead
 		delete(s.frames, s.order[s.head])
 		s.order[s.head] = id{}
@@ -38,7 +38,8 @@ func (s *store) add(key id, encoded []byte) {
 	}
 }
 
-// oldest is the number of the oldest frame of a store that has one sender, or 0.
+// oldest returns the sequence number of the oldest retained frame, or 0 if the store is empty. It is meaningful only if
+// all frames have the same sender.
 func (s *store) oldest() uint64 {
 	if s.head == len(s.order) {
 		return 0

@@ -22,70 +22,72 @@ import (
 )
 
 const (
-	joinTimeout  = 5 * time.Second      // after which a node that reaches no seed begins by itself
-	aloneTimeout = 3 * lookInterval / 2 // … if all seeds are this node itself, and others would have found it
-	leaveTimeout = 2 * time.Second      // for the news that this node leaves
-	dialTimeout  = 3 * time.Second      // for TCP: joining, and frames that do not fit a packet
+	joinTimeout  = 5 * time.Second      // a node that reaches no seed for this long starts alone
+	aloneTimeout = 3 * lookInterval / 2 // replaces joinTimeout if this node is its own only seed
+	leaveTimeout = 2 * time.Second      // how long Close waits to tell the members that this node leaves
+	dialTimeout  = 3 * time.Second      // for TCP, which carries joins and data too large for UDP
 
-	answerers  = 4    // how many members that miss frames are answered at the same time
-	maxWants   = 1024 // how many may wait for that; what is beyond is asked for again
-	queueDepth = 8192 // packets that memberlist keeps when they come faster than they are taken
+	answerers  = 4    // how many goroutines answer retransmission requests
+	maxWants   = 1024 // how many retransmission requests may wait; further ones are dropped and retried
+	queueDepth = 8192 // how many received packets memberlist queues before it drops some
 )
 
-// Transport carries frames between members. It implements [broadcast.Transport]; its methods may be called from any goroutine.
+// Transport sends the bus's messages directly to the other members. It implements [broadcast.Transport], and its
+// methods may be called from any goroutine.
 type Transport struct {
 	options Options
 	name    string
 	members *memberlist.Memberlist
 	network *network
-	packet  int // the largest message that is sent as a packet
+	packet  int // the largest message, in bytes, that fits in one UDP packet
 
 	seeds      []seed
 	resolver   *net.Resolver
-	resolvedAt time.Time // of the goroutine that finds members
-	advertised string    // where others reach this node
+	resolvedAt time.Time // when the seeds were last resolved; only the goroutine of find uses it
+	advertised string    // the "host:port" at which other members reach this node
 
 	ctx      context.Context
 	stop     context.CancelFunc
 	running  sync.WaitGroup
-	live     chan struct{}     // closed when this node has joined, or has begun by itself
-	news     background.Signal // tells the maintenance that something is due
-	found    chan struct{}     // tells that a member has answered
-	wants    chan []byte       // what others ask for
-	streams  chan struct{}     // holds one for each connection that is being made …
-	meetings chan struct{}     // … or in this, if all members are exchanged on it
+	live     chan struct{}     // closed when this node has joined, or has started alone
+	news     background.Signal // wakes the goroutine of maintain, because work may be due
+	found    chan struct{}     // wakes the initial join when a member appears or answers
+	wants    chan []byte       // the queue of other members' retransmission requests
+	streams  chan struct{}     // a semaphore that limits concurrent TCP sends
+	meetings chan struct{}     // the same for TCP sends that first exchange member lists
 	closing  sync.Once
 	gone     chan struct{} // closed when Close has finished
 
-	// Events of memberlist come under its lock, so it must not be called with mu held, not even for the local node.
+	// mu guards the fields below. Never call memberlist with mu held, not even LocalNode. memberlist holds its own lock
+	// while it calls the delegate, which takes mu, so that would deadlock.
 	mu        sync.Mutex
 	closed    bool
-	begun     bool  // live is closed
-	doubt     error // why messages do not pass; nil: they do
+	begun     bool  // this node has joined or has started alone, so live is closed
+	doubt     error // set while too few members are reachable to send
 	listeners map[string]*listener
-	peers     map[string]*peer   // the other members
-	deaf      map[string]*peer   // those whom packets do not reach
-	targets   []*memberlist.Node // the peers' nodes, replaced at every change
-	lost      map[string]*loss   // members that went without leaving
-	size      int                // how many members, this one included, there were before some were lost
+	peers     map[string]*peer   // the other members, by name
+	deaf      map[string]*peer   // the members that only TCP reaches, not UDP
+	targets   []*memberlist.Node // the peers' addresses; never modified, so usable without mu
+	lost      map[string]*loss   // members that vanished without announcing their exit
+	size      int                // the fleet's expected size, with this node and vanished members
 	senders   map[string]*sender
 	sent      *store
 	received  *store
-	number    uint64          // of the frame sent last
-	sentAt    time.Time       // when that was
-	told      uint64          // the last number that all members have been told of after the fact
-	tellAt    time.Time       // when they are told at the latest
-	remindAt  time.Time       // when somebody is asked again to confirm
-	checkAt   time.Time       // when some are asked although nothing is sent
-	lag       time.Duration   // how long members take to answer
-	owed      map[string]bool // who wants to be told that its number is known; true: over TCP
+	number    uint64          // the sequence number of the last frame that this node sent
+	sentAt    time.Time       // when the last frame was sent
+	told      uint64          // the highest sequence number that needs no follow-up digest
+	tellAt    time.Time       // the deadline for announcing the last sequence number to all
+	remindAt  time.Time       // when the next acknowledgement request is repeated
+	checkAt   time.Time       // when a few members are next probed for reachability
+	lag       time.Duration   // an estimate of how long members take to acknowledge
+	owed      map[string]bool // the members that await this node's acknowledgement; true: over TCP
 
-	places     map[netip.AddrPort]*place // where the seeds lead to
-	unresolved map[string]error          // seeds that lead nowhere
-	visits     int                       // addresses that are being tried
-	lookedAt   time.Time                 // when they were tried first
-	met        bool                      // this node has been among others
-	strict     bool                      // what others are told of that, see showStrictness
+	places     map[netip.AddrPort]*place // the addresses to which the seeds resolve
+	unresolved map[string]error          // the DNS error of each seed that does not resolve
+	visits     int                       // how many join attempts are running
+	lookedAt   time.Time                 // when this node first looked for members
+	met        bool                      // this node has seen another member at least once
+	strict     bool                      // the published value of flagStrict: see showStrictness
 }
 
 var _ broadcast.Transport = (*Transport)(nil)
@@ -127,8 +129,10 @@ func New(options Options) (*Transport, error) {
 		return nil, fmt.Errorf("gossip: listen on %s: %w", options.Bind, err)
 	}
 	config.Transport = t.network
-	// The address has to be known before the first member brings news, which may be while memberlist is being made.
-	if ip, port, err := t.network.FinalAdvertiseAddr(config.AdvertiseAddr, config.AdvertisePort); err == nil { // otherwise memberlist fails, too
+	// Set the advertised address before memberlist.Create, because another member may call the delegate while Create
+	// still runs.
+	// An error here also makes memberlist.Create fail, which reports it.
+	if ip, port, err := t.network.FinalAdvertiseAddr(config.AdvertiseAddr, config.AdvertisePort); err == nil {
 		t.advertised = net.JoinHostPort(ip.String(), strconv.Itoa(port))
 	}
 	if t.members, err = memberlist.Create(config); err != nil {
@@ -159,7 +163,7 @@ func newTransport(options Options) *Transport {
 	}
 }
 
-// seedsOf takes apart what has been validated.
+// seedsOf parses Options.Seeds, which must have been validated.
 func seedsOf(options Options) (seeds []seed) {
 	for _, text := range options.Seeds {
 		if s, err := parseSeed(text); err == nil {
@@ -169,12 +173,13 @@ func seedsOf(options Options) (seeds []seed) {
 	return seeds
 }
 
-// outward finds the address for others when this node listens on all of them.
+// outward returns the IP address to advertise when this node listens on all interfaces.
 func (t *Transport) outward() net.IP {
 	return outward(slices.SortedFunc(maps.Keys(t.resolve(t.ctx).places), netip.AddrPort.Compare))
 }
 
-// packetOverhead bounds what memberlist adds to a packet: encryption, a checksum, and types.
+// packetOverhead is an upper bound on the bytes that memberlist adds to a UDP packet: encryption, a checksum and
+// message types.
 const packetOverhead = 64
 
 // Addr returns the "host:port" at which other members reach this node. They can use it as a seed.
@@ -217,7 +222,7 @@ func (t *Transport) Send(ctx context.Context, f broadcast.Frame) error {
 	t.sentAt = time.Now()
 	if t.told == t.number {
 		if f.Control {
-			t.told++ // the next one tells what this one does
+			t.told++ // a heartbeat needs no follow-up digest: the next heartbeat makes up for its loss
 		} else {
 			t.tellAt = t.sentAt.Add(maxTailDelay)
 		}
@@ -228,18 +233,18 @@ func (t *Transport) Send(ctx context.Context, f broadcast.Frame) error {
 	t.sent.add(id{t.name, number}, encoded)
 	message := appendSized([]byte{kindFrames}, encoded)
 	if len(message) > t.packet {
-		message = t.ownDigestLocked() // who wants it asks for it
+		message = t.ownDigestLocked() // too large for UDP: announce its number, and the members request it
 	}
 	for _, p := range t.deaf {
 		t.carryLocked(p)
 	}
 	t.mu.Unlock()
-	t.news.Give() // to tell the number once more when nothing follows
+	t.news.Give() // schedules the digest that lets members detect the loss of the last frame
 	t.sendAll(targets, message)
 	return nil
 }
 
-// sendAll sends a packet to members. One that is lost is repaired, so an error needs no care.
+// sendAll sends a UDP packet to each target. It ignores errors, because members request lost frames again.
 func (t *Transport) sendAll(targets []*memberlist.Node, message []byte) {
 	for _, target := range targets {
 		_ = t.members.SendBestEffort(target, message)
@@ -284,7 +289,7 @@ func (l *listener) Close(context.Context) error {
 	return nil
 }
 
-// tellLocked reports a gap to every listener.
+// tellLocked reports a gap, which means that messages may be missing, to the listener of every topic.
 func (t *Transport) tellLocked(gap broadcast.Gap) {
 	for _, l := range t.listeners {
 		l.receiver.Gap(gap)
@@ -312,8 +317,8 @@ func (t *Transport) Close(ctx context.Context) error {
 				timeout = max(min(timeout, time.Until(deadline)/2), time.Millisecond)
 			}
 			t.streamAll(deaf, digest, timeout)
-			_ = t.members.Leave(timeout) // who does not hear of it notices that this node is gone
-			_ = t.members.Shutdown()     // it has no error to tell
+			_ = t.members.Leave(timeout) // a member that misses the announcement detects the exit as a failure
+			_ = t.members.Shutdown()     // Shutdown always returns nil
 			t.stop()
 			t.running.Wait()
 		}()

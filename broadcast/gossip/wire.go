@@ -6,21 +6,24 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
 )
 
-// What members say to each other. All integers are unsigned varints.
+// The wire format of the messages between members. Integers are unsigned varints, and ":8" marks a single byte.
 //
 //	message = kind:8 body
-//	frames  = { size frame }                            kind 1
+//	frames  = { size frame }                            kind 1; the bus's data
 //	frame   = sender number topic data                  data is the rest
 //	digest  = teller { sender highest oldest flags:8 }  kind 2; oldest is 0 unless the teller is the sender
-//	want    = asker flags:8 { sender from to }          kind 3
-//	heard   = hearer highest flags:8                    kind 4; the highest number of the receiver that the hearer knows of
+//	want    = asker flags:8 { sender from to }          kind 3; a retransmission request
+//	heard   = hearer highest flags:8                    kind 4; an acknowledgement
 //	string  = size bytes
 //
-// Released nodes that do not know kind 4 ignore it, and the flags that go with it.
+// sender, teller, asker and hearer are member names. A sender numbers its frames from 1, across all topics. A digest
+// lists each sender's highest sequence number, so that members can detect lost frames. oldest is the first frame that
+// the sender still retains. An acknowledgement has the highest number of its recipient that the hearer knows of.
 //
-// Sender, teller and asker are names of members. A sender numbers its frames from 1, over all topics. Integrity and secrecy are
-// memberlist's: it adds a checksum to packets, and encrypts. A change that older nodes would misread raises
-// protocolVersion, with which memberlist keeps members apart that do not understand each other.
+// Nodes of early releases ignore kind 4, and the flags that request it.
+//
+// memberlist provides the checksums and the encryption. Raise protocolVersion for a change that older nodes would
+// misread. memberlist then keeps members with different versions apart.
 const (
 	protocolVersion = 1
 
@@ -30,16 +33,16 @@ const (
 	kindHeard  = 4
 
 	flagLeft     = 1 // digest: the sender has left, or is about to
-	flagAsks     = 2 // digest: the teller wants to be told that this has come
-	flagStream   = 4 // digest, heard: over TCP, since packets seem to get lost
-	flagReliable = 1 // want: answer over TCP, since packets seem to get lost
+	flagAsks     = 2 // digest: the teller requests an acknowledgement
+	flagStream   = 4 // digest, heard: the exchange uses TCP, because UDP packets seem to get lost
+	flagReliable = 1 // want: answer over TCP, because UDP packets seem to get lost
 
 	maxString = 255
 )
 
 func appendNumber(b []byte, n uint64) []byte { return binary.AppendUvarint(b, n) }
 
-// appendFrame encodes a frame.
+// appendFrame appends a frame to b: the sender's name, its sequence number, the topic and the data.
 func appendFrame(b []byte, sender string, number uint64, topic string, data []byte) []byte {
 	b = wire.AppendString(b, sender)
 	b = binary.AppendUvarint(b, number)
@@ -47,7 +50,7 @@ func appendFrame(b []byte, sender string, number uint64, topic string, data []by
 	return append(b, data...)
 }
 
-// appendSized adds an encoded frame to a message of kind frames.
+// appendSized appends an encoded frame, preceded by its length, to a kindFrames message.
 func appendSized(b, frame []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(frame))), frame...)
 }
@@ -67,10 +70,10 @@ func parseFrame(b []byte) (frame, bool) {
 	return f, !r.Failed && f.number > 0 && f.number < maxNumber && len(f.sender) > 0
 }
 
-// maxNumber keeps arithmetic on what others say from running over.
+// maxNumber limits the sequence numbers accepted from other members, so that arithmetic on them cannot overflow.
 const maxNumber = 1 << 62
 
-// state is what a digest says of one sender.
+// state is one entry of a digest: a sender's highest and oldest retained sequence numbers, and the entry's flags.
 type state struct {
 	sender          string
 	highest, oldest uint64
@@ -101,7 +104,7 @@ func readState(r *wire.Reader) (state, bool) {
 	return s, !r.Failed && s.sender != "" && s.highest < maxNumber && s.oldest <= s.highest
 }
 
-// span is a range of numbers that is asked for, both ends included.
+// span is an inclusive range of one sender's sequence numbers, in a retransmission request.
 type span struct {
 	sender   string
 	from, to uint64

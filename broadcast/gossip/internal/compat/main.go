@@ -1,9 +1,10 @@
-// Command compat shows that nodes of the last release and of the working tree are one fleet: see scripts/compat.
+// Command compat checks that gossip nodes of a release and of the working tree form one fleet and get each other's
+// messages. scripts/compat runs it.
 //
-//	compat PROGRAM PROGRAM…     runs a node of each of these builds of this command; the first is everybody's seed
-//	compat -node ADDRESS SEED N is a node, one of N
+//	compat PROGRAM PROGRAM…      runs one node with each build of this command; the first is the seed of all
+//	compat -node ADDRESS SEED N  runs one node of a fleet of N
 //
-// It compiles against both, so it uses only what both have.
+// The command is compiled against both versions, so it may use only the API that both have.
 package main
 
 import (
@@ -21,7 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/gossip"
 )
 
-const messages = 200 // that each node sends
+const messages = 200 // how many data messages each node sends
 
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -58,7 +59,8 @@ func together(ctx context.Context, programs []string) error {
 	return errors.Join(failures...)
 }
 
-// freeAddresses returns distinct addresses. It holds each port until it has all, because the system may give out a closed port again.
+// freeAddresses returns count distinct loopback addresses with free ports. It keeps each port open until it has all of
+// them, because the system may hand out a closed port again.
 func freeAddresses(count int) (addresses []string, err error) {
 	for range count {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -71,7 +73,8 @@ func freeAddresses(count int) (addresses []string, err error) {
 	return addresses, nil
 }
 
-// node sends its messages once it knows everybody, and ends when it has everybody's.
+// node runs one gossip node. It sends its messages once it knows all members, and returns when it has received every
+// other node's messages.
 func node(ctx context.Context, address, seed, count string) error {
 	others, err := strconv.Atoi(count)
 	if err != nil {
@@ -90,7 +93,7 @@ func node(ctx context.Context, address, seed, count string) error {
 
 	var mu sync.Mutex
 	got, gaps := make(map[string]int), 0
-	complete := make(chan struct{}, 3) // one for each topic
+	complete := make(chan struct{}, 3) // one signal for each topic, when all its messages have arrived
 	listen := func(topic string, each int) error {
 		_, err := bus.Subscribe(ctx, topic, broadcast.Handler{
 			Message: func(_ context.Context, m broadcast.Message) error {
@@ -150,7 +153,8 @@ func node(ctx context.Context, address, seed, count string) error {
 			return wait("the others")
 		}
 	}
-	// Whoever has not joined yet misses what others say, so this is repeated, and said once more to those who were late.
+	// A node that has not joined yet misses messages. So repeat "ready" until all other nodes are ready, and then send
+	// it once more for the late ones.
 	for said := time.NewTicker(100 * time.Millisecond); len(complete) == 0 && ctx.Err() == nil; <-said.C {
 		if err := send("ready", 1); err != nil {
 			return err
