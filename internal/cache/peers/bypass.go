@@ -9,24 +9,26 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// The message types for bypass settings.
+// The message types that spread the settings of SetBypass through the fleet.
 const (
-	announcementBypass    = "bypass"  // the payload is a JSON object of settings by the names of caches; "" is for all
-	announcementAskBypass = "bypass?" // no payload: each node that knows a setting answers
+	announcementBypass    = "bypass"  // payload: a JSON object of settings by cache name; "" means all caches
+	announcementAskBypass = "bypass?" // no payload; each node that knows any setting answers with its settings
 )
 
-// A Bypass is what a call of SetBypass asked for.
+// A Bypass is the setting of one SetBypass call, with a timestamp that orders it among the calls on all nodes.
 type Bypass struct {
 	Bypass uint8 `json:"bypass"`
-	At     int64 `json:"at"` // the Unix time of the call in nanoseconds, or the highest value that its node had seen plus one
+	// At is the Unix time of the call in nanoseconds. If the calling node has already seen a later timestamp, At is
+	// that timestamp plus one.
+	At int64 `json:"at"`
 }
 
-// After says which of two settings holds, the same on every node.
+// After reports whether s overrides other. It breaks ties by value, so that all nodes choose the same setting.
 func (s Bypass) After(other Bypass) bool {
 	return s.At > other.At || s.At == other.At && s.Bypass > other.Bypass
 }
 
-// TellBypasses tells every other node of settings.
+// TellBypasses publishes bypass settings to all other nodes.
 func (l *Link) TellBypasses(ctx context.Context, settings map[string]Bypass) error {
 	payload, err := json.Marshal(settings)
 	if err != nil {
@@ -35,30 +37,32 @@ func (l *Link) TellBypasses(ctx context.Context, settings map[string]Bypass) err
 	return l.publish(ctx, announcementBypass, payload)
 }
 
-// askBypasses asks the other nodes for what this one has missed.
+// askBypasses asks the other nodes for their bypass settings, which this node may have missed.
 func (l *Link) askBypasses() {
 	l.later(&l.question, func(ctx context.Context) error { return l.publish(ctx, announcementAskBypass, nil) })
 }
 
-// answerBypasses tells the known settings, if there are any.
+// answerBypasses publishes the bypass settings that this node knows, if there are any.
 func (l *Link) answerBypasses() {
 	if len(l.Handler.Bypasses()) > 0 {
 		l.later(&l.answer, func(ctx context.Context) error { return l.TellBypasses(ctx, l.Handler.Bypasses()) })
 	}
 }
 
-// throttleInterval is the least time between two questions of a node, and between two answers. After a broker's restart a node may see a gap
-// and a question for each other node. A message for each of those would send every node the square of the fleet's size.
+// throttleInterval is the minimum time between a node's requests for bypass settings, and between its answers. After a
+// broker restart, a node may get a gap and a request from every other node. If it published a message for each, every
+// node would receive a number of messages that is quadratic in the fleet's size.
 const throttleInterval = 250 * time.Millisecond
 
 // A throttle limits the rate of one type of message.
 type throttle struct {
 	due    atomic.Bool // a goroutine is about to publish
-	next   time.Time   // owned by that goroutine
+	next   time.Time   // the earliest time of the next message; only the publishing goroutine uses it
 	failed atomic.Bool // the broker did not accept the last message
 }
 
-// later publishes in the background: handlers of messages must not wait for the bus. Calls that precede a message share it.
+// later calls publish in the background, because a message handler must not wait for the bus. It publishes at most once
+// per throttleInterval, and calls that come while a message is waiting share that message.
 func (l *Link) later(t *throttle, publish func(context.Context) error) {
 	if !t.due.CompareAndSwap(false, true) {
 		return
@@ -78,15 +82,16 @@ func (l *Link) later(t *throttle, publish func(context.Context) error) {
 	})
 }
 
-// catchUpTimeout is how long a backlog may delay a question or an answer.
+// catchUpTimeout limits how long a request for bypass settings, or an answer, waits for unhandled incoming messages.
 const catchUpTimeout = 10 * time.Second
 
-// catchUp waits until a bounded link has handled its backlog. Otherwise a node that lags would publish in every interval, which adds to the
-// lag of all nodes, and keeps their L1 suspended.
+// catchUp waits, with RequireBus, until this node has handled the messages published so far. Otherwise a lagging node
+// would answer old requests once per throttleInterval. Those answers would add to the lag of all nodes, and keep their
+// L1 suspended.
 func (l *Link) catchUp(ctx context.Context) {
 	if subscription := l.subscription.Load(); l.Bounded && subscription != nil {
 		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()
-		_ = subscription.Fence(ctx) // the heartbeat reports failures
+		_ = subscription.Fence(ctx) // heartbeatLoop reports failed fences
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// gap handles every gap. An open one suspends the use of L1. A closed one ends that, after a flush unless nothing is missing.
+// gap handles a gap of the bus. An open gap (a disconnect) suspends L1. A closed gap lets L1 serve again, and first
+// clears L1 if messages may be lost.
 func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
@@ -31,9 +32,9 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	case !gap.MustFlush():
 	case l.NoRedis || !l.Source:
 		l.forget()
-	case live: // otherwise a new epoch begins, and L1 is refilled from Redis
+	case live: // if the link was down, l.live below starts a new epoch, which refills L1 from Redis
 		for t := range l.attached {
-			t.Gap() // last good values stay, because Redis has their deletion markers
+			t.Gap() // keeps FailSafe's last good values, because Redis has tombstones for deleted keys
 		}
 	}
 	if !live {
@@ -44,24 +45,28 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 		if l.mayResume() {
 			l.live(!gap.MustFlush())
 		} else {
-			l.beatNow.Give() // the replay may have ended before the fence that failed
+			// The replay may have ended before a failed fence began, so it does not cover that fence. Fence again now:
+			// a success resumes L1.
+			l.beatNow.Give()
 		}
 	}
-	// After a replay no setting is missing. A question from every node to every node would only delay the fences.
+	// After a complete replay no bypass setting is missing, so do not ask. Requests from every node to every node would
+	// only delay the fences.
 	if gap.MustFlush() || l.question.failed.Load() {
 		l.askBypasses()
 	}
 }
 
-// isLostReader reports whether a gap only says that a node without known writes has fallen silent. The bus reports no
-// gap for a node that has never published, but each node asks about bypasses. With replay, the transport reports what
-// it could not deliver.
+// isLostReader reports whether a gap only means that a node without known writes has become unresponsive. Such a gap
+// needs no flush on a transport with replay, which reports any message that it could not deliver. The bus cannot filter
+// the gap itself: it ignores only nodes that never published, and every node publishes a bypass request.
 func (l *Link) isLostReader(gap broadcast.Gap) bool {
 	lostNode := gap.Reason == broadcast.OriginLost && gap.Origin != "" && !gap.Open
 	return lostNode && l.Bus.Capabilities().Replay && !l.writers.has(gap.Origin)
 }
 
-// closed handles a bus that is closed before its client. That gap never ends, so not even ServeStale may go on serving L1.
+// closed handles a bus that is closed before its client. No invalidation will ever arrive again, so closed clears L1,
+// which even ServeStale must not serve.
 func (l *Link) closed() {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
@@ -75,7 +80,8 @@ func (l *Link) closed() {
 // BusClosed reports whether the bus was closed before its client.
 func (l *Link) BusClosed() bool { return errors.Is(l.Status().LastError, broadcast.ErrClosed) }
 
-// forget drops all that rests on messages. Without Redis that includes fail-safe's values: no deletion marker could void them later.
+// forget clears all cached data that depends on bus messages. Without Redis, that includes FailSafe's last good values,
+// because no tombstone could show later that their items were deleted.
 func (l *Link) forget() {
 	if l.Source {
 		l.Handler.ForgetAll(servers.FlushGap)
@@ -84,12 +90,12 @@ func (l *Link) forget() {
 	}
 }
 
-// live marks the link as up. resumed means that every message from the outage has been applied, so L1 may serve what it kept.
-// The caller holds delivery, as for lost.
+// live marks the link as up. resumed means that every message from the outage has been applied, so L1 may serve its
+// existing entries. The caller holds l.delivery, as it does for lost.
 func (l *Link) live(resumed bool) {
 	now := time.Now()
 	asOf := now
-	if resumed { // later messages may be on their way, so the watermark must not move
+	if resumed { // newer messages may still be in transit, so the watermark must not advance
 		asOf = l.Status().AsOf
 	}
 	for t := range l.attached {
@@ -102,20 +108,23 @@ func (l *Link) live(resumed bool) {
 }
 
 func (l *Link) lost(err error) {
-	for t := range l.attached { // after the loss of a connection, and after no other failure, a server's L1 can resume
+	// Report the failure as a lost connection, because a server's L1 can resume only after that kind of failure.
+	for t := range l.attached {
 		t.Lost(&tracking.LinkError{Step: conn.StepConnection, Kind: tracking.ErrLinkDown, Cause: err})
 	}
 	l.setStatus(func(s *tracking.Status) { s.Live, s.Since, s.LastError = false, time.Now(), err })
 }
 
-// startStaleLimit ends ServeStale after StaleLimit, for a source whose reads ask for no watermark.
+// startStaleLimit starts a timer that stops L1 from serving when an outage has lasted for StaleLimit. Without a
+// watermark, reads with ServeStale cannot enforce that limit themselves.
 func (l *Link) startStaleLimit() {
 	if l.StaleLimit != 0 {
 		l.stopStaleLimit = background.AfterFunc(l.StaleLimit, l.Servers.All()[0].Shard.Hold)
 	}
 }
 
-// setStatus changes the status, on which the mode of degraded servers depends.
+// setStatus changes the link's status. It then updates the mode of degraded servers, which depends on whether the bus
+// is up.
 func (l *Link) setStatus(change func(*tracking.Status)) {
 	l.mu.Lock()
 	change(&l.status)

@@ -21,12 +21,13 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// The type and the version of a message say what it announces. A node that does not know them flushes L1, so later releases can add types.
+// The version and the types of the messages that announce writes. A node clears L1 when it gets an unknown type or
+// version, so later releases can add types.
 const (
 	announcementVersion = 1
 
 	announcementKeys       = "keys"       // the payload lists changed keys
-	announcementEverything = "everything" // no payload: flush L1
+	announcementEverything = "everything" // no payload; the receivers clear L1
 )
 
 // announcementBytes limits the payload of one message. The transport may have a lower limit.
@@ -39,68 +40,73 @@ type Config struct {
 	Topic   string
 	Servers *servers.Pool
 	Handler Handler
-	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for, unless the node is closed
+	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for; does nothing after Close
 
-	Source  bool // the link is the source of invalidations; otherwise it serves degraded nodes
-	Bounded bool // the source fences its subscription, and so has a watermark
+	Source  bool // the bus replaces tracking (RequireBus, or no Redis); otherwise it only helps degraded nodes
+	Bounded bool // RequireBus is set: fences advance a watermark, so MaxStaleness holds
 	NoRedis bool
 
 	Embedded net.Addr // identifies the node's embedded store; nil without one
 
-	StaleLimit time.Duration // of ServeStale for a source without a watermark, or 0
+	StaleLimit time.Duration // how long ServeStale may serve during an outage if there is no watermark; otherwise 0
 }
 
-// Handler passes the messages of other nodes to the caches. Message handlers call its methods, so none may wait for the bus.
+// A Handler passes the messages of other nodes to the caches. Its methods run in the bus's message handler, so they
+// must not wait for the bus.
 type Handler interface {
 	Announced(key string)              // another node has written the key
-	ForgetAll(why servers.FlushReason) // flushes L1
-	Adopt(bypasses map[string]Bypass)  // applies the settings that are newer than the known ones
+	ForgetAll(why servers.FlushReason) // clears L1
+	Adopt(bypasses map[string]Bypass)  // applies each setting that is newer than the known setting
 	Bypasses() map[string]Bypass       // returns the known settings, by cache name
 
-	// Translate precedes Announced unless both nodes share a Redis: see mixed.go. A node with Redis deletes the item
-	// there. A node without Redis maps the Redis key of a tagged item to its own.
+	// Translate is called before Announced if the sender and this node do not share a Redis: see mixed.go. A node with
+	// Redis then deletes the item from Redis. A node without Redis maps the Redis key of a tagged item to its local
+	// key.
 	Translate(key string)
 }
 
-// A Link connects a node to the others over a bus. There are two kinds:
+// A Link connects a node to the other nodes over a bus. It has one of two roles:
 //
-//   - Without Redis, or with RequireBus, it takes the place of the tracking connections: see source.go.
-//   - Otherwise it serves degraded nodes. All nodes announce what they write, degraded or not.
+//   - Without Redis, or with RequireBus, it replaces the tracking connections: see source.go.
+//   - Otherwise it delivers invalidations to degraded nodes, whose server sends none. Every node announces its writes,
+//     whether or not it is degraded itself.
 type Link struct {
 	Config
-	subscription   atomic.Pointer[broadcast.Subscription] // its handler may run before it is set
+	subscription   atomic.Pointer[broadcast.Subscription] // may still be nil during the handler's first calls
 	log            ratelimit.Limit
-	stopStaleLimit func() // of the subscription's goroutine
+	stopStaleLimit func() // only the subscription's goroutine uses it
 	heartbeats     background.Group
-	beatNow        background.Signal // ends the pause between heartbeats
-	fences         atomic.Uint64     // numbers the fences as they begin
+	beatNow        background.Signal // triggers the next heartbeat fence at once
+	fences         atomic.Uint64     // the number of the last fence that has begun
 
-	question, answer throttle // about the bypasses
-	writers          writers  // of the subscription's goroutine
+	question, answer throttle // rate limits for bypass requests and their answers
+	writers          writers  // nodes that have announced writes; only the subscription's goroutine uses it
 
-	writerWithoutRedis, unknownWriter sighting // see mixed.go
+	writerWithoutRedis, unknownWriter sighting // recent writes that may have skipped Redis: see mixed.go
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
-	down     bool   // a gap is open
+	down     bool   // the bus has reported an open gap: its connection is down
 	failed   uint64 // the number of the latest fence that has failed
 	covered  uint64 // L1 has applied every write that preceded the fence with this number
 
 	mu      sync.Mutex
 	status  tracking.Status
-	beating time.Time // when the running heartbeat began, or zero
+	beating time.Time // when the heartbeat fence in progress began, or zero
 }
 
-// New makes the link, which Subscribe opens.
+// New returns a link that receives no messages until Subscribe is called.
 func New(config Config) *Link {
 	l := &Link{Config: config, stopStaleLimit: func() {}, beatNow: background.NewSignal(), attached: make(map[*servers.Tracking]bool)}
 	l.status.Server.Address = l.Bus.Capabilities().System
-	// Live first: what comes before Subscribe returns may already be told by a gap.
+	// Mark the link as up before subscribing. A gap can arrive before Subscribe returns, and a later call would
+	// overwrite the state that the gap has set.
 	l.live(false)
 	return l
 }
 
-// Subscribe begins to hear the other nodes. A bounded link also tests its fence.
+// Subscribe starts receiving the messages of other nodes. With RequireBus, it also waits for a first fence to succeed,
+// and starts the heartbeat.
 func (l *Link) Subscribe(ctx context.Context) error {
 	subscription, err := l.Bus.Subscribe(ctx, l.Topic, broadcast.Handler{Message: l.message, Gap: l.gap, Closed: l.closed})
 	if err != nil {
@@ -124,7 +130,7 @@ func (l *Link) message(_ context.Context, m broadcast.Message) error {
 		l.writers.add(m.Origin)
 	}
 	if !l.hear(m) {
-		l.forget() // it may have been anything
+		l.forget() // the unknown message may have invalidated any key
 	}
 	return nil
 }
@@ -163,16 +169,17 @@ func (l *Link) hear(m broadcast.Message) (understood bool) {
 	return true
 }
 
-// Help tells degraded nodes what was written. The write succeeds even if the bus fails, or does not accept a message within
-// RemoteTimeout. A degraded node then sees the write after DegradedTTL.
+// Help announces written keys for the sake of degraded nodes, which get no invalidations from Redis. The write succeeds
+// even if the bus fails, or does not accept a message within RemoteTimeout. A degraded node then sees the write after
+// DegradedTTL.
 func (l *Link) Help(ctx context.Context, keys []string) {
 	l.help(context.WithoutCancel(ctx), keys, l.publishWithin(l.RemoteTimeout))
 }
 
-// HelpLater is Help without the wait for the broker.
+// HelpLater is like Help, but does not wait for the broker.
 func (l *Link) HelpLater(keys []string) { l.help(context.Background(), keys, l.enqueue) }
 
-// A sender is publish or enqueue.
+// A sender sends one message: Link.publish waits for the broker, and Link.enqueue does not.
 type sender func(ctx context.Context, kind string, payload []byte) error
 
 func (l *Link) help(ctx context.Context, keys []string, send sender) {
@@ -181,13 +188,14 @@ func (l *Link) help(ctx context.Context, keys []string, send sender) {
 	}
 }
 
-// Announce tells every other node that keys changed. It returns when the broker has accepted that: see publishWithin.
+// Announce tells all other nodes that keys have changed. It returns when the broker has accepted the messages. timeout
+// applies to each message separately.
 func (l *Link) Announce(ctx context.Context, keys []string, timeout time.Duration) error {
 	return l.announce(ctx, keys, l.publishWithin(timeout))
 }
 
-// publishWithin returns publish with a timeout. Each message has its own, because many keys take
-// many round trips on a healthy broker.
+// publishWithin returns a sender that publishes with a timeout. The timeout applies to each message separately, because
+// many keys take many round trips even on a healthy broker.
 func (l *Link) publishWithin(timeout time.Duration) sender {
 	return func(ctx context.Context, kind string, payload []byte) error {
 		ctx, cancel := background.WithTimeout(ctx, timeout)
@@ -205,7 +213,7 @@ func (l *Link) announce(ctx context.Context, keys []string, send sender) error {
 			payload = appendKey(payload, keys[n])
 			n++
 		}
-		if n == 0 { // no message is large enough for the key, so the others cannot be told which one it is
+		if n == 0 { // the key is too long for any message, so tell the other nodes to clear L1 instead
 			return send(ctx, announcementEverything, nil)
 		}
 		if err := send(ctx, announcementKeys, payload); err != nil {
@@ -216,13 +224,14 @@ func (l *Link) announce(ctx context.Context, keys []string, send sender) error {
 	return nil
 }
 
-// AnnounceEverything tells every other node to forget all that it holds.
+// AnnounceEverything tells all other nodes to clear L1.
 func (l *Link) AnnounceEverything(ctx context.Context) error {
 	return l.publish(ctx, announcementEverything, nil)
 }
 
-// publish waits until the broker has accepted the message. If only degraded nodes need the message, no write waits for a broker that is
-// away. The message stays in the outbox, and is seen as a gap if it cannot be sent.
+// publish sends a message, and waits until the broker has accepted it. If the broker is down and only degraded nodes
+// need the message, publish queues it instead, so that the write does not wait. If the queued message is dropped later,
+// the other nodes get a gap.
 func (l *Link) publish(ctx context.Context, kind string, payload []byte) error {
 	if !l.Source && !l.Bus.Live(l.Topic) {
 		return l.enqueue(ctx, kind, payload)
@@ -230,12 +239,13 @@ func (l *Link) publish(ctx context.Context, kind string, payload []byte) error {
 	return l.Bus.Publish(ctx, l.tellSiblings(kind, payload))
 }
 
-// enqueue leaves the message in the outbox.
+// enqueue adds a message to the bus's send queue, and does not wait for the broker.
 func (l *Link) enqueue(ctx context.Context, kind string, payload []byte) error {
 	return l.Bus.Enqueue(ctx, l.tellSiblings(kind, payload))
 }
 
-// tellSiblings hands a message to the other links on this bus, and returns it.
+// tellSiblings builds a message, and returns it for publishing. It first delivers the message directly to the other
+// clients that share this Bus, because a Bus does not receive its own messages.
 func (l *Link) tellSiblings(kind string, payload []byte) broadcast.Message {
 	m := broadcast.Message{Topic: l.Topic, Type: kind, Version: announcementVersion, Payload: payload}
 	m.Headers = map[string]string{redisHeader: string(l.ownKind())}
@@ -247,8 +257,8 @@ func (l *Link) tellSiblings(kind string, payload []byte) broadcast.Message {
 	return m
 }
 
-// Away returns an error while the broker is known to accept no messages. A subscription that is down does not show
-// that: a cluster may take a minute to resume it.
+// Away returns an error while the broker is known to accept no messages. It ignores whether the subscription is down,
+// because a cluster may accept messages for a minute before it resumes a subscription.
 func (l *Link) Away() error {
 	if l.Bus.SendError(l.Topic) == nil {
 		return nil
@@ -256,7 +266,8 @@ func (l *Link) Away() error {
 	return fmt.Errorf("%w: the broker is unavailable", broadcast.ErrUndelivered)
 }
 
-// A list of keys is the length of each as a varint, and its bytes: keys may be any bytes.
+// appendKey appends a key to a payload as a varint length and the key's bytes. A separator would not work, because a
+// key may contain any byte.
 func appendKey(payload []byte, key string) []byte {
 	return append(binary.AppendUvarint(payload, uint64(len(key))), key...)
 }
@@ -280,13 +291,14 @@ func (l *Link) Status() tracking.Status {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	status := l.status
-	if !l.beating.IsZero() { // no fence is faster than one that began earlier
+	if !l.beating.IsZero() { // a new fence would take at least as long as the pending heartbeat already has
 		status.RoundTrip = max(status.RoundTrip, time.Since(l.beating)/2)
 	}
 	return status
 }
 
-// Snapshot returns the link's metrics. Without a watermark, its staleness is how long it has been down.
+// Snapshot returns the link's metrics. Without RequireBus there is no watermark, so the staleness is how long the link
+// has been down.
 func (l *Link) Snapshot() telemetry.LinkSnapshot {
 	status, broker := l.Status(), l.Bus.Capabilities()
 	snapshot := telemetry.LinkSnapshot{Server: telemetry.ParseServer(cmp.Or(broker.Address, broker.System)), Bus: true, Reconnects: int64(status.Reconnects)}

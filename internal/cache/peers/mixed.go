@@ -8,14 +8,16 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// While a fleet gains or loses Redis, some of its nodes have Redis and others have none. A write of a node without
-// Redis leaves the old value there. So each message says whether its sender has Redis, and a receiver of the other kind
-// translates its keys: see Handler. A flush and a gap name no keys, so they delete nothing in Redis.
+// While Redis is being added to a fleet or removed from it, the fleet is mixed: some nodes have Redis and others do
+// not. A write on a node without Redis leaves the old value in Redis. So each message says whether its sender has
+// Redis, and a receiver of the other kind translates the keys: see Handler.Translate. A flush and a gap name no keys,
+// so they delete nothing in Redis.
 //
-// No other process reads an embedded store. So its node says that it has no Redis, and translates the keys of all others.
+// An embedded store is private to its process. So a node with an embedded store says that it has no Redis, and
+// translates the keys of all nodes that do not share the store.
 //
-// Older releases and other programs do not say it. Their keys must stay in Redis, because the sender may have just set
-// the only copy. Such writes are only reported.
+// Older releases and other programs may omit the header. The receiver must not delete their keys from Redis, because
+// the sender may have just stored the only copy there. Such writes are only logged, and reported in Health.Reason.
 
 // redisHeader is the header that says whether the sender has Redis.
 const redisHeader = "nearcache-redis"
@@ -40,7 +42,8 @@ func (l *Link) ownKind() senderKind {
 	return withRedis
 }
 
-// translates reports whether the keys of a message may need more than an eviction on this node.
+// translates reports whether a message's keys need Handler.Translate besides an eviction from L1, because the sender
+// and this node do not share a Redis.
 func (l *Link) translates(m broadcast.Message) bool {
 	if l.Embedded != nil {
 		return !siblings.sharesStore(l, m.Origin)
@@ -48,7 +51,7 @@ func (l *Link) translates(m broadcast.Message) bool {
 	return l.NoRedis || kindOf(m) == withoutRedis
 }
 
-// mixedFor is how long a fleet counts as mixed after the last write that showed it.
+// mixedFor is how long Health reports a mixed fleet after the last write that may have skipped Redis.
 const mixedFor = 10 * time.Minute
 
 const (
@@ -58,7 +61,7 @@ const (
 		"see \"Adding Redis to a fleet\" in docs/transports.md"
 )
 
-// A sighting remembers the last event of one kind, for mixedFor.
+// A sighting records whether an event has occurred within the last mixedFor.
 type sighting struct {
 	mu    sync.Mutex
 	until time.Time
@@ -80,7 +83,8 @@ func (s *sighting) isRecent() bool {
 	return time.Now().Before(s.until)
 }
 
-// noteWrite reports a write that may not have reached this node's Redis.
+// noteWrite records and logs that the fleet is mixed, if a message announces a write that may have skipped this node's
+// Redis.
 func (l *Link) noteWrite(m broadcast.Message) {
 	sender := kindOf(m)
 	if l.ownKind() == withoutRedis || sender == withRedis {
@@ -95,7 +99,7 @@ func (l *Link) noteWrite(m broadcast.Message) {
 	}
 }
 
-// Mixed says why writes of other nodes may not reach Redis, or returns "". The link may be nil.
+// Mixed returns why recent writes of other nodes may have skipped Redis, or "". l may be nil.
 func (l *Link) Mixed() string {
 	switch {
 	case l == nil:

@@ -8,8 +8,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// siblings are the open links of this process. A bus does not deliver its own messages, so links that share one hand theirs to
-// each other directly. That also works while the broker is away.
+// siblings holds the open links of this process. A Bus does not receive its own messages, so clients that share a Bus
+// pass their messages to each other directly. That also works while the broker is down.
 var siblings registry
 
 type registry struct {
@@ -38,7 +38,8 @@ func (r *registry) of(l *Link) []*Link {
 	return lists.Filter(r.links[l.Bus], func(other *Link) bool { return other != l && other.Topic == l.Topic })
 }
 
-// sharesStore reports whether an origin is another client of the embedded store of l.
+// sharesStore reports whether origin is the bus of another client in this process that uses the same embedded store as
+// l.
 func (r *registry) sharesStore(l *Link, origin string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -13,7 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Attach makes the link a server's source of invalidations. The server's shard must be empty. All servers share the link's watermark.
+// Attach makes the link the source of invalidations for one server, in place of a tracking connection. The server's
+// shard of L1 must be empty. All attached servers share the link's watermark.
 func (l *Link) Attach(t *servers.Tracking) servers.InvalidationSource {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
@@ -23,7 +24,8 @@ func (l *Link) Attach(t *servers.Tracking) servers.InvalidationSource {
 	return attachment{l, t}
 }
 
-// An attachment is a Link as one server sees it.
+// An attachment is the servers.InvalidationSource of one server. Closing it detaches that server, and leaves the Link
+// open.
 type attachment struct {
 	*Link
 	server *servers.Tracking
@@ -39,7 +41,8 @@ func (a attachment) Close(context.Context) error {
 
 var errUnbounded = fmt.Errorf("%w: it has no fence unless Options.Tracking is RequireBus", errs.ErrNoRedis)
 
-// Fence advances the watermark to the start of the call.
+// Fence waits until L1 has applied every write that was announced before the call, and advances the watermark to the
+// start of the call. It fails without RequireBus.
 func (l *Link) Fence(ctx context.Context) error {
 	if !l.Bounded {
 		return errUnbounded
@@ -47,8 +50,9 @@ func (l *Link) Fence(ctx context.Context) error {
 	return l.fence(ctx, ctx)
 }
 
-// fence waits until limited ends. Unless the caller's ctx has ended, a failure counts as a disconnect, so that reads need not wait for fences of
-// their own. The success of a later fence resumes L1, because no message is lost without a gap.
+// fence runs one fence, until the context limited ends. A failure suspends L1 like a disconnect, so that later reads
+// need not each wait for a failing fence. The exception is a failure after the caller's ctx has ended. A later
+// successful fence resumes L1 with its entries, because the bus reports any lost message as a gap.
 func (l *Link) fence(ctx, limited context.Context) error {
 	began, number := time.Now(), l.fences.Add(1)
 	err := l.subscription.Load().Fence(limited)
@@ -64,20 +68,23 @@ func (l *Link) fence(ctx, limited context.Context) error {
 	case l.suspend(number, err):
 		l.Warn(ctx, "nearcache: the bus confirms no messages: L1 is suspended until it does", err)
 	}
-	return fmt.Errorf("%.0w%w", tracking.ErrLinkDown, err) // it matches ErrLinkDown without its text
+	return fmt.Errorf("%.0w%w", tracking.ErrLinkDown, err) // %.0w wraps ErrLinkDown without printing its text
 }
 
-// refusal returns an error while the broker does not accept this node's frames. It probably refuses the announcements
-// of other nodes too, so its fences say nothing about their writes. A missing permission concerns only this node.
+// refusal returns an error while the broker refuses this node's messages. The broker then probably refuses the
+// invalidations of other nodes too, so a successful fence would not prove that L1 is current. A missing permission is
+// not an error here, because it affects only this node.
 func (l *Link) refusal() error {
 	err := l.Bus.SendError(l.Topic)
 	if err == nil || errors.Is(err, broadcast.ErrRejected) {
 		return nil
 	}
-	return fmt.Errorf("the broker accepts no messages: %s", err.Error()) // another call's deadline must not match
+	// Do not wrap err. It may be the deadline of another call, which the caller must not mistake for its own.
+	return fmt.Errorf("the broker accepts no messages: %s", err.Error())
 }
 
-// firstFence tries until a fence succeeds, fails for good, or ctx ends. A broker may have no leader yet.
+// firstFence retries a fence until it succeeds, fails permanently, or ctx ends. The first attempts may fail because the
+// broker has not elected a leader yet.
 func firstFence(ctx context.Context, subscription *broadcast.Subscription) error {
 	var backoff background.Backoff
 	for {
@@ -93,8 +100,13 @@ func firstFence(ctx context.Context, subscription *broadcast.Subscription) error
 	}
 }
 
-// mayResume reports whether L1 covers every fence that has failed. A session's request goes on after its fence has failed, and must not find
-// an entry from before its write. The caller holds delivery.
+// mayResume reports whether L1 has applied all writes that preceded the last failed fence. The caller holds l.delivery.
+// If L1 resumed earlier, a session could miss its own write:
+//
+//  1. A session writes on another node, and the invalidation is delayed.
+//  2. The session's next request fences on this node. The fence fails and suspends L1, and the request continues.
+//  3. An earlier fence succeeds, or a replay ends, without that invalidation. L1 resumes.
+//  4. The request reads the old value from L1.
 func (l *Link) mayResume() bool { return l.covered >= l.failed }
 
 func (l *Link) confirm(fence uint64, asOf time.Time) {
@@ -113,7 +125,8 @@ func (l *Link) confirm(fence uint64, asOf time.Time) {
 	}
 }
 
-// suspend records a failed fence. It marks a live link as down and reports true, unless L1 covers that fence by now.
+// suspend records a failed fence. If the link is up, suspend marks it as down, which suspends L1, and reports true. It
+// skips that step if a later fence has already succeeded.
 func (l *Link) suspend(fence uint64, why error) bool {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
@@ -137,11 +150,12 @@ func (l *Link) heartbeatLoop(ctx context.Context) {
 		l.beating = time.Now()
 		l.mu.Unlock()
 		limited, cancel := context.WithTimeout(ctx, timeout)
-		_ = l.fence(ctx, limited) // Status has the error
+		_ = l.fence(ctx, limited) // Status reports the error
 		cancel()
 		l.mu.Lock()
 		took = time.Since(l.beating)
-		l.status.RoundTrip, l.beating = took/2, time.Time{} // readers count a fence as two round trips
+		// RoundTrip is half of the fence's duration, because readers estimate a fence as two round trips.
+		l.status.RoundTrip, l.beating = took/2, time.Time{}
 		l.mu.Unlock()
 	}
 }

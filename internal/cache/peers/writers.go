@@ -2,10 +2,11 @@ package peers
 
 import "github.com/go-nearcache/nearcache/internal/lists"
 
-// maxWriters is how many of the latest writers are remembered at least. Each start of a process is a new origin.
+// maxWriters is the minimum number of recent writers that a node remembers. The set needs a limit, because each start
+// of a process is a new origin.
 const maxWriters = 4096
 
-// writers is the set of origins that have announced a change.
+// writers is the set of nodes that have announced a write. When recent is full, it replaces older.
 type writers struct{ recent, older map[string]bool }
 
 func (w *writers) add(origin string) {
