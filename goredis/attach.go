@@ -15,27 +15,28 @@ import (
 
 // A Near is the cache of one go-redis client.
 type Near struct {
-	client     *nearcache.Client // nil for a ring
+	client     *nearcache.Client // nil for a *redis.Ring, which has one client for each server
 	ring       *ring
-	hook       *hook // nil for a ring
+	hook       *hook // nil for a *redis.Ring, which has one hook for each server
 	closed     atomic.Bool
-	ownsClient bool // Close closes the nearcache client
+	ownsClient bool // Attach opened the nearcache client, so Close closes it
 }
 
 // Attach makes a go-redis client answer reads from L1 if their keys begin with one of the prefixes. "user:*" means
-// "user:". It takes a *redis.Client, also of NewFailoverClient, a *redis.ClusterClient or a *redis.Ring, and connects
-// as that client does. The options are nearcache's defaults: for others, see [AttachWithOptions].
+// "user:". Attach takes a *redis.Client (including a failover client), a *redis.ClusterClient or a *redis.Ring, and
+// connects as that client does. It uses nearcache's default options; [AttachWithOptions] takes others.
 //
-// Attach adds a hook that stays below all other hooks, including those that are added later. So they see every command,
-// as they do without it. go-redis cannot remove a hook: after Close, it passes everything on.
+// Attach adds a hook that stays below all other hooks, including hooks that are added later. The other hooks therefore
+// still see every command, even if L1 answers it. go-redis cannot remove a hook, so after Close the hook forwards every
+// command.
 //
 // Attach refuses a client that reads from replicas, has a cache of its own, or selects another database in OnConnect.
 // Other errors are those of [nearcache.Open]. If Redis is unavailable, Attach sends PING through the client, and tries
 // again if that succeeds within the client's retries. A ring needs one server that answers.
 //
 // Call Attach before WithTimeout, Conn or any other use of the client. A client that was derived earlier lacks the
-// hook, and so does any client from WithTimeout before go-redis 9.24. The cache does not see its writes and locks in
-// time, unless it is attached with [AttachTo] and [Near.Client].
+// hook, and so does any client from WithTimeout before go-redis 9.24. The cache does not see the writes and locks of a
+// client without the hook in time. To add the hook to a derived client, pass it to [AttachTo] with [Near.Client].
 func Attach(ctx context.Context, rdb redis.UniversalClient, prefixes ...string) (*Near, error) {
 	return AttachWithOptions(ctx, rdb, nearcache.Options{Prefixes: prefixes})
 }
@@ -82,7 +83,7 @@ func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error
 		near.closed.Store(true)
 		return nil, err
 	}
-	near.hook.followFailovers() // the caller may have typed caches
+	near.hook.followFailovers() // the caller may have typed caches on this client, which must follow a failover too
 	return near, nil
 }
 
@@ -94,8 +95,8 @@ func AttachTo(client *nearcache.Client, rdb redis.UniversalClient) (*Near, error
 // or if another hook follows it, it passes every command on and logs a warning. It stops when the nearcache client is
 // closed. If several clients share the hook, their clones and automatic pipelines get no hits.
 //
-// The hook cannot reach the nodes of a cluster. So it keeps their replies for at most a second, and does not see the
-// commands inside ClusterClient.Watch, or Pub/Sub messages.
+// The hook cannot reach the nodes of a cluster. So it caches their replies for at most a second, and sees neither the
+// commands inside ClusterClient.Watch nor Pub/Sub messages.
 func NewHook(client *nearcache.Client) (redis.Hook, error) {
 	cache, err := cacheOf(client)
 	if err != nil {
@@ -130,7 +131,8 @@ func (n *Near) attach(rdb redis.UniversalClient) error {
 	return unknownClient(rdb)
 }
 
-// attachSingle adds the hook to its client of one server.
+// attachSingle adds the hook to its *redis.Client. It fails if that client and the cache read different databases, or
+// if the server is a cluster node.
 func (h *hook) attachSingle() error {
 	options, database := h.single.Options(), h.cache.Database()
 	if h.cache.IsCluster() {
@@ -151,7 +153,8 @@ func (h *hook) attachSingle() error {
 	return nil
 }
 
-// verifyDatabase asks the client for its database. If Redis does not answer now, the first miss asks again.
+// verifyDatabase fails if OnConnect has selected a different database than the cache uses. It asks with CLIENT INFO. If
+// Redis does not answer, the first miss asks again.
 func (h *hook) verifyDatabase() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -167,7 +170,7 @@ func (h *hook) verifyDatabase() error {
 	return nil
 }
 
-// partOfCluster is the error for a client of one node.
+// partOfCluster returns the error for a *redis.Client whose server is a node of a Redis Cluster.
 func partOfCluster(rdb *redis.Client) error {
 	address := rdb.Options().Addr
 	return fmt.Errorf("goredis: %s is a node of a Redis Cluster, and a *redis.Client reaches the keys of that node "+
@@ -181,12 +184,12 @@ func (n *Near) Client() *nearcache.Client {
 	if n.ring != nil {
 		return n.ring.firstClient()
 	}
-	n.hook.followFailovers() // the caller may make typed caches
+	n.hook.followFailovers() // the caller may create typed caches, which must follow a failover too
 	return n.client
 }
 
-// Clients returns one client for each current server of a ring, and one otherwise. Fencing all of them covers the ring
-// even after it has changed.
+// Clients returns one nearcache client for each current server of a ring, or else the only client. Calling Fence on
+// every returned client covers the whole ring, even if servers are added or removed later.
 func (n *Near) Clients() []*nearcache.Client {
 	if n.ring != nil {
 		return n.ring.clients()
@@ -194,8 +197,8 @@ func (n *Near) Clients() []*nearcache.Client {
 	return []*nearcache.Client{n.Client()}
 }
 
-// Close ends the caching. The go-redis client goes on without it. If that client is closed first, L1 may still answer
-// hits until Close.
+// Close stops caching. The go-redis client keeps working, and sends every command to Redis. If the go-redis client is
+// closed first, L1 may still answer hits until Close.
 func (n *Near) Close(ctx context.Context) error {
 	n.closed.Store(true)
 	defer attachedCaches.removeClosed()

@@ -12,27 +12,27 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A target is the go-redis client that a hook is made for. It is empty for NewHook, whose clients are hidden.
+// A target is the go-redis client that a hook is made for. It is empty for NewHook, which is not given a client.
 type target struct {
-	single *redis.Client // a client of one server, or a shard of ring
+	single *redis.Client // a standalone client, or the client of one server of ring
 	ring   *ring
-	nodes  *clusterNodes // of a cluster client, or of the cluster of node
-	node   *redis.Client // a node of a cluster, whose hook only observes
+	nodes  *clusterNodes // set for a cluster client, and for each of its nodes
+	node   *redis.Client // one node of a cluster; its hook never answers from L1
 }
 
-// An attachment joins one go-redis client to a cache. All chains of that client and its clones share it.
+// An attachment connects one go-redis client to a cache. All hook chains of the client and of its clones share it.
 type attachment struct {
 	target
 	scope
 	cache  adapter.Cache
-	closed *atomic.Bool // of the Near
+	closed *atomic.Bool // set by Near.Close
 
-	registration *registration   // knows the siblings of the cache
-	witness      adapter.Witness // knows when the client has last reached the tracked server
+	registration *registration   // finds the process's other caches of the same Redis
+	witness      adapter.Witness // records when the client last reached the tracked server
 	identity     identity
 	role         roleCheck
 
-	bottom atomic.Pointer[redis.ProcessPipelineHook] // sends a pipeline below all hooks
+	bottom atomic.Pointer[redis.ProcessPipelineHook] // sends a pipeline directly, bypassing all hooks
 	warned sync.Once
 }
 
@@ -47,15 +47,17 @@ func newAttachment(cache adapter.Cache, closed *atomic.Bool, to target, history 
 	return a
 }
 
-// setBottom keeps the next function of the client's first chain, below which there is no hook yet.
+// setBottom saves the function that sends pipelines without passing any hook. Only the first call counts, because the
+// client's first chain has no hook below it yet.
 func (a *attachment) setBottom(next redis.ProcessPipelineHook) (isFirst bool) {
 	return a.bottom.CompareAndSwap(nil, &next)
 }
 
-// hooked reports whether go-redis has built a chain for the client.
+// hooked reports whether the hook has been added to the client.
 func (a *attachment) hooked() bool { return a.bottom.Load() != nil }
 
-// checkServer is the check of adapter.Witness.
+// checkServer reports whether the client still reaches the server that sends invalidations, in one round trip. gone
+// means that the periodic checks should stop. adapter.Witness calls it.
 func (a *attachment) checkServer(ctx context.Context) (tracked, gone bool) {
 	if a.closed.Load() || !a.identity.isVerified() {
 		return false, true
@@ -70,7 +72,8 @@ func (a *attachment) checkServer(ctx context.Context) (tracked, gone bool) {
 	return a.identity.confirm(p), gone
 }
 
-// sendCheck bypasses the other hooks, unless this version of go-redis hides the way.
+// sendCheck sends the commands of a server check. It bypasses the client's hooks, unless this version of go-redis has
+// failed the self-test.
 func (a *attachment) sendCheck(ctx context.Context, batch []redis.Cmder) error {
 	if bottom := a.bottom.Load(); bottom != nil {
 		return (*bottom)(ctx, batch)
@@ -79,7 +82,8 @@ func (a *attachment) sendCheck(ctx context.Context, batch []redis.Cmder) error {
 	return err
 }
 
-// needsRole reports whether a replica must not answer commands. A replica in a cluster redirects readers by itself.
+// needsRole reports whether commands must be preceded by a check that the server is a primary. A cluster needs no
+// check, because its replicas redirect readers.
 func (a *attachment) needsRole(q *adapter.Query, e *adapter.Effects) bool {
 	return !a.identity.isCluster() && a.role.isNeeded(q, e)
 }

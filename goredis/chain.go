@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A chain is the place of a hook in one of go-redis's chains of hooks. Commands enter it in read.go. It then answers
-// them from L1, sends them (miss.go), or passes them on (forward.go).
+// A chain is this package's link in one of go-redis's hook chains. Commands enter it in read.go. The chain answers them
+// from L1, sends them as misses (miss.go), or forwards them (forward.go).
 type chain struct {
 	*attachment
 	hook         *hook
@@ -21,22 +21,23 @@ type chain struct {
 
 	purpose     purpose
 	position    position
-	below       []*attachment // of the chains of this package that follow directly
-	identifies  bool          // it asks a new connection for its server
-	movesBefore int32         // hook.moves when the chain was built
+	below       []*attachment // of this package's chains that directly follow this one
+	identifies  bool          // the chain asks a new connection for its run ID, after HELLO
+	movesBefore int32         // the value of hook.moves when the chain was built
 	superseded  atomic.Bool   // the same hook appears again below, and does the work
 
-	// These follow MULTI, for the cache and for its siblings. They are nil unless the chain has its own connection.
+	// These collect the commands between MULTI and EXEC, for this cache and for the other caches of the same Redis.
+	// They are nil for a chain that uses the connection pool.
 	transaction, siblingTransaction *adapter.Transaction
 }
 
-// A position says what a chain may do.
+// A position is a chain's place among the client's hooks, which decides whether the chain may answer from L1.
 type position uint8
 
 const (
-	observer  position = iota // it reports the effects of commands, and never answers
-	outer                     // hooks of other packages are below it
-	innermost                 // it answers from L1
+	observer  position = iota // reports writes and locks to the cache, and never answers
+	outer                     // has other hooks below it, which may rewrite keys, so it never answers
+	innermost                 // answers from L1
 )
 
 // setNext sets the function that sends single commands.
@@ -66,7 +67,8 @@ func (c *chain) setNextPipeline(next redis.ProcessPipelineHook) {
 	}
 }
 
-// findPosition sets the position from the next function. inquire calls that function without a command.
+// findPosition sets c.position according to what next is: go-redis itself, a chain of this package, or another hook.
+// inquire calls next with a nil command, so that a chain of this package can identify itself.
 func (c *chain) findPosition(next any, inquire func(context.Context)) {
 	switch {
 	case c.node != nil:
@@ -80,7 +82,7 @@ func (c *chain) findPosition(next any, inquire func(context.Context)) {
 	}
 }
 
-// placeAbove sets the position of a chain that another chain of this package follows directly.
+// placeAbove sets the position of c, given that next, another chain of this package, directly follows it.
 func (c *chain) placeAbove(next *chain) {
 	c.position = next.position
 	c.below = append([]*attachment{next.attachment}, next.below...)
@@ -90,12 +92,13 @@ func (c *chain) placeAbove(next *chain) {
 	}
 }
 
-// chainMethods begins the names of chain.process and chain.pipeline.
+// chainMethods is the common prefix of the runtime function names of chain.process and chain.pipeline.
 var chainMethods = strings.TrimSuffix(functionName(callOf), "callOf") + "(*chain)."
 
 func isChain(next any) bool { return strings.HasPrefix(functionName(next), chainMethods) }
 
-// supersede tells the outer chains of a call if their hook appears again here.
+// supersede disables the chains that a call has already passed, if they belong to the same client as c. A hook appears
+// twice after it has moved below other hooks, and only the lower copy must act.
 func (c *chain) supersede(call *callInfo) {
 	for _, above := range call.outer {
 		sameHook := above.attachment == c.attachment || slices.Contains(c.below, above.attachment)
@@ -116,7 +119,8 @@ func (c *chain) answers(ctx context.Context, call *callInfo) bool {
 	return c.usesL1() && !call.options.fromRedis && call.exchange == nil && ctx.Err() == nil
 }
 
-// hasChainsBelow reports whether commands pass this package again: in another cache, or on a node of a cluster.
+// hasChainsBelow reports whether commands will pass another hook of this package: that of a second cache, or of a
+// cluster node.
 func (c *chain) hasChainsBelow() bool { return c.below != nil || c.nodes != nil }
 
 func (c *chain) hasOwnConnection() bool { return c.transaction != nil }

@@ -6,20 +6,20 @@ import (
 	"weak"
 )
 
-// hiddenClients are the clients of one result of NewHook. A framework may add that hook to clients of different servers
-// or databases. So each client gets its own attachment, which verifies it.
+// hiddenClients tracks the clients to which a framework has added one hook from NewHook. Those clients may use
+// different servers or databases. So each client gets its own attachment, and is verified separately.
 type hiddenClients struct {
 	first         *attachment
-	unidentified  *attachment // for the chains whose client is unknown; it is never verified
+	unidentified  *attachment // for chains whose client is unknown; it never answers from L1
 	newAttachment func() *attachment
 
 	mu    sync.Mutex
-	count int                        // how often the hook was added
-	later []weak.Pointer[attachment] // a discarded client frees its attachment
+	count int                        // how many clients the hook was added to
+	later []weak.Pointer[attachment] // weak, so that a discarded client's attachment is freed
 }
 
-// attachmentFor returns the attachment of the client for which go-redis builds a chain. With several clients, only
-// AddHook tells them apart. So their clones and automatic pipelines only report their writes.
+// attachmentFor returns the attachment of the client for which go-redis is building a chain. Several clients can be
+// told apart only during AddHook. Their clones and automatic pipelines therefore report writes, but get no hits.
 func (s *hiddenClients) attachmentFor(p purpose, next any) *attachment {
 	s.mu.Lock()
 	defer s.mu.Unlock()

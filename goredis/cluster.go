@@ -11,16 +11,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// clusterNodes gives each node of a cluster a hook that only observes. That hook tells which node has answered a miss.
-// It also sees the commands of Watch and the dials, which bypass the cluster's hooks.
+// clusterNodes adds a hook to the client of each cluster node. The node's hook never answers from L1, but records which
+// node has answered a miss. It also sees dials and the commands of Watch, which bypass the cluster client's hooks.
 type clusterNodes struct {
 	cluster *redis.ClusterClient
 	cache   adapter.Cache
-	closed  *atomic.Bool // of the Near
-	listed  atomic.Bool  // the nodes from before Attach have their hooks, or are getting them
+	closed  *atomic.Bool // set by Near.Close
+	listed  atomic.Bool  // hookExisting has succeeded, or is running
 
 	mu     sync.Mutex
-	hooked map[*redis.Client]bool // nil once those nodes have their hooks
+	hooked map[*redis.Client]bool // prevents a second hook on a node; nil once hookExisting has succeeded
 }
 
 // listingTimeout limits how long Attach waits for the nodes of a cluster. The listing then ends in the background.
@@ -34,7 +34,7 @@ func attachCluster(cluster *redis.ClusterClient, cache adapter.Cache, closed *at
 	h.identity.setVerified(true)
 	cluster.OnNewNode(nodes.hookNode)
 	cluster.AddHook(h)
-	if mayHaveNodes(cluster) { // a subscription may be dialed before the first miss
+	if mayHaveNodes(cluster) { // hook the nodes now, because Subscribe may dial one before the first miss
 		ctx, cancel := context.WithTimeout(context.Background(), listingTimeout)
 		defer cancel()
 		reachesRedis(ctx, nodes.hookExisting)
@@ -54,8 +54,9 @@ func (n *clusterNodes) hookNode(node *redis.Client) {
 	node.AddHook(newHook(n.cache, n.closed, target{nodes: n, node: node}))
 }
 
-// hookExisting hooks the nodes from before Attach. The client must have been used, because listing the nodes would
-// otherwise create them, and hide them from the program's later OnNewNode.
+// hookExisting adds hooks to the nodes that existed before Attach. Call it only after the client has been used. Listing
+// the nodes of an unused client creates them, so an OnNewNode callback that the program registers later would miss
+// them.
 func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	if n.listed.Load() {
 		return nil
@@ -78,8 +79,9 @@ func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	return nil
 }
 
-// reloadSlots makes go-redis reload its slot map in the background, after a failed dial. By itself it does so only after
-// a redirection, or once a minute. Hits hide redirections, so the map may still name a node that has been removed.
+// reloadSlots makes go-redis reload its slot map in the background, after a failed dial. By itself, go-redis reloads
+// only after a redirection, or once a minute. Hits in L1 cause no redirections, so the map may still name a removed
+// node.
 func (n *clusterNodes) reloadSlots(ctx context.Context) { n.cluster.ReloadState(ctx) }
 
 func (n *clusterNodes) followsRedirections() bool { return n.cluster.Options().MaxRedirects > 0 }

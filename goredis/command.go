@@ -12,10 +12,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// shortCommand is the capacity of the slices for the parts of a command. It keeps most of them on the stack.
+// shortCommand is the initial capacity of a slice of command arguments. Most commands fit, so the slice stays on the
+// stack.
 const shortCommand = 8
 
-// nameOf returns the first argument of a command.
+// nameOf returns the name of a command, which is its first argument.
 func nameOf(cmd redis.Cmder) string {
 	if args := cmd.Args(); len(args) > 0 {
 		name, _ := args[0].(string)
@@ -24,7 +25,7 @@ func nameOf(cmd redis.Cmder) string {
 	return ""
 }
 
-// keyOfGet returns the key of a plain GET. That command is by far the most frequent, so its hit skips readParts.
+// keyOfGet returns the key if cmd is a GET. GET is by far the most frequent command, so its hits skip readParts.
 func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
 	get, ok = cmd.(*redis.StringCmd)
 	if !ok {
@@ -39,8 +40,8 @@ func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
 	return get, key, ok && name == "get"
 }
 
-// readParts appends a read as package adapter takes it. It returns nil unless L1 may answer commands of that name and
-// type, and the first key is under the prefixes.
+// readParts appends the name and the arguments of a cacheable read to parts, as strings. It returns nil unless L1 may
+// answer commands of that name and type, and the first key is under the prefixes.
 func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
 	args := cmd.Args()
 	name := adapter.CacheableName(nameOf(cmd))
@@ -49,7 +50,8 @@ func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
 	}
 	_, isString := cmd.(*redis.StringCmd)
 	_, isSlice := cmd.(*redis.SliceCmd)
-	if name == "mget" && !isSlice || name == "get" && !isString { // the two share their replies
+	// GET and MGET share cached replies, so each must have its usual result type.
+	if name == "mget" && !isSlice || name == "get" && !isString {
 		return nil
 	}
 	parts = append(parts, name)
@@ -63,7 +65,8 @@ func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
 	return parts
 }
 
-// textOf returns an argument as it is sent. It is not ok for a type that go-redis may write in its own way.
+// textOf returns the text that go-redis sends for an argument. It reports false for a type whose encoding is unknown
+// here.
 func textOf(arg any) (text string, ok bool) {
 	switch arg := arg.(type) {
 	case string:
@@ -89,13 +92,13 @@ func textOf(arg any) (text string, ok bool) {
 	return "", false
 }
 
-// A scope has Options.Prefixes and Options.UnorderedPrefixes.
+// A scope holds the key prefixes that matter to a cache: Options.Prefixes and Options.UnorderedPrefixes.
 type scope struct{ prefixes, unordered []string }
 
 func scopeOf(cache adapter.Cache) scope { return scope{cache.Prefixes(), cache.UnorderedPrefixes()} }
 
-// addEffects adds the effects of a command. Arguments stay empty unless they can be an option, a key of the scope or
-// the number of keys, because values may be large.
+// addEffects adds to e the keys that a command reads or writes, and whether it orders later reads. Values may be large,
+// so an argument is converted to a string only if it can be a keyword, a key under the prefixes, or a key count.
 func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)

@@ -25,7 +25,7 @@ func FromRedis(ctx context.Context) context.Context {
 	return withCall(adapter.WithoutL1(ctx), callInfo{options: readOptions{bound: defaultBound, fromRedis: true}})
 }
 
-// readOptions are what Fresh, MaxStaleness and FromRedis ask for.
+// readOptions are the options that Fresh, MaxStaleness and FromRedis put into a context.
 type readOptions struct {
 	bound     time.Duration
 	fromRedis bool
@@ -41,10 +41,10 @@ var (
 
 func (o readOptions) bounded() bool { return o.bound != defaultBound }
 
-// forCommand combines the options of a call with those of a command's own context. The stricter ones hold.
+// forCommand combines the options of a call with the options in the command's own context. The stricter ones win.
 //
-// queued says that ctx may not be the reader's. A hook gets the context of Exec for a pipeline, and no reader's context
-// for the batch of an AutoPipeliner.
+// queued means that ctx may not be the context that the reader gave to the command. A hook gets the context of Exec for
+// a pipeline, and no reader's context for a batch of an AutoPipeliner.
 func (o readOptions) forCommand(ctx context.Context, cmd redis.Cmder, queued bool) readOptions {
 	ownCtx, known := ownContext(ctx, cmd)
 	switch {
@@ -53,7 +53,8 @@ func (o readOptions) forCommand(ctx context.Context, cmd redis.Cmder, queued boo
 	case ownCtx == nil:
 		return o
 	case adapter.InCall(ownCtx) && !adapter.InCall(ctx):
-		// A loader's reads are fresh, and the reads of a Compute cannot be recorded here.
+		// A loader or a Compute has queued this command in somebody else's pipeline. A loader's reads must be fresh,
+		// and a Compute's inputs cannot be recorded here. So Redis answers.
 		adapter.RecordUncached(ownCtx)
 		return strictestRead
 	}
@@ -69,10 +70,10 @@ func (o readOptions) forCommand(ctx context.Context, cmd redis.Cmder, queued boo
 type callInfo struct {
 	options readOptions
 
-	// A chain informs the chains below it through these fields.
-	inquiry  func(*chain) // the next chain passes itself to this function, and sends nothing
-	outer    []*chain     // the chains that ask whether their hook appears again below
-	exchange *exchange    // it has already reported the commands to its cache
+	// A chain uses these fields to pass information to the chains below it.
+	inquiry  func(*chain) // set by findPosition: the next chain calls it, and sends nothing
+	outer    []*chain     // the chains above, which are disabled if their hook appears again
+	exchange *exchange    // the round trip of a miss, which has already reported these commands
 }
 
 type callKey struct{}

@@ -29,10 +29,11 @@ func firstError(cmds []redis.Cmder) error {
 	return nil
 }
 
-// failedUnsent reports whether a pipeline has failed before any command was sent.
+// failedUnsent reports whether a pipeline has failed as a whole, without setting an error on any command.
 func failedUnsent(err error, batch []redis.Cmder) bool { return err != nil && firstError(batch) == nil }
 
-// errorOf returns what a pipeline of cmds would have returned, given the error of a larger batch.
+// errorOf returns the error that a pipeline of only cmds would have returned. err is the error of batch, which holds
+// cmds and the extra commands of this package.
 func errorOf(err error, batch, cmds []redis.Cmder) error {
 	if failedUnsent(err, batch) {
 		for _, cmd := range cmds {

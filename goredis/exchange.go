@@ -12,35 +12,38 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// replyTTL limits how long L1 keeps a reply, as the default TTL of typed caches does.
+// replyTTL limits how long L1 caches a reply. It is the default TTL of typed caches.
 const replyTTL = nearcache.DefaultTTL
 
-// An exchange is one round trip through the program's client. It carries the program's commands and the questions:
-// the commands that this package adds, such as PTTL for a fill. go-redis does the retries.
+// An exchange is one round trip through the program's go-redis client. It carries the program's commands and the
+// "questions": extra commands that this package adds, such as PTTL for a reply that L1 will cache. go-redis does the
+// retries.
 type exchange struct {
 	*chain
 	reads []missedRead
-	batch []redis.Cmder // all that is sent, in order
+	batch []redis.Cmder // the program's commands and the extra ones, in the order of sending
 
-	alone    bool // the program has sent a single command
-	asksRole bool // a replica must not answer
-	verifies bool // the client is not verified yet
+	alone    bool // the program has sent a single command, not a pipeline
+	asksRole bool // the batch starts with a check that the server is a primary
+	verifies bool // the client is not yet known to read the cache's server and database
 	fills    bool // L1 wants to store a reply
 
-	oneRead  [1]missedRead // reads and batch of a single command, which spares two allocations
+	// These back reads and batch for a single command, which saves two allocations.
+	oneRead  [1]missedRead
 	oneBatch [3]redis.Cmder
 
-	abort      context.CancelFunc // nil unless noteRedirection may end the pipeline
-	redirected atomic.Bool        // see noteRedirection
+	abort      context.CancelFunc // cancels the pipeline after a redirection; may be nil
+	redirected atomic.Bool        // a cluster node has answered MOVED or ASK: see noteRedirection
 
 	mu     sync.Mutex
 	sentTo map[redis.Cmder]*redis.Client // in a cluster: the last node that got a command
 }
 
-// beginMisses starts the misses among cmds and builds the batch. It returns the effects of the other commands.
+// beginMisses builds the batch, and starts a miss for each cacheable read in cmds. It returns the effects of the other
+// commands.
 func (x *exchange) beginMisses(ctx context.Context, cmds []redis.Cmder) (others adapter.Effects) {
 	x.reads = slices.Grow(x.oneRead[:0], len(cmds))
-	x.batch = slices.Grow(x.oneBatch[:0], 2*len(cmds)+1) // with PTTL and the proof
+	x.batch = slices.Grow(x.oneBatch[:0], 2*len(cmds)+1) // room for a PTTL for each command, and for INFO
 	for _, cmd := range cmds {
 		parts := x.readParts(make([]string, 0, shortCommand), cmd)
 		if parts != nil && x.cache.Caches(parts) {
@@ -53,7 +56,8 @@ func (x *exchange) beginMisses(ctx context.Context, cmds []redis.Cmder) (others 
 	return others
 }
 
-// beginRead starts the misses of one command, and adds their questions to the batch.
+// beginRead starts a miss for each key of a command. For each reply that L1 will cache, it adds the commands that ask
+// for the TTLs of the key and its fields.
 func (x *exchange) beginRead(ctx context.Context, cmd redis.Cmder, parts []string) {
 	misses := x.cache.Begin(ctx, parts, replyTTL)
 	first := len(x.batch)
@@ -77,7 +81,7 @@ func (x *exchange) addQuestion(question redis.Cmder, keyAt int) {
 	x.fills = true
 }
 
-// addProof adds the questions that identify the server, if a fill or a verification needs them.
+// addProof adds the commands that identify the server, if L1 will cache a reply or the client is not verified yet.
 func (x *exchange) addProof(ctx context.Context) (p proof) {
 	verifies := x.verifies && len(x.reads) > 0
 	switch cluster := x.identity.isCluster(); {
@@ -144,8 +148,8 @@ func (x *exchange) sendBatch(ctx context.Context) error {
 	return x.nextPipeline(ctx, x.batch)
 }
 
-// noteRedirection ends the pipeline of a single read that a node has redirected, so that the read is sent alone.
-// A pipeline follows a redirection only after a backoff.
+// noteRedirection cancels the pipeline around a single read if a cluster node has answered MOVED or ASK. roundTrip then
+// sends the read alone, because go-redis follows a pipeline's redirection only after a backoff.
 func (x *exchange) noteRedirection(cmds []redis.Cmder) {
 	isRedirected := func(cmd redis.Cmder) bool { return adapter.IsRedirection(cmd.Err()) }
 	if x.abort != nil && slices.ContainsFunc(cmds, isRedirected) {
@@ -169,7 +173,8 @@ func (x *exchange) noteNode(node *redis.Client, cmds []redis.Cmder) {
 	}
 }
 
-// reachedTrackedNode reports whether a read and its questions went to the address of the tracking connection.
+// reachedTrackedNode reports whether a read and its extra commands all went to the cluster node that sends the
+// invalidations for its key.
 func (x *exchange) reachedTrackedNode(r missedRead) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -187,7 +192,7 @@ func (x *exchange) deliver(ctx context.Context, q *adapter.Query, p proof) {
 	} else {
 		tracked = x.identity.confirm(p)
 	}
-	unrelated := x.verifies && !tracked // such replies say nothing about the entries of L1
+	unrelated := x.verifies && !tracked // a reply from an unknown server must not evict L1's entries
 	cluster := x.identity.isCluster()
 	if tracked && !cluster {
 		tracked = x.witness.Confirm(q.Began())
@@ -211,7 +216,7 @@ func (x *exchange) deliver(ctx context.Context, q *adapter.Query, p proof) {
 			return r.reply(i, err)
 		})
 		if x.nodes != nil {
-			_ = x.nodes.hookExisting(ctx) // the next miss tries again
+			_ = x.nodes.hookExisting(ctx) // after an error, the next miss tries again
 		}
 	}
 }

@@ -10,17 +10,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// go-redis can move to another primary while the tracked one keeps running: after SENTINEL FAILOVER, or when a name
-// moves. It moves only by opening a connection. So each new connection is identified before its first command, by its
-// run ID or else by its peer address. A client that only hits would open no connection, so its adapter.Witness calls
-// attachment.checkServer at each heartbeat.
+// go-redis can move to another primary while the tracked server keeps running: after SENTINEL FAILOVER, or when a DNS
+// name changes. L1 would then miss the invalidations of the new primary. go-redis moves only by opening a connection.
+// So each new connection is identified before its first command, by its run ID or else by its peer address. A client
+// whose reads all hit opens no connection, so its adapter.Witness calls attachment.checkServer at each heartbeat.
 
-// isFollowed reports whether L1 may answer the client, and its witness decides when.
+// isFollowed reports whether the client's hits depend on server checks. That holds for a verified, open client outside
+// a cluster.
 func (a *attachment) isFollowed() bool {
 	return a.identity.isVerified() && !a.identity.isCluster() && !a.closed.Load()
 }
 
-// followFailovers keeps checking the server of a failover client while nothing reads through that client.
+// followFailovers makes the server checks of a Sentinel client run even while the client is idle. Typed caches on the
+// same nearcache client depend on those checks to find the new primary.
 func (a *attachment) followFailovers() {
 	if a.single != nil && dialerChoosesServer(a.single.Options()) && !a.closed.Load() {
 		a.witness.CheckAlways()
@@ -33,7 +35,8 @@ func dialerChoosesServer(o *redis.Options) bool {
 	return err != nil && o.Network != "unix"
 }
 
-// identifyConnection asks a new connection for its run ID, after HELLO. An error means that the connection is unusable.
+// identifyConnection asks a new connection for its run ID, after HELLO. If the run ID is not the tracked server's, hits
+// stop until the tracking connection has been rechecked. An error means that the connection is unusable.
 func (a *attachment) identifyConnection(ctx context.Context, send redis.ProcessHook) error {
 	if !a.isFollowed() || !a.witness.Checking() {
 		return nil
@@ -53,7 +56,8 @@ func (a *attachment) identifyConnection(ctx context.Context, send redis.ProcessH
 	return err
 }
 
-// notePeer takes the peer address of a new connection as a sign of a move, wherever identifyConnection cannot tell.
+// notePeer stops hits if a new connection has a different peer address than the tracking connection, which suggests a
+// failover. It covers the clients whose run ID identifyConnection cannot compare.
 func (h *hook) notePeer(address string) {
 	if address == h.cache.Peer() {
 		return
@@ -67,8 +71,8 @@ func (h *hook) notePeer(address string) {
 	}
 }
 
-// A connectionHistory holds what the connections of a hook's clients have done. The clients share it, because go-redis
-// does not say for which of them it opens a connection.
+// A connectionHistory records whether any connection of a hook has led to another database or peer. All clients of the
+// hook share it, because go-redis does not say for which client it opens a connection.
 type connectionHistory struct {
 	otherDatabase atomic.Bool            // a connection has selected another database, and may be back in the pool
 	otherPeer     atomic.Pointer[string] // the last peer address that was not that of the tracking connection

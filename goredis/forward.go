@@ -12,7 +12,7 @@ import (
 // Commands that bypass L1 still have effects on it. A write evicts its keys. After a synchronizing command, such as
 // a lock, reads go to Redis until L1 has applied all earlier writes.
 
-// A sender passes the commands of one call to the next hook.
+// A sender passes the commands of one call to the next hook, or to go-redis.
 type sender func(context.Context) error
 
 // forwardOne is forward for a single command.
@@ -31,11 +31,11 @@ func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder,
 	defer c.recordUncached(ctx)
 	x := call.exchange
 	switch {
-	case x != nil && c.hasOwnConnection(): // go-redis opens a connection for the exchange
+	case x != nil && c.hasOwnConnection(): // the handshake of a connection that go-redis opens for a miss
 		return c.observe(ctx, cmds, send)
-	case x != nil && x.cache == c.cache: // the exchange reports the effects
+	case x != nil && x.cache == c.cache: // the chain above reports these commands to the same cache
 		if c.node != nil {
-			clearJSONErrors(cmds) // of an earlier attempt
+			clearJSONErrors(cmds) // left by an earlier attempt: see json.go
 			x.noteNode(c.node, cmds)
 			defer x.noteRedirection(cmds)
 		}
@@ -48,7 +48,8 @@ func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder,
 	return c.observe(ctx, cmds, send)
 }
 
-// forwardToOtherHooks also finds out whether the hook appears again below those. If not, it moves there.
+// forwardToOtherHooks forwards commands from a chain that has other hooks below it. If the commands do not pass this
+// hook again further down, the hook adds itself again, below the others.
 func (c *chain) forwardToOtherHooks(ctx context.Context, call callInfo, cmds []redis.Cmder, send sender) error {
 	call.outer = append(slices.Clip(call.outer), c)
 	err := c.observe(withCall(ctx, call), cmds, send)
@@ -58,7 +59,8 @@ func (c *chain) forwardToOtherHooks(ctx context.Context, call callInfo, cmds []r
 	return err
 }
 
-// transactionHook returns the function that takes transactions.
+// transactionHook returns the hook function for TxPipeline. It reports the commands' effects, and never answers from
+// L1.
 func (c *chain) transactionHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		c.recordUncached(ctx)
@@ -87,7 +89,8 @@ func (c *chain) observe(ctx context.Context, cmds []redis.Cmder, send sender) er
 	return send(ctx)
 }
 
-// effectsOf must be called once for the commands of a call, because it follows SELECT and MULTI.
+// effectsOf returns the combined effects of commands. Call it only once for each command, because it also updates the
+// connection's SELECT and MULTI state.
 func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 	for _, cmd := range cmds {
 		if c.selectsAnother(cmd) {
@@ -98,7 +101,8 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 	return all
 }
 
-// after reports commands that have returned. A lock on one shard of a ring also orders the reads of the others.
+// after applies the effects of commands that have returned, to this cache and to the other caches of the same Redis. A
+// lock on one server of a ring also orders the reads of the ring's other servers.
 func (c *chain) after(cmds []redis.Cmder, e *adapter.Effects) {
 	c.cache.After(e)
 	c.registration.evictFromSiblings(cmds, c.siblingTransaction)

@@ -15,17 +15,17 @@ import (
 // A hook is the redis.Hook of this package. go-redis calls its methods to build a chain of hooks: after AddHook, and for
 // each clone, transaction, connection and automatic batch.
 type hook struct {
-	*attachment                // of its first client
-	hidden      *hiddenClients // nil if the hook is made for one client
+	*attachment                // of the first client that the hook was added to
+	hidden      *hiddenClients // nil unless the hook is from NewHook
 	internals   *internals
 	history     connectionHistory
 
-	// building is held from ProcessHook to the second ProcessPipelineHook for one client. That pairs the three calls
-	// while other goroutines clone the client.
+	// go-redis builds a client's chain in three calls: ProcessHook, and ProcessPipelineHook twice. building is held
+	// from the first call to the last, so that the calls of goroutines that clone the client do not interleave.
 	building   sync.Mutex
 	unfinished *chain
 
-	moves atomic.Int32 // see moveDown
+	moves atomic.Int32 // how often moveDown has added the hook again
 }
 
 func newHook(cache adapter.Cache, closed *atomic.Bool, to target) *hook {
@@ -55,7 +55,7 @@ func (h *hook) DialHook(next redis.DialHook) redis.DialHook {
 		if h.node == nil {
 			h.notePeer(fmt.Sprint(conn.RemoteAddr()))
 		}
-		if h.ring == nil && h.internals.mayDialSubscription() { // in a ring, the member watches
+		if h.ring == nil && h.internals.mayDialSubscription() { // in a ring, member.DialHook watches for messages
 			conn = watchMessages(conn, h.attachment)
 		}
 		return conn, nil
@@ -78,7 +78,7 @@ func (h *hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 func (h *hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	if !h.internals.buildsClient() {
 		p := forOtherCall
-		if h.node == nil { // a node gets a chain for each pipeline, and answers none
+		if h.node == nil { // inspecting the stack is wasted on a cluster node, which never answers
 			p = h.internals.purpose()
 		}
 		c := h.newChain(p, next)
@@ -104,7 +104,8 @@ func (h *hook) newChain(p purpose, next any) *chain {
 	return &chain{attachment: a, hook: h, purpose: p, movesBefore: h.moves.Load()}
 }
 
-// noteClient completes an attachment from the first chain of its client.
+// noteClient saves what the first chain of a client reveals: how to send below all hooks and, for NewHook, whether the
+// client is a cluster client.
 func (h *hook) noteClient(a *attachment, next redis.ProcessPipelineHook) {
 	if h.isUnidentified(a) {
 		return
@@ -124,7 +125,7 @@ func (h *hook) isUnidentified(a *attachment) bool {
 	return h.hidden != nil && a == h.hidden.unidentified
 }
 
-// attachments returns those of all clients of the hook, and whether there have been several.
+// attachments returns the attachments of all clients of the hook, and whether there have been several clients.
 func (h *hook) attachments() (all []*attachment, several bool) {
 	if h.hidden != nil {
 		return h.hidden.all()
@@ -132,7 +133,8 @@ func (h *hook) attachments() (all []*attachment, several bool) {
 	return []*attachment{h.attachment}, false
 }
 
-// noteSelect records a SELECT of another database. pooled says that other commands use the same connection.
+// noteSelect records a SELECT of another database. pooled means that the connection returns to the pool, so L1 must not
+// answer the client until it is verified again.
 func (h *hook) noteSelect(sender *attachment, pooled bool) {
 	h.history.noteOtherDatabase()
 	if !pooled {
@@ -147,11 +149,12 @@ func (h *hook) noteSelect(sender *attachment, pooled bool) {
 	}
 }
 
-// maxMoves limits how often a hook adds itself again. A clone with its own hooks asks for a move that cannot help it.
+// maxMoves limits how often moveDown adds the hook again. A clone with its own hooks would otherwise cause moves
+// forever, because a move changes only the original client.
 const maxMoves = 16
 
-// moveDown adds the hook again, after the hooks that are below a chain. Those may rewrite keys or values, so the cache
-// must stay below them.
+// moveDown adds the hook to its client again, so that it runs below the hooks that were added after it. Those hooks may
+// rewrite keys or values, and the cache must see what Redis sees.
 func (h *hook) moveDown(c *chain) {
 	if h.hidden != nil || c.movesBefore == maxMoves {
 		c.warn("another hook was added after it, and may change keys or values: add the hook of nearcache last")

@@ -18,7 +18,7 @@ import (
 // the connection, so each fill asks for the server's run ID in the same round trip. In a cluster, the address of the
 // node identifies the server, and a node ID identifies the cluster.
 
-// An identity knows where the connections of one client lead.
+// An identity finds out whether one go-redis client reads the same server and database as the cache.
 type identity struct {
 	cache        adapter.Cache
 	witness      adapter.Witness
@@ -29,14 +29,14 @@ type identity struct {
 
 	kind             atomic.Int32 // a clientKind
 	verified         atomic.Bool  // the client reads the same data as the cache; until then, L1 answers nothing
-	nextVerification atomic.Int64 // a localcache.Instant
+	nextVerification atomic.Int64 // the earliest time of the next attempt, as a localcache.Instant
 	infoRefused      atomic.Bool
 }
 
 type clientKind int32
 
 const (
-	unknownKind clientKind = iota // L1 never answers it
+	unknownKind clientKind = iota // the hook cannot tell the client's type, so L1 never answers it
 	singleClient
 	clusterClient
 )
@@ -56,7 +56,8 @@ func (id *identity) setVerified(verified bool) { id.verified.Store(verified) }
 // verificationInterval is the time between two attempts to verify a client.
 const verificationInterval = time.Second
 
-// startVerification reports whether the caller may make the next attempt.
+// startVerification reports whether the caller may try to verify the client. It allows one attempt per
+// verificationInterval.
 func (id *identity) startVerification() bool {
 	now, next := localcache.Now(), id.nextVerification.Load()
 	if int64(now) < next {
@@ -73,18 +74,18 @@ func (id *identity) trackedRunID() string {
 	return id.cache.RunID()
 }
 
-// A proof is the commands that identify a connection. Any of them may be nil.
+// A proof holds the commands whose replies identify a connection's server and database. Any of them may be nil.
 type proof struct {
-	runID      string // serverInfo must name it
+	runID      string // the run ID that serverInfo is expected to return
 	serverInfo *redis.StringCmd
-	role       *redis.Cmd // in place of serverInfo
+	role       *redis.Cmd // ROLE or HELLO, if run IDs cannot be compared
 	clientInfo *redis.StringCmd
 
-	nodeID string // of a tracked node; slots must name it
+	nodeID string // the ID of a tracked cluster node, which slots is expected to list
 	slots  *redis.ClusterSlotsCmd
 }
 
-// askServer returns the unsent proof for a client of one server.
+// askServer builds the commands that identify the server of a client outside a cluster. It does not send them.
 func (id *identity) askServer(ctx context.Context, verifies bool) proof {
 	p := proof{runID: id.trackedRunID()}
 	if p.runID != "" {
@@ -98,7 +99,7 @@ func (id *identity) askServer(ctx context.Context, verifies bool) proof {
 	return p
 }
 
-// askCluster returns the unsent proof for a cluster client.
+// askCluster builds the command that identifies the cluster of a cluster client. It does not send it.
 func askCluster(ctx context.Context, nodeID string) proof {
 	return proof{nodeID: nodeID, slots: redis.NewClusterSlotsCmd(ctx, "cluster", "slots")}
 }
@@ -118,7 +119,7 @@ func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
 	return batch
 }
 
-// A verdict says which server has answered a proof.
+// A verdict says whether the replies to a proof came from the tracked server.
 type verdict uint8
 
 const (
@@ -134,8 +135,8 @@ func trackedIf(same bool) verdict {
 	return otherServer
 }
 
-// confirm reports whether the proof of a verified client shows the tracked server and database.
-// Another server is a sign of a failover.
+// confirm reports whether the replies in p came from the tracked server and database, for a client that is already
+// verified. A reply from another server suggests a failover, so it stops hits and starts the role checks.
 func (id *identity) confirm(p proof) bool {
 	if id.isCluster() {
 		return id.isVerified()
@@ -161,7 +162,7 @@ func (id *identity) verify(ctx context.Context, p proof) bool {
 	}
 	switch tracking := id.cache.Tracking(); {
 	case server == unknownServer || !tracking.Live || tracking.Degraded:
-		// A later miss tries again.
+		// The result is inconclusive, so a later miss tries again.
 	case server == trackedServer && id.sameDatabase(p):
 		id.verified.Store(true)
 		id.nextVerification.Store(0)
@@ -175,7 +176,8 @@ func (id *identity) verify(ctx context.Context, p proof) bool {
 	return false
 }
 
-// serverOf compares run IDs. Without those, any server that does not call itself a replica counts as the tracked one.
+// serverOf reports which server has answered p, by its run ID. Without a run ID, any server that is not a replica
+// counts as the tracked one.
 func (id *identity) serverOf(p proof) verdict {
 	switch {
 	case p.serverInfo != nil:
@@ -207,8 +209,9 @@ func (id *identity) sameDatabase(p proof) bool {
 	return err == nil && strings.Contains(info, " db="+strconv.Itoa(id.cache.Database())+" ")
 }
 
-// serverByAddress stands in for the run ID. It compares the addresses that both clients have dialed, and the addresses
-// at which their servers have accepted them. Only the latter cover a connection that is older than the hook.
+// serverByAddress identifies the server when run IDs are unavailable. It compares the addresses that go-redis and
+// nearcache have dialed, and the addresses at which the servers accepted them (laddr of CLIENT INFO). Only the second
+// comparison covers a connection that was dialed before the hook was added.
 func (id *identity) serverByAddress(ctx context.Context, clientInfo string) verdict {
 	if clientInfo == "" || id.history.hasPeerOtherThan(id.cache.Peer()) {
 		return otherServer
@@ -235,7 +238,7 @@ func serverAddress(clientInfo string) string {
 	return address
 }
 
-// verifyCluster accepts a client whose cluster has a tracked node.
+// verifyCluster marks a cluster client as verified if its CLUSTER SLOTS reply lists a node that the cache tracks.
 func (id *identity) verifyCluster(p proof) {
 	if p.slots.Err() != nil || p.nodeID == "" {
 		return

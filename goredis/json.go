@@ -6,11 +6,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// A JSON command of go-redis that has an error returns it again, and leaves its reply for the next command. A pipeline
-// sets errors in each attempt, unlike a single command. So a pipeline that this package has made or extended must clear
-// them before it is repeated. In a cluster, each attempt passes the hook of a node, which does that.
+// If a JSON command of go-redis already has an error, it returns that error without reading its reply. The next command
+// then reads the wrong reply. A pipeline, unlike a single command, sets errors after each failed attempt. So a pipeline
+// that this package has created or extended must clear those errors before each retry. In a cluster, the node's hook
+// clears them, because each attempt passes that hook.
 
-// retryable prepares a batch that begins with a question for any number of attempts on one server.
+// retryable makes a batch safe for go-redis to retry on one server, by clearing the errors of its JSON commands between
+// attempts. The batch must begin with an extra command of this package.
 func retryable(batch []redis.Cmder) []redis.Cmder {
 	if !slices.ContainsFunc(batch, isJSON) {
 		return batch
@@ -19,14 +21,15 @@ func retryable(batch []redis.Cmder) []redis.Cmder {
 	return append([]redis.Cmder{firstQuestion{batch[0], batch[1:]}}, batch[1:]...)
 }
 
-// A firstQuestion clears the errors of the JSON commands after it, if they are from a failed attempt.
+// A firstQuestion wraps the first command of a batch. It clears the errors that a failed attempt has left on the
+// batch's JSON commands.
 type firstQuestion struct {
 	redis.Cmder
 	rest []redis.Cmder
 }
 
 // SetErr is called by go-redis before it reads the other replies or fails the other commands. It is called again after
-// a successful attempt, whose errors must stay. An attempt has failed if this question has an error, or if another
+// a successful attempt, whose errors must stay. An attempt has failed if this command has an error, or if another
 // command got no reply.
 func (q firstQuestion) SetErr(err error) {
 	if q.Err() != nil || slices.ContainsFunc(q.rest, gotNoReply) {

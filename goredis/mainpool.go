@@ -5,10 +5,10 @@ import (
 	"errors"
 )
 
-// go-redis sends pipelines on a second pool, which starts empty and dials even while the main pool has idle connections.
-// A single command that has become a pipeline must not wait for that dial. go-redis falls back on its main pool after
-// any error of the second one, except for the two errors of package context. So such a command gets a context that has
-// ended for the second pool alone.
+// go-redis sends pipelines on a second pool, which starts empty and dials even while the main pool has idle
+// connections. This package turns a single read into a pipeline by adding PTTL, and that read must not wait for a dial.
+// go-redis falls back to its main pool after any error of the second pool, except context.Canceled and
+// context.DeadlineExceeded. So the read gets a context that appears done, with another error, only to the second pool.
 
 // A mainPoolContext keeps a pipeline out of go-redis's pipeline pool.
 type mainPoolContext struct{ context.Context }

@@ -10,15 +10,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A callShape says how the program has given its commands to go-redis.
+// A callShape says whether the program has sent a pipeline or a single command.
 type callShape uint8
 
 const (
 	asPipeline callShape = iota
-	asCommand            // it stays outside a pipeline unless questions go with it
+	asCommand            // sent as a pipeline only if this package adds commands, such as PTTL
 )
 
-// sendOne sends a command that L1 has not answered. Writes, and GETs that fill nothing, need no exchange.
+// sendOne sends a single command that L1 has not answered. A write, or a GET whose reply L1 will not cache, usually
+// needs no extra commands, and goes directly to the next hook.
 func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) error {
 	effects := c.effectsOf([]redis.Cmder{cmd})
 	reads := effects.ReadsCachedKeys()
@@ -37,8 +38,8 @@ func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) 
 	return err
 }
 
-// declines reports whether a command is a GET whose reply L1 does not admit. It has then counted the miss.
-// Chains below would need an exchange to recognize the miss.
+// declines reports whether cmd is a GET whose reply L1 will not cache. If so, it has counted the miss. It reports false
+// if this package has a hook further down, because that hook recognizes a miss only by its exchange.
 func (c *chain) declines(cmd redis.Cmder) bool {
 	_, key, isGet := keyOfGet(cmd)
 	return isGet && !c.hasChainsBelow() && c.cache.Declines(key)
@@ -48,7 +49,7 @@ func (c *chain) declines(cmd redis.Cmder) bool {
 func (c *chain) send(ctx context.Context, q *adapter.Query, cmds []redis.Cmder, e adapter.Effects, shape callShape) error {
 	alone := shape == asCommand
 	verified := c.identity.isVerified()
-	fitsPipeline := !alone || e.Plain() // a blocking command would lose its timeout
+	fitsPipeline := !alone || e.Plain() // in a pipeline, a blocking command would lose its own timeout
 	asksRole := verified && fitsPipeline && c.needsRole(q, &e) && !slices.ContainsFunc(cmds, redis.Cmder.NoRetry)
 	cacheable := e.ReadsCachedKeys() && !e.Opaque() && !c.cache.Closed()
 	hasMisses := cacheable && (verified || c.identity.startVerification())
@@ -72,12 +73,12 @@ type missedRead struct {
 	cmd       redis.Cmder
 	isMGet    bool
 	misses    adapter.Misses // one for each key
-	questions []redis.Cmder  // of all misses, in order; a part of the exchange's batch
+	questions []redis.Cmder  // the extra commands of all keys, such as PTTL; a slice of exchange.batch
 }
 
 func (r missedRead) fills() bool { return len(r.questions) > 0 }
 
-// takeAnswers passes the replies to the questions to their misses.
+// takeAnswers passes the replies of the extra commands (PTTL and the TTLs of fields) to the misses that asked for them.
 func (r missedRead) takeAnswers() {
 	rest := r.questions
 	for i := range r.misses.Len() {
@@ -91,7 +92,7 @@ func (r missedRead) takeAnswers() {
 			if errors.Is(err, redis.Nil) {
 				err = nil
 			} else if err != nil {
-				answer = nil // from an earlier attempt
+				answer = nil // the value may be left from an earlier attempt
 			}
 			m.SetAnswer(q, answer, err)
 			rest = rest[1:]

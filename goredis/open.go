@@ -24,8 +24,8 @@ const (
 	goRedisTimeout = 10 * time.Second
 )
 
-// open opens the nearcache client for a *redis.Client or a *redis.ClusterClient. It outlasts the outages that the
-// client's own first command would.
+// open opens the nearcache client for a *redis.Client or a *redis.ClusterClient. It survives any brief outage that the
+// go-redis client's own first command would survive by retrying.
 func open(ctx context.Context, rdb redis.UniversalClient, given nearcache.Options) (*nearcache.Client, error) {
 	options, err := optionsWith(rdb, given)
 	if err != nil {
@@ -62,11 +62,11 @@ func openOnce(ctx context.Context, rdb redis.UniversalClient, given nearcache.Op
 	return client, explain(rdb, err)
 }
 
-// openWithRetries retries Open while Redis is unavailable to it, but not to go-redis. onlyGoRedis reports that this has
-// not ended, and that the server is no replica.
+// openWithRetries retries Open for retryTime while go-redis can reach Redis but nearcache cannot. onlyGoRedis reports
+// that this was still so after the last attempt, and that the server is not a replica.
 //
-// The first attempt has the caller's own Dialer.Timeout, by default less than that of go-redis. Open would wait that
-// long for a busy server, on which go-redis fails at once.
+// The first attempt uses the caller's own Dialer.Timeout, whose default is shorter than go-redis's. With the longer
+// timeout, Open would keep waiting for a busy server, on which go-redis fails at once.
 func openWithRetries(
 	ctx context.Context, rdb redis.UniversalClient, options nearcache.Options, firstTimeout time.Duration,
 ) (client *nearcache.Client, onlyGoRedis bool, err error) {
@@ -90,13 +90,13 @@ func openWithRetries(
 	return nil, false, err
 }
 
-// isDenied reports whether Open might succeed as another user.
+// isDenied reports whether Open has failed for wrong credentials, or because the server or its ACL refuses tracking.
 func isDenied(err error) bool {
 	return errors.Is(err, tracking.ErrCredentials) || errors.Is(err, tracking.ErrNoTracking)
 }
 
-// reachesRedis reports whether a call of go-redis gets through to Redis. It returns when ctx ends, which go-redis does
-// only with ContextTimeoutEnabled.
+// reachesRedis reports whether a go-redis call gets a reply from Redis. It returns when ctx ends, even if the call does
+// not: go-redis obeys contexts only with ContextTimeoutEnabled.
 func reachesRedis(ctx context.Context, call func(context.Context) error) bool {
 	lent := background.Lend(ctx)
 	defer lent.End()
@@ -118,8 +118,8 @@ func makesOwnNodes(cluster *redis.ClusterClient) bool {
 	return functionName(cluster.Options().NewClient) != functionName(redis.NewClient)
 }
 
-// anyNode returns the client of a primary, or nil. It makes the cluster create its nodes, so it is only for a start
-// that has failed.
+// anyNode returns the client of any primary, or nil. Listing the nodes makes go-redis create them, so call anyNode only
+// after Open has failed.
 func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
 	var found atomic.Pointer[redis.Client]
 	reachesRedis(ctx, func(ctx context.Context) error {
@@ -131,12 +131,12 @@ func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
 	return found.Load()
 }
 
-// explain adds the remedy in terms of go-redis to an error of Open, which may be nil.
+// explain adds advice about go-redis's options to an error of Open. It returns nil for nil.
 func explain(rdb redis.UniversalClient, err error) error {
 	onConnect, nameOnly := false, false
 	switch rdb := rdb.(type) {
 	case *redis.Client:
-		if adapter.IsClusterNode(err) { // Options sets ForceSingleClient
+		if adapter.IsClusterNode(err) { // Options sets ForceSingleClient, so Open rejects a cluster node
 			return partOfCluster(rdb)
 		}
 		o := rdb.Options()
@@ -172,7 +172,8 @@ func optionsWith(rdb redis.UniversalClient, given nearcache.Options) (nearcache.
 	return combine(own, given, dialTimeout), err
 }
 
-// combine fills the empty parts of given.Redis from own.Redis. Options with addresses are complete.
+// combine fills the empty fields of given.Redis from own.Redis, which is derived from the go-redis client. If given has
+// InitAddress, it is returned unchanged.
 func combine(own, given nearcache.Options, dialTimeout time.Duration) nearcache.Options {
 	from, to := own.Redis, &given.Redis
 	if len(to.InitAddress) > 0 {

@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
-// checkNotNil also catches a nil pointer, which is what a program without Redis often holds.
+// checkNotNil fails for a nil interface and for a typed nil pointer, which a program without Redis often holds.
 func checkNotNil(rdb redis.UniversalClient) error {
 	if v := reflect.ValueOf(rdb); rdb == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		return errors.New("goredis: the go-redis client is nil: pass the result of redis.NewClient, " +
@@ -27,7 +27,8 @@ func checkNotNil(rdb redis.UniversalClient) error {
 	return nil
 }
 
-// checkClient fails for a client whose misses have no staleness bound, not even with [Fresh].
+// checkClient rejects a client that reads from replicas or has its own client-side cache. Even its misses could be
+// stale without limit, also with [Fresh].
 func checkClient(rdb redis.UniversalClient) error {
 	if err := checkNotNil(rdb); err != nil {
 		return err
@@ -41,7 +42,8 @@ func checkClient(rdb redis.UniversalClient) error {
 			return errors.New("goredis: the client has redis.ClusterOptions.ReadOnly, RouteByLatency or RouteRandomly, " +
 				"which let it read from replicas: leave them out, and use a separate client for reads that may be stale")
 		}
-		config := reflect.ValueOf(rdb.Options()).Elem().FieldByName("ClientSideCacheConfig") // from go-redis 9.24
+		// ClusterOptions has this field since go-redis 9.24.
+		config := reflect.ValueOf(rdb.Options()).Elem().FieldByName("ClientSideCacheConfig")
 		ownCache = config.IsValid() && !config.IsZero()
 	}
 	if ownCache {
@@ -56,7 +58,8 @@ func unknownClient(rdb redis.UniversalClient) error {
 		"give a *redis.Client or a *redis.ClusterClient, or give a *redis.Ring to Attach", rdb)
 }
 
-// Options returns how a go-redis client connects, for [nearcache.Open]. Prefixes and all else are left to the caller.
+// Options returns options for [nearcache.Open] that connect as the go-redis client does. The caller sets Prefixes and
+// all other fields.
 func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 	if err := checkClient(rdb); err != nil {
 		return nearcache.Options{}, err
@@ -91,7 +94,7 @@ func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 	return nearcache.Options{}, unknownClient(rdb)
 }
 
-// optionsOfNodes connects to every node of a cluster as o says.
+// optionsOfNodes returns options that connect to every node of a cluster with the dialer and credentials of o.
 func optionsOfNodes(cluster *redis.ClusterClient, o *redis.Options) nearcache.Options {
 	option := connectLike(o)
 	option.InitAddress = slices.Clone(cluster.Options().Addrs)
@@ -99,13 +102,13 @@ func optionsOfNodes(cluster *redis.ClusterClient, o *redis.Options) nearcache.Op
 	return nearcache.Options{Redis: option}
 }
 
-// connectLike returns the timeout, the name and the credentials for connections beside those of a go-redis client.
+// connectLike returns rueidis options with the timeout, client name and credentials of a go-redis client.
 func connectLike(o *redis.Options) rueidis.ClientOption {
 	option := rueidis.ClientOption{ConnWriteTimeout: o.ReadTimeout, AuthCredentialsFn: credentialsProviderOf(o)}
-	if o.ReadTimeout <= 0 { // go-redis waits forever
+	if o.ReadTimeout <= 0 { // go-redis has no timeout, but rueidis needs one
 		option.ConnWriteTimeout = 10 * rueidis.DefaultTCPKeepAlive
 	}
-	if o.ClientName != "" { // a search for the client's name must find only its own connections
+	if o.ClientName != "" { // a different name lets CLIENT LIST tell nearcache's connections from go-redis's
 		option.ClientName = "nearcache-" + o.ClientName
 	}
 	if option.AuthCredentialsFn == nil {
@@ -127,7 +130,7 @@ func dialWith(dial redis.DialHook, network, fixedAddress string) rueidisDialer {
 // credentialsTTL is how long the credentials of a streaming provider are used before it is asked again.
 const credentialsTTL = time.Minute
 
-// credentialsProviderOf returns nil if the credentials are fixed.
+// credentialsProviderOf adapts go-redis's credentials provider to rueidis. It returns nil if the credentials are fixed.
 func credentialsProviderOf(o *redis.Options) func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 	switch {
 	case o.StreamingCredentialsProvider != nil:

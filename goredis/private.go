@@ -43,13 +43,14 @@ type internals struct {
 	// ProcessPipelineHook for pipelines, and ProcessPipelineHook for transactions.
 	chainBuilder string
 
-	singlePipeline     string // the function that sends the pipelines of a *redis.Client
+	singlePipeline     string // the name of the go-redis function that sends a *redis.Client's pipelines
 	knowsAutoPipelines bool
 	knowsSubscriptions bool
 	knowsPipelinePool  bool
 }
 
-// A purpose says why go-redis builds a chain. Only the call stack shows it.
+// A purpose says why go-redis is building a hook chain. go-redis does not tell its hooks, so it is read from the call
+// stack.
 type purpose uint8
 
 const (
@@ -58,13 +59,14 @@ const (
 	forAddHook                     // a client that gets another hook
 	forClone                       // the result of WithTimeout
 	forDedicated                   // a Tx or a Conn, which may watch keys or select a database
-	forHandshake                   // a connection that go-redis uses by itself
+	forHandshake                   // the setup of a new connection, or another internal use by go-redis
 )
 
-// isClient reports whether the chain builder is at work.
+// isClient reports whether the chain is built for a whole client or connection, and not for one call or batch.
 func (p purpose) isClient() bool { return p != forOtherCall && p != forAutoPipeline }
 
-// purpose must be called directly by a method of redis.Hook. An unknown caller gets a purpose without hits.
+// purpose inspects the call stack to find out why go-redis is building a chain. It skips a fixed number of frames, so a
+// method of redis.Hook must call it directly. An unknown caller gets a purpose for which L1 answers nothing.
 func (in *internals) purpose() purpose {
 	callers := goRedisCallers(maxCallers)
 	if foreign := slices.Index(callers, ""); foreign >= 0 {
@@ -91,21 +93,24 @@ func (in *internals) buildsClient() bool {
 	return in.chainBuilder != "" && goRedisCallers(1)[0] == in.chainBuilder
 }
 
-// mayDialSubscription must be called directly by the function that DialHook returns. Only a complete call stack from
-// go-redis rules out a subscription: a hook above may have moved the dial to another goroutine.
+// mayDialSubscription reports whether the current dial may be for a Pub/Sub subscription. The function that DialHook
+// returns must call it directly. Only a complete call stack from go-redis rules out a subscription, because a hook
+// above may have moved the dial to another goroutine.
 func (in *internals) mayDialSubscription() bool {
 	callers := goRedisCallers(maxCallers)
 	isComplete := len(callers) < maxCallers && slices.ContainsFunc(callers, func(name string) bool { return name != "" })
 	return !in.knowsSubscriptions || !isComplete || hasReceiver(callers, subscriptionType)
 }
 
-// dialsSubscription is the part of mayDialSubscription that the self-test checks.
+// dialsSubscription reports whether a method of redis.PubSub is on the call stack. The self-test uses it to check
+// mayDialSubscription.
 func dialsSubscription() bool { return hasReceiver(goRedisCallers(maxCallers), subscriptionType) }
 
-// triesPipelinePool must be called directly by a method of mainPoolContext.
+// triesPipelinePool reports whether go-redis's pipeline pool is the caller of Done or Err. It skips a fixed number of
+// frames, so a method of mainPoolContext must call it directly.
 func triesPipelinePool() bool {
 	const ownFrames = 3    // runtime.Callers, this function, and the context's method
-	var callers [3]uintptr // waitTurn, getConn and TryGet
+	var callers [3]uintptr // enough for the pool's methods waitTurn, getConn and TryGet
 	for _, caller := range callers[:runtime.Callers(ownFrames, callers[:])] {
 		method, inPool := strings.CutPrefix(runtime.FuncForPC(caller-1).Name(), poolMethods)
 		if inPool && method == pipelinePoolEntry {
@@ -115,10 +120,11 @@ func triesPipelinePool() bool {
 	return false
 }
 
-// callerOfHook must be called directly by a method of redis.Hook.
+// callerOfHook returns the name of the go-redis function that has called the hook. A method of redis.Hook must call it
+// directly.
 func callerOfHook() string { return goRedisCallers(1)[0] }
 
-// kindOf returns the kind of the client whose pipelines end in send.
+// kindOf tells a standalone client from a cluster client, by the name of the function that sends its pipelines.
 func (in *internals) kindOf(send redis.ProcessPipelineHook) clientKind {
 	switch name := functionName(send); {
 	case name == in.singlePipeline:
@@ -173,13 +179,15 @@ func functionName(function any) string {
 // belongsToGoRedis reports whether the next function of a chain is go-redis itself, and not another hook.
 func belongsToGoRedis(next any) bool { return strings.HasPrefix(functionName(next), goRedisPackage) }
 
-// refusesPipeline reports whether a cluster client has sent nothing because of a command's routing policy.
-// The error has no type. It needs no check: only go-redis 9.23 returns it for a cached command, such as MGET.
+// refusesPipeline reports whether a cluster client has refused to send a pipeline because of a command's routing
+// policy. The error has no type, so its text is compared. The self-test need not check the text: only go-redis 9.23
+// returns this error for a cached command, such as MGET.
 func refusesPipeline(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "redis: cannot pipeline command ")
 }
 
-// knowsSlotMap reports whether slotMapPath leads through pointers to an atomic.Value.
+// knowsSlotMap reports whether this version of go-redis has the private fields of slotMapPath, ending in an
+// atomic.Value.
 func knowsSlotMap() bool {
 	at := reflect.TypeFor[*redis.ClusterClient]()
 	for _, name := range slotMapPath {
@@ -195,8 +203,8 @@ func knowsSlotMap() bool {
 	return at == reflect.TypeFor[atomic.Value]()
 }
 
-// mayHaveNodes reports false for a cluster client that has not loaded its slot map. Each public method that could tell
-// would load the map, and so create the nodes.
+// mayHaveNodes reports false for a cluster client that has not loaded its slot map. It reads a private field, because
+// every public method would load the map, and so create the nodes.
 func mayHaveNodes(cluster *redis.ClusterClient) bool {
 	if !knowsSlotMap() {
 		return true
@@ -211,21 +219,22 @@ func mayHaveNodes(cluster *redis.ClusterClient) bool {
 	return (*atomic.Value)(at.Addr().UnsafePointer()).Load() != nil
 }
 
-// noContext is the offset of a context field that is missing.
+// noContext is the offset that stands for a command type without a context field.
 const noContext = ^uintptr(0)
 
-// A layout says where one type of command has its context.
+// A layout holds the offset of the private context field in one type of go-redis command.
 type layout struct {
 	command reflect.Type
 	offset  uintptr
 }
 
 var (
-	layouts   atomic.Pointer[[]layout] // of the types that the program uses, which are few
-	getOffset = checkedGetOffset()     // noContext turns off the field for all types
+	layouts   atomic.Pointer[[]layout] // one for each command type in use; few enough for a linear search
+	getOffset = checkedGetOffset()     // if this is noContext, no command's context is read
 )
 
-// checkedGetOffset returns the offset of the context in a GET, if the constructor stores its argument there.
+// checkedGetOffset returns the offset of the context field in a redis.StringCmd. It returns noContext unless
+// NewStringCmd stores its context at that offset.
 func checkedGetOffset() uintptr {
 	ctx := context.TODO()
 	get := redis.NewStringCmd(ctx)
@@ -236,7 +245,8 @@ func checkedGetOffset() uintptr {
 	return offset
 }
 
-// contextOffset is findContext with a memo. An entry that loses a race is added again later.
+// contextOffset is findContext with a cache. If two goroutines add entries at once, one entry is lost and is added
+// again later.
 func contextOffset(command reflect.Type) uintptr {
 	var known []layout
 	if all := layouts.Load(); all != nil {
@@ -296,12 +306,14 @@ func ownContext(call context.Context, cmd redis.Cmder) (own context.Context, kno
 	return *field, true
 }
 
-// madeWith reports whether a command has the context of its call. Unlike ownContext, it is inlined into a hit.
+// madeWith reports whether a GET was created with the context call. Unlike ownContext, it is small enough to be inlined
+// into the hit path.
 func madeWith(call context.Context, get *redis.StringCmd) bool {
 	return getOffset != noContext && identical(contextAt(unsafe.Pointer(get), getOffset), &call)
 }
 
-// identical compares the words of two contexts, because == could panic on a context of a struct type.
+// identical compares the type and data pointers of two contexts. == would panic on a context of an incomparable struct
+// type.
 func identical(a, b *context.Context) bool {
 	return *(*[2]unsafe.Pointer)(unsafe.Pointer(a)) == *(*[2]unsafe.Pointer)(unsafe.Pointer(b))
 }

@@ -7,10 +7,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A Pub/Sub message may announce a write, so it orders later reads as a synchronizing command does. Messages bypass the
-// hooks for commands. So DialHook wraps the connection of a subscription, and sees each message before go-redis does.
+// A Pub/Sub message may announce a write, so reads after the message must see that write, as they do after a lock.
+// Messages bypass go-redis's command hooks. So DialHook wraps the connection of a subscription, and sees each message
+// before go-redis does.
 
-// A subscriber is told of messages. The channel is "" if it is unknown.
+// A subscriber is notified of each Pub/Sub message on a connection. The channel is "" if it is unknown.
 type subscriber interface {
 	noteMessage(channel string)
 }
@@ -21,7 +22,8 @@ func (a *attachment) noteMessage(channel string) {
 	}
 }
 
-// watchMessages wraps a connection, unless the same hook has done so further down the chain.
+// watchMessages wraps a connection so that s is notified of its Pub/Sub messages. It does not wrap a connection twice
+// for the same s.
 func watchMessages(conn net.Conn, s subscriber) net.Conn {
 	if watched, ok := conn.(interface{ reportsTo(subscriber) bool }); ok && watched.reportsTo(s) {
 		return conn
@@ -33,7 +35,7 @@ func watchMessages(conn net.Conn, s subscriber) net.Conn {
 	return watched
 }
 
-// A watchedConn scans all that is read from it.
+// A watchedConn is a connection that looks for Pub/Sub messages in all data that is read from it.
 type watchedConn struct {
 	net.Conn
 	scanner messageScanner
@@ -50,7 +52,7 @@ func (c *watchedConn) NetConn() net.Conn { return c.Conn }
 
 func (c *watchedConn) reportsTo(s subscriber) bool { return c.scanner.subscriber == s }
 
-// A watchedSocket keeps go-redis's health check working, which peeks at the socket.
+// A watchedSocket is a watchedConn that exposes its socket, because go-redis's health check peeks at the socket.
 type watchedSocket struct {
 	*watchedConn
 	socket syscall.Conn

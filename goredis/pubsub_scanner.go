@@ -27,10 +27,10 @@ const (
 	inHeader                     // in the first line of a value
 	inBulk                       // in the data of a bulk string
 	inBulkEnd                    // in the line break after that data
-	notProtocol                  // for example, a hook above adds TLS; any data may be a message
+	notProtocol                  // not RESP, as when a hook above adds TLS; every read counts as a message
 )
 
-// An element is what the next bulk string means.
+// An element says which part of a Pub/Sub message the next bulk string would be.
 type element uint8
 
 const (
@@ -43,7 +43,8 @@ const (
 const (
 	respTypes = "+-:$*_#,(!=%~|>"
 
-	// maxText limits the memory of a scanner. A longer entry of Options.UnorderedPrefixes exempts no channel.
+	// maxText limits how many bytes of a line or bulk string the scanner buffers. Channel names are cut to this length,
+	// so a longer entry of Options.UnorderedPrefixes matches no channel.
 	maxText = 1024
 )
 
@@ -108,7 +109,7 @@ func (s *messageScanner) beginBulk(digits []byte) {
 	switch length, err := strconv.Atoi(string(digits)); {
 	case err != nil:
 		s.enter(notProtocol)
-	case length < 0: // nil
+	case length < 0: // the null bulk string
 		s.expects = otherElement
 		s.enter(atType)
 	default:

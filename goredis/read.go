@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// process takes a single command. It answers the most frequent hit, a plain GET, and leaves all else to processAny.
+// process is the hook function for single commands. It is the fast path for a GET with default options that hits, and
+// leaves all else to processAny.
 func (c *chain) process(ctx context.Context, cmd redis.Cmder) error {
 	call := callOf(ctx)
 	get, key, isGet := keyOfGet(cmd)
@@ -60,7 +61,8 @@ func (c *chain) processAny(ctx context.Context, call *callInfo, cmd redis.Cmder)
 	return c.sendOne(ctx, &q, cmd)
 }
 
-// pipeline takes a pipeline. It answers the hits, and sends the other commands in one round trip.
+// pipeline is the hook function for pipelines. It answers the hits from L1, and sends the other commands in one round
+// trip.
 func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	call := callOf(ctx)
 	if call.inquiry != nil {
@@ -84,13 +86,13 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	}
 	switch {
 	case len(rest) == 0 && c.isAutoPipeline():
-		return nil // go-redis would give an error to every command of the batch
+		return nil // go-redis would copy an error, even redis.Nil, to every command of the batch
 	case len(rest) == 0:
 		return firstError(cmds)
 	}
 	for _, cmd := range rest {
 		options := call.options.forCommand(ctx, cmd, true)
-		if options.bounded() && !q.Bounded() { // a replica must not answer this read
+		if options.bounded() && !q.Bounded() { // a read with its own bound makes the pipeline check the role
 			q = c.witness.Query(ctx, options.bound)
 		}
 	}
@@ -105,7 +107,7 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	return firstError(cmds)
 }
 
-// lookup answers a command from L1, if it can. The error is the command's.
+// lookup answers a command from L1, if it can. err is the command's result, such as redis.Nil.
 func (c *chain) lookup(ctx context.Context, cmd redis.Cmder, q *adapter.Query) (answered bool, err error) {
 	var value any
 	if get, key, isGet := keyOfGet(cmd); isGet {
@@ -149,8 +151,8 @@ func (c *chain) lookupMGet(
 	return true, nil
 }
 
-// lookupAll answers the reads of a pipeline that none of its earlier commands can affect. It returns the commands
-// to send. shared is the query for the options of the call.
+// lookupAll answers from L1 those reads of a pipeline that no earlier command of the pipeline can affect. It returns
+// the commands that remain to be sent. shared is the query for the options ofCall.
 func (c *chain) lookupAll(ctx context.Context, ofCall readOptions, cmds []redis.Cmder, shared *adapter.Query) []redis.Cmder {
 	var rest []redis.Cmder
 	var stricter queries
@@ -199,7 +201,8 @@ func namesAny(cmd redis.Cmder, keys map[string]bool) bool {
 	return false
 }
 
-// queries are those of one pipeline. Reads with the same bound share a query, and so its server check.
+// queries holds the queries of one pipeline, by staleness bound. Reads with the same bound share a query, so they wait
+// for at most one server check.
 type queries map[time.Duration]*adapter.Query
 
 func (all *queries) of(ctx context.Context, witness adapter.Witness, bound time.Duration) *adapter.Query {

@@ -12,19 +12,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// A codec moves values between L1 and the commands of one type. L1 holds what go-redis has parsed, so a hit is the same
-// as a miss in any protocol.
+// A codec copies values between L1 and go-redis commands of one type. L1 holds the value that go-redis has parsed, so a
+// hit returns the same as a miss, with RESP2 and RESP3.
 type codec interface {
-	// save returns the value of a command. With keep, it returns a copy and its size.
+	// save returns the value of a command. If keep is set, it returns a copy for L1, and the copy's size in bytes.
 	save(cmd redis.Cmder, keep bool) (value any, size int64)
-	// load gives a command a copy of a value. It reports false for a value of another type.
+	// load sets a copy of a cached value as the command's result. It reports false if the value has another type.
 	load(cmd redis.Cmder, value any) bool
 }
 
 // A valueCodec is the codec of the commands whose value is a T.
 type valueCodec[T any] struct {
-	// clone copies all that a caller can change. That includes strings, whose memory Bytes and ScanSlice give away.
-	// nil: T has no pointers.
+	// clone copies everything that a caller could modify. That includes strings, because Bytes and ScanSlice expose
+	// their memory. clone is nil if T has no pointers.
 	clone func(T) T
 	size  func(T) int
 }
@@ -102,7 +102,8 @@ func mapCodec[V any](behind func(V) int) codec {
 
 func length(text string) int { return len(text) }
 
-// boxedLength returns the bytes behind an element of a reply. JSON.OBJKEYS nests arrays.
+// boxedLength returns the heap bytes that an element of a []any reply points to. It recurses, because JSON.OBJKEYS
+// nests arrays.
 func boxedLength(value any) (size int) {
 	nested, ok := value.([]any)
 	if !ok {
@@ -115,7 +116,7 @@ func boxedLength(value any) (size int) {
 	return size + int(unsafe.Sizeof(nested))
 }
 
-// cloneValues copies an array and those in it.
+// cloneValues copies an array reply, including nested arrays.
 func cloneValues(values []any) []any {
 	copies := slices.Clone(values)
 	for i, value := range copies {
@@ -130,7 +131,7 @@ func cloneValues(values []any) []any {
 func cloneStrings(values []string) []string {
 	all := strings.Join(values, "")
 	if len(values) == 1 {
-		all = strings.Clone(all) // Join returns the string itself
+		all = strings.Clone(all) // Join does not copy a single string
 	}
 	copies := make([]string, len(values))
 	for i, value := range values {

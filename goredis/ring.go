@@ -19,10 +19,11 @@ import (
 )
 
 const (
-	// ringInterval is how often a ring is compared with its members. go-redis announces only added servers.
+	// ringInterval is how often the ring's servers are listed. Polling is needed because go-redis has no callback for
+	// removed servers.
 	ringInterval = 500 * time.Millisecond
 
-	// leastShare is the smallest Options.MaxBytes.
+	// leastShare is the smallest L1 that one server of a ring gets, and the smallest valid Options.MaxBytes.
 	leastShare = 1 << 20
 )
 
@@ -31,19 +32,19 @@ type ring struct {
 	rdb       *redis.Ring
 	options   nearcache.Options
 	internals *internals
-	closed    *atomic.Bool // of the Near
+	closed    *atomic.Bool // set by Near.Close
 
-	ctx     context.Context // ends with close
+	ctx     context.Context // canceled by close
 	cancel  context.CancelFunc
 	working sync.WaitGroup
 
-	cached atomic.Pointer[[]*memberCache]   // oldest first
-	first  atomic.Pointer[nearcache.Client] // of the oldest cache; it stays when the last cache is removed
+	cached atomic.Pointer[[]*memberCache]   // the members' open caches, oldest first
+	first  atomic.Pointer[nearcache.Client] // for Near.Client: the oldest cache's client, or the last one removed
 	up     atomic.Int64                     // how many servers were up when they were last listed
 
 	mu      sync.Mutex
 	members map[*redis.Client]*member
-	started bool // new members open in the background
+	started bool // start has finished, so new members open in the background
 	joined  int  // how many caches were opened in the background
 }
 
@@ -55,8 +56,8 @@ func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *r
 	return r
 }
 
-// start opens the caches of the servers that answer. The others follow in the background.
-// It fails if a server refuses, or if none answers.
+// start opens a cache for each server that answers. The other servers get theirs in the background. start fails if a
+// server rejects the client, for example its credentials, or if no server answers.
 func (r *ring) start(ctx context.Context) error {
 	if len(r.options.Redis.InitAddress) > 0 {
 		return errors.New("goredis: Options.Redis.InitAddress is set for a ring: " +
@@ -85,7 +86,8 @@ func (r *ring) start(ctx context.Context) error {
 	return nil
 }
 
-// openAll opens the first members side by side. Only if none answers does it outlast an outage as go-redis does.
+// openAll opens the caches of the initial members concurrently. It retries through an outage only if no server answers
+// the first attempt.
 func (r *ring) openAll(ctx context.Context, members []*member) error {
 	if len(members) == 0 && !r.options.StartWithoutRedis {
 		return errors.New("goredis: no server of the ring answers: " +
@@ -109,7 +111,7 @@ func (r *ring) openAll(ctx context.Context, members []*member) error {
 	return errors.Join(failures...)
 }
 
-// all returns the members.
+// all returns a snapshot of the members.
 func (r *ring) all() (members []*member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,14 +121,14 @@ func (r *ring) all() (members []*member) {
 	return members
 }
 
-// add makes a server a member, unless it is one. The caller holds mu.
+// add creates the member for a server, unless it has one. The caller holds mu.
 func (r *ring) add(shard *redis.Client) {
 	if r.members[shard] != nil || r.ctx.Err() != nil {
 		return
 	}
 	m := newMember(r.ctx, r, shard)
 	r.members[shard] = m
-	r.synchronize() // it may have granted a lock already
+	r.synchronize() // the program may have taken a lock on this server before it was hooked
 	r.publish()
 	if r.started {
 		r.working.Go(m.run)
@@ -143,7 +145,8 @@ func (r *ring) optionsFor(m *member) nearcache.Options {
 	return options
 }
 
-// addCache makes a client the cache of a member, unless the member has left. It returns the hook for the shard.
+// addCache makes client the cache of a member, unless the member has been removed. It returns the hook to add to the
+// member's go-redis client.
 func (r *ring) addCache(m *member, client *nearcache.Client) (*hook, error) {
 	cache, err := cacheOf(client)
 	if err != nil {
@@ -172,7 +175,7 @@ func (r *ring) listIfChanged() {
 	}
 }
 
-// list adds the servers that are up, and returns them.
+// list creates members for the servers that are up, and returns those servers.
 func (r *ring) list() []*redis.Client {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,19 +210,19 @@ func (r *ring) remove(m *member) {
 	r.publish()
 }
 
-// share returns the budget of one member. The caller holds mu. An invalid Options.MaxBytes stays, so that Open refuses
-// it.
+// share returns one member's share of Options.MaxBytes. A total that is too small is returned unchanged, so that Open
+// rejects it. The caller holds mu.
 func (r *ring) share() int64 {
 	total := cmp.Or(r.options.MaxBytes, nearcache.DefaultMaxBytes)
 	return min(total, max(total/int64(max(len(r.members), 1)), leastShare))
 }
 
-// publish lists the members with a cache, and divides the budget anew. The caller holds mu.
+// publish updates r.cached and r.first, and divides Options.MaxBytes among the members again. The caller holds mu.
 func (r *ring) publish() {
 	var cached []*memberCache
 	for _, m := range r.members {
 		if c := m.cache(); c != nil {
-			_ = c.cache.SetMaxBytes(r.share()) // Open has accepted a share of the same budget
+			_ = c.cache.SetMaxBytes(r.share()) // cannot fail: Open has accepted a share of the same total
 			cached = append(cached, c)
 		}
 	}
@@ -241,7 +244,7 @@ func (r *ring) clients() (clients []*nearcache.Client) {
 	return clients
 }
 
-// prefixes returns Options.Prefixes as the cache of a member has them.
+// prefixes returns Options.Prefixes, with AllKeys replaced by the empty prefix.
 func (r *ring) prefixes() []string {
 	if slices.Contains(r.options.Prefixes, nearcache.AllKeys) {
 		return []string{""}
@@ -249,14 +252,15 @@ func (r *ring) prefixes() []string {
 	return r.options.Prefixes
 }
 
-// synchronize makes a lock on one server order the reads of all.
+// synchronize makes later reads on all servers see all earlier writes. It is called after a lock on any one server.
 func (r *ring) synchronize() {
 	for _, c := range *r.cached.Load() {
 		c.registration.synchronize()
 	}
 }
 
-// noteMessage makes a message from one server order the reads of all.
+// noteMessage passes a Pub/Sub message from one server to the caches of all servers, because it may announce a write on
+// any of them.
 func (r *ring) noteMessage(channel string) {
 	for _, c := range *r.cached.Load() {
 		c.noteMessage(channel)
@@ -265,8 +269,9 @@ func (r *ring) noteMessage(channel string) {
 
 type ownFenceKey struct{}
 
-// fence is Client.Fence of a member. A list from Near.Clients, as a session.Guard holds one, must cover the ring after
-// it has changed. So a removed server needs no fence, and each member also fences those that came after it.
+// fence implements Client.Fence for one member. A caller such as session.Guard keeps the list from Near.Clients, and
+// that list must cover the ring after servers are added or removed. So each member also fences the members that joined
+// after it, and the error of a removed member is ignored.
 func (r *ring) fence(ctx context.Context, c *memberCache, own func(context.Context) error) error {
 	if ctx.Value(ownFenceKey{}) != nil || r.ctx.Err() != nil {
 		return own(ctx)
@@ -291,7 +296,8 @@ func (r *ring) fence(ctx context.Context, c *memberCache, own func(context.Conte
 	return errors.Join(failures...)
 }
 
-// close closes all clients side by side, because each may outlast ctx. It waits for the background work until ctx ends.
+// close closes all clients concurrently, because each may take until ctx ends or longer. It waits for the background
+// goroutines until ctx ends.
 func (r *ring) close(ctx context.Context) error {
 	r.mu.Lock()
 	r.cancel()
@@ -307,7 +313,7 @@ func (r *ring) close(ctx context.Context) error {
 		r.working.Wait()
 		close(ended)
 	}()
-	_ = background.Wait(ctx, ended) // what is left ends by itself
+	_ = background.Wait(ctx, ended) // after a timeout, the goroutines still exit by themselves
 	closing.Wait()
 	return errors.Join(failures...)
 }
@@ -319,8 +325,8 @@ func (r *ring) warn(m *member, err error) {
 	}
 }
 
-// listsAll reports whether members are the configured servers of a ring. Otherwise some may be down, and go-redis does
-// not list those.
+// listsAll reports whether members are exactly the configured servers of a ring. If not, a server may be down, and
+// go-redis does not list a server that is down.
 func listsAll(rdb *redis.Ring, members []*member) bool {
 	configured := rdb.Options().Addrs
 	for _, address := range configured {
@@ -331,8 +337,8 @@ func listsAll(rdb *redis.Ring, members []*member) bool {
 	return len(members) == len(configured)
 }
 
-// A lister is a hook on a ring that may have unlisted servers. It finds one that has come up before the next command,
-// which may depend on a lock from there.
+// A lister is a hook for a ring that had servers down at the start. Before each command, it checks whether a server has
+// come up. The program may already hold a lock from that server, and the command must see the writes before the lock.
 type lister struct{ ring *ring }
 
 // DialHook implements redis.Hook.

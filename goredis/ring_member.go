@@ -14,12 +14,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A member is one server of a ring. Until it has a cache, it is itself the hook of its shard: a lock on this server
-// must order the reads of the others.
+// A member is one server of a ring. Until its cache is open, the member itself is the hook of the server's client,
+// because a lock on this server must order the reads of the other servers.
 type member struct {
 	ring  *ring
 	shard *redis.Client
-	send  redis.ProcessHook // below the shard's hooks
+	send  redis.ProcessHook // sends a command to the server, bypassing the hooks added later
 
 	ctx     context.Context // ends when the server is removed, or the Near is closed
 	cancel  context.CancelFunc
@@ -27,7 +27,7 @@ type member struct {
 	opened  atomic.Pointer[memberCache] // nil until the member has a cache
 }
 
-// A memberCache is the cache of a member. It does not change.
+// A memberCache is the open cache of one server of a ring. It is immutable.
 type memberCache struct {
 	*attachment
 	member *member
@@ -47,7 +47,7 @@ func (m *member) cache() *memberCache     { return m.opened.Load() }
 func (m *member) setCache(c *memberCache) { m.opened.Store(c) }
 func (m *member) isRemoved() bool         { return m.removed.Load() }
 
-// remove makes run close the cache.
+// remove marks the server as removed from the ring. The member's run goroutine then closes its cache.
 func (m *member) remove() {
 	m.removed.Store(true)
 	m.cancel()
@@ -56,7 +56,7 @@ func (m *member) remove() {
 // An opener opens the nearcache client for a go-redis client.
 type opener func(context.Context, redis.UniversalClient, nearcache.Options) (*nearcache.Client, error)
 
-// open gives the member its cache.
+// open opens the member's nearcache client, and adds its hook to the server's go-redis client.
 func (m *member) open(ctx context.Context, openClient opener, withoutRedis bool) error {
 	options := m.ring.optionsFor(m)
 	options.StartWithoutRedis = withoutRedis
@@ -71,8 +71,8 @@ func (m *member) open(ctx context.Context, openClient opener, withoutRedis bool)
 	return h.attachSingle()
 }
 
-// run opens the member's cache, unless it has one, and closes it after the server is removed.
-// A server that refuses may be repaired, so it is tried again.
+// run opens the member's cache, unless it is open, and closes it after the server is removed. run retries even if the
+// server rejects the client, because an operator may fix the cause.
 func (m *member) run() {
 	backoff := background.Backoff{Min: time.Second, Max: time.Minute}
 	logged := ""
@@ -91,22 +91,23 @@ func (m *member) run() {
 	}
 }
 
-// closeSoon closes a client for which no caller waits.
+// closeSoon closes a client with a short timeout, where no caller provides a context.
 func closeSoon(client *nearcache.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), nearcache.DefaultRemoteTimeout)
 	defer cancel()
 	return client.Close(ctx)
 }
 
-// shardClosed reports whether go-redis has closed the shard, as SetAddrs does with a removed one. With an ended
-// context, nothing is sent.
+// shardClosed reports whether go-redis has closed the server's client, as SetAddrs does for a removed server. Its PING
+// has a canceled context, so nothing is sent.
 func (m *member) shardClosed() bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return errors.Is(m.send(ctx, redis.NewStatusCmd(ctx, "ping")), redis.ErrClosed)
 }
 
-// replaced reports whether the hook of the cache has been added to the shard.
+// replaced reports whether the cache's own hook has been added to the server's client. The member then stops observing
+// commands.
 func (m *member) replaced() bool {
 	c := m.cache()
 	return c != nil && c.hooked()
@@ -126,7 +127,7 @@ func (m *member) DialHook(next redis.DialHook) redis.DialHook {
 
 // ProcessHook implements redis.Hook.
 func (m *member) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	if m.send == nil { // it is being added
+	if m.send == nil { // the first call is from AddHook in newMember
 		m.send = next
 	}
 	if m.replaced() {
@@ -149,12 +150,12 @@ func (m *member) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-// report passes on the effects of commands whose chain is older than the cache. Nothing would invalidate a derived
-// value that has read them.
+// report applies the effects of commands that ran without the cache's hook, because the cache was not open yet. A
+// derived value that has sent such a command is not cached, because nothing would invalidate it.
 func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	adapter.RecordUncached(ctx)
 	var e adapter.Effects
-	s := scope{prefixes: m.ring.prefixes()} // without a cache, nothing is exempt
+	s := scope{prefixes: m.ring.prefixes()} // until the cache is open, UnorderedPrefixes is ignored
 	opened := m.cache()
 	if opened != nil {
 		s = opened.scope
@@ -162,7 +163,7 @@ func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	for _, cmd := range cmds {
 		s.addEffects(&e, cmd)
 	}
-	e.NoteWrites(ctx) // other nodes may have a cache of this server already
+	e.NoteWrites(ctx) // other nodes may already cache these keys, so a session must see the write
 	if opened != nil {
 		opened.cache.After(&e)
 		opened.registration.evictFromSiblings(cmds, nil)

@@ -14,7 +14,7 @@ import (
 )
 
 // After a failover behind one address, go-redis may keep connections to the demoted server, which still answers reads.
-// While that is likely, reads ask for the role first.
+// While a failover is suspected, each read is preceded by ROLE or HELLO, and is retried if a replica answers.
 
 // suspicionTime is how long reads ask for the role after the last sign of a failover.
 const suspicionTime = time.Minute
@@ -22,14 +22,14 @@ const suspicionTime = time.Minute
 // A roleCheck decides when and how the reads of one client ask for the server's role.
 type roleCheck struct {
 	cache          adapter.Cache
-	usesRole       atomic.Bool // otherwise HELLO, whose reply is longer
+	usesRole       atomic.Bool // ask with ROLE; otherwise with HELLO, whose reply is longer
 	lacksHello     atomic.Bool
-	process        atomic.Pointer[any] // see adapter.Cache.Process
-	suspectedUntil atomic.Int64        // a localcache.Instant
+	process        atomic.Pointer[any] // identifies the tracked server's process, to notice a new one
+	suspectedUntil atomic.Int64        // reads ask for the role until this localcache.Instant
 }
 
-// start finds out whether the server offers ROLE. Until that is known, reads ask with HELLO.
-// It waits only briefly, because during a write pause the probe of Open still blocks the connection.
+// start finds out whether the server allows ROLE. Until that is known, reads ask with HELLO. start waits only briefly:
+// during CLIENT PAUSE WRITE, the test write that Open has sent still blocks the connection.
 func (r *roleCheck) start() {
 	r.noteProcess()
 	if r.cache.AvoidsRole() {
@@ -49,9 +49,9 @@ func (r *roleCheck) start() {
 	}
 }
 
-// isNeeded reports whether a replica must not answer commands. That holds for reads with their own bound. For plain
-// reads under the prefixes it holds while the tracking connection is late or down, and after it has moved to another
-// server.
+// isNeeded reports whether commands must check that their server is a primary. Reads with their own staleness bound
+// always check. Default reads under the prefixes check while the tracking connection is late or down, and for
+// suspicionTime after a sign of a failover.
 func (r *roleCheck) isNeeded(q *adapter.Query, e *adapter.Effects) bool {
 	if q.Bounded() {
 		return e.ReadsValues()
@@ -90,10 +90,10 @@ func (r *roleCheck) command(ctx context.Context) *redis.Cmd {
 	if r.usesRole.Load() && (!r.cache.AvoidsRole() || r.lacksHello.Load()) {
 		return redis.NewCmd(ctx, "role")
 	}
-	return redis.NewCmd(ctx, "hello") // no ACL denies it
+	return redis.NewCmd(ctx, "hello") // no ACL can deny HELLO
 }
 
-// noteReply takes such a command after its reply. If the server has refused it, later reads use the other command.
+// noteReply inspects the reply to ROLE or HELLO. If the server has refused one of the two, later reads use the other.
 func (r *roleCheck) noteReply(cmd *redis.Cmd) {
 	if adapter.IsRefusal(cmd.Err()) {
 		r.usesRole.Store(cmd.Name() == "hello")
@@ -101,11 +101,11 @@ func (r *roleCheck) noteReply(cmd *redis.Cmd) {
 	}
 }
 
-// A roleQuestion fails if a replica answers it, as a write does. Then go-redis drops the connection, and retries the
-// pipeline on another one.
+// A roleQuestion is a ROLE or HELLO command that fails with READONLY if a replica answers, as a write would. go-redis
+// then drops the connection, and retries the pipeline on another one.
 type roleQuestion struct {
 	*redis.Cmd
-	replicas *int // how many have answered
+	replicas *int // counts the attempts that a replica has answered
 }
 
 // SetErr is called by go-redis after the reply, or after a failure.
@@ -133,15 +133,15 @@ func (readOnlyError) RedisError()   {}
 
 var errReplica = errors.New("goredis: the connections of go-redis lead to a replica")
 
-// sendToPrimary sends the batch after the question for the role, and returns the error of the program's commands in it.
-// They fail if only replicas answer.
+// sendToPrimary sends the batch behind a role check, and returns the error of the program's commands, cmds. Those
+// commands fail if every attempt reaches a replica.
 func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error {
 	batch, replicas := x.batch, 0
 	for round, rounds := 0, 1; round < rounds; round++ {
 		role := roleQuestion{x.role.command(ctx), &replicas}
 		all := append([]redis.Cmder{role}, batch...)
 		err := x.nextPipeline(ctx, retryable(all))
-		role.SetErr(role.Err()) // in case go-redis has not called it
+		role.SetErr(role.Err()) // go-redis does not always call SetErr after a reply
 		x.role.noteReply(role.Cmd)
 		if replicas > 0 {
 			x.role.suspectFailover()
@@ -152,7 +152,7 @@ func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error 
 				rounds += x.roundsToDrainPool()
 			}
 			continue
-		case adapter.IsLoading(err): // go-redis retries only if the first command fails so
+		case adapter.IsLoading(err): // go-redis retries LOADING only for a pipeline's first command
 			all = batch
 			clearJSONErrors(all)
 			err = x.sendBatch(ctx)
@@ -177,7 +177,7 @@ func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error 
 // roundsToDrainPool returns how many more pipelines drop every pooled connection. go-redis drops one for each attempt.
 func (a *attachment) roundsToDrainPool() int {
 	if a.single == nil {
-		return 8 // the pool is unknown
+		return 8 // a guess, because NewHook cannot see the client's pool
 	}
 	stats := a.single.PoolStats()
 	connections := stats.TotalConns

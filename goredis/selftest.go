@@ -23,18 +23,19 @@ import (
 // A selfTestResult is shared by the whole process.
 type selfTestResult struct {
 	internals    *internals
-	consequences []string // of the checks that have failed
-	uncached     []string // the consequences that keep reads from L1
+	consequences []string // what each failed check means for the user
+	uncached     []string // those consequences that send reads to Redis instead of L1
 	warned       atomic.Bool
 }
 
 // selfTested is the result for this process.
 var selfTested *selfTestResult
 
-// go-redis reports all its clients to one global recorder of metrics. So the self-test runs before the program sets one.
+// The self-test runs in init, before the program can set go-redis's global metrics recorder. Otherwise the test's
+// clients would appear in the program's metrics.
 func init() { selfTested = selfTest() }
 
-// report logs the failed checks once, and makes the health of a cache name those that keep reads from L1.
+// report logs the failed checks once per process. If they send reads to Redis, the cache's Health also reports them.
 func (r *selfTestResult) report(cache adapter.Cache) {
 	const remedy = ": update nearcache/goredis"
 	if len(r.uncached) > 0 {
@@ -90,14 +91,14 @@ type testClient struct {
 
 	mu      sync.Mutex
 	assumed internals
-	built   int // the chains that the chain builder has asked for
+	built   int // how many client chains go-redis has built
 	passed  []testChain
 }
 
-// A testChain is what a hook would conclude about a chain.
+// A testChain is what the real hook would conclude about a chain: why it was built, and which commands it carries.
 type testChain struct {
 	purpose purpose
-	carries traffic // only for the chains of a client
+	carries traffic // set only if purpose.isClient()
 }
 
 // traffic names the three chains of a client, in the order in which they are built.
@@ -167,7 +168,8 @@ func (t *testClient) checkDialHook() bool {
 	return t.dials.Load() > before
 }
 
-// checkAutoPipelines reports whether a batch is recognized, and a command that FullDuplex has already sent is not.
+// checkAutoPipelines reports whether the hook recognizes a batch of an AutoPipeliner. It must not mistake a FullDuplex
+// command for a batch, because that command has already been sent.
 func (t *testClient) checkAutoPipelines() bool {
 	passes := func(options *redis.AutoPipelineOptions, want purpose) bool {
 		auto, err := t.rdb.AutoPipelineWithOptions(options)
@@ -205,7 +207,7 @@ func (t *testClient) takePassed() []testChain {
 	return passed
 }
 
-// newChain needs mu.
+// newChain describes the chain that go-redis is building. The caller holds mu.
 func (t *testClient) newChain(p purpose, next any) testChain {
 	if !belongsToGoRedis(next) {
 		return testChain{purpose: forOtherCall}

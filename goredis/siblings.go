@@ -13,13 +13,13 @@ import (
 
 // Two packages of a program may each attach a client of the same Redis. Their caches are siblings: they have the same
 // database and a common address. A write through one client evicts its keys from all siblings before it returns, so the
-// process reads its own writes. A synchronizing command or a message raises the barrier of all siblings, unless the
-// client that saw it exempts it.
+// process reads its own writes. A lock or a Pub/Sub message also orders the later reads of all siblings, unless it is
+// under the UnorderedPrefixes of the client that saw it.
 
 // attachedCaches has the caches of all attached clients in the process.
 var attachedCaches = registry{entries: make(map[adapter.Cache]*registration)}
 
-// A registry tells each cache its siblings.
+// A registry finds each cache's siblings: the other caches of the same address and database.
 type registry struct {
 	mu      sync.Mutex
 	entries map[adapter.Cache]*registration
@@ -44,7 +44,7 @@ func (r *registry) removeClosed() {
 	r.update()
 }
 
-// update needs mu.
+// update removes the closed caches, and recomputes the siblings of the others. The caller holds mu.
 func (r *registry) update() {
 	for cache, entry := range r.entries {
 		if cache.Closed() {
@@ -62,11 +62,11 @@ func (r *registry) update() {
 type registration struct {
 	cache     adapter.Cache
 	addresses []string
-	siblings  atomic.Pointer[siblings] // nil if there are none; every write reads it
+	siblings  atomic.Pointer[siblings] // nil if there are none; atomic, because every write reads it
 }
 
 type siblings struct {
-	scope  // with the prefixes of all
+	scope  // the prefixes of all these caches
 	caches []adapter.Cache
 }
 
@@ -87,7 +87,8 @@ func (r *registration) findSiblings(candidates []*registration) {
 	r.siblings.Store(found)
 }
 
-// evictFromSiblings takes commands that have returned. t follows MULTI on their connection, or is nil.
+// evictFromSiblings evicts the keys that cmds have written from the other caches of the same Redis. Call it after cmds
+// have returned. t tracks MULTI on their connection, or is nil.
 func (r *registration) evictFromSiblings(cmds []redis.Cmder, t *adapter.Transaction) {
 	siblings := r.siblings.Load()
 	if siblings == nil {
@@ -106,7 +107,7 @@ func (r *registration) evictFromSiblings(cmds []redis.Cmder, t *adapter.Transact
 	r.forEachSibling(func(sibling adapter.Cache) { sibling.Evict(&effects) })
 }
 
-// synchronize raises the barrier of the cache and its siblings.
+// synchronize makes later reads see all earlier writes, in this cache and in the other caches of the same Redis.
 func (r *registration) synchronize() {
 	r.cache.Synchronize()
 	r.synchronizeSiblings()
@@ -114,7 +115,7 @@ func (r *registration) synchronize() {
 
 func (r *registration) synchronizeSiblings() { r.forEachSibling(adapter.Cache.Synchronize) }
 
-// forEachSibling skips the siblings that are closed or track another server.
+// forEachSibling calls visit for the other open caches of the same Redis server.
 func (r *registration) forEachSibling(visit func(adapter.Cache)) {
 	siblings := r.siblings.Load()
 	if siblings == nil {
@@ -129,7 +130,8 @@ func (r *registration) forEachSibling(visit func(adapter.Cache)) {
 	}
 }
 
-// trackDifferentServers tells apart the clients whose dialers ignore the address. All failover clients have the same.
+// trackDifferentServers reports whether two caches with a common address have different run IDs. That happens if a
+// dialer ignores the address: all Sentinel clients of go-redis have the same placeholder address.
 func trackDifferentServers(a, b adapter.Cache) bool {
 	if a.IsCluster() || b.IsCluster() {
 		return false
