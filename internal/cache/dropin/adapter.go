@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// The methods in this file are for package adapter, whose client library sends its own misses. It gives a command as
-// its parts: the name that CacheableName returns, then the key.
+// The methods in this file serve package adapter, whose client library (go-redis) sends its own misses. They take a
+// command as "parts": the name that CacheableName returns, then the key, then the other arguments.
 
 // CacheableName returns a command name in lower case if L1 may answer commands of that name, and otherwise "".
 func CacheableName(name string) string {
@@ -33,8 +33,8 @@ func (c *Cache) Caches(parts []string) bool {
 	return c.Tracks(parts[1]) && cmdinfo.Describe(parts).Is(cmdinfo.Cacheable)
 }
 
-// LookupValue returns the Reply.Value that L1 may give to a command with one key, or nil. The value is shared. An error
-// fails the read.
+// LookupValue returns the cached Reply.Value for a command with one key, or nil if Redis must answer. The caller must
+// not modify the value. After an error, the read must fail instead of going to Redis.
 func (c *Cache) LookupValue(ctx context.Context, parts []string, q *Query) (value any, err error) {
 	reply, err := c.Lookup(ctx, parts, 1, q)
 	if reply == nil {
@@ -43,7 +43,8 @@ func (c *Cache) LookupValue(ctx context.Context, parts []string, q *Query) (valu
 	return reply.value, nil
 }
 
-// HitValue is a shortcut of LookupValue for GET with the default bound. If it returns nil, LookupValue decides.
+// HitValue is the fast path of LookupValue, for a GET with the default staleness bound. If it returns nil, call
+// LookupValue.
 func (c *Cache) HitValue(ctx context.Context, key string) any { return c.hitOfGet(ctx, key, forever) }
 
 func (c *Cache) hitOfGet(ctx context.Context, key string, confirmed localcache.Instant) any {
@@ -66,7 +67,7 @@ func (c *Cache) LookupValues(ctx context.Context, keys []string, q *Query) (valu
 	return lists.Map(replies, (*CachedReply).element), nil
 }
 
-// element returns the value of a GET as MGET has it.
+// element converts the cached value of a GET to an element of an MGET reply: a string, or nil for a missing key.
 func (r *CachedReply) element() any {
 	if _, present := r.value.(string); present {
 		return r.value
@@ -74,8 +75,8 @@ func (r *CachedReply) element() any {
 	return nil
 }
 
-// Declines reports whether L1 neither holds a key nor wants the reply to its GET. It has then counted the miss, which
-// needs no BeginCommand.
+// Declines reports whether L1 has no entry for a key, and would not cache the reply to its GET. If so, Declines has
+// counted the miss, and the caller sends the GET without BeginCommand.
 func (c *Cache) Declines(key string) bool {
 	k := c.view.Key(key)
 	if e, _ := c.peek(k); e != nil || !c.Tracks(key) {
@@ -89,8 +90,7 @@ func (c *Cache) Declines(key string) bool {
 	return true
 }
 
-// BeginCommand starts the misses of a command that Caches accepts, one for each key. L1 keeps the replies for at most
-// ttl.
+// BeginCommand starts one miss for each key of a command that Caches accepts. L1 caches the replies for at most ttl.
 func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Duration) (misses []*Miss) {
 	if parts[0] == "mget" {
 		c.BeforeBriefly(ctx, &Effects{read: parts[1:]})
@@ -102,12 +102,13 @@ func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Durat
 	}
 	fills := slices.ContainsFunc(misses, func(m *Miss) bool { return m.Fills })
 	if fills && !c.servers.Slotted() {
-		c.budget.spend(1) // the client identifies its server
+		c.budget.spend(1) // for the INFO with which the client identifies its server
 	}
 	return misses
 }
 
-// DeliverAll takes the replies to the misses of one command. reply returns nil if Redis has returned an error.
+// DeliverAll calls Deliver for each miss of one command. reply returns the reply for misses[i], or nil if Redis has
+// returned an error.
 func (c *Cache) DeliverAll(misses []*Miss, reply func(i int) *Reply) {
 	arrived := c.Stamp()
 	for i, m := range misses {
@@ -115,8 +116,8 @@ func (c *Cache) DeliverAll(misses []*Miss, reply func(i int) *Reply) {
 	}
 }
 
-// BeforeBriefly is called before commands are sent. It waits for pending deletions for at most Options.RemoteTimeout,
-// and not at all for a server that has just failed.
+// BeforeBriefly is Before with a limited wait and without an error. It waits for pending deletions for at most
+// Options.RemoteTimeout, and not at all if their server has just failed.
 func (c *Cache) BeforeBriefly(ctx context.Context, e *Effects) {
 	if c.remote.Undelivered.Waiting.Load() > 0 {
 		var cancel context.CancelFunc
@@ -126,7 +127,7 @@ func (c *Cache) BeforeBriefly(ctx context.Context, e *Effects) {
 			cancel()
 		}
 	}
-	_ = c.prepare(ctx, e) // the command meets the same failure, and reports it in its own way
+	_ = c.prepare(ctx, e) // after an error, the command itself fails too, with the client library's error
 }
 
 // Prefixes returns Options.Prefixes. The slice is shared.
@@ -144,7 +145,7 @@ func (c *Cache) Addresses() []string { return c.servers.Redis.InitAddress }
 // Evict evicts the keys that commands of another cache's client have written.
 func (c *Cache) Evict(e *Effects) { c.evict(e) }
 
-// Server returns the server of a client that is not for a cluster.
+// Server returns the only server. It must not be called for a cluster.
 func (c *Cache) Server() *servers.Server { return c.servers.Of("", "") }
 
 // Local returns L1.

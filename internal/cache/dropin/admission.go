@@ -9,30 +9,32 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// admission decides which misses fill L1. A fill costs extra commands, so it counts as wasted until its first hit.
-// It then does not matter why a reply leaves L1.
+// admission decides which misses fill L1, that is, have their reply cached. A fill costs extra commands, so it counts
+// as wasted until its first hit. So admission need not know why a reply leaves L1.
 //
-// A reply is filled once it has been read often enough without an invalidation. That is the first read, with two
-// exceptions:
+// A miss fills once its reply has been read often enough without an invalidation. Usually the first read fills, with
+// two exceptions:
 //
-//   - Backoff: after two wasted fills of the reply it is the second read, and each further one doubles the wait.
-//   - Scan: while few new replies are ever read again, it is the second read too.
+//   - Backoff: after two wasted fills of a reply, the second read fills. Each further wasted fill doubles that count.
+//   - Scan: while few new replies are ever read again, the second read fills.
 //
-// The table forgets the least recently missed replies, and may confuse two. That costs one fill too many or too few.
+// The table of histories forgets the least recently missed replies, and hashes may collide. Either costs one fill too
+// many or too few.
 type admission struct {
 	mu      sync.Mutex
 	scan    scanDetector
 	buckets [][16]history
 }
 
-// A scanDetector tells whether new replies are read again. Its score stays between 0 and 2 × scanThreshold.
+// A scanDetector detects a workload that reads most keys only once, for which fills are wasted. Its score stays between
+// 0 and 2 × scanThreshold.
 type scanDetector struct{ score int }
 
 const (
-	scanThreshold = 512 // so many new replies in a row are filled at once
+	scanThreshold = 512 // above this score, a new reply is cached only at its second read
 
 	scoreNewReply    = 1
-	scoreReadAgain   = -4 // so a first read fills while a quarter of the new replies are read again
+	scoreReadAgain   = -4 // balances scoreNewReply if a quarter of the new replies are read again
 	scoreInvalidated = 32 // a new reply was invalidated before its second read
 )
 
@@ -40,19 +42,19 @@ func (d *scanDetector) add(score int) { d.score = min(max(d.score+score, 0), 2*s
 
 func (d *scanDetector) scanning() bool { return d.score > scanThreshold }
 
-// A history is what admission knows of one reply. The first reply of a key is filed under the key, where an
-// invalidation finds it.
+// A history holds the recent reads and fills of one reply. The history of a key's first reply is stored under the key's
+// hash alone, so that an invalidation finds it.
 type history struct {
 	tag, command uint16 // parts of hashes; command is 0 in an unused history
 	version      uint8  // counts the invalidations of the key
 	wasted       uint8  // fills since the last hit
 	reads        uint8  // misses since the last fill or invalidation
-	repeated     bool   // it has been read twice without an invalidation
+	repeated     bool   // the reply has been read twice without an invalidation
 }
 
 const (
-	maxWasted         = 7  // so a reply waits for at most 32 reads
-	backoffResetEvery = 31 // invalidations; odd, because one write may cause several
+	maxWasted         = 7  // limits the backoff to 32 reads
+	backoffResetEvery = 31 // in invalidations; odd, because one write may cause several
 )
 
 func (h *history) backsOff() bool { return h.reads < 1<<h.wasted>>2 }
@@ -66,7 +68,7 @@ func (h *history) countFill() {
 
 func (h *history) endBackoff() { h.wasted = 0 }
 
-// markRepeated tells the detector once that the reply was read again.
+// markRepeated records that the reply was read again. The scan detector counts that once for each reply.
 func (h *history) markRepeated(scan *scanDetector) {
 	if !h.repeated {
 		h.repeated = true
@@ -74,7 +76,8 @@ func (h *history) markRepeated(scan *scanDetector) {
 	}
 }
 
-// noteRepetition takes a miss. A repeated key of an MGET promises no hit by itself, so the detector does not count it.
+// noteRepetition marks the reply as repeated if this miss is not its first. The scan detector ignores the keys of an
+// MGET, because an MGET hits only if all its keys repeat.
 func (h *history) noteRepetition(scan *scanDetector, inMGet bool) {
 	switch {
 	case h.reads == 0:
@@ -85,8 +88,9 @@ func (h *history) noteRepetition(scan *scanDetector, inMGet bool) {
 	}
 }
 
-// setVersion forgets the reads before an invalidation. A reply that is always invalidated during its backoff would never
-// be filled again. So the backoff is reset now and then, if the reply is read more than once between writes.
+// setVersion resets the read count after an invalidation. A reply that is always invalidated during its backoff would
+// never be cached again. So every backoffResetEvery invalidations, the backoff is reset if the reply was read more than
+// once since the last invalidation.
 func (h *history) setVersion(version uint8) {
 	if h.reads > 1 && h.version%backoffResetEvery == 0 {
 		h.wasted = min(h.wasted, 1)
@@ -95,7 +99,7 @@ func (h *history) setVersion(version uint8) {
 	h.reads = 0
 }
 
-// allocate gives the table 1/32 of the budget, which is more histories than L1 can hold keys.
+// allocate creates the table of histories, with 1/32 of L1's maxBytes. That makes more histories than L1 can hold keys.
 func (a *admission) allocate(local *localcache.Cache, maxBytes int64) {
 	const bucketBytes = int64(unsafe.Sizeof(a.buckets[0]))
 	a.buckets = make([][16]history, maxBytes/32/bucketBytes+1)
@@ -113,7 +117,8 @@ func (a *admission) bucket(hash uint64) (bucket []history, at int) {
 	return bucket, -1
 }
 
-// use returns the history of a hash, and makes it the most recent. A new one has this command.
+// use returns the history of a hash, and moves it to the front of its bucket. If there is none, a new history for
+// command replaces the bucket's oldest.
 func (a *admission) use(hash uint64, command uint16) (_ *history, known bool) {
 	bucket, at := a.bucket(hash)
 	h := history{tag: uint16(hash), command: command}
@@ -128,13 +133,13 @@ func (a *admission) use(hash uint64, command uint16) (_ *history, known bool) {
 	return &bucket[0], known
 }
 
-// lock locks mu, and returns the history of a reply. command is in the form of commandOf.
+// lock locks mu, and returns the history of a reply. The caller unlocks mu. command is a result of commandOf.
 func (a *admission) lock(k localcache.Key, command string) *history {
 	keyHash, commandHash := maphash.Comparable(tableSeed, k), maphash.String(tableSeed, command)
 	short := max(uint16(commandHash>>48), 1)
 	a.mu.Lock()
 	h, known := a.use(keyHash, short)
-	if h.command != short { // not the first reply of the key
+	if h.command != short { // the key's own history belongs to another command
 		version := h.version
 		h, known = a.use(keyHash^commandHash, short)
 		if h.version != version {
@@ -147,7 +152,7 @@ func (a *admission) lock(k localcache.Key, command string) *history {
 	return h
 }
 
-// wants reports whether the next miss of a reply should fill.
+// wants reports whether the reply to the next miss of this command should be cached.
 func (a *admission) wants(k localcache.Key, command string) bool {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
@@ -155,7 +160,7 @@ func (a *admission) wants(k localcache.Key, command string) bool {
 	return !partOfScan && !h.backsOff()
 }
 
-// countRead records a miss that does not fill.
+// countRead records a miss whose reply is not cached.
 func (a *admission) countRead(k localcache.Key, command string, inMGet bool) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
@@ -163,7 +168,8 @@ func (a *admission) countRead(k localcache.Key, command string, inMGet bool) {
 	h.countRead()
 }
 
-// countFill records that Redis has answered a miss that fills. L1 must not serve the reply yet.
+// countFill records that a reply is about to be cached. Call it before L1 can serve the reply, because the first hit
+// undoes the count.
 func (a *admission) countFill(k localcache.Key, command string, inMGet bool) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
@@ -171,7 +177,8 @@ func (a *admission) countFill(k localcache.Key, command string, inMGet bool) {
 	h.countFill()
 }
 
-// markUseful records the first hit of a reply, or another reason to fill at its next miss.
+// markUseful ends the backoff of a reply, so that its next miss is cached. It is called at a reply's first hit, and for
+// the inputs of derived values.
 func (a *admission) markUseful(k localcache.Key, command string) {
 	h := a.lock(k, command)
 	defer a.mu.Unlock()
@@ -179,7 +186,7 @@ func (a *admission) markUseful(k localcache.Key, command string) {
 	h.markRepeated(&a.scan)
 }
 
-// invalidated forgets the earlier reads of all replies about a key.
+// invalidated resets the read counts of all replies about a key, after the key has changed.
 func (a *admission) invalidated(k localcache.Key) {
 	hash := maphash.Comparable(tableSeed, k)
 	a.mu.Lock()

@@ -5,47 +5,53 @@ import (
 	"sync/atomic"
 )
 
-// A budget limits the commands that a plain client would not send: those of fills and fences. It starts full. A hit
-// adds the command that it has saved. A miss adds a little, so that a workload without hits keeps trying.
+// A budget limits the extra commands that caching sends to Redis: those of fills, such as PTTL, and of background
+// fences. The budget starts full. A hit adds the command that it has saved. A miss adds an eighth of a command, so that
+// a workload without hits still fills now and then.
 //
-// The budget pays only for work that it covers. An MGET hits only if all its keys are filled, and may need more than
-// a full budget. It then takes a loan, which delays no covered work: only what overflows a full budget repays it.
+// Work normally starts only if the budget covers it. But an MGET hits only if all its keys are cached, which may cost
+// more than a full budget. Such an MGET takes a loan. Only credit that overflows a full budget repays the loan, so the
+// loan delays no other fills.
 type budget struct {
-	// Counts has each key of an MGET as a read, but an MGET is one command.
+	// Counts reports each key of an MGET as a read, but an MGET is one command. These count the keys beyond the first.
 	surplusHits, surplusMisses atomic.Int64
 
 	mu      sync.Mutex
-	missing credit // to the full budget
+	missing credit // how far the budget is below fullBudget
 	loan    credit
-	counted credit // what the reads had added at the last look
+	counted credit // the total that reads had earned at the last call of balance
 }
 
-// A credit is an amount of the budget.
+// A credit is the unit of the budget: an eighth of a Redis command.
 type credit int64
 
 const (
-	perMiss    credit = 1 // so Redis runs at most 1/8 more commands than for a plain client, beyond one full budget
+	// A miss earns 1/8 of a command. So Redis runs at most 1/8 more commands than without L1, plus one full budget.
+	perMiss    credit = 1
 	perCommand credit = 8
 
-	// All work needs minBudget to begin. Otherwise cheap fills would never leave enough for a hash or a small MGET.
+	// No fill or fence starts below minBudget. Otherwise cheap fills would never leave enough for a hash or a small
+	// MGET.
 	minBudget  = 64 * perCommand
 	fullBudget = minBudget + 768*perCommand // a cold L1 needs that much until its hits pay for its fills
 )
 
-// hasBudget reports whether the fill of one key or a fence may begin.
+// hasBudget reports whether the budget allows the fill of one key, or a fence.
 func (c *Cache) hasBudget() bool {
 	left, _ := c.balance()
 	return left > minBudget
 }
 
-// hasBudgetFor reports whether an MGET may fill so many keys. It may borrow if the budget could repay the last loan.
+// hasBudgetFor reports whether an MGET may cache this many keys. If the budget is too small, the MGET may still borrow,
+// provided that the budget could repay the outstanding loan.
 func (c *Cache) hasBudgetFor(keys int) bool {
 	left, loan := c.balance()
 	covered := left > max(minBudget, credit(keys)*perCommand)
 	return covered || left-loan > minBudget
 }
 
-// balance adds the reads since its last call, so that a hit does not have to write to shared memory.
+// balance returns the remaining budget and the outstanding loan. It first credits the hits and misses since its last
+// call, so that a hit itself need not write to the budget.
 func (c *Cache) balance() (left, loan credit) {
 	b := &c.budget
 	b.mu.Lock()
@@ -54,21 +60,21 @@ func (c *Cache) balance() (left, loan credit) {
 	hits := credit(int64(reads.Hits) - b.surplusHits.Load())
 	misses := credit(int64(reads.Misses) - b.surplusMisses.Load())
 	added := hits*perCommand + misses*perMiss
-	if added > b.counted { // a read that L1 refuses counts as a hit for a moment
+	if added > b.counted { // the total can dip, because a refused lookup briefly counts as a hit
 		b.add(added - b.counted)
 		b.counted = added
 	}
 	return fullBudget - b.missing, b.loan
 }
 
-// add needs mu.
+// add credits the budget. Any amount beyond a full budget repays the loan. The caller holds mu.
 func (b *budget) add(amount credit) {
 	overflow := max(amount-b.missing, 0)
 	b.missing -= amount - overflow
 	b.loan = max(b.loan-overflow, 0)
 }
 
-// spend pays for commands from the budget, or borrows all of them if it does not cover them.
+// spend charges the budget for extra commands. If the budget does not cover them, the whole cost is added to the loan.
 func (b *budget) spend(commands int) {
 	cost := credit(commands) * perCommand
 	b.mu.Lock()
@@ -80,7 +86,7 @@ func (b *budget) spend(commands int) {
 	}
 }
 
-// grant adds commands that were paid for and not run, or that hits elsewhere will save.
+// grant credits commands that were charged but not run, or that the hits of a derived value will save.
 func (b *budget) grant(commands int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

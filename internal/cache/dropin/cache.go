@@ -24,10 +24,10 @@ type Config struct {
 	Rules     *readpolicy.Rules
 	Touch     *touch.Reporter
 	Messages  Messages
-	Name      string   // in the statistics of L1
-	MaxBytes  int64    // of L1
-	Unordered bool     // synchronizing commands do not order later reads
-	Exempt    []string // nor do those whose keys or channel have these prefixes; may be empty
+	Name      string   // the cache's name in the statistics of L1
+	MaxBytes  int64    // the size of L1
+	Unordered bool     // locks, pops, scripts and messages do not order later reads
+	Exempt    []string // Options.UnorderedPrefixes: like Unordered, for these keys and channels; may be empty
 
 	FlushLocal func(servers.FlushReason) // empties all caches of the node
 }
@@ -82,7 +82,7 @@ func New(config Config) *Cache {
 	return c
 }
 
-// SetBypass makes reads skip L1, or stop filling it.
+// SetBypass makes reads skip L1 if l1 is set, and stops the caching of new replies if stores is set.
 func (c *Cache) SetBypass(l1, stores bool) {
 	c.bypassesL1.Store(l1)
 	c.storesNothing.Store(stores)
@@ -91,7 +91,8 @@ func (c *Cache) SetBypass(l1, stores bool) {
 // Bypass returns the arguments of the last SetBypass.
 func (c *Cache) Bypass() (l1, stores bool) { return c.bypassesL1.Load(), c.storesNothing.Load() }
 
-// NoteUnknownVersion records that the version of a client library keeps reads from L1, and what to do about it.
+// NoteUnknownVersion records, for Health, that an unsupported version of a client library sends reads to Redis. reason
+// includes the remedy.
 func (c *Cache) NoteUnknownVersion(reason string) { c.unknownVersion.Store(&reason) }
 
 // UnknownVersion returns the last reason of NoteUnknownVersion, or "".
@@ -108,10 +109,10 @@ func (c *Cache) Shutdown() {
 	c.serverChecks.close()
 }
 
-// View returns the view for a client's table of flights.
+// View returns the cache's view of L1, which a client's inflight.Table needs.
 func (c *Cache) View() inflight.View { return c.view }
 
-// FlightName identifies the flights of a command with the key parts[at].
+// FlightName returns the name under which concurrent misses of a command share one round trip. parts[at] is the key.
 func (c *Cache) FlightName(parts []string, at int) inflight.Name {
 	return inflight.Name{Key: c.view.Key(parts[at]), Command: commandOf(parts, at)}
 }
@@ -133,8 +134,8 @@ func (c *Cache) Invalidate(key string, cause localcache.Cause) (evicted bool) {
 // Tracks reports whether Redis sends invalidations for a key.
 func (c *Cache) Tracks(key string) bool { return lists.UnderOneOf(key, c.servers.Tracked()) }
 
-// peek returns the entry of a key without counting a lookup. An entry that is not live has expired, or belongs to an
-// earlier epoch.
+// peek returns the entry of a key without counting a lookup. live is false if the entry has expired, or if L1 has been
+// cleared or disconnected since the entry was stored.
 func (c *Cache) peek(k localcache.Key) (e *entry, live bool) {
 	if found, info, ok := c.view.PeekValue(k); ok {
 		return *found, info.State == localcache.Servable

@@ -9,17 +9,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// replyCounts are counted off the path of a hit.
+// replyCounts are the counters that an ordinary hit does not touch. L1's view counts the hits.
 type replyCounts struct {
-	refused           atomic.Uint64 // the view counted a hit, but the entry did not answer
-	behindBarrier     atomic.Uint64 // refused because of the barrier
+	refused           atomic.Uint64 // L1 found the key and counted a hit, but the read went to Redis
+	behindBarrier     atomic.Uint64 // refused because the read followed a lock or the like too closely
 	misses, uncached  atomic.Uint64
 	stale, coalesced  atomic.Uint64
 	fetched, absent   atomic.Uint64
 	announced, unheld atomic.Uint64
 }
 
-// CountMiss counts a cacheable read that goes to Redis. TTL and PTTL never fill, so they are no misses.
+// CountMiss counts a cacheable read that goes to Redis. TTL and PTTL count as uncached instead, because their replies
+// are never stored.
 func (c *Cache) CountMiss(parts []string) {
 	if cmdinfo.TTLUnit(parts) != 0 {
 		c.counts.uncached.Add(1)
@@ -40,10 +41,10 @@ func (c *Cache) CountReply(absent bool) {
 // CountUncached counts reads that L1 cannot answer.
 func (c *Cache) CountUncached(reads int) { c.counts.uncached.Add(uint64(reads)) }
 
-// CountCoalesced counts a miss that has joined a flight.
+// CountCoalesced counts a miss that shares another miss's round trip.
 func (c *Cache) CountCoalesced() { c.counts.coalesced.Add(1) }
 
-// Counts are the reads of the drop-in clients by what answered them, and the pushes.
+// Counts holds the reads of the drop-in clients by outcome, and the invalidations that Redis has sent.
 type Counts struct {
 	Hits, Stale, Misses, Bypassed, Uncached uint64
 	Coalesced, Fetched, Absent              uint64
@@ -68,7 +69,8 @@ func (c *Cache) Counts() Counts {
 	}
 }
 
-// barrierStats compare the hits with the reads that barriers have sent to Redis, over the recent barriers.
+// barrierStats detects when ordering costs most hits. It compares the hits with the reads that went to Redis because
+// they closely followed a synchronizing command, such as a lock.
 type barrierStats struct {
 	barriers atomic.Uint64
 
@@ -79,13 +81,15 @@ type barrierStats struct {
 
 type readTotals struct{ hits, behindBarrier int64 }
 
-// barriersPerComparison is large, so that one burst of reads does not decide a comparison.
+// barriersPerComparison is the number of synchronizing commands between two comparisons. It is large, so that one burst
+// of reads does not cause a warning.
 const barriersPerComparison = 128
 
-// count counts a barrier, and reports whether a comparison is due.
+// count counts a synchronizing command, and reports whether a comparison is due.
 func (b *barrierStats) count() (due bool) { return b.barriers.Add(1)%barriersPerComparison == 0 }
 
-// compare takes the current totals, and reports true the first time that barriers have cost most hits.
+// compare takes the current totals. It reports true, only once, if ordering has sent more reads to Redis than L1 has
+// answered since the last comparison.
 func (b *barrierStats) compare(now readTotals) (warns bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -96,7 +100,7 @@ func (b *barrierStats) compare(now readTotals) (warns bool) {
 	return warns
 }
 
-// countBarrier counts a barrier, and warns once if barriers cost most hits.
+// countBarrier counts a synchronizing command, such as a lock. It warns once if such commands send most reads to Redis.
 func (c *Cache) countBarrier() {
 	due := c.barrierStats.count()
 	if !due {

@@ -7,8 +7,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Deliver takes the reply to a miss, before the caller sees it. reply is nil for an error that L1 does not store.
-// arrived is from [Cache.Stamp], and is the same for all keys of one command.
+// Deliver passes the reply to a miss to the cache, which may store it. Call it before the program sees the reply. reply
+// is nil for an error that L1 does not store. arrived is from [Cache.Stamp], and is the same for all keys of one
+// command.
 //
 // Deliver returns when the reply expires, or 0 if that is unknown, and the reply that L1 now holds, if any.
 func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcache.Instant, held *CachedReply) {
@@ -26,7 +27,8 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	if live && reply != nil {
 		comparison, held = c.compare(e, m, reply)
 	}
-	// A late copy of the latest reply overtakes nothing. Otherwise steady concurrent misses would all be overtaken.
+	// A reply that equals the key's latest cached reply shows nothing new, so it does not mark the running misses as
+	// overtaken. Otherwise, under steady concurrent misses, each would overtake the next.
 	lateCopy := comparison == sameReply && a.overtaken && !m.element && e.order.isLatest(held.arrived.Load())
 	if !lateCopy {
 		m.running.overtake(arrived)
@@ -38,7 +40,7 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	case sameReply:
 		e.refetched(held, a, m.element, reply.absent())
 		return held.deadline, held
-	case different: // the invalidation is on its way
+	case different: // the key has changed, and its invalidation has not arrived yet
 		c.Invalidate(m.Key, localcache.Local)
 	}
 	if e != nil {
@@ -51,7 +53,7 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	return c.fill(m, reply, a)
 }
 
-// A comparison says how a reply from Redis relates to the entry of its key.
+// A comparison says whether a reply from Redis matches what L1 holds for the same command.
 type comparison uint8
 
 const (
@@ -61,7 +63,7 @@ const (
 	different
 )
 
-// compare also returns the cached reply, if that is the same.
+// compare compares a reply from Redis with the key's entry. For sameReply, it also returns the cached reply.
 func (c *Cache) compare(e *entry, m *Miss, reply *Reply) (comparison, *CachedReply) {
 	if m.ttlUnit != 0 {
 		if e.expiry.predicts(m, reply) {
@@ -79,11 +81,12 @@ func (c *Cache) compare(e *entry, m *Miss, reply *Reply) (comparison, *CachedRep
 	return different, nil
 }
 
-// briefTTL limits how long L1 keeps a reply that may change without an invalidation, if MaxStaleness is longer.
+// briefTTL limits how long L1 caches a reply that may change without an invalidation. A shorter MaxStaleness applies
+// instead.
 const briefTTL = time.Second
 
-// lifetime returns how long L1 may keep a reply, counted from the start of its miss. PTTL ran after that, so the reply
-// expires no later here than in Redis.
+// lifetime returns how long L1 may cache a reply, counted from the start of its miss. PTTL ran after that start, so the
+// reply expires in L1 no later than in Redis. brief means that the reply may change without an invalidation.
 func (c *Cache) lifetime(m *Miss, reply *Reply) (left time.Duration, brief bool) {
 	left, brief = m.fieldTTL(&c.fieldSupport, reply)
 	brief = brief || reply.Unidentified
@@ -96,7 +99,8 @@ func (c *Cache) lifetime(m *Miss, reply *Reply) (left time.Duration, brief bool)
 	return left, brief
 }
 
-// fill stores a reply if it may. The caller holds the lock of the key.
+// fill stores a reply in L1, unless the reply has expired, the key was invalidated meanwhile, or it is not tracked. The
+// caller holds the lock of the key.
 func (c *Cache) fill(m *Miss, reply *Reply, a arrival) (deadline localcache.Instant, held *CachedReply) {
 	if reply == nil || m.PTTLErr != nil {
 		return 0, nil
@@ -122,7 +126,7 @@ func (c *Cache) fill(m *Miss, reply *Reply, a arrival) (deadline localcache.Inst
 	if brief {
 		held.mark(isBrief)
 	}
-	e.order.observe(m.running.lastArrival.get()) // also those while the key had no entry
+	e.order.observe(m.running.lastArrival.get()) // includes replies that arrived while the key had no entry
 	e.filled(held, m.PTTL, a, c.touch.Round())
 	accepted := publish(c.view, m.hash, m.token, e, held)
 	if !accepted {

@@ -13,25 +13,26 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// Effects are what commands that bypass L1 mean for it. The zero value has none.
+// Effects describe how commands that L1 does not answer affect the cache: the keys that they read or write, and whether
+// they order later reads. The zero value has no effects.
 type Effects struct {
 	written, read []string      // keys under the prefixes
-	traits        cmdinfo.Trait // of any of the commands
-	order         ordering      // likewise
+	traits        cmdinfo.Trait // the union over all commands
+	order         ordering      // the union over all commands
 }
 
-// An ordering is what a command means for the order of reads.
+// An ordering is a set of flags that decide whether later reads must see all writes that preceded a command.
 type ordering uint8
 
 const (
-	exempt    ordering = 1 << iota // it has only keys under Config.Exempt
-	notExempt                      // it has another key, or none
-	orders                         // it is not exempt, and synchronizes
-	commits                        // EXEC, which is as exempt as the commands before it
+	exempt    ordering = 1 << iota // all keys of the command are under Config.Exempt
+	notExempt                      // the command has a key outside Config.Exempt, or no key
+	orders                         // the command is not exempt, and is a lock, pop, script or the like
+	commits                        // EXEC, which orders reads unless all commands before it are exempt
 )
 
-// Add adds a command. Only the server knows the keys of every command, so each argument under a prefix counts as a key
-// unless the command is known to have one. exemptions are the prefixes of Config.Exempt.
+// Add adds the effects of a command. Only Redis knows the key positions of every command. So each argument under a
+// prefix counts as a key, unless the command is known to have exactly one key. exemptions is Config.Exempt.
 func (e *Effects) Add(parts, prefixes []string, exemptions ...string) {
 	e.add(parts, prefixes, exemptions, false)
 }
@@ -118,20 +119,21 @@ func (e *Effects) Opaque() bool {
 	return e.Synchronizes() || e.traits&(cmdinfo.Stateful|cmdinfo.Flushes) != 0
 }
 
-// Plain reports whether the commands neither are opaque nor can block, whatever is exempt.
+// Plain reports whether the commands are ordinary reads and writes: none can block, synchronize, change the
+// connection's state or flush. It ignores Config.Exempt.
 func (e *Effects) Plain() bool {
 	return e.traits&(cmdinfo.Synchronizes|cmdinfo.Stateful|cmdinfo.Flushes) == 0
 }
 
-// Before is called before commands are sent. It first delivers the pending deletions of their keys. Otherwise a read
-// would return a deleted value, and a late deletion would remove a written one. After an error, the commands should not
-// be sent.
+// Before must be called before commands are sent. It first sends the pending deletions of their keys, and evicts the
+// keys that they write. Otherwise a read could return a deleted value, and a retried deletion could remove a new value.
+// After an error, the commands should not be sent.
 func (c *Cache) Before(ctx context.Context, e *Effects) error {
 	inflight.InputsOf(ctx).Refuse("", Uncached)
 	return c.prepare(ctx, e)
 }
 
-// prepare is Before for commands that may also be cached reads.
+// prepare is Before, except that a derived value that sends the commands can still be cached.
 func (c *Cache) prepare(ctx context.Context, e *Effects) (err error) {
 	if c.remote.Undelivered.Waiting.Load() > 0 {
 		err = reply.FirstError(c.remote.Pending.AwaitDeletes(ctx, e.written...)...)
@@ -156,7 +158,8 @@ func (c *Cache) SendPending(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// After is called when commands have returned, with or without an error, and before their caller sees the replies.
+// After evicts the written keys again, and orders later reads after the commands. Call it when the commands have
+// returned, even with an error, and before the program sees the replies.
 func (c *Cache) After(e *Effects) {
 	c.evict(e)
 	for _, key := range e.read {
@@ -176,14 +179,15 @@ func (c *Cache) evict(e *Effects) {
 	}
 }
 
-// A Transaction follows MULTI on one connection. Redis executes the queued commands at EXEC, which names no key.
+// A Transaction collects the effects of the commands after MULTI on one connection. They take effect at EXEC, which
+// itself names no key.
 type Transaction struct {
 	mu     sync.Mutex
 	open   bool
 	queued Effects
 }
 
-// Pass adds the effects e of the command with this name to all. For EXEC it also adds those of the queued commands.
+// Pass adds e, the effects of the named command, to all. For EXEC, it also adds the effects of the queued commands.
 func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -191,7 +195,7 @@ func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	switch cmdinfo.Named(name).Name {
 	case "MULTI":
 		t.open = true
-	case "WATCH": // EXEC tells whether these keys have changed
+	case "WATCH": // EXEC reveals whether the watched keys have changed, so they count for its ordering
 		t.queued.order |= e.order & notExempt
 	case "EXEC", "DISCARD", "RESET":
 		all.merge(t.queued)

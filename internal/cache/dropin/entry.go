@@ -15,26 +15,28 @@ type entry struct {
 	more   atomic.Pointer[replyTable]
 	expiry expiry
 
-	// The usual hit reads only adjacent fields, from order.latest to the content of the first reply.
+	// The remaining fields are ordered for the CPU cache: the usual hit reads only from order.latest to the content of
+	// the first reply.
 	order     keyOrder
-	lastTouch uint32      // see touch.Reporter
-	first     CachedReply // most keys are read by one command
+	lastTouch uint32      // when Redis was last told of a hit: see touch.Reporter
+	first     CachedReply // inline, because most keys are read by only one command
 }
 
-// A replyTable is a hash table with linear probing, at most half full. It holds the replies that were added after the
-// first.
+// A replyTable holds the replies of a key other than the first. It is a hash table with linear probing, and is at most
+// half full.
 type replyTable struct {
 	slots []atomic.Pointer[CachedReply]
 
 	// Only writers use these.
 	count            int
 	bytes            int64
-	earliest, latest localcache.Instant // deadlines
+	earliest, latest localcache.Instant // the range of the replies' deadlines
 }
 
 var tableSeed = maphash.MakeSeed()
 
-// slot returns the slot that has the reply to a command, or else the empty slot for it. The reply is what the slot held.
+// slot returns the slot for a command, and the reply in that slot. The reply is nil if the table has none for the
+// command.
 func (t *replyTable) slot(command string) (*atomic.Pointer[CachedReply], *CachedReply) {
 	for i := maphash.String(tableSeed, command); ; i++ {
 		slot := &t.slots[i&uint64(len(t.slots)-1)]
@@ -44,7 +46,7 @@ func (t *replyTable) slot(command string) (*atomic.Pointer[CachedReply], *Cached
 	}
 }
 
-// tableCost is what a reply takes in a table: itself, and up to four slots.
+// tableCost returns the bytes that a reply takes in a replyTable, including up to four slots.
 func tableCost(reply *CachedReply) int64 {
 	return reply.cost() + int64(unsafe.Sizeof(*reply)) + 4*int64(unsafe.Sizeof(reply))
 }
@@ -124,14 +126,15 @@ func (e *entry) filled(reply *CachedReply, pttl int64, a arrival, touchRound uin
 	}
 }
 
-// refetched records that Redis has returned a cached reply again. That is no observation, or steady reads would stay
-// ahead of the watermark forever. MGET is the exception, because its other keys may show a later write.
+// refetched records that Redis has returned the same reply that L1 holds. That reveals no write, so it does not delay
+// hits. Otherwise steady reads would stay ahead of the watermark, and never hit again. MGET is the exception, because
+// its other keys may reveal a later write.
 func (e *entry) refetched(reply *CachedReply, a arrival, byMGet, absent bool) {
 	if byMGet {
 		e.order.observeUnchanged(a.at)
 		e.expiry.forgetArrival()
 	}
-	if byMGet && absent { // the key may have another type by now
+	if byMGet && absent { // MGET also returns nil for a key of another type, so the key may exist now
 		e.order.forgetLatest()
 		return
 	}
@@ -153,8 +156,8 @@ func (e *entry) extent() (bytes int64, earliest, latest localcache.Instant) {
 // bytesPerKey limits the replies of one key, so that one key cannot displace all others.
 func bytesPerKey(maxBytes int64) int64 { return min(maxBytes/4, math.MaxInt32) }
 
-// reserve returns a new reply and the entry for it, or nil if the replies of the key would exceed limit. The caller
-// completes the reply and calls publish.
+// reserve returns a new reply and the entry for it, or nil if the key's replies would exceed limit bytes. The caller
+// sets the reply's content, and then calls publish.
 func reserve(
 	view *localcache.View[*entry], k localcache.Key, token localcache.Token,
 	command string, size int64, deadline localcache.Instant, limit int64,
@@ -167,7 +170,7 @@ func reserve(
 		switch now, fits := localcache.Now(), bytes+size < limit; {
 		case fits && now < latest:
 			e, reply = *old, new(CachedReply)
-		case now < earliest: // otherwise a new entry drops the expired replies
+		case now < earliest: // the entry is full, and starting a new one would drop no expired reply
 			return nil, nil
 		}
 	}
@@ -179,7 +182,7 @@ func reserve(
 	return e, reply
 }
 
-// publish makes a reply of reserve visible, and reports whether L1 has accepted the entry.
+// publish adds a reply from reserve to its entry, stores the entry in L1, and reports whether L1 has accepted it.
 func publish(view *localcache.View[*entry], k localcache.Key, token localcache.Token, e *entry, reply *CachedReply) bool {
 	if reply != &e.first {
 		table := e.more.Load()

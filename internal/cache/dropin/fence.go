@@ -9,18 +9,21 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// fences advance the watermarks in the background, so that reads hit again before the next heartbeat. No read waits for
-// one, because a fence takes two round trips and asking Redis takes one.
+// fences runs background fences. After a lock, reads go to Redis until L1 has applied all earlier invalidations. A
+// fence establishes that before the next heartbeat would. No read waits for a fence, because a fence takes two round
+// trips and asking Redis takes one.
 //
-// The next barrier may come before the next read. So a server is fenced only once its watermark has sent as many reads
-// to Redis, since the last barrier, as the fence has commands.
+// A fence is wasted if the next lock comes before the next read. So a server is fenced only after as many reads have
+// gone to Redis, since the last lock, as a fence has commands.
 type fences struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu       sync.Mutex
-	barrier  stamp
-	heldBack map[string]int // reads, by address; a pointer as the key would keep former servers in memory
+	mu      sync.Mutex
+	barrier stamp
+	// heldBack counts the reads that went to Redis since the barrier, by server address. A pointer as the key would
+	// keep former servers in memory.
+	heldBack map[string]int
 	running  map[*servers.Server]bool
 	all      sync.WaitGroup
 }
@@ -31,7 +34,8 @@ func (f *fences) open() {
 	f.running = make(map[*servers.Server]bool)
 }
 
-// commandsPerFence counts two heartbeats. In a cluster, one of them also asks for the slots that migrate.
+// commandsPerFence returns the cost of a fence: two heartbeats. In a cluster, one heartbeat also asks which slots are
+// migrating.
 func (c *Cache) commandsPerFence() int {
 	if c.servers.Slotted() {
 		return 3
@@ -39,7 +43,8 @@ func (c *Cache) commandsPerFence() int {
 	return 2
 }
 
-// holdBack records a read that goes to Redis because the watermark of s is older than needed.
+// holdBack counts a read that goes to Redis because the watermark of s is older than needed. After enough such reads,
+// it starts a background fence, if the budget allows.
 func (c *Cache) holdBack(s *servers.Server, needed stamp) {
 	f := &c.fences
 	f.mu.Lock()
@@ -63,7 +68,7 @@ func (c *Cache) holdBack(s *servers.Server, needed stamp) {
 }
 
 func (f *fences) run(s *servers.Server, needed stamp) {
-	time.Sleep(localcache.Instant(needed).Sub(localcache.Now())) // a stamp can be ahead of a coarse clock
+	time.Sleep(localcache.Instant(needed).Sub(localcache.Now())) // on a coarse clock, needed can be in the future
 	_ = s.FenceForRead(f.ctx)                                    // after an error, reads keep going to Redis
 
 	f.mu.Lock()

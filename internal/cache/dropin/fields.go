@@ -19,16 +19,16 @@ import (
 //
 //   - If the command names its fields, HPTTL or SPTTL returns their TTLs.
 //   - If the reply depends on all fields of a hash, a script returns their shortest TTL.
-//   - For a set, a very large hash, or a server that refuses the script, only the key's encoding is known. The reply
-//     is brief if that encoding allows TTLs.
+//   - For a set, a very large hash, or a server that refuses the script, only the key's encoding is known. If that
+//     encoding allows TTLs, the reply is cached only for briefTTL.
 
-// The commands of the questions about all fields.
+// The commands that a fill adds if its reply depends on all fields of a hash or set.
 const (
 	scriptCommand   = "EVAL_RO"
 	encodingCommand = "OBJECT"
 )
 
-// A container is a type whose fields may expire.
+// A container is a Redis type whose fields may have TTLs: a hash or a set.
 type container struct {
 	ttl, keyword string // the command for the TTLs of fields, and the word before their names
 }
@@ -58,8 +58,8 @@ func fieldsOf(parts []string) (containers []container, names []string) {
 	return nil, nil
 }
 
-// scriptLimit returns the most fields that the script examines. Its time grows with the hash, so the limit is low for
-// a command such as HLEN, whose own time does not.
+// scriptLimit returns the most fields whose TTLs the script examines. The script's time grows with the hash, so the
+// limit is low for a constant-time command such as HLEN.
 func scriptLimit(command string) string {
 	switch cmdinfo.Named(command).Name {
 	case "HGETALL", "HKEYS", "HVALS":
@@ -68,20 +68,20 @@ func scriptLimit(command string) string {
 	return "128"
 }
 
-// A support is what is known about one command on one server.
+// A support says whether a server has a command.
 type support uint8
 
 const (
 	supportUnknown support = iota
 	supported
 	unsupported
-	perhapsUnsupported // an unidentified node of the cluster has refused the command, and its version may differ
+	perhapsUnsupported // some cluster node has refused the command, but perhaps not this one
 )
 
 // worthAsking reports whether the server may answer the command.
 func (s support) worthAsking() bool { return s == supportUnknown || s == supported }
 
-// fieldSupport remembers which servers have the commands of the questions.
+// fieldSupport remembers which servers support the commands that return the TTLs of fields.
 type fieldSupport struct {
 	answers sync.Map // supportKey → supportAnswer
 }
@@ -106,10 +106,10 @@ func (f *fieldSupport) of(command string, s *servers.Server) support {
 	return supportUnknown
 }
 
-// learn records what the answers to a miss show. Only a reply that L1 may store is from the tracked server. During an
-// upgrade, other replies can come from an older version.
+// learn records which commands the server supports, from the answers to a miss. It ignores answers that may not be from
+// the tracked server, because during an upgrade another server can run an older version.
 func (f *fieldSupport) learn(m *Miss, from *Reply) {
-	process := m.Server.Process() // before the token is checked, because a new process ends the token
+	process := m.Server.Process() // read before the token is checked, because a restart ends the token
 	if !m.token.Of(from.Shard) || !m.token.Current() {
 		return
 	}
@@ -127,7 +127,7 @@ func (f *fieldSupport) learn(m *Miss, from *Reply) {
 func supportShownBy(q Question) support {
 	refused := reply.IsDenied(q.Err) || reply.Is(q.Err, reply.Other)
 	switch command := q.Parts[0]; {
-	case command == encodingCommand: // the last resort, which is always asked
+	case command == encodingCommand: // OBJECT ENCODING is the last resort, so its support is not recorded
 		return supportUnknown
 	case q.Err == nil, reply.Is(q.Err, reply.WrongType):
 		return supported
@@ -144,12 +144,12 @@ func (f *fieldSupport) forget(s *servers.Server) {
 	}
 }
 
-// question asks for the TTLs of some fields.
+// question builds the HPTTL or SPTTL command for the named fields of a key.
 func (c container) question(key string, names ...string) Question {
 	return Question{Parts: append([]string{c.ttl, key, c.keyword, strconv.Itoa(len(names))}, names...), KeyAt: 1}
 }
 
-// askAboutFields adds the questions that fieldTTL needs.
+// askAboutFields adds to m.Questions the commands that return the TTLs of the fields that the reply depends on.
 func (m *Miss) askAboutFields(known *fieldSupport, parts []string) {
 	containers, names := fieldsOf(parts)
 	m.fields = containers
@@ -186,7 +186,8 @@ func (m *Miss) askAboutAllFields(known *fieldSupport, command string) {
 	}
 }
 
-// fieldTTL returns how long the fields of a reply live, at most m.ttl. The reply is brief if that is unknown.
+// fieldTTL returns the shortest TTL of the fields that a reply depends on, at most m.ttl. brief means that a field may
+// have a shorter TTL, which the answers do not show.
 func (m *Miss) fieldTTL(known *fieldSupport, from *Reply) (left time.Duration, brief bool) {
 	if len(m.fields) == 0 {
 		return m.ttl, false
@@ -201,8 +202,8 @@ func (m *Miss) fieldTTL(known *fieldSupport, from *Reply) (left time.Duration, b
 	return left, !certain && slices.ContainsFunc(m.fields, mayExpire)
 }
 
-// shortestTTL returns the shortest TTL in the answers, at most limit, and whether no field can expire earlier.
-// The questions about all fields come last, so they have the last word.
+// shortestTTL returns the shortest TTL in the answers, at most limit, and whether no field can expire earlier. The
+// script and OBJECT ENCODING come last in questions, so their answers decide certain.
 func shortestTTL(questions []Question, limit time.Duration) (left time.Duration, certain bool) {
 	left, certain = limit, true
 	shorten := func(answer any) {

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Hit is a shortcut of Lookup for the default bound, outside a loader. If it returns nil, Lookup decides.
+// Hit is the fast path of Lookup, for the default staleness bound outside a loader. If it returns nil, call Lookup.
 func (c *Cache) Hit(parts []string, at int) *CachedReply { return c.hit(parts, at, forever) }
 
 // hit repeats the start of Lookup without a Query, which would add a third to the time of a hit.
@@ -34,13 +34,14 @@ func (c *Cache) hit(parts []string, at int, checked localcache.Instant) *CachedR
 		c.counts.refused.Add(1)
 		return nil
 	}
-	if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // spares most hits the call
+	if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // inlined test, so that most hits skip the call
 		c.recordHit(parts[at], k, e, reply)
 	}
 	return reply
 }
 
-// Lookup returns the reply that L1 may give to a command with the key parts[at], or nil. An error fails the read.
+// Lookup returns the cached reply for a command with the key parts[at], or nil if Redis must answer. After an error,
+// the read must fail instead of going to Redis.
 func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*CachedReply, error) {
 	key := parts[at]
 	k := c.view.Key(key)
@@ -48,7 +49,7 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 	if result == localcache.Hit {
 		e := *value
 		if reply := e.find(parts, at, q.Began); reply != nil && c.inOrder(e, reply) && c.allows(ctx, reply, q) {
-			if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // spares most hits the call
+			if !reply.is(wasHit) || c.touch.Wants(&e.lastTouch) { // inlined test, so that most hits skip the call
 				c.recordHit(key, k, e, reply)
 			}
 			return reply, nil
@@ -66,10 +67,11 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 	return reply, nil
 }
 
-// A candidate is an entry within the bound of a read, or one that ServeStale allows. The view has counted it as a hit.
+// A candidate is an entry that is fresh enough for a read, or that ServeStale allows, but whose reply and order are not
+// checked yet. L1's view has already counted it as a hit.
 type candidate struct {
 	entry *entry
-	reply *CachedReply // to the read's command
+	reply *CachedReply // the entry's reply to the read's command
 	key   string
 	hash  localcache.Key
 	stale bool
@@ -77,7 +79,8 @@ type candidate struct {
 
 var errNotAwaited = errors.New("nearcache: the fence runs in the background")
 
-// lookAgain continues after View.Get, as readpolicy.Reader says. It sets the entry of found, unless Redis must answer.
+// lookAgain turns the result of View.Get into a candidate. For a result other than a hit, readpolicy.Reader applies
+// Options.OnDisconnect. found.entry stays nil if Redis must answer.
 func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result localcache.Result) error {
 	if result == localcache.Hit {
 		found.entry = *value
@@ -93,7 +96,7 @@ func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result loca
 	policy := q.Query
 	policy.Bounded = q.Bounded && q.acceptsStale == nil
 	value, result, asOf, err := c.reader.LookAgain(s, found.hash, policy, value, result, func() error {
-		if q.NotBefore < q.Began { // a later Fresh read would need a fence of its own
+		if q.NotBefore < q.Began { // a fence is useless for Fresh reads, because each needs a newer one
 			c.holdBack(s, stamp(q.NotBefore))
 		}
 		return errNotAwaited
@@ -109,7 +112,7 @@ func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result loca
 	return nil
 }
 
-// lookupIn serves a command from the entry of its key, or returns nil.
+// lookupIn serves a command from the entry of its key. It returns nil if Redis must answer.
 func (c *Cache) lookupIn(ctx context.Context, found candidate, parts []string, at int, q *Query) *CachedReply {
 	if unit := cmdinfo.TTLUnit(parts); unit != 0 {
 		return c.lookupTTL(ctx, found, unit, q)
@@ -121,7 +124,8 @@ func (c *Cache) lookupIn(ctx context.Context, found candidate, parts []string, a
 	return c.serve(&found)
 }
 
-// mayServe applies all rules to a candidate whose reply has last arrived at a stamp.
+// mayServe reports whether a candidate's reply may be served, including the ordering rule of order.go. arrived is when
+// Redis last returned the reply.
 func (c *Cache) mayServe(ctx context.Context, found candidate, arrived stamp, q *Query) bool {
 	if !c.allows(ctx, found.reply, q) {
 		return false
@@ -131,7 +135,8 @@ func (c *Cache) mayServe(ctx context.Context, found candidate, arrived stamp, q 
 	return reply.confirmed.get() >= needed || c.catchUp(needed, found)
 }
 
-// allows applies the rules that do not depend on order.
+// allows reports whether a reply may be served, apart from ordering. It checks the bypass, the server check, and that a
+// read with its own bound gets no reply that may change without an invalidation.
 func (c *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
 	if c.bypassesL1.Load() || q.Bounded && reply.is(isBrief) {
 		return false
@@ -139,8 +144,8 @@ func (c *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
 	return !q.lacksCheck() || c.allowsUnchecked(ctx, q)
 }
 
-// allowsUnchecked reports whether L1 may answer a client that has not reached the tracked server within the bound.
-// Only a read with its own bound waits for a check.
+// allowsUnchecked reports whether L1 may answer a client that has not reached the tracked server within the staleness
+// bound. A read with its own bound waits for a server check. Any other read needs ServeStale.
 func (c *Cache) allowsUnchecked(ctx context.Context, q *Query) bool {
 	check := q.ServerCheck
 	inDoubt := check.keepRunning()
@@ -149,7 +154,7 @@ func (c *Cache) allowsUnchecked(ctx context.Context, q *Query) bool {
 	switch {
 	case servesStale && acceptsStale && !c.Server().Shard.Live():
 		return true
-	case !q.Bounded: // the checks may have failed a moment before the tracking connection
+	case !q.Bounded: // in an outage, server checks may fail just before tracking is seen to be down
 		return servesStale && check.confirmedAt() >= q.Began.Add(-c.reader.StaleLimit)
 	}
 	return q.awaitCheck(ctx, c.servers.RemoteTimeout) && check.confirmedAt() != unconfirmed
@@ -164,7 +169,8 @@ func (c *Cache) serve(found *candidate) *CachedReply {
 	return found.reply
 }
 
-// recordHit records a hit for admission, and for Redis's eviction policy.
+// recordHit tells admission that a fill was useful. It also queues a TOUCH now and then, so that Redis does not evict a
+// key that only L1 serves.
 func (c *Cache) recordHit(key string, k localcache.Key, e *entry, reply *CachedReply) {
 	if !reply.is(wasHit) {
 		reply.mark(wasHit)

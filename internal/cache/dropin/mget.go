@@ -22,7 +22,8 @@ func SplitMany(parts []string) (each, keys []string) {
 	return nil, nil
 }
 
-// OneSlot reports whether one command can name all these keys.
+// OneSlot reports whether all keys are in one cluster slot, so that one command can name them. Outside a cluster it is
+// always true.
 func (c *Cache) OneSlot(keys []string) bool {
 	if !c.servers.Slotted() {
 		return true
@@ -34,8 +35,9 @@ func (c *Cache) OneSlot(keys []string) bool {
 // TracksAll reports whether Redis sends invalidations for all keys.
 func (c *Cache) TracksAll(keys []string) bool { return allUnder(keys, c.servers.Tracked()) }
 
-// LookupMany returns the replies to one command for several keys of one slot, or nil unless L1 has all of them from one
-// moment. each is the command for one key, which is at each[1] and is ignored.
+// LookupMany returns the cached replies for the keys of an MGET, which are in one slot. It returns nil unless L1 has
+// all replies, and all were true at the same time. each is the equivalent command for one key, with a placeholder for
+// the key at each[1].
 func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) ([]*CachedReply, error) {
 	candidates := make([]candidate, len(keys))
 	for i, key := range keys {
@@ -68,12 +70,13 @@ func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) (
 
 func (c *Cache) refuse(candidates []candidate) { c.counts.refused.Add(uint64(len(candidates))) }
 
-// fromOneMoment reports whether replies are in order, and were all true at the same time. That holds if they have
-// arrived together, or if L1 holds them all at a watermark after the last change.
+// fromOneMoment reports whether the replies obey the ordering rule, and were all true at the same time, as MGET's
+// atomicity requires. That holds if they arrived in one reply, or if L1 still holds them all at a watermark after the
+// last change.
 func (c *Cache) fromOneMoment(candidates []candidate) bool {
 	first := candidates[0].reply
 	arrived, confirmed := first.arrived.Load(), first.confirmed.get()
-	together := arrived != 0 // overtaken replies have no arrival
+	together := arrived != 0 // 0 means that the reply was overtaken, so its time is unknown
 	needed := c.clock.barrier.Load()
 	for i := range candidates {
 		e, reply := candidates[i].entry, candidates[i].reply

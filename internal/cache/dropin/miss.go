@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Miss is a cacheable read of one key that goes to Redis. Its client passes the reply to Deliver, and calls End. If
-// the miss fills L1, PTTL and the Questions precede the command in its round trip.
+// A Miss is a cacheable read of one key that goes to Redis. The client passes the reply to Deliver, and then calls End.
+// If Fills is set, the client must send PTTL and the Questions before the command, in the same round trip.
 type Miss struct {
 	Key       string
 	Server    *servers.Server // owns the key
@@ -27,18 +27,18 @@ type Miss struct {
 	ttlUnit time.Duration // if the command is TTL or PTTL
 	ttl     time.Duration // the longest that L1 may keep the reply
 	fields  []container   // the types of key whose fields the reply may depend on
-	guessed bool          // a question was left out because of an unidentified node's answer
-	element bool          // of MGET, which returns nil for a key of another type
+	guessed bool          // a Question was skipped because some other cluster node may have refused it
+	element bool          // the key is part of an MGET, which returns nil for a key of another type
 
 	token   localcache.Token
 	began   localcache.Instant
-	started stamp // the latest stamp when the miss began
+	started stamp // the clock's latest stamp when the miss began
 	running *keyMisses
-	spare   keyMisses // see missStripe.join
+	spare   keyMisses // backs running if this is the key's only miss, which saves an allocation
 	ended   bool
 }
 
-// A Question is a command that tells how long the fields of a reply live.
+// A Question is an extra command, such as HPTTL, that returns the TTLs of the fields that a reply depends on.
 type Question struct {
 	Parts []string
 	KeyAt int
@@ -49,15 +49,15 @@ type Question struct {
 
 // A Reply is what Redis returned to a Miss.
 type Reply struct {
-	Value any   // of a go-redis command, or Absent; not shared with the caller if the miss fills
+	Value any   // a go-redis command's value, or Absent; a private copy if the miss fills
 	Size  int64 // of Value, in bytes
 
-	// Shard is that of the server that replied. L1 stores nothing if it is nil.
+	// Shard is L1's shard for the server that replied. If it is nil, L1 does not store the reply.
 	Shard *localcache.Shard
 	// Unidentified means that another node of the cluster may have replied.
 	Unidentified bool
 
-	Message *rueidis.RedisMessage // instead of Value
+	Message *rueidis.RedisMessage // a rueidis reply, instead of Value
 }
 
 func (r *Reply) absent() bool {
@@ -65,7 +65,8 @@ func (r *Reply) absent() bool {
 	return absent || r.Message != nil && r.Message.IsNil()
 }
 
-// Begin starts a miss of the key at parts[at], and decides whether it fills. L1 keeps the reply for at most ttl.
+// Begin starts a miss of a command with the key parts[at], and decides whether L1 will cache the reply, for at most
+// ttl.
 func (c *Cache) Begin(parts []string, at int, key string, ttl time.Duration) *Miss {
 	m := c.newMiss(parts, at, key, ttl, false)
 	c.start(m, parts, c.hasBudget)
@@ -90,8 +91,8 @@ func (c *Cache) newMiss(parts []string, at int, key string, ttl time.Duration, e
 	}
 }
 
-// start adds a new miss to the running ones, and decides whether it fills. A fill needs admission, and then mayFill.
-// The caller pays for it.
+// start registers a miss as running, and decides whether L1 will cache its reply. Both admission and mayFill must
+// agree. The caller charges the budget.
 func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	stripe := c.misses.lock(m.hash)
 	defer stripe.Unlock()
@@ -107,7 +108,8 @@ func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	m.askAboutFields(&c.fieldSupport, parts)
 }
 
-// canFill reports whether L1 could store the reply to a miss, and neither has nor expects it.
+// canFill reports whether L1 could store the reply to a miss. It reports false if L1 already holds the reply, or if
+// another running miss will store it.
 func (c *Cache) canFill(m *Miss) bool {
 	tracked := m.token.Live() && !m.Server.Degraded()
 	return tracked && m.ttlUnit == 0 && !c.storesNothing.Load() && !m.running.fills(m.command) && !c.holds(m)
@@ -121,7 +123,7 @@ func (c *Cache) holds(m *Miss) bool {
 
 // extraCommands returns the most commands that a fill makes Redis run, beside the read itself.
 func (m *Miss) extraCommands() int {
-	commands := 1 + len(m.Questions) // with PTTL
+	commands := 1 + len(m.Questions) // 1 for PTTL
 	for _, q := range m.Questions {
 		if q.Parts[0] == scriptCommand {
 			commands += lua.ShortestFieldTTLCommands
@@ -147,7 +149,8 @@ func (c *Cache) End(m *Miss) {
 	m.leave(stripe)
 }
 
-// Overtaken reports whether the program may have seen something newer than the reply to a miss.
+// Overtaken reports whether the program may have seen newer data than the reply to a miss. That is so if a lock or
+// another reply about the key has returned since the miss began.
 func (c *Cache) Overtaken(m *Miss) bool {
 	return max(c.clock.barrier.Load(), m.running.lastArrival.get()) > m.started
 }

@@ -10,21 +10,29 @@ import (
 )
 
 // A reply from Redis can show the program a write whose invalidation is still on its way. From then on, L1 must not
-// answer from before that write. One rule ensures that:
+// return a value from before that write. For example:
+//
+//  1. Another process sets key K, and releases a lock. The invalidation of K is on its way.
+//  2. This process takes the lock, on a connection other than the tracking connection.
+//  3. This process reads K, and L1 returns the old value.
+//
+// One rule prevents that:
 //
 //	L1 serves a reply once the watermark has passed the barrier and the last observation of the reply's key.
 //
-// The barrier is when the last synchronizing command returned. An observation is a reply from Redis that L1 did not
-// hold. The invalidation of any write that these have shown has then arrived, and has evicted the entry.
+// The watermark is the time up to which L1 has applied all invalidations. The barrier is when the last synchronizing
+// command, such as a lock, returned. An observation is a reply from Redis that L1 did not hold. Once the watermark has
+// passed both, the invalidation of any write that they revealed has arrived, and has evicted the entry.
 //
-// A key's latest reply is at least as new as its observations. So it needs only the barrier, and not even that if it
-// was fetched later. That is the usual hit.
+// A key's latest reply is at least as new as the key's observations. So that reply waits only for the barrier, and not
+// at all if it was fetched after the barrier. That is the usual hit.
 
 // A stamp is a reading of the clock of localcache, made unique. It is later than everything that happened before it was
 // taken, even within one tick.
 type stamp = int64
 
-// A clock issues stamps, and holds the barrier.
+// A clock issues unique, increasing stamps. It also holds the barrier: the stamp at which the last lock or other
+// synchronizing command returned.
 type clock struct {
 	barrier atomic.Int64 // every hit reads it, so it has its own cache line
 	_       [56]byte
@@ -46,14 +54,14 @@ func (c *clock) raiseBarrier() {
 	c.barrier.Store(c.next())
 }
 
-// next needs mu.
+// next returns a new stamp. The caller holds mu.
 func (c *clock) next() stamp {
 	next := max(stamp(localcache.Now()), c.last.Load()) + 1
 	c.last.Store(next)
 	return next
 }
 
-// A risingStamp never goes back.
+// A risingStamp is an atomic stamp that only increases.
 type risingStamp struct{ value atomic.Int64 }
 
 func (r *risingStamp) get() stamp { return r.value.Load() }
@@ -64,12 +72,12 @@ func (r *risingStamp) raise(to stamp) {
 	}
 }
 
-// A keyOrder holds the stamps of one key. Writers hold the lock of the key.
+// A keyOrder holds the stamps that keep the reads of one key from going back in time. Writers hold the lock of the key.
 type keyOrder struct {
-	observed risingStamp // the last observation
+	observed risingStamp // when Redis last returned something about the key that L1 did not hold
 
-	// changed leaves out the observations in which MGET has returned the cached value: see entry.refetched.
-	// All replies of the entry have been true since then.
+	// changed is like observed, but ignores an MGET that returned the cached value: see entry.refetched. All replies of
+	// the entry have been true since changed.
 	changed risingStamp
 
 	latest atomic.Int64 // the arrival of the key's latest reply, or noLatest
@@ -78,13 +86,14 @@ type keyOrder struct {
 // noLatest means that no cached reply is known to be the latest of its key.
 const noLatest stamp = -1
 
-// An arrival is when a reply came from Redis. All keys of one command have the same stamp.
+// An arrival records when a reply came from Redis. All keys of one command have the same stamp.
 type arrival struct {
 	at        stamp
-	overtaken bool // see Cache.Overtaken
+	overtaken bool // the program may already have seen newer data: see Cache.Overtaken
 }
 
-// neededWatermark is the rule of ordering. It returns the watermark that a reply needs, given its last arrival.
+// neededWatermark returns the time up to which L1 must have applied all invalidations before it serves a reply. arrived
+// is when Redis last returned the reply. 0 means that the reply can be served at once.
 func (o *keyOrder) neededWatermark(arrived, barrier stamp) stamp {
 	switch {
 	case !o.isLatest(arrived):
@@ -108,8 +117,8 @@ func (o *keyOrder) observeUnchanged(at stamp) { o.observed.raise(at) }
 
 func (o *keyOrder) forgetLatest() { o.latest.Store(noLatest) }
 
-// setLatest records an arrival in a reply's stamp, and so makes that reply the latest.
-// An overtaken reply may be older or newer than the latest one. If they differ, neither is the latest afterwards.
+// setLatest stores an arrival in a reply's stamp, and so makes that reply the key's latest. An overtaken reply may be
+// older or newer than the latest reply. If the two are different replies, neither counts as the latest afterwards.
 func (o *keyOrder) setLatest(arrived *atomic.Int64, a arrival) {
 	switch {
 	case !a.overtaken:
@@ -132,7 +141,8 @@ func (c *Cache) Synchronize() {
 	c.countBarrier()
 }
 
-// observe records a read of a key that has bypassed L1.
+// observe records that Redis has answered a read of a key without L1. That reply may reveal a write, so the key's
+// cached replies wait for the watermark.
 func (c *Cache) observe(key string) {
 	k := c.view.Key(key)
 	stripe := c.misses.lock(k)
@@ -145,16 +155,19 @@ func (c *Cache) observe(key string) {
 	}
 }
 
-// inOrder reports whether a reply is already known to satisfy the rule. Otherwise the watermark decides: see confirm.
+// inOrder reports whether a reply is known to obey the ordering rule, without reading the server's watermark. If not,
+// confirm decides.
 func (c *Cache) inOrder(e *entry, reply *CachedReply) bool {
 	needed := e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
 	return needed == 0 || reply.confirmed.get() >= needed
 }
 
-// confirm reports whether L1 still holds the candidates at a watermark of s that is as new as needed.
-// Their replies remember that watermark.
+// confirm reports whether the watermark of s has reached needed, and L1 still holds the candidates. Their replies then
+// store that watermark, so that later hits need only inOrder.
 func (c *Cache) confirm(s *servers.Server, needed stamp, candidates ...candidate) bool {
-	watermark := stamp(s.Shard.AsOf()) // before the entries
+	// Read the watermark before the entries. Otherwise an invalidation could evict an entry after its check, and the
+	// watermark would then confirm an outdated reply.
+	watermark := stamp(s.Shard.AsOf())
 	if watermark < needed {
 		return false
 	}
@@ -176,7 +189,7 @@ func (c *Cache) catchUp(needed stamp, candidates ...candidate) bool {
 	if c.confirm(s, needed, candidates...) {
 		return true
 	}
-	if !s.Shard.Live() { // ServeStale gives up the order while the tracking connection is down
+	if !s.Shard.Live() { // while tracking is down, only ServeStale answers, and it gives up ordering
 		return c.reader.OnDisconnect == readpolicy.ServeStale
 	}
 	barrier := c.clock.barrier.Load()

@@ -22,7 +22,7 @@ func LiteralPrefixes(given []string) ([]string, error) {
 		}
 	}
 	slices.Sort(prefixes)
-	var outermost []string // "user:*" covers "user:admin:"
+	var outermost []string // drops nested prefixes: "user:" covers "user:admin:"
 	for _, prefix := range prefixes {
 		if !lists.UnderOneOf(prefix, outermost) {
 			outermost = append(outermost, prefix)

@@ -15,11 +15,11 @@ import (
 // A Query is the freshness that the reads of one call ask for, and what the call has already waited for.
 type Query struct {
 	readpolicy.Query
-	Inputs       *deps.Set      // of the Compute that makes the call, or nil
-	acceptsStale *inflight.Call // that Compute, if ServeStale may answer it
+	Inputs       *deps.Set      // the inputs of the derived value that makes the call, or nil
+	acceptsStale *inflight.Call // that derived value's Compute call, if ServeStale may answer it
 
-	ServerCheck *ServerCheck // nil for a client on the node's own connections
-	checked     checkResult  // of the check that this call has asked for
+	ServerCheck *ServerCheck // nil for rueidis, which uses the node's own connections
+	checked     checkResult  // the result of the server check that this call has waited for
 }
 
 // A checkResult says how a call's wait for a server check has ended.
@@ -32,7 +32,8 @@ const (
 )
 
 // Query returns the query of a call that begins now. A negative bound means Options.MaxStaleness. Any other bound holds
-// whatever Options.OnDisconnect says. A loader's reads are fresh, so that its result is safe to store.
+// even if Options.OnDisconnect allows stale reads. A loader's reads are always fresh, so that its result is safe to
+// store.
 func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	now := localcache.Now()
 	call := inflight.CallOf(ctx)
@@ -47,9 +48,9 @@ func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
 }
 
-// recordedQuery is Query inside a Compute. It is always bounded, because the Compute may have readers with a tighter
-// bound. ServeStale still applies where it would for a direct read. A reply cannot say that it is stale, so the lookup
-// tells the Compute.
+// recordedQuery is Query inside the Compute of a derived value. The query is always bounded, because the Compute may
+// have readers with a tighter bound. ServeStale still applies where it would for a direct read. A Redis reply has no
+// flag for staleness, so the lookup reports it to the Compute through acceptsStale.
 func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
 	q := Query{Inputs: call.Inputs}
 	if bound < 0 {
@@ -68,7 +69,8 @@ func (q *Query) lacksCheck() bool {
 	return q.ServerCheck != nil && q.ServerCheck.confirmedAt() < q.NotBefore
 }
 
-// awaitCheck reports whether the server check of the call has passed. A call waits for it once.
+// awaitCheck requests a server check, waits for it, and reports whether it has passed. Later calls on the same query
+// return the same result without waiting.
 func (q *Query) awaitCheck(ctx context.Context, timeout time.Duration) bool {
 	if q.checked == checkNotAwaited {
 		ctx, cancel := background.WithTimeout(ctx, timeout)

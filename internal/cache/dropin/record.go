@@ -8,13 +8,15 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Uncached is why a derived value is not kept after a command that L1 does not answer.
+// Uncached is the reason why a derived value is not cached after its Compute has sent a command that L1 does not
+// answer.
 const Uncached = "Compute sent a command that L1 does not cache through a drop-in client"
 
-// commandsPerInput pays for the usual fill of an input. The hits of derived values save commands, but are not counted.
+// commandsPerInput is credited to the budget for each input of a derived value, and pays for a usual fill. Hits of
+// derived values save commands too, but the budget does not see them.
 const commandsPerInput = 2
 
-// A Recording holds the commands of one call that a Compute makes.
+// A Recording collects the keys that one call of a drop-in client reads, as inputs of the derived value being computed.
 type Recording struct {
 	cache *Cache
 	set   *deps.Set
@@ -23,14 +25,15 @@ type Recording struct {
 
 type recordedRead struct {
 	key   string
-	parts []string // the key is at parts[at], which is ignored
+	parts []string // the command; parts[at] is a placeholder for key
 	at    int
 }
 
-// Record starts a recording for a query with Inputs.
+// Record starts a recording. q.Inputs must not be nil.
 func (c *Cache) Record(q *Query) *Recording { return &Recording{cache: c, set: q.Inputs} }
 
-// Add makes the keys of a command inputs. Call it before the command is looked up or sent. parts may be nil.
+// Add registers the keys of a command as inputs. Call it before the command is looked up or sent, so that no
+// invalidation is missed. parts is nil for a command that L1 does not cache.
 func (r *Recording) Add(parts []string) {
 	c := r.cache
 	r.set.NoteDropIn()
@@ -55,8 +58,9 @@ func (r *Recording) Add(parts []string) {
 	c.budget.grant(commandsPerInput * len(keys))
 }
 
-// End takes the deadlines of the inputs from their replies in L1. A reply there is the one that the call has returned,
-// unless an invalidation is on its way. failed says that the call has returned an error instead of a reply.
+// End confirms each input with the deadline of its cached reply. If an input has no cached reply, the derived value is
+// not cached. A cached reply equals the reply that the call has returned, unless an invalidation is on its way. failed
+// means that the call has returned an error.
 func (r *Recording) End(failed bool) {
 	c := r.cache
 	for _, read := range r.reads {

@@ -14,8 +14,8 @@ import (
 
 // A CachedReply is the reply to one command. Only its stamps and wasHit change once it is in an entry.
 //
-// Each client library has its own replies, because they may speak different protocols. Command names are in upper case
-// for rueidis, and in lower case for go-redis.
+// go-redis and rueidis do not share replies, because they may use different protocol versions. Command names are in
+// upper case for rueidis, and in lower case for go-redis.
 type CachedReply struct {
 	command   string // see commandOf
 	deadline  localcache.Instant
@@ -24,13 +24,13 @@ type CachedReply struct {
 	size      int32 // of message or value, in bytes, at most math.MaxInt32
 	value     any   // instead of message: the value of a go-redis command, or Absent
 	message   rueidis.RedisMessage
-	confirmed risingStamp // a watermark at which L1 has held it
+	confirmed risingStamp // the latest watermark at which L1 was seen to hold the reply
 }
 
 // The flags of a reply.
 const (
 	wasHit  = 1 << iota
-	isBrief // it may change without an invalidation, so only its age bounds its staleness
+	isBrief // the reply may change without an invalidation, so it is cached only for briefTTL
 )
 
 func (r *CachedReply) is(flag uint32) bool { return r.flags.Load()&flag != 0 }
@@ -61,7 +61,7 @@ func (r *CachedReply) Message() *rueidis.RedisMessage { return &r.message }
 // Messages are the operations that depend on how rueidis represents a reply. The cache holds a message inline, because
 // an interface value would add an allocation to each fill.
 type Messages interface {
-	// Size returns the bytes that a message refers to.
+	// Size returns the heap bytes that a message points to.
 	Size(rueidis.RedisMessage) int64
 	// Equal reports whether two messages have the same content.
 	Equal(a, b rueidis.RedisMessage) bool
@@ -79,7 +79,7 @@ func (r *CachedReply) equal(other *Reply, messages Messages) bool {
 	return messages.Equal(r.message, *other.Message)
 }
 
-// equalValues is reflect.DeepEqual without its cost for the large values, where it allocates twice for each key of a map.
+// equalValues is reflect.DeepEqual with fast paths for large replies. DeepEqual allocates twice for each key of a map.
 func equalValues(a, b any) bool {
 	switch a := a.(type) {
 	case map[string]string:
@@ -95,8 +95,9 @@ func equalValues(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// commandOf returns a command without its key: its name, and each other argument with its length. So no two commands
-// have the same form. The form of a command without other arguments is its name, which costs no memory.
+// commandOf encodes a command without its key, to tell the replies about one key apart. The result is the name, and
+// each other argument with its length, so different commands never collide. For a command without other arguments, it
+// is the name alone, and allocates nothing.
 func commandOf(parts []string, at int) string {
 	if len(parts) == 2 {
 		return parts[0]

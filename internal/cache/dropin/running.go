@@ -10,7 +10,7 @@ import (
 // A missTable holds the running misses by key. Its locks also serialize the changes to the entries.
 type missTable [64]missStripe
 
-// The methods of a missStripe need its lock.
+// A missStripe holds the running misses of a subset of the keys. Callers of its methods hold its lock.
 type missStripe struct {
 	sync.Mutex
 	running map[localcache.Key]*keyMisses
@@ -19,8 +19,8 @@ type missStripe struct {
 // keyMisses is shared by the running misses of one key, which may have no entry yet.
 type keyMisses struct {
 	count       int
-	filler      *Miss       // the latest miss that fills
-	lastArrival risingStamp // of a reply that overtakes them
+	filler      *Miss       // the latest miss whose reply will be cached
+	lastArrival risingStamp // when the last reply about the key arrived; it overtakes earlier misses
 }
 
 func (t *missTable) lock(k localcache.Key) *missStripe {
@@ -29,7 +29,8 @@ func (t *missTable) lock(k localcache.Key) *missStripe {
 	return stripe
 }
 
-// join counts a miss of a key. It uses spare if no other miss is running.
+// join counts a running miss of a key, and returns the state that the key's misses share. The first miss provides that
+// state as spare.
 func (s *missStripe) join(k localcache.Key, spare *keyMisses) *keyMisses {
 	running := s.running[k]
 	if running == nil {

@@ -11,14 +11,14 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A client library with its own connections can move to another primary while the tracked one keeps running. The
-// watermark then says nothing about that client's data. So its reads need a second instant within their bound: the
-// start of the last round trip in which the client itself reached the tracked server.
+// go-redis has its own connections, and can move to another primary while the tracked server keeps running. The
+// tracking connection then says nothing about the data that go-redis reads. So a hit has a second condition: within the
+// staleness bound, go-redis itself must have begun a round trip that reached the tracked server.
 
-// A ServerCheck holds that instant for one client. Fills confirm it, and a check at each heartbeat covers a client that
-// only hits.
+// A ServerCheck records when one go-redis client last reached the tracked server. Each fill updates that time. A check
+// at each heartbeat updates it for a client whose reads all hit.
 type ServerCheck struct {
-	confirmed atomic.Int64 // a localcache.Instant; every hit reads it
+	confirmed atomic.Int64 // that time, as a localcache.Instant; every hit reads it
 
 	cache    *Cache
 	check    Check
@@ -27,16 +27,16 @@ type ServerCheck struct {
 
 	mu      sync.Mutex
 	running bool
-	until   localcache.Instant // the checks end then
-	doubts  int                // signs of a move that Server.Recheck has not dealt with
-	since   localcache.Instant // when the last doubt ended; earlier round trips confirm nothing
+	until   localcache.Instant // the periodic checks stop at this time, unless prolonged
+	doubts  int                // signs of a failover that Server.Recheck has not examined yet
+	since   localcache.Instant // round trips that began before this time confirm nothing
 	next    *round             // the check that readers wait for, until it begins
 }
 
 // A Check identifies the client's server in one round trip. gone means that the client is closed.
 type Check func(context.Context) (tracked, gone bool)
 
-// A round is a check that somebody waits for.
+// A round is one server check that readers wait for.
 type round struct {
 	done    chan struct{}
 	tracked bool // set before done is closed
@@ -50,7 +50,7 @@ const (
 	checkingTime = 10 * time.Minute
 )
 
-// NewServerCheck returns a server check that has confirmed nothing yet.
+// NewServerCheck returns the server check of one client. L1 does not answer the client before the first confirmation.
 func (c *Cache) NewServerCheck(check Check) *ServerCheck {
 	s := &ServerCheck{
 		cache:    c,
@@ -64,16 +64,16 @@ func (c *Cache) NewServerCheck(check Check) *ServerCheck {
 	return s
 }
 
-// Exempt lets L1 answer without confirmations. It is for a cluster, whose nodes redirect a client that is at the wrong
-// one.
+// Exempt lets L1 answer the client without server checks. It is for a cluster client, which a node redirects if the
+// client has reached the wrong node.
 func (s *ServerCheck) Exempt() { s.confirmed.Store(forever) }
 
-// Hit is Cache.HitValue for the checked client.
+// Hit is Cache.HitValue, but returns nil unless the client has reached the tracked server within MaxStaleness.
 func (s *ServerCheck) Hit(ctx context.Context, key string) any {
 	return s.cache.hitOfGet(ctx, key, s.confirmedAt())
 }
 
-// CheckAlways starts checks that go on without reads.
+// CheckAlways starts the periodic checks, and keeps them running even while the client is idle.
 func (s *ServerCheck) CheckAlways() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,15 +81,15 @@ func (s *ServerCheck) CheckAlways() {
 	s.start()
 }
 
-// Checking reports whether the checks are running. Otherwise nothing is confirmed.
+// Checking reports whether the periodic checks are running. While they are not, the client has no confirmation.
 func (s *ServerCheck) Checking() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.running
 }
 
-// Confirm records that a round trip of the client, which began at this instant, has reached the tracked server. It
-// reports false if a doubt outweighs that.
+// Confirm records that a round trip of the client has reached the tracked server. began is the start of the round trip.
+// Confirm reports false if a failover is suspected, or was still suspected at that start.
 func (s *ServerCheck) Confirm(began localcache.Instant) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +97,7 @@ func (s *ServerCheck) Confirm(began localcache.Instant) bool {
 	return s.confirm(began)
 }
 
-// confirm needs mu.
+// confirm is Confirm without starting the checks. The caller holds mu.
 func (s *ServerCheck) confirm(began localcache.Instant) bool {
 	counts := s.doubts == 0 && began >= s.since
 	if counts {
@@ -106,8 +106,8 @@ func (s *ServerCheck) confirm(began localcache.Instant) bool {
 	return counts
 }
 
-// Doubt records a sign that the client has moved. L1 stops answering it at once, and tracking follows if the address
-// leads to another primary.
+// Doubt records a sign that the client has moved to another server. L1 stops answering the client at once. The tracking
+// connection moves too if its address now leads to another primary.
 func (s *ServerCheck) Doubt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,7 +125,8 @@ func (s *ServerCheck) start() {
 	}
 }
 
-// request returns a check that has not begun yet, or nil if no check can confirm anything now.
+// request schedules an immediate check, and returns it. Concurrent callers share a check that has not begun yet.
+// request returns nil while a failover is suspected, and after the node has closed.
 func (s *ServerCheck) request() *round {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,14 +146,15 @@ func (r *round) end(tracked bool) {
 	close(r.done)
 }
 
-// passes waits for a check until ctx ends. r may be nil.
+// passes waits for a check until ctx ends, and reports whether it has reached the tracked server. It reports false for
+// a nil r.
 func (r *round) passes(ctx context.Context) bool {
 	if r == nil {
 		return false
 	}
 	_ = background.Wait(ctx, r.done)
 	select {
-	case <-r.done: // also if ctx has ended meanwhile
+	case <-r.done: // a finished check counts even if ctx has ended too
 		return r.tracked
 	default:
 		return false
@@ -172,7 +174,7 @@ func (s *ServerCheck) keepRunning() (inDoubt bool) {
 
 // run makes the checks until ctx ends, the client is closed, or nobody needs them.
 func (s *ServerCheck) run(ctx context.Context) {
-	var rechecks background.Backoff // a client that stays on another server causes a doubt with each check
+	var rechecks background.Backoff // limits rechecks while the client stays on another server
 	tick := time.NewTicker(s.interval)
 	defer tick.Stop()
 	for gone := false; ; {
@@ -200,7 +202,8 @@ func (s *ServerCheck) run(ctx context.Context) {
 	}
 }
 
-// take returns the work for one turn of run. It fails the check that readers wait for, if there will be none.
+// take returns the work for one iteration of run: doubts to examine, or a check that readers wait for. If no check will
+// run, it fails the waiting readers' check.
 func (s *ServerCheck) take(stop bool) (doubts int, waiting *round, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +221,8 @@ func (s *ServerCheck) take(stop bool) (doubts int, waiting *round, ended bool) {
 	return s.doubts, waiting, ended
 }
 
-// settle ends a number of doubts.
+// settle removes the doubts that Server.Recheck has examined. Only round trips that begin afterwards confirm the
+// server.
 func (s *ServerCheck) settle(doubts int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,7 +240,7 @@ func (s *ServerCheck) finish(waiting *round, began localcache.Instant, tracked b
 	}
 }
 
-// withdraw drops a confirmation that is not later than an instant.
+// withdraw discards the last confirmation unless it is later than until. The client then needs a new one to get hits.
 func (s *ServerCheck) withdraw(until localcache.Instant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

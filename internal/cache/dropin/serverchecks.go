@@ -18,7 +18,7 @@ type serverChecks struct {
 	closed  bool
 }
 
-// start reports false after close.
+// start runs the periodic checks of one client in a goroutine. After close, it does nothing and reports false.
 func (s *serverChecks) start(check *ServerCheck) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,7 +43,8 @@ func (s *serverChecks) all() []*ServerCheck {
 	return slices.Collect(maps.Keys(s.running))
 }
 
-// close does not wait, because only the client library's own timeouts end a check.
+// close cancels all checks. It does not wait for them, because go-redis may ignore the cancellation until its own
+// timeout.
 func (s *serverChecks) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,11 +57,12 @@ func (s *serverChecks) close() {
 // A Fence returns once L1 has applied every earlier write.
 type Fence = func(context.Context) error
 
-// WrapFence makes Client.Fence call wrap, which may call the client's own fence.
+// WrapFence makes Client.Fence call wrap instead of the client's own fence, which wrap gets as own. A go-redis ring
+// uses it to fence its other servers too.
 func (c *Cache) WrapFence(wrap func(ctx context.Context, own Fence) error) { c.wrapFence.Store(&wrap) }
 
-// Fence extends the node's fence to the clients with a ServerCheck: L1 answers them afterwards only if they have
-// reached the tracked server since.
+// Fence runs the node's fence, and a server check for each go-redis client. Afterwards, L1 answers such a client only
+// if the client has reached the tracked server since Fence began.
 func (c *Cache) Fence(ctx context.Context, node Fence) error {
 	if wrap := c.wrapFence.Load(); wrap != nil {
 		return (*wrap)(ctx, func(ctx context.Context) error { return c.fence(ctx, node) })

@@ -45,5 +45,5 @@ func (t *Table) Put(k localcache.Key, command string, reply Reply, deadline loca
 	}
 }
 
-// Invalidate evicts the replies about a key.
+// Invalidate evicts all replies about a key.
 func (t *Table) Invalidate(k localcache.Key) { t.view.Invalidate(k, localcache.Tracking) }

@@ -10,11 +10,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An expiry is when the key of an entry expires, for TTL and PTTL. It is ordered like a reply of its own, because an
-// unchanged value does not prove an unchanged TTL.
+// An expiry is the time at which an entry's key expires in Redis, from which L1 answers TTL and PTTL. It has its own
+// arrival stamp for the ordering rule, because an unchanged value does not prove an unchanged TTL.
 type expiry struct {
 	instant atomic.Int64 // a localcache.Instant, neverExpires or keyAbsent
-	arrived atomic.Int64 // as in a CachedReply
+	arrived atomic.Int64 // when Redis last returned the TTL, like CachedReply.arrived
 }
 
 const (
@@ -22,7 +22,7 @@ const (
 	keyAbsent    = math.MinInt64
 )
 
-// set takes a reply to PTTL.
+// set sets the expiry from a reply to PTTL.
 func (e *expiry) set(pttl int64) {
 	switch {
 	case pttl >= 0:
@@ -34,7 +34,8 @@ func (e *expiry) set(pttl int64) {
 	}
 }
 
-// forgetArrival makes the expiry need the watermark, although it may have arrived with the key's latest reply.
+// forgetArrival stops the expiry from counting as the key's latest reply, so TTL and PTTL hit only after the watermark
+// has caught up.
 func (e *expiry) forgetArrival() { e.arrived.Store(0) }
 
 // remaining returns the TTL as go-redis has it: rounded to unit, -1 without an expiry, and -2 without a key.
@@ -49,7 +50,8 @@ func (e *expiry) remaining(unit time.Duration) time.Duration {
 	}
 }
 
-// predicts reports whether the reply to a miss of TTL or PTTL is as expected, apart from rounding and network delay.
+// predicts reports whether Redis's reply to TTL or PTTL matches the cached expiry, allowing for rounding and network
+// delay.
 func (e *expiry) predicts(m *Miss, reply *Reply) bool {
 	const jitter = 50 * time.Millisecond
 	got, ok := reply.ttl(m.ttlUnit)
@@ -86,6 +88,6 @@ func (c *Cache) lookupTTL(ctx context.Context, found candidate, unit time.Durati
 		n = int64(left / unit)
 	}
 	found.reply = &CachedReply{message: c.config.Messages.Integer(n, e.first.deadline), value: left}
-	found.reply.mark(wasHit) // no fill was made for it
+	found.reply.mark(wasHit) // keeps admission from counting this reply, which had no fill
 	return c.serve(&found)
 }
