@@ -1,4 +1,5 @@
-// Package cmdinfo describes Redis commands for the drop-in clients: what they read, write and order, and where their keys are.
+// Package cmdinfo describes Redis commands for the drop-in clients: whether they read, write or synchronize, and where
+// their keys are.
 package cmdinfo
 
 import (
@@ -33,8 +34,8 @@ func (c Command) Is(t Trait) bool { return c.Traits&t != 0 }
 
 // commands has each name in upper and in lower case.
 //
-// CMS.QUERY and CMS.INFO are not cacheable, because RedisBloom before 8.2 sends no invalidation for CMS.INCRBY. Nor is GRAPH.RO_QUERY, whose threads are not ordered with
-// the invalidations.
+// CMS.QUERY and CMS.INFO are not cacheable, because RedisBloom before 8.2 sends no invalidation for CMS.INCRBY.
+// GRAPH.RO_QUERY is not cacheable, because it runs on other threads, so its replies are not ordered with invalidations.
 var commands = func() map[string]Command {
 	all := make(map[string]Command)
 	for traits, names := range map[Trait]string{
@@ -105,7 +106,7 @@ func Describe(parts []string) Command {
 		if HasOption(parts[min(2, len(parts)):], "BY", "GET") {
 			c.Traits &^= Cacheable
 		}
-	case "FUNCTION": // changes what FCALL_RO answers
+	case "FUNCTION": // loading or deleting a library changes the replies of FCALL_RO
 		if HasOption(parts[1:min(2, len(parts))], "DELETE", "FLUSH", "LOAD", "RESTORE") {
 			c.Traits |= Flushes
 		}
@@ -113,7 +114,7 @@ func Describe(parts []string) Command {
 	return c
 }
 
-// Keys returns the keys of a command. If their positions are unknown, it returns more arguments than those.
+// Keys returns the keys of a command. If their positions are unknown, it returns all arguments.
 func Keys(c Command, parts []string) []string {
 	args := parts[1:]
 	switch c.Name {
@@ -138,7 +139,8 @@ func Keys(c Command, parts []string) []string {
 	return args
 }
 
-// counted returns the keys that follow their number, or nil.
+// counted takes arguments of the form "numkeys key [key ...] ...", and returns the keys. It returns nil if numkeys is
+// invalid.
 func counted(args []string) []string {
 	if len(args) > 0 {
 		if n, err := strconv.Atoi(args[0]); err == nil && n >= 0 && n < len(args) {

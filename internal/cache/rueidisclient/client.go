@@ -1,10 +1,11 @@
-// Package rueidisclient is the drop-in rueidis.Client. It sends commands and shares flights, and package dropin decides
-// which reads L1 answers. The package also has the stores for rueidis clients that do their own tracking.
+// Package rueidisclient is the drop-in rueidis.Client. It sends the commands, and lets concurrent misses share one
+// round trip (a flight). Package dropin decides which reads L1 answers. This package also has the rueidis.CacheStore
+// for clients that do their own tracking.
 //
 // DoCache first asks L1 (client.go). A miss joins or leads a flight (flight.go), and the leader sends it (fetch.go).
 // All other commands pass through (passthrough.go). Package retry repeats both kinds by the rules of rueidis.
 //
-// A caller's command is never pinned or changed, since it may be in use elsewhere.
+// A caller's command is never changed, not even by Pin, because other goroutines may be using it.
 package rueidisclient
 
 import (
@@ -25,7 +26,7 @@ import (
 
 // A Config connects the client to its node. Every field is required, unless it says otherwise.
 type Config struct {
-	dropin.Config // New sets its Messages
+	dropin.Config // New overwrites its field Messages
 
 	Invalidations *Invalidations                            // nil without ClientOption.OnInvalidations
 	DisableRetry  bool                                      // as the user has set it in rueidis.ClientOption
@@ -38,7 +39,7 @@ type Client struct {
 	passThrough // the commands that L1 does not answer
 
 	config   Config
-	uncached bool // Redis answers every read
+	uncached bool // set by DisableCache, or by an unknown version of rueidis: L1 is unused
 	servers  *servers.Pool
 	replies  *dropin.Cache
 	flights  inflight.Table[flightResult]
@@ -70,8 +71,8 @@ func warnOfUnknownVersion(logger *slog.Logger) {
 	}
 }
 
-// ReportVersion makes Health name an unknown version of rueidis. Call it when the program gets the client, because
-// go-redis clients hit with any version of rueidis.
+// ReportVersion makes Health report an unknown version of rueidis. Call it only when the program asks for the rueidis
+// client, because go-redis clients work with any version of rueidis.
 func (r *Client) ReportVersion() {
 	if r.uncached && !r.config.DisableCache {
 		r.replies.NoteUnknownVersion(unknownVersion)
@@ -94,7 +95,7 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 	at := cmdinfo.KeyAt(parts)
 	inLoader := inflight.AnyCall() && inflight.CallOf(ctx) != nil
 	if inLoader && inflight.InputsOf(ctx) != nil {
-		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // records the inputs of a derived value
+		return r.DoMultiCache(ctx, rueidis.CT(command, ttl))[0] // only DoMultiCache records a derived value's inputs
 	}
 	if at != 0 && !inLoader {
 		if reply := r.replies.Hit(parts, at); reply != nil {
@@ -139,10 +140,10 @@ func (r *Client) read(
 	return result[0]
 }
 
-// Close closes the owner.
+// Close closes the nearcache client that owns this client.
 func (r *Client) Close() { _ = r.config.Owner.Close(context.Background()) }
 
-// Flushed is called after L1 has been emptied.
+// Flushed tells OnInvalidations that L1 has been cleared.
 func (r *Client) Flushed(servers.FlushReason) { r.config.Invalidations.flushed() }
 
 // Invalidate evicts the replies about a key, and reports whether L1 held any.

@@ -66,7 +66,7 @@ func (d *dedicatedClient) SetPubSubHooks(hooks rueidis.PubSubHooks) <-chan error
 	return d.hooks.set(d.DedicatedClient, hooks)
 }
 
-// endHooks precedes the release of the connection. No hook runs afterwards.
+// endHooks stops the Pub/Sub hooks, and waits for a running one. Call it before the connection is released.
 func (d *dedicatedClient) endHooks() {
 	d.hooks.stop()
 	d.hooks.inbox.flush()

@@ -20,29 +20,30 @@ import (
 
 // A remoteRead is a DoCache that L1 did not answer.
 type remoteRead struct {
-	parts []string // the caller's, which nobody changes
-	at    int      // of the key
+	parts []string // the caller's command; read-only
+	at    int      // the index of the key in parts
 	ttl   time.Duration
-	index int // among the results
+	index int // the read's position in the call's results
 
 	miss       *dropin.Miss   // nil if L1 does not cache the command
-	flight     *replyFlight   // nil if nobody can join
-	elements   []*dropin.Miss // of MGET, instead of miss
-	checksRole bool           // the watermark is too old, so the server must confirm that it is a primary
+	flight     *replyFlight   // nil if other readers cannot share this read
+	elements   []*dropin.Miss // for MGET, one miss for each key, instead of miss
+	checksRole bool           // tracking is too far behind, so the server must confirm that it is a primary
 
 	result rueidis.RedisResult
-	shard  *localcache.Shard // of the server that replied: see servers.Server.ShardFor
+	shard  *localcache.Shard // L1's shard for the server that replied: see servers.Server.ShardFor
 }
 
 func (read *remoteRead) key() string { return read.parts[read.at] }
 
-// build makes the command of one attempt, because rueidis reuses the memory of an answered command. The caller's
-// command is never sent: it may be in use elsewhere, and ToStaticTTL crashes a connection that has no cache.
+// build creates a new command for each attempt, because rueidis recycles a command after its reply. The caller's own
+// command is never sent: other goroutines may be using it, and a command with ToStaticTTL crashes a connection that has
+// no cache.
 func (r *Client) build(parts []string, at int) rueidis.Completed {
 	return r.B().Arbitrary(parts[:at]...).Keys(parts[at]).Args(parts[at+1:]...).ReadOnly()
 }
 
-// appendQuestions appends the commands that precede misses. A miss may be nil.
+// appendQuestions appends PTTL and the Questions of each miss whose reply L1 will cache. A miss may be nil.
 func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*dropin.Miss) rueidis.Commands {
 	for _, m := range misses {
 		if m != nil && m.Fills {
@@ -55,7 +56,8 @@ func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*dropin.Mi
 	return commands
 }
 
-// takeAnswers gives misses the results of appendQuestions, and returns the remaining results.
+// takeAnswers passes the results of the commands from appendQuestions to their misses. It returns the remaining
+// results.
 func takeAnswers(results []rueidis.RedisResult, misses ...*dropin.Miss) []rueidis.RedisResult {
 	for _, m := range misses {
 		if m != nil && m.Fills {
@@ -73,8 +75,8 @@ func takeAnswers(results []rueidis.RedisResult, misses ...*dropin.Miss) []rueidi
 	return results
 }
 
-// send sends the reads with some indexes to s, and reports whether s has answered. After a redirection, the
-// redirector repeats the round trip.
+// send sends the reads all[i], for each i in some, to s. It reports whether s itself has answered. After a redirection
+// such as MOVED, the client for the whole deployment repeats the round trip.
 func (r *Client) send(ctx context.Context, s *servers.Server, all []remoteRead, some []int) (direct bool) {
 	results := r.roundTrip(ctx, s.Send.Redis, all, some)
 	redirected := func(result rueidis.RedisResult) bool { return s.Send.Redirects(result.Error()) }
@@ -85,7 +87,8 @@ func (r *Client) send(ctx context.Context, s *servers.Server, all []remoteRead, 
 	return false
 }
 
-// roundTrip sends reads with their questions, and sets their results. It returns the results of all commands.
+// roundTrip sends reads in one pipeline, each after its PTTL and Questions, and sets their results. It returns the
+// results of all commands in the pipeline.
 func (r *Client) roundTrip(
 	ctx context.Context, redis rueidis.Client, all []remoteRead, some []int,
 ) []rueidis.RedisResult {
@@ -107,7 +110,8 @@ func (r *Client) roundTrip(
 	return results
 }
 
-// askOwners sets the result of each read. It asks the owners of the keys in parallel.
+// askOwners sends each read to the server that owns its key, and sets the read's result. It asks the servers in
+// parallel.
 func (r *Client) askOwners(ctx context.Context, all []remoteRead) {
 	if slices.ContainsFunc(all, func(read remoteRead) bool { return read.checksRole }) {
 		ctx = conn.FromPrimary(ctx)
@@ -129,7 +133,7 @@ func (r *Client) askOwners(ctx context.Context, all []remoteRead) {
 	})
 }
 
-// fetch sends reads to Redis, sets their results and finishes them.
+// fetch sends reads to Redis, sets their results, passes the replies to L1, and ends their flights.
 func (r *Client) fetch(ctx context.Context, all []remoteRead) {
 	first, operation := &all[0], "PIPELINE"
 	if len(all) == 1 {
@@ -157,14 +161,14 @@ func (r *Client) fetch(ctx context.Context, all []remoteRead) {
 	span.End(failure)
 }
 
-// deliver passes the result of a miss to L1 and to the other readers of its flight.
+// deliver passes the result of a miss to L1, and to the readers that share its round trip.
 func (r *Client) deliver(ctx context.Context, read *remoteRead) {
 	shared := flightResult{err: read.result.NonRedisError(), answered: true}
 	switch message, err := read.result.ToMessage(); {
 	case shared.err != nil:
 		shared.answered = !send.Expired(ctx)
 	case reply.IsBusy(err) || reply.Is(err, reply.TryAgain, reply.ClusterDown, reply.MasterDown):
-		shared.message = message // not delivered, or admission would count each retry as a wasted fill
+		shared.message = message // not passed to L1, where each retry would count as a wasted fill
 	default:
 		held := r.deliverMessage(read.miss, &message, err, read.shard, r.replies.Stamp())
 		read.result, shared.message = rueidis.NewResult(message, nil), message
@@ -192,5 +196,6 @@ func (r *Client) deliverMessage(
 	return held
 }
 
-// describesKey reports whether a reply says something about its key. Other errors are about the command or the server.
+// describesKey reports whether a reply with this error, which may be nil, can be cached. A value, nil and WRONGTYPE
+// describe the key. Other errors describe the command or the server.
 func describesKey(err error) bool { return !reply.IsError(err) || reply.Is(err, reply.WrongType) }

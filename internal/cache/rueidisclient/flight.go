@@ -15,15 +15,17 @@ import (
 // A replyFlight is one DoCache on its way to Redis, shared by the readers that arrive meanwhile.
 type replyFlight = inflight.Flight[flightResult]
 
-// flightResult is written by the flight's leader. The others read miss at once, and the rest after the flight has ended.
+// flightResult is written by the flight's leader, the reader that sends the command. The other readers may read miss at
+// once, and the other fields after the flight has ended.
 type flightResult struct {
 	miss     *dropin.Miss
 	message  rueidis.RedisMessage
 	err      error
-	answered bool // the message or the error also holds for the other readers
+	answered bool // false if the leader gave up, so that the other readers must start over
 }
 
-// joinOrLead reports whether a cacheable read has joined a running flight. Otherwise the read gets its own miss.
+// joinOrLead lets a cacheable read share a running flight of the same command, and reports whether it does. Otherwise
+// the read starts its own miss.
 func (r *Client) joinOrLead(read *remoteRead, q *dropin.Query) (joined bool) {
 	key := read.key()
 	r.replies.CountMiss(read.parts)
@@ -47,7 +49,7 @@ func (r *Client) joinOrLead(read *remoteRead, q *dropin.Query) (joined bool) {
 	return false
 }
 
-// watermarkTooOld reports whether a server's watermark is older than a reader accepts.
+// watermarkTooOld reports whether the invalidations from s lag by more than the read's staleness bound.
 func watermarkTooOld(s *servers.Server, q *dropin.Query) bool { return s.Shard.AsOf() < q.NotBefore }
 
 // finish ends the flight and the miss of a read, unless they have ended. If the flight is not marked as answered, its
@@ -58,11 +60,11 @@ func (r *Client) finish(read *remoteRead) {
 		r.flights.Remove(read.flight)
 	}
 	if read.miss != nil {
-		r.replies.End(read.miss) // last, so that Overtaken is right for every reader who can join
+		r.replies.End(read.miss) // last, so that Overtaken stays correct for any reader that can still join
 	}
 }
 
-// follow waits for another read's flight.
+// follow waits for the flight that a read has joined, and returns the flight's result.
 func (r *Client) follow(ctx context.Context, read remoteRead, q *dropin.Query) rueidis.RedisResult {
 	f := read.flight
 	if done := r.flights.Done(f); done != nil {
@@ -73,5 +75,5 @@ func (r *Client) follow(ctx context.Context, read remoteRead, q *dropin.Query) r
 	if f.Data.answered {
 		return rueidis.NewResult(f.Data.message, f.Data.err)
 	}
-	return r.read(ctx, read.parts, read.at, read.ttl, q) // its leader has left
+	return r.read(ctx, read.parts, read.at, read.ttl, q) // the flight's leader gave up, so start over
 }

@@ -11,21 +11,22 @@ import (
 
 // An inbox holds the Pub/Sub messages that have arrived, while their handler runs on another goroutine.
 //
-// A message may announce a write, so it raises the barrier unless its channel is exempt. The messages that wait
-// together share one barrier. Otherwise a handler that reads would take a round trip for each, and never catch up.
+// A message may announce a write, so later reads must see all earlier writes, unless the channel is under
+// UnorderedPrefixes. drain therefore calls Synchronize, but only once for all messages that wait together. Otherwise a
+// handler that reads would take a round trip for each message, and never catch up.
 type inbox struct {
 	replies *dropin.Cache
 
 	mu       sync.Mutex
 	changed  sync.Cond
 	waiting  []rueidis.PubSubMessage
-	bytes    int    // of waiting
-	received uint64 // messages
+	bytes    int    // the total payload of waiting
+	received uint64 // the number of messages added so far
 	handled  uint64
 	closed   bool
 }
 
-// A full inbox stops the reading of its connection, as a slow handler does in rueidis.
+// The limits of an inbox. While it is full, its connection is not read, as with a slow handler in rueidis.
 const (
 	maxWaitingMessages = 1024
 	maxWaitingBytes    = 1 << 20
@@ -37,7 +38,7 @@ func newInbox(replies *dropin.Cache) *inbox {
 	return in
 }
 
-// put adds a message, and waits while the inbox is full. If it reports true, the caller must see to a call of drain.
+// put adds a message, and waits while the inbox is full. If put reports true, the caller must arrange a call of drain.
 func (in *inbox) put(message rueidis.PubSubMessage) (wasIdle bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -88,7 +89,7 @@ func (in *inbox) flush() {
 	}
 }
 
-// close makes put drop its messages, because nobody drains the inbox any longer.
+// close makes put drop all further messages. Call it when nobody will drain the inbox.
 func (in *inbox) close() {
 	in.mu.Lock()
 	defer in.mu.Unlock()

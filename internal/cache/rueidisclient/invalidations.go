@@ -35,7 +35,8 @@ type Invalidations struct {
 	closed     bool
 }
 
-// maxQueuedKeys limits the keys that wait for the callback. Beyond it, the callback gets nil, as after a flush.
+// maxQueuedKeys limits the keys that wait for the callback. Beyond the limit, the callback gets nil, which means that
+// any key may have changed.
 const maxQueuedKeys = 1 << 16
 
 // TakeInvalidations removes OnInvalidations from the option, because rueidis would call it only when a connection ends.
@@ -54,12 +55,12 @@ func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, evict 
 	if !i.ownTracking || i.optionErr != nil {
 		return i
 	}
-	option.DisableCache = false // rueidis tracks only with its cache
+	option.DisableCache = false // rueidis enables tracking only if its own cache is on
 	option.NewCacheStoreFn = func(rueidis.CacheStoreOption) rueidis.CacheStore { return noStore{} }
 	option.OnInvalidations = func(keys []rueidis.RedisMessage) {
 		for _, message := range keys {
 			if key, err := message.ToString(); err == nil {
-				evict(key) // the callback may read the key before the tracking connection has its push
+				evict(key) // the callback may read the key before the tracking connection invalidates it
 			}
 		}
 		i.enqueue(keys...)
@@ -67,7 +68,7 @@ func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, evict 
 	return i
 }
 
-// tracksReads reports whether rueidis tracks more than what DoCache reads.
+// tracksReads reports whether these CLIENT TRACKING options make Redis track more keys than those that DoCache reads.
 func tracksReads(options []string) bool {
 	return cmdinfo.HasOption(options, "OPTOUT") || cmdinfo.HasOption(options, "BCAST")
 }
@@ -100,7 +101,7 @@ func (i *Invalidations) check() error {
 func (i *Invalidations) keyChanged(key string) {
 	switch {
 	case i == nil || i.ownTracking:
-	case rueidismsg.Check() != nil: // no message can name the key
+	case rueidismsg.Check() != nil: // with an unknown rueidis, a message with the key cannot be built
 		i.flushed()
 	default:
 		i.enqueue(rueidismsg.String(key))
@@ -114,7 +115,7 @@ func (i *Invalidations) flushed() {
 	}
 }
 
-// close reports a last flush, which wakes the code that waits for an invalidation.
+// close calls the callback a last time, with nil, to wake any code that waits for an invalidation.
 func (i *Invalidations) close() {
 	if i == nil {
 		return
@@ -125,7 +126,7 @@ func (i *Invalidations) close() {
 	i.closed = true
 }
 
-// enqueue queues keys for the callback. No keys means a flush, as in rueidis.
+// enqueue queues keys for the callback. An empty list means that any key may have changed, as in rueidis.
 func (i *Invalidations) enqueue(keys ...rueidis.RedisMessage) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -139,7 +140,7 @@ func (i *Invalidations) enqueue(keys ...rueidis.RedisMessage) {
 	}
 }
 
-// dequeue returns the argument of the next call. If there is none, run must return.
+// dequeue returns the keys for the next call of the callback. If ok is false, the queue is empty and run must return.
 func (i *Invalidations) dequeue() (keys []rueidis.RedisMessage, ok bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -164,7 +165,7 @@ func (i *Invalidations) run() {
 	}
 }
 
-// noStore is a rueidis.CacheStore that keeps nothing.
+// noStore is a rueidis.CacheStore that caches nothing.
 type noStore struct{}
 
 func (noStore) Flight(string, string, time.Duration, time.Time) (rueidis.RedisMessage, rueidis.CacheEntry) {

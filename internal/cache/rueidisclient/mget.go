@@ -56,8 +56,8 @@ func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 
 func cachedElement(reply *dropin.CachedReply) rueidis.RedisMessage { return element(*reply.Message()) }
 
-// mget sends one command for all keys, because values from L1 or from another round trip would be from another moment.
-// It has one miss for each key, or none.
+// mget sends one MGET for all keys, even if L1 holds some. MGET is atomic, so its values must not mix with cached ones.
+// misses has one miss for each key, or is empty if the reply is not cacheable.
 func (r *Client) mget(
 	ctx context.Context, parts, keys []string, misses []*dropin.Miss, q *dropin.Query,
 ) rueidis.RedisResult {

@@ -12,12 +12,13 @@ import (
 
 // A batch collects the reads of one call that L1 did not answer.
 type batch struct {
-	toSend []remoteRead    // this call sends them
-	joined []remoteRead    // the flights of other calls answer them
-	keys   map[string]bool // of all those reads; a later hit on such a key could be older than their replies
+	toSend []remoteRead // the reads that this call sends
+	joined []remoteRead // the reads that share another call's round trip
+	// keys has the keys of those reads. A later read of the same key skips L1, whose reply could be older.
+	keys map[string]bool
 }
 
-// add adds a read. It returns an error instead if the context has ended.
+// add adds a read that L1 did not answer to the batch. It fails if ctx has ended.
 func (r *Client) add(ctx context.Context, b *batch, read remoteRead, q *dropin.Query) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -39,8 +40,8 @@ func (r *Client) add(ctx context.Context, b *batch, read remoteRead, q *dropin.Q
 	return nil
 }
 
-// flush answers the reads of a batch and empties it. The call's own flights end before it waits for others, so two
-// calls never wait for each other.
+// flush sends the reads of a batch, stores their results, and empties the batch. It ends the call's own flights before
+// it waits for the flights of other calls, so two calls cannot deadlock.
 func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results []rueidis.RedisResult) {
 	if len(b.toSend) > 0 {
 		r.fetch(ctx, b.toSend)
@@ -54,7 +55,7 @@ func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results [
 	*b = batch{}
 }
 
-// abandon finishes the reads of a batch after a panic.
+// abandon ends the flights of a batch that was not flushed because of a panic, so that their other readers do not hang.
 func (r *Client) abandon(b *batch) {
 	for i := range b.toSend {
 		r.finish(&b.toSend[i])

@@ -20,7 +20,7 @@ type passThrough struct {
 	root    *Client // the drop-in client that the program has opened
 }
 
-// passThroughTo wraps the client of all servers, or one of its Nodes.
+// passThroughTo wraps a rueidis client: that of the whole deployment, or one from its Nodes method.
 func (r *Client) passThroughTo(redis rueidis.Client) passThrough {
 	retries := retry.Policy{Pool: r.servers, Client: redis, Disabled: r.config.DisableRetry}
 	return passThrough{Client: redis, replies: r.replies, retries: retries, root: r}

@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
 )
 
-// record is the start of a recording for rueidis.
+// record registers the keys of commands as inputs of the derived value that is being computed.
 func (r *Client) record(q *dropin.Query, commands ...rueidis.CacheableTTL) *dropin.Recording {
 	recording := r.replies.Record(q)
 	for _, command := range commands {
@@ -17,7 +17,7 @@ func (r *Client) record(q *dropin.Query, commands ...rueidis.CacheableTTL) *drop
 	return recording
 }
 
-// endRecording is End for the results of rueidis.
+// endRecording ends a recording. If any result is a failure, the derived value is not cached.
 func endRecording(c *dropin.Recording, results ...rueidis.RedisResult) {
 	c.End(slices.ContainsFunc(results, func(result rueidis.RedisResult) bool {
 		return result.NonRedisError() != nil || !describesKey(result.Error())

@@ -13,17 +13,18 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// rueidis.MGet, JsonMGet, MDel and MUnlink send one command only through rueidis's own clients. For any other client
-// they assume a cluster, and split the command into a pipeline: a slot batch. Outside a cluster, this file makes a
-// slot batch atomic again. A program's own pipeline of that form gets the same replies as without the merge.
+// rueidis.MGet, JsonMGet, MDel and MUnlink send one atomic command only through rueidis's own client types. For any
+// other client they assume a cluster, and split the command by slot into a pipeline, here called a slot batch. Outside
+// a cluster, this file makes a slot batch atomic again. If the program's own pipeline looks like a slot batch, it is
+// merged too, and gets the same replies.
 
-// maxDeletions limits a slot batch of deletions. Redis serves nobody else during its transaction, and a longer pipeline
-// is more likely a clean-up job than a call of MDel.
+// maxDeletions is the longest pipeline of deletions that is turned into a transaction. Redis serves nobody else during
+// a transaction, and a longer pipeline is more likely a clean-up job than a call of MDel.
 const maxDeletions = 10_000
 
 // sendPipeline is one attempt of DoMulti.
 func (p *passThrough) sendPipeline(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
-	b := p.B() // before Mode: a client that has started without Redis can become a cluster client
+	b := p.B() // call before Mode, because a client that started without Redis can become a cluster client
 	if len(commands) < 2 || !isSlotBatch(commands) || p.root.Mode() == rueidis.ClientModeCluster {
 		return p.Client.DoMulti(ctx, commands...)
 	}
@@ -42,8 +43,8 @@ func (p *passThrough) sendPipeline(ctx context.Context, commands []rueidis.Compl
 	return slices.Repeat([]rueidis.RedisResult{failure}, len(commands))
 }
 
-// isSlotBatch reports whether a pipeline has one deletion for each key, or one read for each slot. That excludes a
-// pipeline that the program has cut into chunks so as not to block the server.
+// isSlotBatch reports whether a pipeline looks like the work of rueidis's multi-key helpers: one deletion for each key,
+// or one MGET for each slot. That excludes a pipeline that the program has cut into chunks to avoid blocking Redis.
 func isSlotBatch(commands []rueidis.Completed) bool {
 	first := commands[0].Commands()
 	var slots [tracking.Slots / 64]uint64 // a bit for each slot that is read
@@ -74,7 +75,8 @@ func isSlotBatch(commands []rueidis.Completed) bool {
 
 var errReplyCount = fmt.Errorf("%.0wnearcache: Redis returned a wrong number of replies", retry.ErrFinal)
 
-// elementsOf returns the elements of a reply that must be an array of some length, or else nil and the failure.
+// elementsOf returns the elements of an array reply of the given length. For any other reply, it returns nil and a
+// failed result.
 func elementsOf(result rueidis.RedisResult, length int) (elements []rueidis.RedisMessage, failure rueidis.RedisResult) {
 	if reply.FirstError(result.Error()) != nil {
 		return nil, result
@@ -107,8 +109,8 @@ func sendAsOneMGet(
 	return results, failure
 }
 
-// sendAsTransaction is sendAsOneMGet for any commands. One DEL would not tell which of the keys have existed.
-// It sends copies, so the caller can still send the commands after a failure.
+// sendAsTransaction is like sendAsOneMGet, but wraps the commands in MULTI and EXEC. A single DEL would not tell which
+// of the keys existed. It sends copies, so the caller can still send the commands after a failure.
 func sendAsTransaction(
 	ctx context.Context, redis rueidis.Client, b rueidis.Builder, commands []rueidis.Completed,
 ) (results []rueidis.RedisResult, failure rueidis.RedisResult) {
@@ -120,12 +122,12 @@ func sendAsTransaction(
 	transaction = append(transaction, b.Exec().Build())
 	replies := redis.DoMulti(ctx, transaction...)
 	multi, queued, exec := replies[0], replies[1:len(replies)-1], replies[len(replies)-1]
-	if reply.IsError(multi.Error()) { // the commands have run one by one
+	if reply.IsError(multi.Error()) { // Redis refused MULTI, so the commands have run one by one
 		return queued, failure
 	}
 	if reply.Is(exec.Error(), reply.ExecAbort) {
 		for _, result := range queued {
-			if result.Error() != nil { // the cause
+			if result.Error() != nil { // the command that has aborted the transaction
 				return nil, result
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Stores are the stores of all connections, in one L1.
+// Stores creates a rueidis.CacheStore for each connection of a rueidis client. All those stores share one L1.
 type Stores struct {
 	Local  *localcache.Cache
 	table  *dropin.Table
@@ -46,22 +46,23 @@ func (s *Stores) New() rueidis.CacheStore {
 	return store
 }
 
-// cacheStore is the store of one connection. rueidis calls Update and Delete on the goroutine that reads the
-// connection, in the order in which the server wrote. So a reply that comes after a push was read after the write.
+// cacheStore is the store of one connection. rueidis calls Update and Delete on the connection's reader goroutine, in
+// the order in which Redis sent replies and invalidations. So a reply that follows an invalidation already shows that
+// write.
 type cacheStore struct {
 	table *dropin.Table
 	id    uint64 // separates its keys from those of other connections
 	shard *localcache.Shard
 
 	mu      sync.Mutex
-	flights map[storeName]*storeFlight // nil: closed
+	flights map[storeName]*storeFlight // nil after Close
 }
 
-// storeName identifies a flight.
+// storeName identifies a reply: the Redis key, and the command that reads it.
 type storeName struct{ key, command string }
 
 type storeFlight struct {
-	latestExpiry int64         // Unix milliseconds: from the TTL of its first caller
+	latestExpiry int64         // in Unix milliseconds, from the TTL that the first caller gave
 	done         chan struct{} // closed when message and err are set
 	message      rueidis.RedisMessage
 	err          error
@@ -102,7 +103,7 @@ func (s *cacheStore) Flight(
 	if f := s.flights[name]; f != nil {
 		return none, f
 	}
-	if message, ok := s.held(name, now); ok { // the reply has come since the first look
+	if message, ok := s.held(name, now); ok { // the reply may have arrived before the lock was taken
 		return message, nil
 	}
 	s.flights[name] = &storeFlight{latestExpiry: now.Add(ttl).UnixMilli(), done: make(chan struct{})}
@@ -156,7 +157,7 @@ func (s *cacheStore) Delete(keys []rueidis.RedisMessage) {
 }
 
 func (s *cacheStore) Close(err error) {
-	s.shard.Close() // before anything else: nothing is served from here on
+	s.shard.Close() // first, so that L1 stops serving this connection's replies at once
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name := range s.flights {

@@ -52,13 +52,15 @@ func (p *passThrough) receive(
 	return err
 }
 
-// A flushingContext holds back the hook of rueidis.WithOnReceiveReturnHook until the handler has finished.
+// A flushingContext delays the hook of rueidis.WithOnReceiveReturnHook until the handler has processed all received
+// messages.
 type flushingContext struct {
 	context.Context
 	inbox *inbox
 }
 
-// Value recognizes the hook by its type, because rueidis does not export its key.
+// Value wraps the hook when rueidis asks for it. It recognizes the hook by its type, because rueidis does not export
+// the context key.
 func (c flushingContext) Value(key any) any {
 	value := c.Context.Value(key)
 	hook, isHook := value.(func(error, rueidis.CommandClient) error)

@@ -1,6 +1,6 @@
-// Package retry applies the retry rules of rueidis to the calls of the rueidis drop-in client, and gives their errors
-// the types of rueidis. rueidis cannot retry them itself: typed caches share its connections, and have the rules of
-// package send.
+// Package retry applies rueidis's retry rules to the calls of the rueidis drop-in client, and converts their errors to
+// rueidis's types. rueidis's own retries are off, because typed caches share the connections and follow the retry rules
+// of package send.
 package retry
 
 import (
@@ -22,7 +22,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// ErrFinal marks an error of the drop-in client that another attempt would repeat.
+// ErrFinal marks an error of the drop-in client that must not be retried, because another attempt would fail in the
+// same way.
 var ErrFinal = errors.New("the error is not retried")
 
 // A Policy retries the calls on one client.
@@ -105,8 +106,8 @@ func (p Policy) retryOne(
 	return p.retry(ctx, []savedCommand{command}, []rueidis.RedisResult{first}, again)[0]
 }
 
-// retry continues a call whose first attempt has returned results. attempt sends the commands with some indexes.
-// Without commands, nothing is retried.
+// retry retries the failed commands of a call, whose first attempt has returned results. attempt sends the commands at
+// the given indexes again. If commands is empty, nothing is retried.
 func (p Policy) retry(
 	ctx context.Context, commands []savedCommand, results []rueidis.RedisResult, attempt sendSome,
 ) []rueidis.RedisResult {
@@ -170,8 +171,8 @@ func (p Policy) routesBySlot() bool { return p.inCluster() && !p.Dedicated }
 
 func (p Policy) inCluster() bool { return p.Client.Mode() == rueidis.ClientModeCluster }
 
-// chooseInGroup returns from which command on a group is retried, and after what delay. The delay is negative if it is
-// not retried.
+// chooseInGroup returns the index from which a group of commands is sent again, and the delay before that. A negative
+// delay means no retry.
 func (p Policy) chooseInGroup(
 	attempts int, commands []savedCommand, results []rueidis.RedisResult,
 ) (first int, delay time.Duration) {
@@ -191,7 +192,7 @@ func (p Policy) chooseInGroup(
 			continue
 		}
 		followsWrite := slices.ContainsFunc(commands[:i], func(c savedCommand) bool { return c.IsWrite() })
-		if followsWrite { // such as MULTI, on which the later commands depend
+		if followsWrite { // resend the whole group: the command may depend on an earlier one, such as MULTI
 			return 0, delay
 		}
 		return i, delay
@@ -199,8 +200,8 @@ func (p Policy) chooseInGroup(
 	return 0, noRetry
 }
 
-// repeatable reports whether all commands may be sent again. A subscription has no copy, so rueidis must not have
-// recycled it.
+// repeatable reports whether all commands may be sent again. A subscription cannot be copied, so it is repeatable only
+// after a network error, when rueidis has not recycled it.
 func repeatable(commands []savedCommand, results []rueidis.RedisResult) bool {
 	for i := range commands {
 		if !commands[i].IsRetryable() || commands[i].NoReply() && results[i].NonRedisError() == nil {
@@ -226,11 +227,11 @@ func (p Policy) transient(err error, subscription bool) bool {
 		return true
 	case reply.TryAgain, reply.ClusterDown:
 		return cluster
-	case reply.Moved, reply.Ask: // rueidis follows them for every other command
+	case reply.Moved, reply.Ask: // rueidis itself follows redirections, except for subscriptions
 		return cluster && subscription && !p.Dedicated
-	case reply.None, reply.MaxClients: // rueidis sees a full server as a broken connection
+	case reply.None, reply.MaxClients: // a network error; rueidis treats "max clients" as one too
 		return !p.Dedicated
-	case reply.ReadOnly, reply.MasterDown: // the node replaces its connections to a replica
+	case reply.ReadOnly, reply.MasterDown: // a retry helps, because nearcache reconnects to the new primary
 		return !p.Dedicated && !cluster
 	}
 	return false

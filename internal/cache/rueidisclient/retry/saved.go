@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// A savedCommand can be sent again. rueidis recycles the arguments of a command after any reply, also after an error reply.
-// Pinning would prevent that, but would write to a command that other goroutines may be sending.
+// A savedCommand is a copy of a command's arguments, for retries. rueidis recycles the arguments after any reply, even
+// an error reply. Pin would prevent that, but writes to a command that other goroutines may be sending.
 type savedCommand struct {
 	rueidis.Completed // for its flags and its slot
 	parts             []string
@@ -36,12 +36,12 @@ func saveAll(commands []rueidis.Completed) []savedCommand {
 	return saved
 }
 
-// saveRead is save for a cached read. Its command is never sent, so the arguments stay.
+// saveRead is save for the command of DoCache. That command is never sent, so its arguments need no copy.
 func saveRead(command rueidis.Cacheable) savedCommand {
 	return savedCommand{rueidis.Completed(command).ToRetryable(), command.Commands()}
 }
 
-// Copy returns a command to send in place of a cached read.
+// Copy returns a copy of a DoCache command that can be sent with Do.
 func Copy(b rueidis.Builder, command rueidis.Cacheable) rueidis.Completed {
 	return saveRead(command).build(b)
 }
@@ -50,8 +50,8 @@ func (s savedCommand) is(name string) bool {
 	return len(s.parts) == 1 && strings.EqualFold(s.parts[0], name)
 }
 
-// build returns a copy with the same flags and slot.
-// For a subscription it returns the original, because rueidis builds none from arguments.
+// build returns a new command with the same arguments, flags and slot. For a subscription it returns the original,
+// because rueidis cannot build a subscription from arguments.
 func (s savedCommand) build(b rueidis.Builder) rueidis.Completed {
 	if s.NoReply() {
 		return s.Completed
