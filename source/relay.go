@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	// batchSize is how many announcements are taken at once.
+	// batchSize is how many changes a relay takes from the outbox at once.
 	batchSize = 1000
 
-	// longestPause is the pause after a failure.
+	// longestPause limits the pause after a failure.
 	longestPause = time.Second
 )
 
 // Options configure a [Relay]. The zero value of each field means its default.
 type Options struct {
-	// Poll is how often the relay looks at the outbox if Outbox.Wait does not wake it. After a failure it looks again a second later at the latest.
-	// Default 1 s; from 10 ms to 1 hour.
+	// Poll is how often the relay checks the outbox if Outbox.Wait does not wake it. After a failure, the relay retries
+	// within a second. Default 1 s; from 10 ms to 1 hour.
 	Poll time.Duration
 
-	// DeliveryTimeout bounds the delivery of up to 1,000 announcements, during which a transaction of the database stays open. A prefix is
-	// deleted in steps of this length, outside any transaction. Default 5 s; from 10 ms to 1 minute.
+	// DeliveryTimeout limits the delivery of a batch of up to 1,000 changes, during which a database transaction stays
+	// open. A prefix is deleted in steps of this length, outside any transaction. Default 5 s; from 10 ms to 1 minute.
 	DeliveryTimeout time.Duration
 
 	// Logger gets a line when deliveries begin to fail, and one when they succeed again. Default slog.Default().
@@ -53,28 +53,29 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// A Relay delivers what an outbox holds. Run one on every node: they share the work.
+// A Relay takes changes from an outbox and invalidates them. Run a Relay on every node: the relays share the work.
 type Relay struct {
 	outbox  Outbox
 	target  Target
 	options Options
-	member  *relay.Member // the relay's place in the client's Health
-	router  *router       // nil unless the outbox and the target support claims
+	member  *relay.Member // reports the relay's state to the client's Health and Stats
+	router  *router       // nil unless the target is a client and the outbox supports relay.Claim
 	cancel  context.CancelFunc
 	ended   chan struct{}
 
 	mu      sync.Mutex
 	stats   Stats
 	failing [activities]error
-	failed  [activities]time.Time // when each of failing occurred
+	failed  [activities]time.Time // when each error in failing occurred
 }
 
-// A targetError is a failure of the target. An attempt that finds no change does not end it, because another relay may hold the changes.
+// A targetError is a failure to invalidate, as opposed to a failure of the database. Finding the outbox empty does not
+// clear it, because another relay may have locked the failing changes.
 type targetError struct{ error }
 
 func (e targetError) Unwrap() error { return e.error }
 
-// ofTarget marks an error as the target's, unless it is nil.
+// ofTarget wraps an error in a targetError. It returns nil for nil.
 func ofTarget(err error) error {
 	if err == nil {
 		return nil
@@ -98,15 +99,15 @@ const (
 	activities
 )
 
-// Stats say how a relay fares. The Health and Stats of its client say more.
+// Stats are the counters and the state of one relay. The Health and Stats of its client have more details.
 type Stats struct {
-	Delivered uint64    // announcements that were invalidated
+	Delivered uint64    // changes that were invalidated
 	Failures  uint64    // rounds that failed, in whole or in part
 	LastError error     // why the relay is failing; nil if it is not
-	LastRound time.Time // when the outbox was last looked at without an error
+	LastRound time.Time // when the outbox was last read without an error
 }
 
-// Start begins to deliver. End it with [Relay.Close], before the target is closed.
+// Start starts a relay that delivers the outbox's changes to target. Call [Relay.Close] before closing the target.
 //
 // If the target is or embeds a *nearcache.Client, the relay appears in that client's Health, Stats and metrics.
 func Start(outbox Outbox, target Target, options Options) (*Relay, error) {
@@ -137,8 +138,8 @@ func Start(outbox Outbox, target Target, options Options) (*Relay, error) {
 	return r, nil
 }
 
-// Close ends the relay. Another relay may deliver again what this one was delivering. If the relay has not ended when ctx does, the error
-// is that of ctx.
+// Close stops the relay, and waits for it until ctx ends. It then returns the error of ctx. Another relay may repeat a
+// delivery that Close has interrupted.
 func (r *Relay) Close(ctx context.Context) error {
 	r.cancel()
 	select {
@@ -149,14 +150,15 @@ func (r *Relay) Close(ctx context.Context) error {
 	}
 }
 
-// Stats returns the figures of this relay.
+// Stats returns the relay's current Stats.
 func (r *Relay) Stats() Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.stats
 }
 
-// round takes one batch. If that was the last one it waits for more, and if nothing could be delivered it pauses.
+// round delivers one batch. It then waits for new changes if the outbox is empty, or pauses if the batch has failed
+// completely.
 func (r *Relay) round(ctx context.Context) {
 	batch, err := r.take(ctx)
 	if ctx.Err() != nil {
@@ -178,7 +180,8 @@ func (r *Relay) round(ctx context.Context) {
 
 func (r *Relay) retryPause() time.Duration { return min(r.options.Poll, longestPause) }
 
-// wait returns when there may be changes, when the client has a new cache to claim, or after the timeout.
+// wait returns when the outbox may have changes, when the client has opened a cache whose prefix must be registered, or
+// after the timeout.
 func (r *Relay) wait(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var watching sync.WaitGroup
@@ -196,7 +199,8 @@ func (r *Relay) wait(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// take delivers one batch, by claims if possible.
+// take delivers one batch. It uses the router, which deletes only keys under registered prefixes, if the outbox and its
+// schema support that.
 func (r *Relay) take(ctx context.Context) (batch relay.Batch, err error) {
 	if r.router != nil {
 		if batch, err = r.router.take(ctx); !errors.Is(err, relay.ErrOldSchema) {
@@ -213,7 +217,9 @@ func (r *Relay) take(ctx context.Context) (batch relay.Batch, err error) {
 		undelivered, some, failure = r.deliver(ctx, changes)
 		return undelivered
 	})
-	if err == nil && taken == 0 { // this outbox does not tell whether changes wait, but no other relay's lock lasts longer
+	// The outbox looks empty, but another relay may have locked changes. No lock lasts longer than 2 × DeliveryTimeout,
+	// so the changes before that have been delivered.
+	if err == nil && taken == 0 {
 		r.noteDeliveredUntil(time.Now().Add(-2*r.options.DeliveryTimeout - r.retryPause()))
 	}
 	return relay.Batch{Delivered: delivered, Progress: taken > 0 && some, More: taken >= batchSize}, cmp.Or(err, ofTarget(failure))
@@ -226,7 +232,7 @@ type attempt struct {
 	err           error
 }
 
-// note records an attempt.
+// note updates the relay's counters and error state after an attempt.
 func (r *Relay) note(what activity, a attempt) {
 	r.update(func() {
 		r.stats.Delivered += uint64(a.delivered)
@@ -241,7 +247,8 @@ func (r *Relay) note(what activity, a attempt) {
 	})
 }
 
-// noteDeliveredUntil ends the target's failures before a time, because some relay has delivered the changes until then.
+// noteDeliveredUntil clears the target's errors from before until. The caller knows that some relay has delivered all
+// changes up to that time.
 func (r *Relay) noteDeliveredUntil(until time.Time) {
 	r.update(func() {
 		for what, err := range r.failing {
@@ -260,7 +267,7 @@ func (r *Relay) update(change func()) {
 	now := cmp.Or(r.failing[:]...)
 	r.stats.LastError = now
 	if first, ok := errors.AsType[*nearcache.KeyError](now); ok {
-		now = first.Err // Health and the log get the cause once, and no keys
+		now = first.Err // Health and the log get only the first cause, without the keys
 	}
 	r.member.SetError(now, r.stats.Failures-failures)
 	r.mu.Unlock()
@@ -272,7 +279,8 @@ func (r *Relay) update(change func()) {
 	}
 }
 
-// deliver invalidates changes, each key once, and returns those for which that failed. some says that others succeeded.
+// deliver invalidates changes, each key once, and returns the changes that have failed. some reports whether any have
+// succeeded.
 func (r *Relay) deliver(ctx context.Context, changes []Change) (undelivered []Change, some bool, err error) {
 	seen := make(map[Change]bool, len(changes))
 	var keys []string
@@ -283,7 +291,7 @@ func (r *Relay) deliver(ctx context.Context, changes []Change) (undelivered []Ch
 		case change.Prefix:
 			err := r.target.InvalidatePrefix(ctx, change.Key)
 			failures = append(failures, err)
-			if err != nil && !errors.Is(err, nearcache.ErrInvalidKey) { // else it is never delivered, however often it is tried
+			if err != nil && !errors.Is(err, nearcache.ErrInvalidKey) { // retrying an invalid prefix is useless
 				undelivered = append(undelivered, change)
 			}
 		default:
@@ -298,7 +306,7 @@ func (r *Relay) deliver(ctx context.Context, changes []Change) (undelivered []Ch
 	return undelivered, len(undelivered) < len(seen), errors.Join(append(failures, err)...)
 }
 
-// invalidate deletes keys, and returns those to try again. An invalid key is not among them, because no cache holds it.
+// invalidate deletes keys, and returns the keys to retry. An invalid key is not retried, because no cache can hold it.
 func (r *Relay) invalidate(ctx context.Context, keys []string) (failed []string, err error) {
 	if len(keys) == 0 {
 		return nil, nil

@@ -16,25 +16,27 @@ import (
 )
 
 const (
-	// queryTimeout bounds the calls to the database that deliver nothing.
+	// queryTimeout limits the database calls other than deliveries.
 	queryTimeout = 10 * time.Second
 
-	// saveTimeout bounds saving a sweep's cursor, which also happens while the relay closes.
+	// saveTimeout limits saving the progress of a prefix deletion, which also happens while the relay closes.
 	saveTimeout = 2 * time.Second
 
-	// The state of the database is read at twice the Poll interval, within these bounds.
+	// The outbox's status, for Health, is read every 2 × Options.Poll, within these limits.
 	shortestStatusPause = 100 * time.Millisecond
 	longestStatusPause  = 5 * time.Second
 
-	// A slow read, such as with thousands of partitions, lengthens the pause to this many times its duration.
+	// A slow status query, as with thousands of partitions, lengthens the pause to this many times the query's
+	// duration.
 	statusIdleFactor = 20
 
-	// Housekeeping pauses after each step for as long as that took, and at least this long.
+	// Housekeeping pauses after each step for as long as the step took, and at least this long.
 	shortestHousekeepingPause = 5 * time.Millisecond
 )
 
-// A router is the part of a relay that delivers by claims. Prefix deletions, the status and housekeeping have a goroutine each,
-// so that none of them holds up single keys.
+// A router is the part of a relay that uses claims: the prefixes that clients have registered in the database. Only
+// keys under a claim are deleted. Prefix deletions, status queries and housekeeping each have a goroutine, so that they
+// never delay single keys.
 type router struct {
 	*Relay
 	store  relay.Store
@@ -43,7 +45,7 @@ type router struct {
 	claims     atomic.Pointer[[]relay.Claim] // as last registered
 	registered time.Time                     // zero before the first registration
 	sweepsDue  background.Signal
-	claimed    background.Signal // new claims may have unclaimed changes
+	claimed    background.Signal // wakes housekeeping, because a new claim may cover changes that were set aside
 	running    sync.WaitGroup
 }
 
@@ -56,7 +58,8 @@ func newRouter(r *Relay, client relay.Client) *router {
 	return &router{Relay: r, store: outbox.Routing(), client: client, sweepsDue: background.NewSignal(), claimed: background.NewSignal()}
 }
 
-// register renews the claims when they change or are due. The first success starts the goroutines, which run until ctx ends.
+// register writes the client's claims to the database, if they have changed or are due for renewal. The first success
+// starts the router's goroutines, which run until ctx ends.
 func (r *router) register(ctx context.Context) error {
 	claims := r.client.Claims()
 	if time.Since(r.registered) < relay.Renewal && slices.Equal(claims, *r.claims.Load()) {
@@ -83,8 +86,9 @@ func (r *router) register(ctx context.Context) error {
 	return nil
 }
 
-// lostPrefixes returns the prefixes of the claims whose cache the client has closed, even if it has reopened it. What the relay has
-// just delivered under them may have missed that cache on the other nodes. It must be delivered again, after the next registration.
+// lostPrefixes returns the prefixes of the claims whose cache the client has closed, even if it has reopened the cache.
+// A delivery under such a prefix may have missed that cache on the other nodes. It must be repeated after the next
+// registration.
 func (r *router) lostPrefixes(claims []relay.Claim) (lost []string) {
 	current := map[relay.Claim]bool{}
 	for _, claim := range r.client.Claims() {
@@ -104,14 +108,15 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 		return relay.Batch{}, err
 	}
 	var failure error
-	var deadline time.Time // of all stages of the batch
+	var deadline time.Time // shared by all calls of the callback for this batch
 	ctx, cancel := context.WithTimeout(ctx, 2*r.options.DeliveryTimeout)
 	defer cancel()
 	batch, err := r.store.Take(ctx, batchSize, func(ctx context.Context, own, foreign []string) (failed []string) {
 		deadline = cmp.Or(deadline, time.Now().Add(r.options.DeliveryTimeout))
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
-		for _, keys := range [][]string{own, foreign} { // an ACL that forbids one foreign key fails its whole command
+		// Other services' keys go in a separate call, because an ACL that denies one key fails the whole command.
+		for _, keys := range [][]string{own, foreign} {
 			again, err := r.invalidate(ctx, keys)
 			failed, failure = append(failed, again...), errors.Join(failure, err)
 		}
@@ -129,7 +134,7 @@ func (r *router) take(ctx context.Context) (relay.Batch, error) {
 	return batch, cmp.Or(err, ofTarget(failure))
 }
 
-// sweep deletes prefixes until ctx ends.
+// sweep works on the pending prefix deletions until ctx ends.
 func (r *router) sweep(ctx context.Context) {
 	for {
 		sweep, err := r.step(ctx)
@@ -149,7 +154,8 @@ func (r *router) sweep(ctx context.Context) {
 	}
 }
 
-// step advances the next sweep for DeliveryTimeout, and saves its cursor. It returns nil if there is no sweep for this relay.
+// step scans and deletes keys of the next pending prefix for up to DeliveryTimeout, and saves the scan's cursor. It
+// returns nil if no prefix waits for this relay.
 func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	lease := 2*r.options.DeliveryTimeout + saveTimeout
 	query, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -177,7 +183,7 @@ func (r *router) statusPause() time.Duration {
 	return min(max(2*r.options.Poll, shortestStatusPause), longestStatusPause)
 }
 
-// housekeep makes steps of housekeeping until ctx ends.
+// housekeep calls store.Housekeep, with pauses, until ctx ends.
 func (r *router) housekeep(ctx context.Context, store relay.Housekeeper) {
 	for {
 		began := time.Now()
@@ -198,7 +204,7 @@ func (r *router) housekeep(ctx context.Context, store relay.Housekeeper) {
 	}
 }
 
-// monitor reads the state of the database until ctx ends.
+// monitor reads the outbox's status for Health, with pauses, until ctx ends.
 func (r *router) monitor(ctx context.Context) {
 	for {
 		began := time.Now()
@@ -211,7 +217,8 @@ func (r *router) monitor(ctx context.Context) {
 		pause := r.statusPause()
 		if err == nil {
 			r.member.SetStatus(status)
-			r.noteDeliveredUntil(cmp.Or(status.Oldest, began).Add(-time.Since(began))) // Oldest may be late by the duration of the read
+			// status.Oldest may be too late by the duration of the query.
+			r.noteDeliveredUntil(cmp.Or(status.Oldest, began).Add(-time.Since(began)))
 			pause = max(pause, min(statusIdleFactor*time.Since(began), queryTimeout))
 		}
 		r.note(monitoring, attempt{err: err})

@@ -7,17 +7,20 @@ import (
 )
 
 const (
-	// recentIDs is how many of a queue's newest IDs every poll reads. Most commits that are out of order fall among them.
+	// recentIDs is how many of a queue's newest row IDs every poll reads again. Most transactions that commit out of ID
+	// order fall within that range.
 	recentIDs = 256
 
-	// checkPause is how long a cursor waits before it looks again for open writers and locked rows. Reading pg_locks is not free.
+	// checkPause is how long a cursor waits before it checks again for open transactions and locked rows. Reading
+	// pg_locks is not free.
 	checkPause = 100 * time.Millisecond
 
-	// auditPause is how often the poller reads all IDs again. That finds rows whose IDs the sequence did not hand out in order.
+	// auditPause is how often the polling relay rereads the whole queue. That finds rows whose IDs the sequence did not
+	// hand out in order.
 	auditPause = 5 * time.Minute
 )
 
-// A span is the IDs above after, up to and including last.
+// A span is a range of row IDs: those above after, up to and including last.
 type span struct{ after, last int64 }
 
 func (s span) isEmpty() bool { return s.after >= s.last }
@@ -47,24 +50,27 @@ type writer struct {
 	Prepared bool
 }
 
-// A cursor knows which IDs of a queue may still have a row, so that a relay does not read the delivered rows again.
+// A cursor tracks which IDs of a queue may still have a row, so that a relay does not scan the IDs of delivered rows
+// again.
 //
-// A transaction draws its IDs before it commits, so a row can appear below IDs that were already read. Hence this invariant:
-// a present or future row has an ID above checked, or in due, locked, postponed or failed, or it belongs to one of the writers.
+// A transaction gets its IDs before it commits, so a row can appear below IDs that were already read. The cursor
+// therefore keeps this invariant for every present or future row. The row's ID is above checked, or in due, locked,
+// postponed or failed, or the row belongs to one of the writers.
 type cursor struct {
-	incarnation int64            // of the server; see the table incarnations
-	checked     int64            // the last ID at the last check; polls read the IDs above it as recent ones
-	writers     map[string]int64 // those that were open at the last check, each with an ID below all of its own
-	due         spans            // to be read
-	locked      []span           // had rows that another transaction held; due again at the next check
-	postponed   span             // has blocked or early rows; due again at a check without lower due IDs
+	incarnation int64            // changes after a crash, promotion or restore: see the table incarnations
+	checked     int64            // the queue's last ID at the last check; every poll reads the IDs above it
+	writers     map[string]int64 // transactions open at the last check, each with an ID below all its rows
+	due         spans            // IDs that the relay has yet to read
+	locked      []span           // rows that another transaction had locked; due again at the next check
+	postponed   span             // rows behind earlier rows (see order.go); due again once no lower ID is due
 	failed      failures
-	hidden      map[int64]bool // the recent rows that have failed or were early; polls ignore them
+	hidden      map[int64]bool // recent rows that polls skip, because they have failed or are postponed
 
 	checkedAt, auditedAt time.Time
 }
 
-// needsCheck takes the state of the queue, and reports whether check must follow.
+// needsCheck reports whether the caller must list the open transactions and call check. last is the queue's last ID.
+// needsCheck resets the cursor if the IDs may have gone back, as after a restore.
 func (c *cursor) needsCheck(incarnation, last int64) bool {
 	if incarnation != c.incarnation || last < c.checked {
 		*c = cursor{incarnation: incarnation, auditedAt: time.Now()}
@@ -73,7 +79,8 @@ func (c *cursor) needsCheck(incarnation, last int64) bool {
 	return last-c.checked > recentIDs || waits && time.Since(c.checkedAt) >= checkPause
 }
 
-// check makes the new IDs due, and those of the writers that have ended. The caller must have read last before open.
+// check marks as due the IDs since the last check, and the IDs of the transactions that have ended. The caller must
+// read last before open, or it could miss a transaction that starts in between.
 func (c *cursor) check(last int64, open []writer) {
 	if len(c.due.list) == 0 || c.due.list[0].after >= c.postponed.after {
 		c.due.add(c.postponed)
@@ -88,7 +95,7 @@ func (c *cursor) check(last int64, open []writer) {
 		switch after, known := c.writers[w.Name]; {
 		case known:
 			writers[w.Name] = after
-		case w.Prepared: // any earlier writer under a new name
+		case w.Prepared: // PREPARE TRANSACTION renames a transaction, so it may be any earlier writer
 			writers[w.Name] = lowest
 		default:
 			writers[w.Name] = c.checked
@@ -106,7 +113,8 @@ func (c *cursor) check(last int64, open []writer) {
 	c.checked, c.writers, c.locked, c.checkedAt = last, writers, nil, time.Now()
 }
 
-// postpone sets IDs aside until the lower ones are read. early are those whose rows were delivered.
+// postpone sets IDs aside until the lower IDs have been read. early lists rows that were delivered out of order, and
+// must be delivered again.
 func (c *cursor) postpone(s span, early []int64) {
 	c.postponed = c.postponed.with(s).with(spanOf(early))
 	for _, id := range early {
@@ -114,7 +122,7 @@ func (c *cursor) postpone(s span, early []int64) {
 	}
 }
 
-// fail leaves a row to the retries.
+// fail marks a row for a later retry, and hides it from polls.
 func (c *cursor) fail(id int64) {
 	c.failed.add(id)
 	c.hidden[id] = true
@@ -132,8 +140,8 @@ func (c *cursor) hide(recent []int64) []int64 {
 	})
 }
 
-// backlog returns the IDs up to last that may have a committed row, apart from failed ones. waiting stands in for due.
-// open are writers that have not committed.
+// backlog returns the IDs up to last that may have a committed row, apart from failed rows. waiting replaces c.due,
+// which the current transaction has advanced. open lists the writers that have not committed.
 func (c *cursor) backlog(last int64, waiting []span, open []writer) (backlog spans) {
 	unchecked := span{c.checked, last}
 	for name, after := range c.writers {
@@ -147,7 +155,7 @@ func (c *cursor) backlog(last int64, waiting []span, open []writer) (backlog spa
 	return backlog
 }
 
-// audit makes all IDs due once per auditPause.
+// audit marks all IDs as due once per auditPause, so that a row that the cursor has missed is still delivered.
 func (c *cursor) audit() {
 	if time.Since(c.auditedAt) >= auditPause {
 		c.due.add(span{0, c.checked})
@@ -155,13 +163,16 @@ func (c *cursor) audit() {
 	}
 }
 
-// spans is a set of IDs that a relay reads in steps. The spans take turns, so that a long one holds up no other.
+// spans is a set of row IDs that a relay reads in steps. Its ranges take turns, so that a long range delays no other.
 type spans struct {
 	list []span // sorted and disjoint
-	turn int64  // the next step reads the last span that begins below this ID; new spans at the end thus starve none
+	// The next step reads the last span that begins below turn. Turns go downward, so new spans at the end cannot
+	// starve old ones.
+	turn int64
 }
 
-// add includes the IDs of s. A span then begins where s does, and those that began within s keep their progress.
+// add adds the IDs of s to the set. It merges no spans: a span begins where s does, and spans that began within s keep
+// their start, so each still gets its turn.
 func (d *spans) add(s span) {
 	if s.isEmpty() {
 		return

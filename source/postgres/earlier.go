@@ -11,9 +11,11 @@ import (
 	"github.com/go-nearcache/nearcache/source"
 )
 
-// This file serves schemas of earlier formats, because a program may be deployed before its migrations run.
+// This file supports schemas that earlier releases have installed, because a program may be deployed before its
+// migrations run.
 
-// rescanPause is how long a relay with a backlog reads forward. A transaction that commits late has lower IDs, and waits this long.
+// rescanPause is how long a relay with a backlog reads forward before it starts again at the lowest ID. A transaction
+// that commits late has lower IDs, and waits up to this long.
 const rescanPause = time.Second
 
 // A position is how far a relay has read an outbox of format 2.
@@ -22,7 +24,7 @@ type position struct {
 	scanned time.Time // when a batch last began at the start of the outbox
 }
 
-// removeFromEarlier takes announcements out of the tables, for a relay without claims.
+// removeFromEarlier deletes and returns up to limit changes from a schema of format 1 or 2, for Outbox.Take.
 func (o *Outbox) removeFromEarlier(ctx context.Context, tx pgx.Tx, limit int) ([]source.Change, error) {
 	rows, _ := tx.Query(ctx, `DELETE FROM `+o.schema+`.outbox WHERE id = ANY (ARRAY(
 		SELECT id FROM `+o.schema+`.outbox ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)) RETURNING key, prefix`, unprepared, limit)
@@ -40,7 +42,7 @@ func (o *Outbox) removeFromEarlier(ctx context.Context, tx pgx.Tx, limit int) ([
 	return changes, err
 }
 
-// readFormat2 is read for a relay with claims.
+// readFormat2 is Outbox.read for a schema of format 2 and a relay with claims.
 func (s *store) readFormat2(ctx context.Context, limit int, use func(pgx.Tx, *haul) error) (h haul, err error) {
 	p := &s.format2
 	after := p.afterID
@@ -64,13 +66,13 @@ func (s *store) readFormat2(ctx context.Context, limit int, use func(pgx.Tx, *ha
 	}
 	if len(h.rows) >= limit {
 		for _, r := range h.rows {
-			p.afterID = max(p.afterID, r.ID) // that of a handoff is 0
+			p.afterID = max(p.afterID, r.ID) // a row handed over by another relay has ID 0
 		}
 	}
 	return h, nil
 }
 
-// statusOfFormat2 is Status. It also notices the migration.
+// statusOfFormat2 is Status for a schema of format 2. It also detects when the schema has been upgraded.
 func (s *store) statusOfFormat2(ctx context.Context) (status relay.Status, err error) {
 	var age *float64
 	err = s.call(ctx, "read the status", func(tx pgx.Tx) error {

@@ -8,14 +8,16 @@ import (
 )
 
 const (
-	// followPause is how often the poller compares its own connection with one of the pool.
+	// followPause is how often the polling relay checks that its own connection and the pool still reach the same
+	// database.
 	followPause = 2 * time.Second
 
-	// followTimeout bounds that comparison, for which deliveries wait.
+	// followTimeout limits that check, because deliveries wait for it.
 	followTimeout = time.Second
 )
 
-// databaseIdentity is an SQL expression that differs between a database and its copies. A dump copies every table.
+// databaseIdentity is an SQL expression that differs between a database and its copies. An ID in a table would not do,
+// because a dump copies every table.
 const databaseIdentity = `hashtextextended(concat(current_database(), extract(epoch FROM pg_postmaster_start_time())), 0)`
 
 // followPool closes the relay's own connection if the pool has moved to another database.
@@ -24,7 +26,7 @@ func (o *Outbox) followPool(ctx context.Context) {
 		return
 	}
 	if stat := o.pool.Stat(); stat.AcquiredConns()+stat.ConstructingConns() >= stat.MaxConns() {
-		return // the next poll tries again
+		return // the pool is exhausted, so the next poll tries again
 	}
 	o.followedAt = time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), followTimeout)
@@ -36,7 +38,7 @@ func (o *Outbox) followPool(ctx context.Context) {
 	defer pooled.Release()
 	wanted, err := identityOf(ctx, pooled.Conn())
 	if err != nil {
-		return // the own connection may still work
+		return // the relay's own connection may still work
 	}
 	own, err := identityOf(ctx, o.conn)
 	if err != nil || own != wanted {
@@ -44,7 +46,7 @@ func (o *Outbox) followPool(ctx context.Context) {
 	}
 }
 
-// identityOf fails on a standby, which a relay cannot use.
+// identityOf returns the databaseIdentity of a connection. It fails on a standby, which a relay cannot use.
 func identityOf(ctx context.Context, conn *pgx.Conn) (identity int64, err error) {
 	err = conn.QueryRow(ctx, `SELECT `+databaseIdentity+` WHERE NOT pg_is_in_recovery()`, unprepared).Scan(&identity)
 	return identity, err

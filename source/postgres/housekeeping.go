@@ -13,21 +13,23 @@ import (
 // expiryPause is the pause between two passes over the queues whose rows expire.
 const expiryPause = time.Minute
 
-// A housekeeper is the state that Housekeep keeps between calls. The progress of returns is in the database.
+// A housekeeper is the state that Housekeep keeps between calls. The database itself tracks the return of unclaimed
+// changes to the outbox.
 type housekeeper struct {
 	returning, expiring pace
 
-	queues  []string // that the current pass has yet to finish
-	after   int64    // its position in the first one
+	queues  []string // the queues that the current expiry pass has not finished
+	after   int64    // the last ID that the pass has read in queues[0]
 	expired time.Time
 }
 
 var _ relay.Housekeeper = (*store)(nil)
 
-// Housekeep makes one step of returning unclaimed changes, and one of deleting what has expired.
+// Housekeep does one step of each background task: it moves changes that a new claim covers back into the outbox, and
+// it deletes expired rows.
 func (s *store) Housekeep(ctx context.Context) (more bool, err error) {
 	if s.format.Load() < steppedFormat {
-		return false, nil // that schema does both while a relay registers
+		return false, nil // earlier schemas do both tasks while a relay registers
 	}
 	h := &s.housekeeper
 	returnErr := s.call(ctx, "return unclaimed changes", func(tx pgx.Tx) error {
@@ -44,7 +46,7 @@ func (s *store) Housekeep(ctx context.Context) (more bool, err error) {
 	return more, errors.Join(returnErr, err)
 }
 
-// expire makes one step of the current pass.
+// expire deletes the expired rows in the next range of IDs of the current queue.
 func (s *store) expire(ctx context.Context, h *housekeeper) error {
 	queue := h.queues[0]
 	var step step
@@ -55,7 +57,8 @@ func (s *store) expire(ctx context.Context, h *housekeeper) error {
 		if step.Count > 0 {
 			var deleted int
 			err = tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_expire($1, $2)`, unprepared, queue, step.IDs).Scan(&deleted)
-			step.IsLast = step.IsLast || queue == allUnclaimed && deleted == 0 // the rest is younger
+			// If no unclaimed change of this step has expired, the later ones are too new as well.
+			step.IsLast = step.IsLast || queue == allUnclaimed && deleted == 0
 		}
 		if err == nil && step.IsLast && len(h.queues) == 1 {
 			_, err = tx.Exec(ctx, `SELECT `+s.schema+`.relay_prune()`, unprepared)

@@ -21,7 +21,7 @@ var scripts embed.FS
 const (
 	defaultSchema = "nearcache"
 
-	// installLock is the advisory lock of Install and watch. The scripts spell it in decimal.
+	// installLock is the advisory lock of Install and watch. The SQL scripts contain the same number.
 	installLock = 1852137842
 
 	// Install tries this often to get the locks that converting a table's triggers needs.
@@ -44,7 +44,8 @@ func checkSchema(name string) (string, error) {
 	return name, nil
 }
 
-// definitions returns the scripts that define a schema, in the order of their names.
+// definitions returns the embedded SQL scripts, concatenated in the order of their file names, with the schema's name
+// filled in.
 func definitions(schema string) string {
 	files, _ := scripts.ReadDir("sql") // embedded files are always readable
 	var all []string
@@ -55,8 +56,9 @@ func definitions(schema string) string {
 	return strings.ReplaceAll(strings.Join(all, "\n"), defaultSchema, schema)
 }
 
-// SQL returns the script that installs or upgrades the schema, for a migration tool. It may be run again at any time. Run it with each
-// later version of this package. name is that of the schema: empty for "nearcache", or one for each group of services that shares a Redis.
+// SQL returns the script that installs or upgrades the schema, for a migration tool. The script may be run again at any
+// time. Run it with each later version of this package. name is the schema's name; "" means "nearcache". Use one schema
+// for each group of services that shares a Redis.
 //
 // Unlike [Install], the script tries only once to upgrade the outbox, and each table that an earlier release watches.
 func SQL(name string) (string, error) {
@@ -64,7 +66,7 @@ func SQL(name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// The outbox is last, because writers lock it after their tables.
+	// The outbox is upgraded last, to avoid deadlocks: writers also lock it after their own tables.
 	const upgrades = "\nSELECT %[1]s.upgrade(relation) FROM %[1]s.outdated();\nSELECT %[1]s.upgrade_outbox();\n"
 	return definitions(name) + fmt.Sprintf(upgrades, name), nil
 }
@@ -73,9 +75,10 @@ func SQL(name string) (string, error) {
 // Several nodes may call Install at once. If the schema is current, Install blocks neither readers nor writers.
 // It then also succeeds for a role that does not own the schema. Only the owner can upgrade it.
 //
-// Install also converts the triggers of tables that an earlier release watches, one table per transaction. It waits at most 250 ms at a
-// time for a table's lock. A table that stays busy, or that the user does not own, keeps its working triggers and appears in Health.
-// An earlier release's outbox gets a column in the same way. If it stays busy, it keeps working and appears in Health.
+// Install also converts the triggers of tables that an earlier release watches, one table per transaction. It waits at
+// most 250 ms at a time for a table's lock. A table that stays busy, or that the user does not own, keeps its working
+// triggers and appears in Health. An earlier release's outbox gets a new column in the same way. If the outbox stays
+// busy, it keeps working and appears in Health.
 func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 	name, err := checkSchema(name)
 	if err != nil {
@@ -83,7 +86,7 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 	}
 	isOwner, mayConvert := true, true
 	err = pgx.BeginTxFunc(ctx, pool, withDeadline(ctx), func(tx pgx.Tx) error {
-		// Two sessions that create one schema at a time fail, whatever IF NOT EXISTS promises.
+		// The lock is needed because concurrent CREATE SCHEMA statements can fail, even with IF NOT EXISTS.
 		if _, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL search_path = pg_catalog, pg_temp; SELECT pg_advisory_xact_lock(%d)`, installLock)); err != nil {
 			return err
 		}
@@ -115,12 +118,13 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 // An installation is a schema as the current role sees it. It is zero if the schema is not installed.
 type installation struct {
 	Owner      string
-	IsForeign  bool // the role cannot replace the functions
+	IsForeign  bool // another role owns the functions, so this role cannot replace them
 	IsCurrent  bool
-	MayConvert bool // the role may call upgrade
+	MayConvert bool // this role may call upgrade, which converts old triggers
 }
 
-// inspect reads only the catalog, which needs no privilege.
+// inspect finds out whether a schema is installed, and who may upgrade it. It reads only the catalog, which needs no
+// privilege.
 func inspect(ctx context.Context, tx pgx.Tx, schema string) (installation, error) {
 	rows, _ := tx.Query(ctx, `SELECT min(proowner::regrole::text), NOT bool_and(pg_has_role(proowner, 'USAGE')),
 			bool_or(proname = 'relay_check'),
@@ -134,7 +138,8 @@ func inspect(ctx context.Context, tx pgx.Tx, schema string) (installation, error
 	return found, err
 }
 
-// upgradeOutbox makes each attempt in one round trip, so that no writer waits for this process.
+// upgradeOutbox adds the current format's column to an earlier release's outbox. Each attempt is one statement, so that
+// writers never wait for a lock while this process is slow.
 func upgradeOutbox(ctx context.Context, pool *pgxpool.Pool, schema string) error {
 	for attempt := 1; ; attempt++ {
 		var done bool

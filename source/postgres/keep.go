@@ -7,13 +7,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A fate is what becomes of a row after its delivery.
+// A fate says whether a row is deleted after a delivery, or stays in its queue. order.go explains why rows stay.
 type fate uint8
 
 const (
 	removed   fate = iota
-	retried        // it has failed, or it follows a failed key or an unfinished sweep
-	postponed      // it was early
+	retried        // its key has failed, or follows a failed key or an unfinished prefix deletion
+	postponed      // it may have been delivered before earlier rows of its transaction
 )
 
 // A rowID identifies a row among those of both queues.
@@ -22,14 +22,16 @@ type rowID struct {
 	id     int64
 }
 
-// fatesOf returns the rows of a haul that must stay in their queues, and notes their transactions as unfinished.
+// fatesOf returns the rows of a batch that must stay in their queues, and marks their transactions as unfinished.
+// failed has the keys whose invalidation has failed.
 func (r *reader) fatesOf(h *haul, failed map[string]bool) map[rowID]fate {
 	type target struct {
 		key   string
 		claim int64
 	}
 	fates, isRetry := map[rowID]fate{}, h.retry != nil
-	oldest := map[target]change{} // of a failed key that has no order to keep, only the oldest row stays
+	// If several rows have the same failed key and no order to keep, only the oldest stays.
+	oldest := map[target]change{}
 	for _, transaction := range transactionsOf(h.rows) {
 		isAlone := !slices.ContainsFunc(transaction, func(c change) bool {
 			return c.Prefix || c.family != transaction[0].family
@@ -64,8 +66,9 @@ func (r *reader) fatesOf(h *haul, failed map[string]bool) map[rowID]fate {
 	return fates
 }
 
-// keep restores the rows that must stay, and leaves only the delivered and removed ones in the haul.
-// It returns the changes to settle. Those include a staying row after its first delivery, for other services.
+// keep undoes the deletion of the rows that must stay in their queues. Afterwards, h.rows has only the rows that are
+// deleted for good. keep returns the changes to pass to settle. Those include a staying row after its first delivery,
+// so that other services get it too.
 func (s *store) keep(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]bool) ([]change, error) {
 	fates := s.routed.fatesOf(h, failed)
 	if len(fates) == 0 {
@@ -90,7 +93,7 @@ func (s *store) keep(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]
 		if err != nil {
 			return nil, err
 		}
-		h.kept[i] = append(h.kept[i], left...) // another relay has locked them meanwhile, and may fail
+		h.kept[i] = append(h.kept[i], left...) // another relay has locked these meanwhile, and may fail
 		for _, id := range left {
 			fates[rowID{i, id}] = retried
 		}

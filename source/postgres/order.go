@@ -7,22 +7,25 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A transaction's changes take effect in their order, so that a loader never rebuilds an item from an outdated input.
-// Transactions do not wait for each other. One rule gives both: a row leaves its queue only with a delivery that
-// follows the earlier changes of its transaction.
+// A transaction's changes are invalidated in their order, so that a loader never rebuilds an item from an outdated
+// input. Different transactions do not wait for each other. One rule gives both: a row is deleted from its queue only
+// after a delivery that follows the earlier changes of its transaction.
 //
-//   - A row is blocked while an earlier row waits, or while another relay holds one. The cursor postpones it.
-//   - A row is early if the backlog below it is too long to search. It is delivered now, and again after that backlog.
-//   - A row that follows a failed key or an unfinished sweep is delivered now, and again with the retries.
-//   - A batch is delivered in stages: see stages.go. A sweep waits in the database: see sql/08_order.sql.
+//   - A row is "blocked" while an earlier row of its transaction waits, or is locked by another relay. The cursor
+//     postpones the row.
+//   - A row is "early" if the backlog below it is too long to search for earlier rows. It is delivered now, and again
+//     after that backlog.
+//   - A row that follows a failed key or an unfinished prefix deletion (a "sweep") is delivered now, and again with the
+//     retries.
+//   - A batch is delivered in stages: see stages.go. A prefix deletion waits in the database: see sql/08_order.sql.
 
 // searchedIDs is the longest backlog that a relay searches for the earlier rows of a transaction.
 const searchedIDs = 8192
 
-// An origin identifies a transaction within one queue. It is 0 with a schema before orderedFormat.
+// An origin identifies the transaction that wrote a row, within one queue. It is 0 with a schema before orderedFormat.
 type origin int64
 
-// A place is a result of relay_order.
+// A place says whether a row must wait for earlier changes of its transaction. The SQL function relay_order returns it.
 type place struct {
 	ID           int64
 	Origin       origin
@@ -31,17 +34,17 @@ type place struct {
 	FollowsSweep bool
 }
 
-// A change is a row that a relay has taken.
+// A change is a row that a relay has taken from a queue, with its place in its transaction.
 type change struct {
 	row
 	origin       origin
-	family       string // keys of one family are sent together
+	family       string // the key's longest prefix that a claim or template has; a family is sent together
 	early        bool
 	followsSweep bool
 }
 
-// takeInOrder adds those rows of a cursor's queue to the haul that are not blocked. ids are ascending.
-// It returns the blocked rows, and the IDs that another transaction holds.
+// takeInOrder deletes the rows with these ascending IDs from queue i, and adds them to h. It skips and returns the rows
+// that must wait for earlier rows of their transaction, and the rows that another transaction has locked.
 func (o *Outbox) takeInOrder(
 	ctx context.Context, tx pgx.Tx, r *reader, i int, ids []int64, h *haul,
 ) (blocked, locked []int64, err error) {
@@ -84,7 +87,8 @@ func (o *Outbox) takeInOrder(
 	return blocked, locked, err
 }
 
-// placesOf calls relay_order. isCertain says that the search for earlier rows was complete.
+// placesOf finds out, for each row, whether earlier rows of its transaction still wait. isCertain is false if the
+// backlog was too long to search completely.
 func (o *Outbox) placesOf(
 	ctx context.Context, tx pgx.Tx, r *reader, i int, ids []int64, h *haul,
 ) (places []place, isCertain bool, err error) {
@@ -100,7 +104,8 @@ func (o *Outbox) placesOf(
 	}
 	isCertain = backlog.size() <= searchedIDs
 	if !isCertain {
-		backlog.list = []span{{below - recentIDs, below}} // enough to recognize the rest of a bulk write
+		// Search only the nearest IDs. That is enough to recognize the rest of a bulk write.
+		backlog.list = []span{{below - recentIDs, below}}
 	}
 	var afters, lasts []int64
 	for _, s := range backlog.list {
@@ -115,7 +120,8 @@ func (o *Outbox) placesOf(
 	return places, isCertain, err
 }
 
-// addSweeps turns the prefixes among some changes into sweeps that keep their place.
+// addSweeps schedules a prefix deletion for each prefix among the changes, and records its position within its
+// transaction.
 func (o *Outbox) addSweeps(ctx context.Context, tx pgx.Tx, changes []change) error {
 	var prefixes []string
 	var times, origins, ids []int64

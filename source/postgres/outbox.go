@@ -17,7 +17,8 @@ import (
 	"github.com/go-nearcache/nearcache/source"
 )
 
-// unprepared runs a query without a named prepared statement. That would be state of the session, which a pooler does not keep.
+// unprepared runs a query without a named prepared statement. Such a statement is session state, which a connection
+// pooler does not preserve.
 const unprepared = pgx.QueryExecModeExec
 
 // The formats of the schema that relays tell apart. Install creates the last one.
@@ -48,21 +49,21 @@ type Options struct {
 	Schema string
 }
 
-// An Outbox is one relay's access to the announcements of a database.
+// An Outbox gives one relay access to the changes that a database's transactions have announced.
 type Outbox struct {
 	pool   *pgxpool.Pool
 	schema string
-	id     string                  // of this relay, in leases
-	held   atomic.Pointer[[]int64] // the IDs of the relay's claims; nil until it has registered
+	id     string                  // identifies this relay in the leases for polling and prefix deletions
+	held   atomic.Pointer[[]int64] // the IDs of the prefixes that the relay has claimed; nil before that
 
 	format    atomic.Int32 // of the schema; 0 until it is known
-	sweepSeen atomic.Bool  // Status has found a sweep, which may be too old for a poll to see
+	sweepSeen atomic.Bool  // Status has found a prefix deletion that polls may not see
 
-	conn     *pgx.Conn          // kept while this relay polls or has a backlog; otherwise nil
-	isPoller bool               // see Wait
+	conn     *pgx.Conn          // the relay's own, while it polls or has a backlog; otherwise nil
+	isPoller bool               // this relay is the one that polls for its service: see Wait
 	pause    background.Backoff // before the next poll
-	plain    *reader            // for Take
-	routed   *reader            // for the relay's claims
+	plain    *reader            // the position of Take, for a relay without claims
+	routed   *reader            // the position of a relay with claims
 
 	electedAt  time.Time // see electAndLook
 	followedAt time.Time // see followPool
@@ -90,7 +91,7 @@ func Open(pool *pgxpool.Pool, options Options) (*Outbox, error) {
 // Close closes the relay's own connection, and lets another relay poll. Close the relay first.
 func (o *Outbox) Close(ctx context.Context) error {
 	if o.isPoller && o.conn != nil {
-		_, _ = o.poll(ctx, 0) // otherwise the lease expires
+		_, _ = o.poll(ctx, 0) // resigns; if that fails, the lease expires by itself
 	}
 	o.isPoller = false
 	return o.disconnect(ctx)
@@ -101,7 +102,8 @@ type Executor interface {
 	Exec(ctx context.Context, sql string, arguments ...any) (pgconn.CommandTag, error)
 }
 
-// Announce names keys, as Redis knows them, whose items the transaction changes. They are invalidated if and when it commits.
+// Announce adds full Redis keys to the outbox, within the transaction tx. The keys are invalidated if and when tx
+// commits.
 func (o *Outbox) Announce(ctx context.Context, tx Executor, keys ...string) error {
 	if _, err := tx.Exec(ctx, `SELECT `+o.schema+`.announce(VARIADIC $1)`, keys); err != nil {
 		return fmt.Errorf("postgres: announce: %w", err)
@@ -109,8 +111,8 @@ func (o *Outbox) Announce(ctx context.Context, tx Executor, keys ...string) erro
 	return nil
 }
 
-// Take implements [source.Outbox] for targets other than a *nearcache.Client. Such a target has no claims: it gets every key, and
-// for a TRUNCATE the prefix of the template.
+// Take implements [source.Outbox] for targets other than a *nearcache.Client. Such a target registers no prefixes, so
+// it gets every key. For a TRUNCATE, it gets the prefix of the table's key template.
 func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Context, []source.Change) []source.Change) (taken, delivered int, err error) {
 	use := func(tx pgx.Tx, changes []source.Change) error {
 		undelivered := deliver(ctx, changes)
@@ -139,7 +141,8 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 	return taken, delivered, nil
 }
 
-// changesOf returns each prefix once, because a TRUNCATE is both a sweep and an unclaimed change.
+// changesOf converts rows to changes. It returns each prefix once, because a TRUNCATE appears both as a prefix deletion
+// and as an unclaimed change.
 func changesOf(rows []change) []source.Change {
 	changes := make([]source.Change, 0, len(rows))
 	seen := map[string]bool{}
@@ -155,7 +158,7 @@ func changesOf(rows []change) []source.Change {
 	return changes
 }
 
-// putBack announces changes again, behind all others.
+// putBack appends changes to the end of the outbox, for a later retry.
 func (o *Outbox) putBack(ctx context.Context, tx pgx.Tx, changes []source.Change) error {
 	if len(changes) == 0 {
 		return nil
@@ -168,8 +171,8 @@ func (o *Outbox) putBack(ctx context.Context, tx pgx.Tx, changes []source.Change
 	return err
 }
 
-// checkFormat sets format. A program may be deployed before its migrations run.
-// The format falls only to steppedFormat, after the restore of a backup from before the upgrade.
+// checkFormat detects the schema's format, because a program may be deployed before its migrations run. The known
+// format only rises, except that it falls to steppedFormat after the restore of a backup from before the upgrade.
 func (o *Outbox) checkFormat(ctx context.Context, tx pgx.Tx) error {
 	var format int32 // each format has added one of these objects
 	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3), to_regproc($4))`, unprepared,
@@ -186,8 +189,8 @@ func (o *Outbox) checkFormat(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
-// taking runs take in a transaction. take calls delivering before it waits for Redis.
-// The connection then leaves the pool, which the program's loaders need meanwhile.
+// taking runs take in a transaction. take calls delivering before it waits for Redis. That removes the connection from
+// the pool, so that a slow Redis does not take a pooled connection from the program's loaders.
 func (o *Outbox) taking(ctx context.Context, take func(tx pgx.Tx, delivering func()) (more bool, err error)) error {
 	var more bool
 	err := o.withConn(ctx, func(conn *pgx.Conn, keep func()) error {
@@ -205,7 +208,8 @@ func (o *Outbox) taking(ctx context.Context, take func(tx pgx.Tx, delivering fun
 	return nil
 }
 
-// withConn calls use with the relay's own connection, or with one of the pool. keep makes that one the relay's own.
+// withConn calls use with the relay's own connection, or else with a connection from the pool. If use calls keep, that
+// connection leaves the pool and becomes the relay's own.
 func (o *Outbox) withConn(ctx context.Context, use func(conn *pgx.Conn, keep func()) error) error {
 	if o.conn != nil && !o.conn.IsClosed() {
 		return use(o.conn, func() {})
@@ -215,18 +219,18 @@ func (o *Outbox) withConn(ctx context.Context, use func(conn *pgx.Conn, keep fun
 	})
 }
 
-// borrow calls use with a connection of the pool, and closes that if its server is read-only.
-// After a failover, the pool would otherwise hand out its connections to the former primary until they expire.
+// borrow calls use with a connection from the pool, and closes the connection if its server is read-only. After a
+// failover, the pool would otherwise hand out connections to the former primary until they expire.
 func (o *Outbox) borrow(ctx context.Context, use func(*pgxpool.Conn) error) error {
 	pooled, err := o.pool.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer pooled.Release() // which does nothing after Hijack
+	defer pooled.Release() // a no-op after Hijack
 	conn := pooled.Conn()
 	err = use(pooled)
 	if failure, ok := errors.AsType[*pgconn.PgError](err); ok && (failure.Code == readOnlyTransaction || failure.Code == featureNotSupported) {
-		_ = conn.Close(ctx) // err says more
+		_ = conn.Close(ctx) // err is the more useful error
 	}
 	return err
 }

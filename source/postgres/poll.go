@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// The poller's pause doubles from shortestPoll after a delivery to longestPoll while nothing changes.
+	// The pause between polls starts at shortestPoll after a delivery, and doubles up to longestPoll while nothing
+	// changes.
 	shortestPoll = 3 * time.Millisecond
 	longestPoll  = 50 * time.Millisecond
 
-	// pollerLease is how long the other relays leave polling to one that has stopped. It also bounds one poll.
+	// pollerLease is how long it takes another relay to take over from a polling relay that has stopped. It also limits
+	// one poll.
 	pollerLease = 4 * time.Second
 )
 
-// Wait implements [source.Outbox]. One relay of each service polls at short intervals. The others return at the end of ctx, or when
-// they have taken over. Nothing is kept in the session, so a transaction pooler makes no difference.
+// Wait implements [source.Outbox]. One relay of each service polls at short intervals. In the other relays, Wait
+// returns when ctx ends, or after they have taken over the polling. Wait keeps no session state, so it works through a
+// transaction pooler.
 func (o *Outbox) Wait(ctx context.Context) error {
 	if o.format.Load() < 2 {
 		return background.Pause(ctx, 2*longestPoll)
 	}
-	if o.plain.more { // Take cannot say that a batch below its limit was not the last
+	if o.plain.more { // the last Take left rows, although its batch may not have been full
 		o.plain.more = false
 		return nil
 	}
@@ -46,7 +49,8 @@ func (o *Outbox) Wait(ctx context.Context) error {
 	}
 }
 
-// poll takes or renews the poller's lease, and reports whether this relay is the poller and has work.
+// poll acquires or renews the lease that makes this relay its service's poller. It reports whether the relay holds the
+// lease and has work. A zero lease resigns.
 func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, err error) {
 	query, cancel := context.WithTimeout(context.WithoutCancel(ctx), pollerLease) // cancelling a query would close its connection
 	defer cancel()
@@ -71,7 +75,8 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 	return hasWork, nil
 }
 
-// electAndLook is poll for a schema of steppedFormat or later. A poller skips the election while its lease is young.
+// electAndLook is poll for a schema of steppedFormat or later. A poller renews its lease only after an eighth of the
+// lease has passed.
 func (o *Outbox) electAndLook(ctx context.Context, conn *pgx.Conn, lease time.Duration) (hasWork bool, err error) {
 	holdsLease := o.isPoller && conn == o.conn && time.Since(o.electedAt) < lease/8
 	if !holdsLease {

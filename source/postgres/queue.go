@@ -29,23 +29,24 @@ const (
 	// lowestID is below every ID.
 	lowestID = math.MinInt64
 
-	// stepRows is how many rows a step reads that delivers nothing.
+	// stepRows is how many rows one step reads for housekeeping, status or the search for prefix deletions.
 	stepRows = 1000
 
-	// A timeout halves the step twice, down to a single row. It doubles again after stepsToGrow steps.
+	// A timeout quarters the step size, down to a single row after mostHalvings. The size doubles again after
+	// stepsToGrow successful steps.
 	mostHalvings = 10
 	stepsToGrow  = 32
 
 	queryCanceled = "57014" // the SQLSTATE of statement_timeout
 )
 
-// A pace is the size of one activity's steps.
+// A pace adapts the number of rows that one step reads: it shrinks after a timeout, and grows back after successes.
 type pace struct {
 	halvings int
-	steps    int // since the last change
+	steps    int // successful steps since the size last changed
 }
 
-// rows returns the current share of a number of rows.
+// rows returns the current step size, given the full size most.
 func (p *pace) rows(most int) int { return max(most>>p.halvings, min(most, 1)) }
 
 // note records the result of a step, and reports whether the next one is smaller.
@@ -68,7 +69,7 @@ type querier interface {
 	Query(ctx context.Context, sql string, arguments ...any) (pgx.Rows, error)
 }
 
-// A scan is the parameters of relay_scan.
+// A scan holds the arguments of the SQL function relay_scan, which reads one range of a queue.
 type scan struct {
 	queue     string
 	after     int64
@@ -78,7 +79,7 @@ type scan struct {
 	firstOnly bool // return only the first ID
 }
 
-// A step is the result of relay_scan.
+// A step is the result of the SQL function relay_scan.
 type step struct {
 	Reached int64
 	IsLast  bool

@@ -12,50 +12,52 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// stepsPerBatch bounds the steps through one queue in one transaction.
+// stepsPerBatch limits how many ranges of one queue a relay scans in one transaction.
 const stepsPerBatch = 4
 
-// savepoint precedes the first removal of a transaction.
+// savepoint is set before a transaction deletes its first rows, so that the deletion of failed rows can be undone.
 const savepoint = "removing"
 
-// errOtherDatabase means that the relay must register again. After a restore or a switch, the IDs of its claims may be another service's.
+// errOtherDatabase means that the relay must register again. After a restore or a switch to another database, the IDs
+// of its claims may belong to another service.
 var errOtherDatabase = errors.New("the database is not the one that has the relay's claims: point all connections of the pool at one primary")
 
 // A reader is a relay's position in the queues that it delivers.
 type reader struct {
 	queues  []string  // the first two have a cursor; a third is dueSweeps
-	cursors [2]cursor // for queues
-	first   int       // the cursor that fills the next batch first
+	cursors [2]cursor // for queues[0] and queues[1]
+	first   int       // the queue that the next batch reads first; they alternate
 	pace    pace
 	more    bool // the last batch has left something to read at once
 
-	claimedIn int64 // the incarnation of the last registration
+	claimedIn int64 // identifies the database in which the claims were last registered
 
-	wasRetry   bool // the last batch was one; retries and other batches take turns
-	retried    int  // the cursor of the last retry
+	wasRetry   bool // the last batch was a retry; retries alternate with other batches
+	retried    int  // the queue of the last retry
 	retryAt    time.Time
 	retryPause background.Backoff
 }
 
-// A sight is a result of relay_look.
+// A sight is a queue's last ID and the IDs of its newest rows, from the SQL function relay_look.
 type sight struct {
 	Incarnation int64
 	Last        int64
 	Recent      []int64
 }
 
-// A row is a result of relay_remove or relay_take.
+// A row is a change that the SQL function relay_remove or relay_take has deleted from a queue.
 type row struct {
 	ID        int64
 	Key       string
 	Prefix    bool
 	Announced int64 // in microseconds of Unix time
-	Claim     int64 // of a handoff; otherwise 0
+	Claim     int64 // for a key that another relay has handed over, the claim that needs it; else 0
 	Claimed   bool
 	Own       bool
 }
 
-// rowColumns selects a row. The time is a number because the text of a timestamp depends on the session.
+// rowColumns selects the fields of a row. The time is a number, because the text of a timestamp depends on session
+// settings.
 const rowColumns = `id, key, prefix, (extract(epoch FROM announced) * 1e6)::bigint, claim, is_claimed, is_own`
 
 func scanChange(result pgx.CollectableRow) (change, error) {
@@ -63,7 +65,8 @@ func scanChange(result pgx.CollectableRow) (change, error) {
 	return change{row: r}, err
 }
 
-// incarnationColumn selects the incarnation from relay_look, so that it differs in a restored copy.
+// incarnationColumn selects a number that changes whenever row IDs may have gone back: after a crash or a promotion,
+// and in a restored copy.
 const incarnationColumn = `incarnation # ` + databaseIdentity
 
 // sights returns the newest rows of each queue.
@@ -98,22 +101,23 @@ func (o *Outbox) look(ctx context.Context, db querier, r *reader) ([]sight, erro
 	return sights, nil
 }
 
-// A haul is what one transaction has removed from the queues.
+// A haul is one batch: the rows that one transaction has deleted from the queues, and the reader's state after its
+// commit.
 type haul struct {
 	rows    []change
-	sweeps  bool // a sweep waits for this relay
+	sweeps  bool // a prefix deletion waits for this relay
 	more    bool // the next transaction may find more at once
-	skipped bool // a step has passed IDs without rows
+	skipped bool // a step has advanced through IDs without finding rows
 	shrunk  bool // the transaction timed out, and the next one is smaller
 
 	hasSavepoint bool
 
-	due       [2]spans // the reader's state after the commit
+	due       [2]spans // the cursors' new state, applied after the commit
 	locked    [2][]span
 	postponed [2]span
 	early     [2][]int64 // rows to deliver again after the backlog
 	kept      [2][]int64 // rows to retry
-	retry     *retry     // nil unless the batch is one
+	retry     *retry     // nil unless the batch retries failed rows
 }
 
 func (h *haul) setSavepoint(ctx context.Context, tx pgx.Tx) error {
@@ -125,8 +129,8 @@ func (h *haul) setSavepoint(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// read removes at most limit rows in a transaction, and passes them to use unless there are none.
-// The reader advances only if the transaction commits.
+// read deletes at most limit rows in a transaction, and passes them to use unless there are none. The reader advances
+// only if the transaction commits.
 func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx, *haul) error) (h haul, err error) {
 	began := time.Now()
 	err = o.taking(ctx, func(tx pgx.Tx, delivering func()) (bool, error) {
@@ -154,8 +158,8 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 	return h, nil
 }
 
-// fill takes the newest rows first, so that they wait for no other transaction's backlog.
-// The backlog gets at least half of the room.
+// fill collects the rows of a batch in h. It takes the newest rows first, so that they do not wait behind another
+// transaction's backlog. The backlog gets at least half of the batch.
 func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit int) error {
 	sights, err := o.look(ctx, tx, r)
 	if err != nil {
@@ -197,18 +201,19 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 			if err != nil {
 				return err
 			}
-			if len(locked) > 0 { // the other transaction may roll back
+			if len(locked) > 0 { // read these again later, because the relay that has locked them may roll back
 				h.locked[i] = append(h.locked[i], spanOf(locked))
 			}
 			h.postponed[i] = h.postponed[i].with(spanOf(blocked))
-			if !step.IsLast && step.Count > 0 && len(blocked) == step.Count { // a bulk write, whose rest is blocked too
+			// All rows are blocked, which suggests a bulk write. Postpone the rest of the span unread.
+			if !step.IsLast && step.Count > 0 && len(blocked) == step.Count {
 				rest := span{step.Reached, s.last}
 				due.advance(rest, rest.last)
 				h.postponed[i] = h.postponed[i].with(rest)
 			}
 			if !step.IsLast {
 				h.skipped = h.skipped || step.Count == 0
-				break // one long step is enough before the next look
+				break // check for new rows before the next long scan
 			}
 		}
 		h.more = h.more || len(recent)+len(due.list) > 0
@@ -217,7 +222,8 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 	return nil
 }
 
-// removeIDs adds rows to the haul, and returns the IDs that it did not get.
+// removeIDs deletes rows from a queue, and adds them to h. It returns the IDs that it did not get, because they are
+// locked or gone.
 func (o *Outbox) removeIDs(ctx context.Context, tx pgx.Tx, queue string, ids []int64, h *haul) (left []int64, err error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -235,7 +241,7 @@ func (o *Outbox) removeIDs(ctx context.Context, tx pgx.Tx, queue string, ids []i
 	return slices.DeleteFunc(ids, func(id int64) bool { return got[id] }), err
 }
 
-// hasWork reports whether a batch may find rows, or a sweep waits.
+// hasWork reports whether a batch may find rows, or a prefix deletion waits.
 func (o *Outbox) hasWork(ctx context.Context, db querier, r *reader) (bool, error) {
 	sights, err := o.look(ctx, db, r)
 	if err != nil {

@@ -8,30 +8,34 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A row whose delivery fails stays where it is, and the cursor passes it. The relay retries such rows in batches of their own,
-// with pauses in between. So a backlog of failed rows holds up no new row.
+// A row whose invalidation fails stays in its queue, and the cursor moves past it. The relay retries such rows in
+// separate batches, with pauses in between. So a backlog of failed rows delays no new row.
 
-// blockIDs is the longest span of failed rows. It bounds the number of spans, and the delivered rows that a retry reads again.
+// blockIDs is the size of the blocks in which failed IDs are merged into one span. It limits the number of spans, and
+// how many delivered IDs a retry scans again.
 const blockIDs = 1 << 14
 
-// failures are the IDs of a queue whose rows have failed. The spans may include other rows.
+// failures holds the IDs of a queue's failed rows. The relay retries them in passes, in ascending order. The spans may
+// include other rows.
 type failures struct {
-	pass spans          // that the current pass has yet to retry
-	next map[int64]span // for the next pass, by block
+	pass spans          // the IDs that the current pass has yet to retry
+	next map[int64]span // the IDs for the next pass, by block
 
-	// The transactions of the rows in next, and of those in pass. A pass ascends, so a retry follows only the former.
+	// ofNext and ofPass hold the transactions of the rows in next and in pass. A pass goes in ascending order, so a
+	// retried row can only have unfinished predecessors in ofNext.
 	ofNext, ofPass map[origin]unfinished
 }
 
-// mostUnfinished bounds the transactions that failures remember. Beyond it, every row counts as following a failure.
+// mostUnfinished limits how many transactions with failed rows are remembered. Beyond it, every row is treated as if it
+// followed a failed row.
 const mostUnfinished = 1 << 16
 
 // An unfinished describes the rows of one transaction that wait for a retry.
 type unfinished struct {
 	first   int64 // the lowest ID
 	family  string
-	isMixed bool // they have several families, or unknown ones
-	isTried bool // they were delivered or have failed, rather than blocked
+	isMixed bool // the rows have several key families, or unknown ones
+	isTried bool // a delivery was attempted; false if the rows were only blocked
 }
 
 func (f *failures) noteUnfinished(of origin, u unfinished) {
@@ -49,7 +53,7 @@ func (f *failures) noteUnfinished(of origin, u unfinished) {
 	f.ofNext[of] = u
 }
 
-// has reports whether a transaction has unfinished rows that match.
+// has reports whether a transaction has rows that wait for a retry and satisfy matches.
 func (f *failures) has(of origin, isRetry bool, matches func(unfinished) bool) bool {
 	in := func(transactions map[origin]unfinished) bool {
 		u, isKnown := transactions[of]
@@ -58,12 +62,14 @@ func (f *failures) has(of origin, isRetry bool, matches func(unfinished) bool) b
 	return in(f.ofNext) || !isRetry && len(f.pass.list) > 0 && in(f.ofPass)
 }
 
-// hasFailed reports whether a transaction has rows that stay despite an attempt. Such rows block no later ones.
+// hasFailed reports whether a transaction has rows that stay in the queue after a delivery attempt. Such rows do not
+// block later rows.
 func (f *failures) hasFailed(of origin, isRetry bool) bool {
 	return f.has(of, isRetry, func(u unfinished) bool { return u.isTried })
 }
 
-// precede reports whether a change must be delivered again after an unfinished row of its transaction.
+// precede reports whether an earlier row of c's transaction, of another key family, waits for a retry. c must then be
+// delivered again after that row.
 func (f *failures) precede(c change, isRetry bool) bool {
 	return f.has(c.origin, isRetry, func(u unfinished) bool {
 		return u.first < c.ID && (u.isMixed || u.family != c.family)
@@ -83,7 +89,7 @@ func (f *failures) add(id int64) {
 	f.next[id/blockIDs] = span{min(s.after, id-1), max(s.last, id)}
 }
 
-// span returns the IDs to retry next. There must be some.
+// span returns the next range of IDs to retry, and starts a new pass if the last one is complete. f.any() must be true.
 func (f *failures) span() span {
 	if len(f.pass.list) == 0 {
 		for _, s := range f.next {
@@ -105,7 +111,7 @@ type retry struct {
 	reached int64
 }
 
-// fillRetry takes rows that have failed before. The queues take turns.
+// fillRetry collects a batch of rows that have failed before. The two queues take turns.
 func (o *Outbox) fillRetry(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit int) error {
 	i := 1 - r.retried
 	if !r.cursors[i].failed.any() {
@@ -122,8 +128,8 @@ func (o *Outbox) fillRetry(ctx context.Context, tx pgx.Tx, r *reader, h *haul, l
 	return err
 }
 
-// noteFailures records the rows that a committed batch has left, and schedules the next retry. Retries that deliver
-// nothing take at most half of the time, also if Redis does not answer.
+// noteFailures records the rows that a committed batch has left in the queues, and schedules the next retry. After a
+// retry that delivers nothing, the pause is at least as long as the retry took, also if Redis does not answer.
 func (r *reader) noteFailures(h *haul, took time.Duration) {
 	wasFailing := r.isFailing()
 	if r.wasRetry = h.retry != nil; r.wasRetry {
@@ -143,10 +149,11 @@ func (r *reader) noteFailures(h *haul, took time.Duration) {
 	}
 }
 
-// isStuck reports whether the batch has left rows in place, and removed none for good.
+// isStuck reports whether all rows of the batch stay in the queues for a retry.
 func (h *haul) isStuck() bool { return len(h.rows) == 0 && len(h.kept[0])+len(h.kept[1]) > 0 }
 
-// cursor returns the index of a row's queue, for a relay with claims.
+// cursor returns the index of a row's queue, for a relay with claims: 0 for the outbox, and 1 for keys that another
+// relay has handed over.
 func (r row) cursor() int {
 	if r.Claim != 0 {
 		return 1

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// Routing is how [source.Start] delivers by claims. Programs do not call it.
+// Routing returns the interface through which [source.Start] registers prefixes and delivers. Programs do not call it.
 func (o *Outbox) Routing() relay.Store { return &store{Outbox: o} }
 
 // A store implements relay.Store with the SQL functions whose names begin with relay_. Each group of fields belongs to one goroutine.
@@ -25,13 +25,13 @@ type store struct {
 	registered []relay.Claim
 
 	sweepPace  pace
-	sweepAfter int64 // where the search for a sweep continues
+	sweepAfter int64 // the ID after which the search for a prefix deletion continues
 
 	monitor     monitor
 	housekeeper housekeeper
 }
 
-// claims returns nil for a relay without claims.
+// claims returns the IDs of the prefixes that the relay has registered, or nil if it has not registered.
 func (o *Outbox) claims() []int64 {
 	if held := o.held.Load(); held != nil {
 		return *held
@@ -51,7 +51,8 @@ func (s *store) call(ctx context.Context, what string, do func(pgx.Tx) error) er
 func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 	var prefixes, kinds []string
 	for _, claim := range claims {
-		if utf8.ValidString(claim.Prefix) && !strings.Contains(claim.Prefix, "\x00") { // otherwise no key of type text has the prefix
+		// PostgreSQL's text type cannot hold invalid UTF-8 or NUL, so no key in the outbox has such a prefix.
+		if utf8.ValidString(claim.Prefix) && !strings.Contains(claim.Prefix, "\x00") {
 			prefixes, kinds = append(prefixes, claim.Prefix), append(kinds, claim.Kind)
 		}
 	}
@@ -77,7 +78,8 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 		return relay.ErrOldSchema
 	}
 	if !slices.Equal(held, s.claims()) {
-		s.routed.cursors[1] = cursor{} // it has passed the handoffs of the new claims
+		// Reread the keys that other relays have handed over, because the cursor has skipped those of new claims.
+		s.routed.cursors[1] = cursor{}
 	}
 	s.held.Store(&held)
 	s.registered, s.routed.claimedIn = claims, incarnation
@@ -116,14 +118,17 @@ func (s *store) Take(ctx context.Context, limit int, deliver deliverFunc) (batch
 		return relay.Batch{Progress: h.shrunk, More: h.shrunk}, err
 	}
 	batch.Progress, batch.More, batch.Sweeps = batch.Progress || h.skipped, h.more, s.sweepSeen.Swap(false) || h.sweeps
-	if h.isStuck() { // Wait lets only the poller go on, so that an outage of Redis does not multiply the database's load
+	// Go back to Wait, which lets only the polling relay continue. Otherwise all relays would retry during a Redis
+	// outage, and multiply the database's load.
+	if h.isStuck() {
 		batch.Progress, batch.More = true, false
 	}
 	batch.Failing = s.routed.isFailing()
 	return batch, nil
 }
 
-// settle tells the database the outcome of each row.
+// settle reports the outcome of each row to the database, which sets unclaimed keys aside and hands keys over to other
+// services' relays.
 func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []change, failed map[string]bool) (batch relay.Batch, err error) {
 	if len(rows) == 0 {
 		return batch, nil
@@ -154,7 +159,8 @@ func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []change, failed map
 	return batch, err
 }
 
-// TakeSweep goes once around the sweeps, in steps. It begins where the last call ended, so that all of them get a turn.
+// TakeSweep leases the next pending prefix deletion, or returns nil. It scans their queue once, in steps. The scan
+// begins where the last call ended, so that every deletion gets a turn.
 func (s *store) TakeSweep(ctx context.Context, lease time.Duration) (*relay.Sweep, error) {
 	if s.format.Load() < steppedFormat {
 		return s.leaseSweep(ctx, `relay_take_sweep($1, $2, $3)`, s.claims(), s.id, interval(lease))
@@ -185,7 +191,7 @@ func (s *store) TakeSweep(ctx context.Context, lease time.Duration) (*relay.Swee
 	return nil, nil
 }
 
-// leaseSweep returns the sweep that a call of a function leases, or nil.
+// leaseSweep calls an SQL function that leases a prefix deletion. It returns nil if there is none.
 func (s *store) leaseSweep(ctx context.Context, call string, arguments ...any) (*relay.Sweep, error) {
 	var sweep relay.Sweep
 	err := s.call(ctx, "take a prefix", func(tx pgx.Tx) error {

@@ -5,18 +5,20 @@ import (
 	"slices"
 )
 
-// mostStages bounds the round trips of a batch.
+// mostStages limits how many consecutive round trips to Redis one batch takes.
 const mostStages = 16
 
-// A deliverFunc is the parameter of relay.Store.Take.
+// A deliverFunc invalidates the keys of this relay's claims and of other services' claims, and returns the keys that
+// have failed.
 type deliverFunc = func(ctx context.Context, own, foreign []string) (failed []string)
 
-// deliverInStages delivers a batch, and returns the keys that have failed. One call cannot order its keys, because it
-// reaches shards in parallel, and Tagged caches last.
+// deliverInStages invalidates a batch in consecutive calls that keep each transaction's order, and returns the keys
+// that have failed. A single call cannot order its keys, because it reaches Redis servers in parallel, and Tagged
+// caches last.
 func deliverInStages(ctx context.Context, changes []change, deliver deliverFunc) map[string]bool {
 	failed := map[string]bool{}
 	for stages := stagesOf(changes); len(stages) > 0; stages = stages[1:] {
-		if len(failed) > 0 { // each further stage might cost another timeout
+		if len(failed) > 0 { // send the rest in one call, because each stage might cost another timeout
 			stages = [][]change{slices.Concat(stages...)}
 		}
 		own, foreign := keysOf(stages[0])
@@ -27,12 +29,15 @@ func deliverInStages(ctx context.Context, changes []change, deliver deliverFunc)
 	return failed
 }
 
-// stagesOf puts each key into a later stage than its transaction's earlier keys of other families.
+// stagesOf splits a batch into stages. A key gets a later stage than the earlier keys of its transaction that have
+// another family (key prefix).
 func stagesOf(changes []change) (stages [][]change) {
 	for _, transaction := range transactionsOf(changes) {
 		runs, families := runsOf(transaction)
 		if len(runs) > mostStages {
-			// Row triggers alternate for each row. Each repetition of all keys settles one more level of loaders.
+			// Row triggers alternate between the families for each row, which would need too many stages. Instead, all
+			// keys are sent once for each family. Each repetition corrects one more level of loaders that read other
+			// caches.
 			runs = slices.Repeat([][]change{transaction}, min(families, mostStages))
 		}
 		for n, run := range runs {
@@ -45,7 +50,7 @@ func stagesOf(changes []change) (stages [][]change) {
 	return stages
 }
 
-// transactionsOf groups changes by their origin, and keeps their order.
+// transactionsOf groups changes by the transaction that wrote them, and keeps their order.
 func transactionsOf(changes []change) (transactions [][]change) {
 	indexes := map[origin]int{}
 	for _, c := range changes {
@@ -60,7 +65,8 @@ func transactionsOf(changes []change) (transactions [][]change) {
 	return transactions
 }
 
-// runsOf splits a transaction wherever the family changes, and counts the families.
+// runsOf splits a transaction's changes into runs of consecutive keys of one family (key prefix). It also counts the
+// distinct families.
 func runsOf(transaction []change) (runs [][]change, families int) {
 	seen, start := map[string]bool{}, 0
 	for n, c := range transaction {
@@ -72,7 +78,8 @@ func runsOf(transaction []change) (runs [][]change, families int) {
 	return runs, len(seen)
 }
 
-// keysOf returns the keys to deliver, each once.
+// keysOf returns the distinct keys to invalidate: those under this relay's claims, and those under other services'
+// claims.
 func keysOf(changes []change) (own, foreign []string) {
 	seen := make(map[string]bool, len(changes))
 	for _, c := range changes {

@@ -11,14 +11,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// mostUnclaimed is where counting unclaimed changes stops.
+// mostUnclaimed is the count at which Status stops counting changes that no client has claimed.
 const mostUnclaimed = 10_000
 
 // A monitor is the state that Status keeps between calls.
 type monitor struct {
 	pace   pace
-	floors map[string]int64 // for each queue, an ID up to which it was empty
-	since  time.Time        // when floors was empty; a late commit below a floor is overlooked for auditPause
+	floors map[string]int64 // for each queue, an ID up to which it was empty, so scans can start there
+	since  time.Time        // when floors was reset; until the next reset, rows below a floor are missed
 }
 
 // A head describes the first rows of a queue.
@@ -28,7 +28,8 @@ type head struct {
 	overdue []string
 }
 
-// Status reads a bounded number of rows, so the age is that of the next 1,000 changes of each queue.
+// Status reports the oldest pending change and the problems of the schema. It reads a limited number of rows, so it
+// considers only the next 1,000 changes of each queue.
 func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
 	if s.format.Load() < steppedFormat {
 		return s.statusOfFormat2(ctx)
@@ -68,7 +69,7 @@ func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
 			}
 		}
 	}
-	var problems []string // last, so that a failure here hides no sweep
+	var problems []string // queried last, so that a failure here cannot hide a pending prefix deletion
 	err = s.call(ctx, "read the status", func(tx pgx.Tx) error {
 		if err := s.checkFormat(ctx, tx); err != nil {
 			return err
@@ -84,7 +85,8 @@ func (s *store) Status(ctx context.Context) (status relay.Status, err error) {
 	return status, err
 }
 
-// queuesToRead leaves out the queues that one look at their recent IDs proves empty. That is most of them, while idle.
+// queuesToRead returns the queues that may have rows. One query of the newest IDs rules out the others, which on an
+// idle database are most queues.
 func (s *store) queuesToRead(ctx context.Context) (queues []string, err error) {
 	all := []string{sweepsQueue, outboxQueue, handoffsQueue, foreignHandoffs, foreignSweeps, unclaimedQueue, unclaimedSweeps}
 	sights, err := s.sights(ctx, s.pool, all)
@@ -98,7 +100,7 @@ func (s *store) queuesToRead(ctx context.Context) (queues []string, err error) {
 	return queues, err
 }
 
-// head reads a queue in steps, until it has found some number of rows.
+// head scans a queue in steps, until it has found at least most rows or has reached the end.
 func (s *store) head(ctx context.Context, queue string, most int) (h head, err error) {
 	m := &s.monitor
 	after, ok := m.floors[queue]
@@ -110,7 +112,8 @@ func (s *store) head(ctx context.Context, queue string, most int) (h head, err e
 		if m.pace.note(err); err != nil {
 			return h, err
 		}
-		// Sweeps have no floor, because only this reading finds an old one whose lease has ended, or that was committed late.
+		// The queues of prefix deletions are always scanned from the start. Only this scan finds an old deletion whose
+		// lease has ended, or that was committed late.
 		if h.count == 0 && queue != sweepsQueue && queue != foreignSweeps {
 			m.floors[queue] = slices.Min(append(step.IDs, step.Reached)) - recentIDs
 		}
