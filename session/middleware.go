@@ -12,11 +12,13 @@ import (
 // Header is the HTTP header that carries the token, in responses and in requests. It is for clients without a cookie jar.
 const Header = "Nearcache-Token"
 
-// Middleware fences before a request that carries a token, in the cookie or in [Header]. It adds both to the response of a request
-// that wrote, or that Options.MayWrite selects. Put it outside all middleware that reads or writes Redis, such as a session manager.
+// Middleware calls Fence on the clients before it serves a request that carries a token, in the cookie or in [Header].
+// It adds the cookie and the header to the response of a request that wrote, or that Options.MayWrite selects. Put
+// Middleware outside all middleware that reads or writes Redis, such as a session manager.
 //
-// A handler may write to Redis until its response ends. The header waits until the handler returns, flushes, or has written more than
-// 4 KiB. The package comment describes longer responses. A handler that hijacks the connection sends [Guard.Token] in its own messages.
+// A handler may write to Redis until its response ends. So the header is held back until the handler returns, flushes,
+// or has written more than 4 KiB. The package comment describes longer responses. A handler that hijacks the connection
+// sends [Guard.Token] in its own messages.
 func (g *Guard) Middleware(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		received := g.tokenOf(r)
@@ -30,7 +32,7 @@ func (g *Guard) Middleware(next http.Handler) http.Handler {
 		request := request{outer: r, inner: r.WithContext(ctx)}
 		defer request.removeUploads(r.MultipartForm)
 		response := &response{ResponseWriter: w, guard: g, ctx: ctx, request: request, renews: received == g.long.text}
-		defer response.finish() // also after a panic, which an outer handler may answer
+		defer response.finish() // also runs after a panic, because an outer handler may still respond
 		next.ServeHTTP(response, request.inner)
 	})
 }
@@ -65,6 +67,6 @@ func completeCookie(cookie http.Cookie) http.Cookie {
 		cookie.HttpOnly, cookie.SameSite = true, http.SameSiteLaxMode
 	}
 	cookie.Name, cookie.Path = cmp.Or(cookie.Name, "nearcache_wrote"), cmp.Or(cookie.Path, "/")
-	cookie.Value, cookie.Expires = "", time.Time{} // Expires would compare the clocks of two machines
+	cookie.Value, cookie.Expires = "", time.Time{} // Expires would depend on the client's clock
 	return cookie
 }

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// A request is the request of the outer middleware, and the handler's copy with the context that records writes.
+// A request pairs the http.Request that the middleware received with the handler's copy, whose context records writes.
 type request struct{ outer, inner *http.Request }
 
-// copyBack shows the outer middleware what routers, parsers and other middleware have set in the copy.
-// It writes only what has changed, because other goroutines may be reading the rest.
+// copyBack copies what routers, parsers and other middleware have set in the handler's request to the outer request, so
+// that outer middleware sees it. It writes only changed fields, because other goroutines may be reading the rest.
 func (r request) copyBack() {
 	outer, inner := r.outer, r.inner
 	if outer.Pattern != inner.Pattern {
@@ -43,13 +43,13 @@ func update[T comparable](field *T, value T) {
 	}
 }
 
-// removeUploads removes the temporary files of a form that the handler has parsed, once the request has ended.
-// net/http does so only for its own request, of which outer may be a copy.
+// removeUploads removes the temporary files of a multipart form that the handler has parsed, once the request has
+// ended. net/http removes them only for its original request, and outer may be a copy.
 func (r request) removeUploads(before *multipart.Form) {
 	form, ctx := r.inner.MultipartForm, r.outer.Context()
 	switch {
 	case form == before || form == nil:
-	case ctx.Done() == nil: // no server will end it
+	case ctx.Done() == nil: // the context never ends, so remove the files now
 		_ = form.RemoveAll()
 	default:
 		context.AfterFunc(ctx, func() { _ = form.RemoveAll() })

@@ -18,27 +18,29 @@ import (
 // maxHeld is the longest body that a response holds back. net/http buffers about as much, so the user waits no longer.
 const maxHeld = 4 << 10
 
-// A response holds back the start of a response until it is known which token the header needs.
+// A response is an http.ResponseWriter that holds back the header and the start of the body, until it knows which token
+// the header needs.
 type response struct {
 	http.ResponseWriter
 	guard   *Guard
 	ctx     context.Context
 	request request
-	renews  bool // the request has a long token, which a short one must not replace: its response may still run
+	renews  bool // the request carries a long token, which a short token must not replace
 
-	begun    bool        // the handler has called WriteHeader or Write before the release
-	header   http.Header // as it was then
-	status   int         // 0 if it began with Write
+	begun    bool        // the handler has called WriteHeader or Write while output was held back
+	header   http.Header // a copy of the header at that call
+	status   int         // 0 if that call was Write
 	body     []byte
-	left     int64 // the bytes until Content-Length, or -1 without one
+	left     int64 // the bytes that remain until Content-Length, or -1 without one
 	released bool  // nothing is held, and all calls pass through
 	hasToken bool
 
-	covered time.Time // the token covers the writes before this time
+	covered time.Time // the token that was sent covers writes until this time
 	ended   bool      // the user has the whole response, or is about to get it
 }
 
-// begin fixes the header. As in net/http, later changes count only as trailers.
+// begin records the status and a copy of the header. As in net/http, later changes of the header count only as
+// trailers.
 func (r *response) begin(status int) {
 	r.begun, r.status, r.header, r.left = true, status, r.Header().Clone(), contentLength(r.Header())
 }
@@ -54,12 +56,12 @@ func (r *response) WriteHeader(status int) {
 	switch {
 	case r.released:
 		r.ResponseWriter.WriteHeader(status)
-	case r.begun: // net/http ignores a second status too
+	case r.begun: // like net/http, ignore a second status
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols || status > 999: // informational, or invalid
 		r.ResponseWriter.WriteHeader(status)
 	default:
 		if r.begin(status); status == http.StatusSwitchingProtocols {
-			_ = r.release(true) // there is no body to fail
+			_ = r.release(true) // only writing a body can fail, and there is none
 		}
 	}
 }
@@ -96,7 +98,8 @@ func (r *response) forbidsBody() bool {
 	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
 }
 
-// release passes on what is held, with a token if the request has written. last says that the response ends with that.
+// release sends the header and the body that were held back, with a token if the request has written to the cache. last
+// means that the response ends here.
 func (r *response) release(last bool) (err error) {
 	if r.released {
 		return nil
@@ -105,18 +108,19 @@ func (r *response) release(last bool) (err error) {
 		r.left = contentLength(r.Header())
 	}
 	r.ended = last || r.left == 0 || r.forbidsBody() || r.request.inner.Method == http.MethodHead
-	r.request.copyBack() // an outer ResponseWriter may look at it
+	r.request.copyBack() // an outer ResponseWriter may read the request when it gets the header
 	if !r.begun {
 		r.offerToken(r.ended, r.Header())
 		return nil
 	}
-	// The handler may hold the header's map, so its later changes are taken out of that map for a moment.
+	// Send the header as it was at begin. The handler may hold a reference to the map, so its later changes are removed
+	// from the map, and restored below.
 	header := r.Header()
 	late := changes(r.header, header)
 	clear(header)
 	maps.Copy(header, r.header)
 	if _, replaces := late["Set-Cookie"]; replaces {
-		r.offerToken(r.ended, header, late) // an outer ResponseWriter may read the header only after finish
+		r.offerToken(r.ended, header, late) // also in late, because an outer writer may read the header later
 	} else {
 		r.offerToken(r.ended, header)
 	}
@@ -148,7 +152,8 @@ func changes(before, after http.Header) http.Header {
 	return changed
 }
 
-// offerToken adds a token to the headers if the request has written. last says that no write can follow before the response ends.
+// offerToken adds a token to the headers if the request has written to the cache. last means that the handler cannot
+// write again before the response ends, so the short token is enough.
 func (r *response) offerToken(last bool, headers ...http.Header) {
 	if r.hasToken || !wrote.Any(r.ctx) {
 		return
@@ -163,7 +168,8 @@ func (r *response) offerToken(last bool, headers ...http.Header) {
 	}
 }
 
-// end runs before the user can know that the response is complete.
+// end delays the end of the response until other nodes see the request's writes, unless a token covers them. Call it
+// before the last byte is sent.
 func (r *response) end() {
 	if !r.ended {
 		r.awaitBound()
@@ -171,17 +177,18 @@ func (r *response) end() {
 	}
 }
 
-// awaitBound waits until the staleness bound covers the request's writes, unless a token does.
+// awaitBound waits for MaxStaleness, after which every node sees the request's writes. It does not wait if there were
+// no writes, or if a token covers them.
 func (r *response) awaitBound() {
 	if wrote.Any(r.ctx) && !time.Now().Before(r.covered) {
-		_ = r.FlushError()                                          // only the end has to wait
-		_ = background.Pause(r.ctx, r.guard.bound+time.Millisecond) // unless the user leaves
+		_ = r.FlushError()                                          // only the end of the response must wait
+		_ = background.Pause(r.ctx, r.guard.bound+time.Millisecond) // ends early if the user disconnects
 	}
 }
 
 // finish runs when the handler has returned.
 func (r *response) finish() {
-	_ = r.release(true) // net/http has no one to tell either
+	_ = r.release(true) // the handler has returned, so nobody could handle the error
 	r.request.copyBack()
 	r.end()
 }
@@ -203,7 +210,7 @@ func (r *response) Flush() { _ = r.FlushError() }
 // Hijack implements http.Hijacker. The token is in the header by then, for a handler that writes the header itself.
 func (r *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if !r.begun {
-		r.offerToken(false, r.Header()) // no release: HTTP/2 refuses to hijack, and the handler then responds as usual
+		r.offerToken(false, r.Header()) // no release, because the handler responds as usual if Hijack fails
 	} else if err := r.release(false); err != nil {
 		return nil, nil, err
 	}
@@ -226,7 +233,7 @@ func (r *response) ReadFrom(source io.Reader) (int64, error) {
 	if err != nil || start <= maxHeld {
 		return start, err
 	}
-	if r.left > 0 && !r.ended { // the copy may complete the response
+	if r.left > 0 && !r.ended { // the copy may send the last byte, so wait first
 		r.awaitBound()
 	}
 	rest, err := io.Copy(r.ResponseWriter, source)

@@ -83,37 +83,41 @@ type Options struct {
 	// A response that goes on after its header also sets a second cookie, whose name ends in "_long".
 	Cookie http.Cookie
 
-	// MayWrite reports whether a request gets a token even if no write was seen. The Guard cannot see a write that uses another context
-	// than the request's, that another service makes, or that a script makes to an undeclared key.
-	// Default: true for all methods except GET, HEAD, OPTIONS and TRACE. Set it for an API that also reads with POST. It runs on the
-	// request's goroutine, before the handler.
+	// MayWrite reports whether a request gets a token even if the Guard saw no write. The Guard cannot see a write that
+	// does not use the request's context, that another service makes, or that a script makes to an undeclared key.
+	// Default: true for all methods except GET, HEAD, OPTIONS and TRACE. Set MayWrite for an API that also reads with
+	// POST. It runs on the request's goroutine, before the handler.
 	MayWrite func(*http.Request) bool
 
-	// OnFenceError gets the error of [Guard.Begin], on the request's goroutine. It returns true to run the handler anyway, or writes
-	// a response and returns false. Default: the handler runs, so that a Redis outage fails no more requests than before.
+	// OnFenceError gets the error of [Guard.Begin], on the request's goroutine. It returns true to run the handler
+	// anyway, or writes a response and returns false. Default: the handler runs, so that the Guard fails no request
+	// during a Redis outage.
 	OnFenceError func(w http.ResponseWriter, r *http.Request, err error) (serve bool)
 }
 
-// A Guard issues tokens after writes, and fences for requests that carry one. It has no state to close. All methods may be called from
-// any goroutine.
+// A Guard issues a token after a write. Before a request that carries a token, it waits until the node has applied all
+// earlier writes. A Guard needs no Close, and is safe for concurrent use.
 type Guard struct {
 	options Options
 	bound   time.Duration // the longest MaxStaleness of the clients
-	short   token         // for a response that has ended
-	long    token         // for one that goes on after its header
+	short   token         // for a response whose handler has finished
+	long    token         // for a response whose handler may write after the header is sent
 }
 
-// A token is how long the user's requests fence.
+// A token tells the user's HTTP client for how many milliseconds to send it back. Requests with a token wait for a
+// fence.
 type token struct {
 	text    string
 	cookies []string // the values of Set-Cookie
 }
 
-// longSuffix ends the name of a second cookie for the long token. The response to a concurrent request may replace the first cookie
-// with a short token. Older nodes read only the first.
+// longSuffix ends the name of a second cookie, which holds only the long token. It is needed because the response to a
+// concurrent request may overwrite the first cookie with a short token. Nodes of earlier releases read only the first
+// cookie.
 const longSuffix = "_long"
 
-// streamTime is how long after its header a response may end without a wait.
+// streamTime is how much longer the long token lasts. A response that ends later after its header must wait for
+// MaxStaleness.
 const streamTime = time.Minute
 
 // New returns a Guard, or an error that names the invalid option.
@@ -156,13 +160,15 @@ func newToken(cookie http.Cookie, lifetime time.Duration, names ...string) token
 // roundUp returns d in whole units.
 func roundUp(d, unit time.Duration) int { return int((d + unit - 1) / unit) }
 
-// Begin starts a call or a message. token is what came with it, or "". With a token, Begin fences, so later reads see every write
-// that preceded the call. Pass the returned context to all writes, and then to [Guard.Token].
+// Begin starts the handling of a call or a message. token is the token that came with it, or "". With a token, Begin
+// fences, so later reads see every write that preceded the call. Pass the returned context to all writes, and then to
+// [Guard.Token].
 //
-// Begin waits at most MaxStaleness per client, after which the staleness bound replaces the fence. It fails if ctx ends, if a client is
-// closed or degraded, or if its tracking connection or its bus is down. The returned context is usable even then, but reads are only as
-// fresh as Options.OnDisconnect and Options.DegradedTTL make them. With the default, BypassLocal, they go to Redis.
-// If Redis is unreachable too, or there is none, a read may reuse a result that its loader returned up to MaxStaleness ago.
+// Begin waits at most MaxStaleness per client, after which the staleness bound gives the same guarantee. It fails if
+// ctx ends, if a client is closed or degraded, or if its tracking connection or its bus is down. The returned context
+// is usable even then, but reads are only as fresh as Options.OnDisconnect and Options.DegradedTTL make them. With the
+// default, BypassLocal, they go to Redis. If Redis is unreachable too, or there is none, a read may reuse a result that
+// its loader returned up to MaxStaleness ago.
 func (g *Guard) Begin(ctx context.Context, token string) (context.Context, error) {
 	var err error
 	if token != "" {
@@ -184,9 +190,9 @@ func fence(ctx context.Context, client *nearcache.Client) error {
 	return nil
 }
 
-// Token returns the token to send with a reply or a message, or "" if nothing was written with ctx. ctx must derive from the context
-// of [Guard.Begin], as that of a request under [Guard.Middleware] does. A service that passes work on also passes on the token that it
-// has received.
+// Token returns the token to send with a reply or a message, or "" if nothing was written with ctx. ctx must derive
+// from the context of [Guard.Begin], as a request's context does under [Guard.Middleware]. A service that passes work
+// on should also pass on the token that it has received.
 func (g *Guard) Token(ctx context.Context) string {
 	if wrote.Any(ctx) {
 		return g.short.text
