@@ -24,7 +24,7 @@ type Policy struct {
 	Entry func(key string, value erased.Value) (Entry, error)
 }
 
-// An Entry is the expiry of one item. A zero TTL means that of the Policy.
+// An Entry holds the TTLs of one item. A zero TTL means the Policy's TTL.
 type Entry struct {
 	TTL, LocalTTL time.Duration
 	NoStore       bool
@@ -42,8 +42,9 @@ func (p *Policy) Of(key string, value erased.Value) (Entry, error) {
 	return e.bounded(), nil
 }
 
-// OfFetched is Of for a value from Redis. It also reports whether the value's own expiry and StaleWhileRevalidate have passed.
-// The root package's For marks such a value with NoStore and a negative TTL. Neither is an expiry by itself.
+// OfFetched is Of for a value from Redis. It also reports whether the value's own expiry time and StaleWhileRevalidate
+// have both passed. The root package's For marks a value that is past its expiry time with both NoStore and a negative
+// TTL. Either alone does not mean that the value has expired.
 func (p *Policy) OfFetched(key string, value erased.Value) (e Entry, expired bool) {
 	if p.Entry == nil {
 		return Entry{}, false
@@ -76,10 +77,10 @@ func (p *Policy) MaxRemote(e Entry, override time.Duration) time.Duration {
 	return cmp.Or(override, e.TTL, p.TTL) + p.StaleWhileRevalidate
 }
 
-// RemoteAbsent returns the TTL of an absence marker in Redis, or 0 if absence is not cached.
+// RemoteAbsent returns the TTL of a not-found result in Redis, or 0 if such results are not cached.
 func (p *Policy) RemoteAbsent() time.Duration { return p.jittered(p.NegativeTTL) }
 
-// Local returns how long L1 may keep the item. L1 does not keep it unless the result is positive.
+// Local returns the item's TTL in L1. L1 does not cache the item unless the result is positive.
 func (p *Policy) Local(e Entry) time.Duration {
 	ttl := cmp.Or(e.LocalTTL, p.LocalTTL)
 	if e.TTL > 0 {
@@ -91,7 +92,8 @@ func (p *Policy) Local(e Entry) time.Duration {
 // LocalAbsent is Local for an item that does not exist.
 func (p *Policy) LocalAbsent() time.Duration { return min(p.LocalTTL, p.NegativeTTL) }
 
-// RefreshWindow returns the last part of a value's original TTL in Redis, in which a read starts a refresh. It is 0 without refreshes.
+// RefreshWindow returns how long before a value's expiry in Redis a read starts a refresh. original is the TTL with
+// which the value was stored. The result is 0 without refreshes.
 func (p *Policy) RefreshWindow(original time.Duration) time.Duration {
 	return cmp.Or(p.StaleWhileRevalidate, time.Duration(p.RefreshAhead*float64(original)))
 }

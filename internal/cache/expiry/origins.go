@@ -9,10 +9,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Origins remembers the original TTL of stored values, because Redis reports only what is left of it.
-// It keeps the most recently used keys of a client, within a share of L1's budget.
+// Origins remembers the original TTL of stored values, because Redis reports only the remaining TTL. It keeps the most
+// recently used keys of a client, within a share of L1's memory.
 type Origins struct {
-	half    int // how many keys each map holds
+	half    int // the most keys in each of the two maps
 	reserve func(bytes int64)
 
 	mu            sync.Mutex
@@ -24,13 +24,13 @@ type origin struct {
 	ttl     time.Duration
 }
 
-// tolerance is the fraction of a TTL by which two readings of one expiry may differ.
+// Two readings of an expiry time belong to the same value if they differ by less than TTL / tolerance.
 const tolerance = 8
 
-// originBytes is what one key takes in a map.
+// originBytes is the memory that one key takes in a map.
 const originBytes = 64
 
-// NewOrigins returns Origins that take at most maxBytes, and report what they take and free to reserve.
+// NewOrigins returns Origins that use at most maxBytes. They call reserve with each change of their memory use.
 func NewOrigins(maxBytes int64, reserve func(bytes int64)) *Origins {
 	return &Origins{half: int(max(maxBytes/originBytes/2, 1)), reserve: reserve}
 }
@@ -42,8 +42,8 @@ func (o *Origins) Stored(k localcache.Key, ttl time.Duration) {
 	o.put(k, origin{localcache.Now().Add(ttl), ttl})
 }
 
-// TTL returns the original TTL of a value that had the remaining TTL at an instant. If another node stored the value, that is the
-// remaining TTL at the first call. Values are told apart by their expiry.
+// TTL returns the original TTL of a value, given its remaining TTL at an instant. If another node stored the value, the
+// remaining TTL at the first call stands in for the original. Values are told apart by their expiry time.
 func (o *Origins) TTL(k localcache.Key, at localcache.Instant, remaining time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -55,8 +55,9 @@ func (o *Origins) TTL(k localcache.Key, at localcache.Instant, remaining time.Du
 	return known.ttl
 }
 
-// Changed records that somebody has written a key. Soon after the value was stored, that is the push of its own write.
-// Later it is another value, whose expiry may be the same although its TTL is not. Changed may be called on nil.
+// Changed handles an invalidation of a key. Soon after a value was stored, the invalidation is for that same write, and
+// is ignored. A later one means a new value, which may have the same expiry time but another TTL, so the TTL is
+// forgotten. Changed may be called on nil.
 func (o *Origins) Changed(k localcache.Key) {
 	if o == nil {
 		return
@@ -64,7 +65,7 @@ func (o *Origins) Changed(k localcache.Key) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if known := cmp.Or(o.recent[k], o.older[k]); known.ttl > 0 && localcache.Now() > known.expires.Add(known.ttl/tolerance-known.ttl) {
-		o.put(k, origin{expires: known.expires}) // not the zero value, which would uncover the older map
+		o.put(k, origin{expires: known.expires}) // a zero origin would make lookups fall back to the older map
 	}
 }
 

@@ -26,7 +26,7 @@ type nullableUUID struct {
 	Valid bool
 }
 
-// nullUUID is the spelling of SQL's NULL. It differs from that of the UUID whose bytes are all zero.
+// nullUUID is the key text for SQL's NULL. It differs from the text of the all-zero UUID.
 const nullUUID = "null"
 
 // isNullableUUID reports whether a type is pgtype.UUID, or has the same fields.
@@ -45,7 +45,7 @@ func formatUUID(v reflect.Value) (string, error) {
 	return "", errors.New("the UUID has bytes but is not Valid: set Valid, or use the zero value for NULL")
 }
 
-// parseUUID accepts hyphens anywhere. Parse then refuses all spellings but one.
+// parseUUID accepts hyphens anywhere. Parse then rejects every text but the canonical one.
 func parseUUID(v reflect.Value, text string) error {
 	if text == nullUUID {
 		return nil

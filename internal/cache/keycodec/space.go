@@ -18,22 +18,24 @@ type Space struct {
 	Cache  string // the name, for errors
 	Prefix string
 
-	// Hidden is how many bytes of each cache key come before the user's key. Tagged caches keep a generation there.
+	// Hidden is the number of bytes in each cache key before the user's key. Tagged caches put the generation of their
+	// tags there.
 	Hidden int
 }
 
 // Full returns the key in Redis.
 func (s Space) Full(key string) string { return s.Prefix + key }
 
-// User returns the key that callbacks, errors and events show.
+// User returns a cache key without its hidden bytes, as callbacks, errors and events show it.
 func (s Space) User(key string) string {
-	if len(key) < s.Hidden { // another program wrote it under our prefix
+	if len(key) < s.Hidden { // another program has written this key under the cache's prefix
 		return key
 	}
 	return key[s.Hidden:]
 }
 
-// Check returns an ErrInvalidKey if Redis cannot hold the key, or if the key could be taken for one of the library's.
+// Check returns ErrInvalidKey if a key is empty or too long for Redis, or could be mistaken for one of the library's
+// own keys.
 func (s Space) Check(key string) error {
 	switch {
 	case key == "":

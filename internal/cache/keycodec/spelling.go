@@ -8,11 +8,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// ErrSpelling is the ErrNotFound of an item that LoadMany has returned, but under another spelling of its key, such as "ada" for "Ada": databases compare
-// without regard to case. Nobody remembers such an item as absent.
+// ErrSpelling wraps ErrNotFound, for an item that LoadMany has returned under a variant of its key, such as "ada" for
+// "Ada". That happens if the database ignores case. The not-found result is not cached.
 var ErrSpelling = fmt.Errorf("%w", errs.ErrNotFound)
 
-// OtherSpellings returns, for keys that have no value, why that is if values has one under another spelling.
+// OtherSpellings returns an ErrSpelling for each requested key that is missing from values, but has a variant there,
+// such as "ada" for "Ada".
 func OtherSpellings[V any](asked []string, values map[string]V) map[string]error {
 	missing := make(map[string]string)
 	found := 0
@@ -35,7 +36,8 @@ func OtherSpellings[V any](asked []string, values map[string]V) map[string]error
 	return others
 }
 
-// spelling is what all spellings of a key have in common: letters and digits, but neither their case nor zeros in front.
+// spelling normalizes a key, so that its variants compare equal. It keeps only letters and digits, in lower case,
+// without leading zeros.
 func spelling(key string) string {
 	common := strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {

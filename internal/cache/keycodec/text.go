@@ -8,8 +8,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Text is a key or a prefix in JSON. encoding/json replaces bytes that are not UTF-8, so different keys would look the same.
-// Text writes such a key as a quoted Go string instead: "user:\xff", quotes included. It also quotes a key that looks like one.
+// Text is a key or a prefix that survives JSON. encoding/json replaces bytes that are not UTF-8, so different keys
+// would look the same. Text writes such a key as a quoted Go string instead: "user:\xff", quotes included. It also
+// quotes a key that already looks like such a string.
 type Text string
 
 // MarshalText implements encoding.TextMarshaler.

@@ -21,7 +21,7 @@ func Parse[K comparable](text string) (key K, err error) {
 		return key, fmt.Errorf("nearcache: %T cannot be a key: %w", key, err)
 	}
 	if err = parsePart(v, text); err == nil {
-		// An item under two texts would be two items.
+		// Accept only the canonical text. Otherwise "7" and "007" would cache one item under two Redis keys.
 		if again, _ := Format(key); again != text {
 			err = fmt.Errorf("the key is written %.100q", again)
 		}
@@ -46,7 +46,7 @@ func FormatAll[K comparable](keys []K) (texts []string, err error) {
 
 // Format returns the text of a typed key.
 func Format[K comparable](key K) (text string, err error) {
-	switch key := any(key).(type) { // without reflection, which costs more than a hit
+	switch key := any(key).(type) { // common types skip reflection, which costs more than a hit
 	case int64:
 		return strconv.FormatInt(key, 10), nil
 	case int:
@@ -62,7 +62,8 @@ func Format[K comparable](key K) (text string, err error) {
 
 var keyEscapes = strings.NewReplacer("%", "%25", ":", "%3A")
 
-// CheckType says what keeps a type from being a key, or, with structs false, the field of one.
+// CheckType returns an error if a type cannot be a key. With structs false, it checks the type as a field of a struct
+// key.
 func CheckType(t reflect.Type, structs bool) error {
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer || kind == reflect.Interface:
@@ -87,7 +88,7 @@ func CheckType(t reflect.Type, structs bool) error {
 	return fmt.Errorf("%v is no integer, no string, no bool, no byte array, no struct of these, and lacks MarshalText or UnmarshalText", t)
 }
 
-// formatPart and parsePart are for types that CheckType has let pass.
+// formatPart returns the text of a key, or of one of its fields. CheckType must have accepted the type.
 func formatPart(v reflect.Value) (string, error) {
 	switch {
 	case isText(v.Type()):

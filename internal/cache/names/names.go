@@ -1,5 +1,5 @@
-// Package names remembers which keys a cache has stored in L1, which itself knows only their hashes. The names stand in chunks of bytes, so the garbage collector
-// has nothing to follow, and take a bounded part of the memory.
+// Package names remembers the keys ("names") that a cache has stored in L1, because L1 itself knows only their hashes.
+// The names are packed into byte slices, which the garbage collector need not scan. A Budget limits their memory.
 package names
 
 import (
@@ -12,26 +12,28 @@ import (
 )
 
 const (
-	// The first chunk of a list is small, since a client may have thousands of caches. Each next one is twice as large, up to mostChunk.
+	// The first chunk of a list is small, because a client may have thousands of caches. Each further chunk is twice as
+	// large, up to mostChunk.
 	leastChunk, mostChunk = 512, 4 << 10
 
-	// leastBytes is what a list gets whatever other lists have taken.
+	// leastBytes is the memory that every list gets, even if other lists have used up the budget.
 	leastBytes = 2 * leastChunk
 
-	// mostName is the longest name that is remembered.
+	// mostName is the length of the longest key that a list stores. Longer keys are skipped.
 	mostName = leastChunk/2 - headBytes
 
-	// headBytes stand before each name: its length, and a time.
+	// headBytes is the size of the header before each key: one byte for its length, and four for its Time.
 	headBytes = 1 + 4
 )
 
-// A Budget is what the lists of a client may take together.
+// A Budget limits the total memory of a client's lists.
 type Budget struct {
 	free atomic.Int64
 	took func(bytes int64)
 }
 
-// NewBudget returns a budget of as many bytes. took is called with what a list takes, and with a negative number when it gives that back.
+// NewBudget returns a budget of the given size. took is called with the bytes that a list allocates, and with a
+// negative number when the list frees them.
 func NewBudget(bytes int64, took func(bytes int64)) *Budget {
 	b := &Budget{took: took}
 	b.free.Store(bytes)
@@ -47,7 +49,7 @@ func (b *Budget) take(bytes int64, anyway bool) bool {
 	return true
 }
 
-// A Time is when a name was added, on a clock that ticks about once a millisecond and begins anew after weeks.
+// A Time says when a key was added. Its clock ticks about once a millisecond, and wraps around after about 52 days.
 type Time uint32
 
 // At returns the Time of an instant in nanoseconds.
@@ -56,25 +58,27 @@ func At(nanoseconds int64) Time { return Time(nanoseconds >> 20) }
 // After reports whether t is later than other.
 func (t Time) After(other Time) bool { return int32(t-other) > 0 }
 
-// A List is the names that one cache has stored. A name that was stored several times may be in it as often. A nil List remembers nothing.
+// A List holds the keys that one cache has stored in L1. A key that was stored several times may appear several times.
+// A nil List stores nothing.
 type List struct {
 	budget *Budget
-	// needed reports whether a name that was added at a time is still of use, and has not been added again.
+	// needed reports whether the record of a key, added at the given time, is still useful and is the key's latest
+	// record.
 	needed func(name string, added Time) bool
 
 	mu     sync.Mutex
 	chunks [][]byte // the oldest first
-	past   int      // how many there were before these
+	past   int      // how many older chunks have been recycled
 	bytes  int64
 	closed bool
 }
 
-// NewList returns an empty list. It takes nothing yet.
+// NewList returns an empty list, which uses no memory of the budget yet.
 func NewList(budget *Budget, needed func(name string, added Time) bool) *List {
 	return &List{budget: budget, needed: needed}
 }
 
-// Add remembers a name. If the budget is used up, the oldest names make room, but for those that are needed.
+// Add appends a key. If the budget is used up, it drops the oldest keys, preferring those that are no longer needed.
 func (l *List) Add(name string, now Time) {
 	if l == nil || len(name) > mostName {
 		return
@@ -94,7 +98,7 @@ func (l *List) Add(name string, now Time) {
 	l.chunks[last] = append(chunk, name...)
 }
 
-// makeRoom sees to a last chunk that is at least half empty.
+// makeRoom appends a chunk that is at least half empty. Without budget for a new chunk, it recycles the oldest.
 func (l *List) makeRoom() {
 	size := int64(min(leastChunk<<min(len(l.chunks), 8), mostChunk))
 	if l.budget.take(size, l.bytes+size <= leastBytes) {
@@ -103,7 +107,7 @@ func (l *List) makeRoom() {
 		return
 	}
 	oldest := l.chunks[0]
-	left := oldest[:0] // what stays moves to the front of its own chunk
+	left := oldest[:0] // the keys that are still needed are compacted in place
 	for record := range records(oldest) {
 		if len(left)+len(record) > cap(oldest)/2 {
 			break
@@ -116,7 +120,7 @@ func (l *List) makeRoom() {
 	l.past++
 }
 
-// records yields the parts of a chunk, one for each name.
+// records yields the records of a chunk. Each record is a header and a key.
 func records(chunk []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for len(chunk) > 0 {
@@ -129,12 +133,13 @@ func records(chunk []byte) iter.Seq[[]byte] {
 	}
 }
 
-// read returns the name in a record, which is good for as long as the record is.
+// read returns the key and the time in a record. The key shares the record's memory.
 func read(record []byte) (name string, added Time) {
 	return unsafe.String(unsafe.SliceData(record[headBytes:]), len(record)-headBytes), Time(binary.LittleEndian.Uint32(record[1:]))
 }
 
-// Newest yields the names and when they were added, the newest first. Some may no longer be needed. Names may be added meanwhile.
+// Newest yields the keys and their times, the newest first. Some may no longer be needed. Add may be called
+// concurrently.
 func (l *List) Newest() iter.Seq2[string, Time] {
 	return func(yield func(string, Time) bool) {
 		if l == nil {
@@ -157,7 +162,7 @@ func (l *List) Newest() iter.Seq2[string, Time] {
 	}
 }
 
-// chunk returns a copy of the chunk with a number, if there still is one.
+// chunk returns a copy of a chunk, counted from the list's first. It reports false if the chunk has been recycled.
 func (l *List) chunk(number int) (chunk []byte, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,7 +173,7 @@ func (l *List) chunk(number int) (chunk []byte, ok bool) {
 	return slices.Clone(l.chunks[i]), true
 }
 
-// Close forgets all names and gives back what the list has taken. Nothing can be added afterwards.
+// Close drops all keys, and returns the list's memory to the budget. Add does nothing afterwards.
 func (l *List) Close() {
 	if l == nil {
 		return

@@ -20,7 +20,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// ErrOversized is the ErrInvalidValue of a value that is longer than Config.MaxValueBytes.
+// ErrOversized wraps ErrInvalidValue, for a value whose encoding is longer than Config.MaxValueBytes.
 var ErrOversized = fmt.Errorf("%w", errs.ErrInvalidValue)
 
 // A Codec applies the user's codec for one cache. It adds versions, size limits and logging. Set the exported fields before use.
@@ -44,7 +44,8 @@ type Codec struct {
 	fidelity                       fidelity
 }
 
-// Decode returns the cache's own version of what Redis holds. A cache without a version prefers the version of its type: see besidePlain.
+// Decode decodes the cache's version of the item from the bytes that Redis holds. A cache without Config.Version first
+// tries the version that is derived from its type: see besidePlain.
 func (c *Codec) Decode(data []byte) (value erased.Value, err error) {
 	if typed, ok := c.typed(data); ok {
 		if value, err := c.Unmarshal(detached(typed, data)); err == nil {
@@ -58,7 +59,7 @@ func (c *Codec) Decode(data []byte) (value erased.Value, err error) {
 	return c.Unmarshal(detached(own, data))
 }
 
-// OnlyOtherVersions reports whether what Redis holds is of other versions than the cache's.
+// OnlyOtherVersions reports whether Redis holds the item only for other values of Config.Version.
 func (c *Codec) OnlyOtherVersions(data []byte) bool {
 	_, err := ofVersion(data, c.Version)
 	return errors.Is(err, ErrOtherVersion)
@@ -72,7 +73,8 @@ func (c *Codec) typed(data []byte) (part []byte, ok bool) {
 	return part, err == nil
 }
 
-// detached copies part if it would keep much more of data alive. A value may retain its bytes, and L1 is charged only for those.
+// detached copies part, a slice of data, if it would keep much more of data in memory. A decoded value may retain its
+// bytes, and L1 is charged only for those.
 func detached(part, data []byte) []byte {
 	if rest := len(data) - len(part); rest > 256 && rest > len(part)/8 {
 		return bytes.Clone(part)
@@ -80,7 +82,8 @@ func detached(part, data []byte) []byte {
 	return part
 }
 
-// Report counts and logs an error of Decode, and adds the key to it. The result has no data in its text, because a loader may return it.
+// Report counts and logs an error of Decode, and adds the key to it. The returned error's text contains no cached data,
+// because a loader may return that error.
 func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) error {
 	full := c.Keys.Full(c.Keys.User(key))
 	if errors.Is(err, errs.ErrNotFound) {
@@ -94,7 +97,7 @@ func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) 
 	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, stdjson.Redact(c.Type, err))
 }
 
-// TooLarge reports whether the cache's own version of what Redis holds exceeds MaxBytes.
+// TooLarge reports whether the cache's version of the item in data exceeds MaxBytes.
 func (c *Codec) TooLarge(data []byte) bool {
 	if c.MaxBytes == 0 {
 		return false
@@ -102,7 +105,7 @@ func (c *Codec) TooLarge(data []byte) bool {
 	return len(c.own(data)) > c.MaxBytes
 }
 
-// own returns the cache's own version of what Redis holds, or nil.
+// own returns the bytes of the cache's version of the item in data, or nil.
 func (c *Codec) own(data []byte) []byte {
 	own, ok := c.typed(data)
 	if !ok {
@@ -111,7 +114,8 @@ func (c *Codec) own(data []byte) []byte {
 	return own
 }
 
-// encode also returns the data if the error only says that they cannot be stored.
+// encode marshals a value, and checks that the result can be stored. If only that check fails, it returns the data with
+// the error.
 func (c *Codec) encode(key string, value erased.Value) ([]byte, error) {
 	key = c.Keys.User(key)
 	data, err := c.Marshal(value)
@@ -161,9 +165,9 @@ func (c *Codec) EncodeWritten(key string, value erased.Value) ([]byte, error) {
 	return data, nil
 }
 
-// EncodeLoaded encodes a loaded value and replaces *value with its round trip, so that the first reader gets what
-// later readers get.
-// The error says why the value cannot be stored. Pass the data to Merge before storing them.
+// EncodeLoaded encodes a loaded value. It replaces *value with the result of decoding it again, so that the first
+// reader gets the same value as later readers. The error says why the value cannot be stored. Pass the data to Merge
+// before storing them.
 func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	if c.Unused {
 		return nil, c.checkSize(key, *value)
@@ -187,8 +191,8 @@ func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	return data, err
 }
 
-// Merge returns what Redis stores for data in place of old, which may be nil. Other versions in old are kept.
-// The result reports whether it can hold other versions.
+// Merge returns the bytes that replace old in Redis: data as the cache's version, plus any other versions in old. old
+// may be nil. shared reports whether the result may hold other versions.
 func (c *Codec) Merge(old, data []byte) (stored []byte, shared bool) {
 	if old == nil {
 		return withVersion(nil, data, c.Version), false
@@ -197,10 +201,11 @@ func (c *Codec) Merge(old, data []byte) (stored []byte, shared bool) {
 	return stored, isVersioned(stored)
 }
 
-// versionBeside returns the version under which a value is stored beside old.
+// versionBeside returns the version under which a new value is stored, given that Redis holds old.
 //
-// Two releases may have different value types and no versions. Each would then replace the other's value on every read.
-// So plain JSON of another type stays, also behind a compressing codec, and ours is stored under the version of its type.
+// During a rollout, two releases may have different value types and no Config.Version. Each would then replace the
+// other's value on every read. So unversioned JSON of another type stays, also behind a compressing codec. The new
+// value is stored beside it, under a version that is derived from its type.
 func (c *Codec) versionBeside(old []byte) string {
 	if c.Version != "" {
 		return c.Version
@@ -218,7 +223,8 @@ func (c *Codec) versionBeside(old []byte) string {
 	return besidePlain(c.Type)
 }
 
-// Equal compares two values by their encoding. If the encodings differ, as with an encrypting codec, it compares the round trips.
+// Equal compares two values by their encodings. If the encodings differ, as with an encrypting codec, it decodes them
+// and compares the results.
 func (c *Codec) Equal(a, b erased.Value) bool {
 	first, errA := c.Marshal(a)
 	second, errB := c.Marshal(b)

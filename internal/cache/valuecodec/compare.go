@@ -13,20 +13,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
-// A comparison tells of the parts of a value that did not come back from the codec as they were.
+// A comparison finds the parts of a value that have changed after encoding and decoding.
 type comparison struct {
-	report func(kind difference, field, why string) // neither is, or has, a key or a value
-	left   int                                      // how many parts it still compares
+	report func(kind difference, field, why string) // field and why never contain cached data
+	left   int                                      // how many more parts may be compared
 
 	taggable   bool // the tag json:"-" would leave the current part out
-	unexported bool // the current part is in an unexported field that came back as zero
+	unexported bool // the current part is in an unexported field that was decoded as zero
 }
 
-// A difference says how much a part has changed. A part that means the same as before has none.
+// A difference says how encoding and decoding have changed a part of a value.
 type difference uint8
 
 const (
-	converted difference = iota // it has another type
+	converted difference = iota // an interface holds another type, such as float64 for int
 	lost
 )
 
@@ -39,14 +39,16 @@ func (c *comparison) lost(field, why string) {
 
 func (c *comparison) compare(field string, a, b reflect.Value) {
 	if c.left--; c.left < 0 {
-		return // cycles end here, too
+		return // the limit also ends the recursion in a cyclic value
 	}
 	byForm := hasForm(a.Type())
 	if byForm && !sameForm(a, b) {
 		c.lost(field, "it came back as another value")
 		return
 	}
-	if byForm && hasFormInGo126(a.Type()) { // otherwise Go 1.26 keeps the visible data that a newer method may leave out
+	// Equal encodings settle it, unless only Go 1.27 calls the marshal method. Such a method may omit fields that Go
+	// 1.26 would write, so those are compared too.
+	if byForm && hasFormInGo126(a.Type()) {
 		return
 	}
 	switch a.Kind() {
@@ -81,7 +83,7 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 			c.lost(field, "it did not come back")
 		}
 	case reflect.Float32, reflect.Float64:
-		if a.Float() != b.Float() && a.Float() == a.Float() { // else it is no number
+		if a.Float() != b.Float() && a.Float() == a.Float() { // NaN never equals itself, and is skipped
 			c.lost(field, "it came back as another number")
 		}
 	default:
@@ -99,7 +101,7 @@ func (c *comparison) compareStruct(field string, a, b reflect.Value, withPrivate
 	for i := range a.NumField() {
 		f := a.Type().Field(i)
 		if f.IsExported() && strings.Contains(string(f.Tag), `:"-"`) && b.Field(i).IsZero() {
-			continue // it is left out on purpose
+			continue // the tag omits the field on purpose
 		}
 		if f.IsExported() || f.Anonymous || withPrivate && !a.Field(i).IsZero() {
 			c.compareField(field, f, a.Field(i), b.Field(i))
@@ -144,7 +146,7 @@ func (c *comparison) compareList(field string, a, b reflect.Value) {
 	}
 }
 
-// sameForm compares values by what their marshalling methods return, because their fields are private.
+// sameForm compares two values by the output of their marshal methods, because their fields may be unexported.
 func sameForm(a, b reflect.Value) bool {
 	if !a.CanInterface() || !b.CanInterface() {
 		return a.IsZero() == b.IsZero()
@@ -180,9 +182,9 @@ func addressOf(v reflect.Value) reflect.Value {
 }
 
 func formOf(p any) (form []byte, err error) {
-	defer func() { _ = recover() }() // what its method cannot do is not for this to report
+	defer func() { _ = recover() }() // a panic in the user's method is not a difference
 	if stdjson.MarshalJSON.In(reflect.TypeOf(p)) {
-		return json.Marshal(p) // it normalizes white space and the escapes for HTML
+		return json.Marshal(p) // normalizes white space and HTML escapes
 	}
 	switch v := p.(type) {
 	case encoding.TextMarshaler:
@@ -192,5 +194,5 @@ func formOf(p any) (form []byte, err error) {
 	case encoding.TextAppender:
 		return v.AppendText(nil)
 	}
-	return nil, nil // a message of Protocol Buffers, whose codec keeps everything
+	return nil, nil // a protobuf message, whose own codec loses nothing
 }

@@ -19,14 +19,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A coverage says what JSON does not carry of a type. Each field names the first such part, or is empty.
+// A coverage lists the parts of a type that do not survive JSON encoding and decoding. Each field has the path of the
+// first such part, or is empty.
 type coverage struct {
-	omitted    string // an exported field with the tag json:"-" that may be a column
-	dropped    string // any field with data that is not written
-	dynamic    string // an interface, whose content comes back with other types
-	undecoded  string // an interface with methods, such as a protobuf oneof
+	omitted    string // an exported field with the tag json:"-" that may be a database column
+	dropped    string // any field with data that JSON does not write
+	dynamic    string // an empty interface, whose content may be decoded as other types
+	undecoded  string // an interface with methods, such as a protobuf oneof, which cannot be decoded
 	opaque     string // a protobuf message with hidden fields
-	inexact    string // a part that may come back slightly changed, such as an empty slice as nil
+	inexact    string // a part that may change slightly, such as an empty slice decoded as nil
 	ownMethods string // a struct whose JSON methods may leave out some of its exported fields
 }
 
@@ -75,7 +76,7 @@ func (c *coverage) visitFields(path string, t reflect.Type, seen map[reflect.Typ
 	for f := range t.Fields() {
 		name := path + "." + f.Name
 		if isMessage(t) || isContainer(f.Type) && strings.Contains(f.Tag.Get("json"), ",omitempty") {
-			c.inexact = cmp.Or(c.inexact, name) // a message loses its unknown fields
+			c.inexact = cmp.Or(c.inexact, name) // a protobuf message loses its unknown fields
 		}
 		switch {
 		case isWritten(f):
@@ -104,8 +105,8 @@ func isContainer(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice || t.Kind() == reflect.Array || t.Kind() == reflect.Map
 }
 
-// isScalar reports whether a type with JSON methods is one value that it reads back, such as a time, a decimal, or a
-// nullable column.
+// isScalar reports whether a type with JSON methods encodes as a single value and can decode it again. Examples are a
+// time, a decimal and a nullable column.
 func isScalar(t reflect.Type) bool {
 	if !stdjson.DecodesItself(t) || t.Kind() == reflect.Map || t.Kind() == reflect.Slice {
 		return false
@@ -117,7 +118,8 @@ func isScalar(t reflect.Type) bool {
 	return nullable || !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
 }
 
-// isMessage reports whether protoc has generated a struct. One that only embeds a message does not count.
+// isMessage reports whether a struct is a generated protobuf message. A struct that only embeds a message does not
+// count.
 func isMessage(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && reflect.PointerTo(t).Implements(reflect.TypeFor[interface{ ProtoMessage() }]()) &&
 		!hasField(t, func(f reflect.StructField) bool { return f.Anonymous })
@@ -129,14 +131,14 @@ func hasField(t reflect.Type, match func(reflect.StructField) bool) bool {
 	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), match)
 }
 
-// protoRemedy has the lines that make a cache of protobuf messages work.
+// protoRemedy is the part of an error message that shows the Codec for protobuf messages.
 const protoRemedy = `set
 	Codec: nearcache.Codec[*%[1]v]{
 		Encode: func(m *%[1]v) ([]byte, error) { return proto.Marshal(m) },
 		Decode: func(b []byte) (*%[1]v, error) { m := new(%[1]v); return m, proto.Unmarshal(b, m) },
 	}`
 
-// checkNotEmpty returns an error if JSON writes nothing of a type, or of its elements.
+// checkNotEmpty returns an error if JSON would write none of the data of a type, or of its elements.
 func checkNotEmpty(t reflect.Type) error {
 	seen := make(map[reflect.Type]bool)
 	for t = pointee(t); isContainer(t) && !stdjson.EncodesItself(t) && !seen[t]; t = pointee(t.Elem()) {
@@ -163,7 +165,8 @@ func (c coverage) checkNoMessage(value reflect.Value, data []byte) error {
 	return nil
 }
 
-// anyWritten reports whether a part that JSON writes matches. JSON must have accepted the value, so it has no cycle.
+// anyWritten reports whether match accepts any part of v that JSON writes. json.Marshal must have accepted v, which
+// rules out cycles.
 func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
 	if !v.IsValid() || stdjson.EncodesItself(v.Type()) {
 		return false
@@ -189,8 +192,8 @@ func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
 	return false
 }
 
-// KeepsAll reports whether the codec is known to have carried all of a value. Another codec than JSON is trusted only with a
-// string, a number or bytes.
+// KeepsAll reports whether the encoding data is known to contain the whole value. A codec other than JSON is trusted
+// only for a string, a number or bytes.
 func (c *Codec) KeepsAll(data []byte) bool {
 	t := c.Type
 	if c.fidelity.lost.Load() != nil {
@@ -202,7 +205,8 @@ func (c *Codec) KeepsAll(data []byte) bool {
 	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
 }
 
-// Damage names a part that the codec is known to have lost of a value decoded from stored, or returns "".
+// Damage names a part of a value that the codec is known to have lost, or returns "". decoded is the result of decoding
+// stored.
 func (c *Codec) Damage(decoded erased.Value, stored []byte) string {
 	if lost := c.fidelity.lost.Load(); lost != nil {
 		return *lost
@@ -223,7 +227,8 @@ func (c *Codec) Damage(decoded erased.Value, stored []byte) string {
 	return gaps.omitted
 }
 
-// WarnOfType logs a field that JSON carries only while it is nil.
+// WarnOfType logs a warning if the value type has a field that JSON can decode only while it is nil, such as a protobuf
+// oneof.
 func (c *Codec) WarnOfType() {
 	if !c.IsJSON || c.Unused {
 		return

@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	alwaysCompared = 16   // values of a cache; after that one per second
-	maxFields      = 64   // reported per cache
-	maxCompared    = 4096 // parts of one value
+	alwaysCompared = 16   // the first values of a cache are all compared; later, one per second
+	maxFields      = 64   // the most fields that one cache logs
+	maxCompared    = 4096 // the most parts that are compared in one value
 )
 
 // fidelity samples values to find fields that do not survive the codec. Each such field is logged once.
 type fidelity struct {
 	compared atomic.Int32
 	pace     ratelimit.Limit
-	lost     atomic.Pointer[string] // a field whose data did not come back
+	lost     atomic.Pointer[string] // the path of a field whose data the codec has lost, or nil
 
 	mu       sync.Mutex
 	reported map[string]bool

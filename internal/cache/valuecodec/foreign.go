@@ -25,11 +25,12 @@ const (
 	jsonSpace     = " \t\r\n"
 )
 
-// errNull is the error for a whole value that is null, if its type cannot be.
+// errNull is the error for a stored JSON null, if the value type has no equivalent of null.
 var errNull = errors.New("null is stored")
 
-// jsonDecoder returns json.Unmarshal for JSON that any language has written. It refuses a null that would become an empty value or
-// element. A null in a field of a struct stands for an absent field. Only after a failure does it look for numbers and times to convert.
+// jsonDecoder returns a json.Unmarshal for t that also reads JSON written by other languages. It rejects a null that
+// would silently become a zero value or element. A null in a struct field counts as an absent field. If json.Unmarshal
+// fails, the decoder converts numbers such as 42.0 and times that are not RFC 3339, and tries again.
 func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 	all := make(shapes)
 	root := all.of(t)
@@ -67,12 +68,13 @@ func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 	}
 }
 
-// A jsonReader makes one pass over valid JSON, beside the shape of the type that it is for.
+// A jsonReader walks valid JSON together with the shape of its Go type. It finds null elements, and converts numbers
+// and times.
 type jsonReader struct {
 	data []byte
 	at   int
 
-	converts  bool   // numbers and times that encoding/json refuses
+	converts  bool   // convert the numbers and times that encoding/json rejects
 	converted []byte // data[:copied] with the conversions; nil if there are none
 	copied    int
 
@@ -185,7 +187,8 @@ func toRFC3339(token string) string {
 	return ""
 }
 
-// toInteger converts 42.0 or 4.2e1. It refuses a fraction, and numbers from 2⁵³ on, which the writer's float may have rounded.
+// toInteger converts a whole number such as 42.0 or 4.2e1 to 42. It returns "" for a fraction, and for numbers from 2⁵³
+// on, which the writer's float may have rounded.
 func toInteger(token string) string {
 	const longest = 64 // with the range below, this bounds the exponent and so the work of big.Rat
 	f, _ := strconv.ParseFloat(token, 64)

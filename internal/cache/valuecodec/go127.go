@@ -9,15 +9,17 @@ import (
 	"sync"
 )
 
-// A spelling says how the description of a type shows the standard library, which changes between versions of Go.
+// A spelling selects whose names and fields of standard library types go into a type's hash: those of Go 1.26 or of Go
+// 1.27.
 type spelling uint8
 
 const (
-	asGo126 spelling = iota // VersionOf uses it with every compiler
-	asGo127                 // earlier releases have used it if Go 1.27 built them
+	asGo126 spelling = iota // used by VersionOf, whichever Go version has built it
+	asGo127                 // used by earlier releases of nearcache that Go 1.27 has built
 )
 
-// movedTypes have become aliases in Go 1.27. Each has its name as a type argument, by spelling.
+// movedTypes lists the types that are aliases in Go 1.27. Each pair has the name that appears in a type argument in Go
+// 1.26 and in Go 1.27.
 var movedTypes = [][2]string{
 	{"encoding/json.RawMessage", "encoding/json/jsontext.Value"},
 	{"encoding/json.Marshaler", "encoding/json/v2.Marshaler"},
@@ -46,7 +48,7 @@ var qualifiedName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(RawMessage = )?(\*?)(\w[\w./~%-]*)`)
 })
 
-// name returns what t.String returns in that version of Go.
+// name returns what t.String returns in the Go version that s selects.
 func (s spelling) name(t reflect.Type) string {
 	if t == reflect.TypeFor[json.RawMessage]() {
 		return [...]string{asGo126: "json.RawMessage", asGo127: "jsontext.Value"}[s]
@@ -70,11 +72,12 @@ func changedInGo127(t reflect.Type) bool {
 	return asGo126.name(t) != asGo127.name(t) || addedFieldsOf(t) != nil
 }
 
-// go127Versions maps a result of VersionOf to that of an earlier release with Go 1.27, where the two differ.
+// go127Versions maps a result of VersionOf to the result that earlier releases computed when built with Go 1.27, where
+// the two differ.
 var go127Versions sync.Map
 
-// inGo127 returns the Config.Version that an earlier release with Go 1.27 had in place of version.
-// A version may contain several results of VersionOf, and text of the user's.
+// inGo127 returns the Config.Version that an earlier release, built with Go 1.27, used in place of version. A version
+// may contain several results of VersionOf, and the user's own text.
 func inGo127(version string) string {
 	for start := 0; start+typeVersionLength <= len(version); start++ {
 		end := start + typeVersionLength

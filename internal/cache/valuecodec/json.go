@@ -41,24 +41,29 @@ func JSON(t reflect.Type) (encode func(erased.Value) ([]byte, error), decode fun
 				return nil, fmt.Errorf("encoding/json does not call the methods of *%v for a %v in a map or an interface: store a *%v there: %w", hidden, hidden, hidden, failed)
 			}
 		}
-		if gaps == (coverage{}) { // otherwise KeepsAll does not look for the escape
+		// KeepsAll, also in earlier releases, detects invalid UTF-8 by this escape. It looks only if the type has no
+		// other gaps.
+		if gaps == (coverage{}) {
 			data = stdjson.EscapeReplacements(data)
 		}
 		return data, nil
 	}, decode
 }
 
-// jsonForm is what encoding/json needs to be given for a type, so that it calls all methods that it should.
+// A jsonForm says whether to pass a value or a pointer to json.Marshal. encoding/json calls a marshal method with a
+// pointer receiver only for an addressable value.
 type jsonForm struct {
-	// byPointer: the type has parts, other than itself, whose pointers alone know how they are marshalled. encoding/json asks them only where it can take the address.
+	// byPointer means that a nested part has a marshal method with a pointer receiver, so the part must be addressable.
 	byPointer bool
-	// asIs: what the pointer of a part writes could not be read again. So no address is given, and its fields are written.
+	// asIs means that a part has such a method, but no matching unmarshal method. The value is then passed without a
+	// pointer, so that JSON writes the part's fields, which it can decode.
 	asIs bool
-	// hidden is such a part where no address can be taken: in a map, below the outermost one.
+	// hidden is the type of a part with such a method that cannot be made addressable: a value in a map other than the
+	// outermost one.
 	hidden reflect.Type
 }
 
-// addressed returns what to give to json.Marshal for a value.
+// addressed returns the argument for json.Marshal. value is a pointer to the value to encode.
 func (f jsonForm) addressed(value any) any {
 	v := reflect.ValueOf(value).Elem()
 	if v.Kind() == reflect.Interface && v.NumMethod() == 0 && !v.IsNil() {
@@ -91,7 +96,7 @@ func jsonFormOf(t reflect.Type) jsonForm {
 	return search.form
 }
 
-// jsonSearch looks for parts of a type that have a marshal method by their pointer alone.
+// jsonSearch looks for the parts of a type whose marshal method has a pointer receiver.
 type jsonSearch struct {
 	form jsonForm
 	seen map[jsonPlace]bool
@@ -133,7 +138,7 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 	case reflect.Array:
 		s.visit(t.Elem(), addressable)
 	case reflect.Map:
-		// The values of the outermost map are given by their pointers: see addressed.
+		// The values of the outermost map are addressable, because addressed replaces them with pointers.
 		s.visit(t.Elem(), addressable && len(s.seen) == 1)
 	case reflect.Struct:
 		for f := range t.Fields() {
@@ -144,7 +149,7 @@ func (s *jsonSearch) visit(t reflect.Type, addressable bool) {
 	}
 }
 
-// CheckJSON reports a type of which JSON can read no value back, whatever it is.
+// CheckJSON returns an error for a type of which JSON can encode and decode no value at all.
 func CheckJSON(t reflect.Type) error {
 	t = pointee(t)
 	if t.Kind() == reflect.Interface && t.NumMethod() > 0 {
@@ -161,7 +166,7 @@ func CheckJSON(t reflect.Type) error {
 
 // unsupportedPart returns the type of a part that every value of t has, and that JSON cannot write, or nil.
 func unsupportedPart(t reflect.Type) reflect.Type {
-	defer func() { _ = recover() }() // a method of the user's may not expect the zero value
+	defer func() { _ = recover() }() // the user's marshal method may panic on the zero value
 	zero := reflect.New(t)
 	_, err := json.Marshal(zero.Interface())
 	if err == nil {

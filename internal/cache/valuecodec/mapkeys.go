@@ -11,7 +11,8 @@ import (
 // unsupportedMap returns the type of a map in zero whose keys JSON cannot write, or nil. zero must be addressable, and
 // json.Marshal must accept it.
 //
-// Go 1.26 rejects such a map even if it is nil, but Go 1.27 only if it has an entry. So each suspect map gets one.
+// Go 1.26 rejects such a map even if it is nil, but Go 1.27 only if it has an entry. So unsupportedMap adds an entry to
+// each suspect map, and marshals again.
 func unsupportedMap(zero reflect.Value) reflect.Type {
 	for _, m := range suspectMaps(zero) {
 		t := m.Type()
@@ -24,7 +25,8 @@ func unsupportedMap(zero reflect.Value) reflect.Type {
 	return nil
 }
 
-// suspectMaps returns the maps in a zero value that JSON writes even if they are nil, and whose keys have no text.
+// suspectMaps returns the maps in a zero value that JSON writes even if they are nil, and whose key type JSON may not
+// support.
 func suspectMaps(zero reflect.Value) (maps []reflect.Value) {
 	switch t := zero.Type(); {
 	case stdjson.EncodesItself(t):

@@ -11,10 +11,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// Rounds reports whether decoding has rounded an integer of what Redis holds, as JSON does in an interface.
+// Rounds reports whether decoding stored has rounded an integer. JSON does that from 2⁵³ on, when it decodes into an
+// interface as a float64.
 //
-// It encodes the value again and compares the numbers, because JSON methods may hide an interface or fill it exactly.
-// A type without an interface rounds only where it asks for a float, which is no loss.
+// Rounds encodes the value again and compares the numbers, because a custom JSON method may hide an interface, or fill
+// it exactly. A type without an interface rounds only in its own float fields, which does not count as a loss.
 func (c *Codec) Rounds(decoded erased.Value, stored []byte) bool {
 	if !c.IsJSON || !hasInterface(c.Type, make(map[reflect.Type]bool)) {
 		return false
@@ -37,7 +38,7 @@ func (c *Codec) Rounds(decoded erased.Value, stored []byte) bool {
 	return false
 }
 
-// largeNumbers counts the numbers from 2⁵³ on in JSON, by their decimal digits.
+// largeNumbers counts how often each number of magnitude 2⁵³ or more occurs in JSON. The map's keys are decimal digits.
 func largeNumbers(data []byte) map[string]int {
 	data = bytes.TrimSpace(bytes.TrimPrefix(data, []byte(byteOrderMark)))
 	if !json.Valid(data) {

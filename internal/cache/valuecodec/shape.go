@@ -15,7 +15,7 @@ import (
 
 // A shape is what a Go type expects of a JSON value. A nil shape accepts anything.
 type shape struct {
-	of       reflect.Type // without its pointers
+	of       reflect.Type // the type, with pointers removed
 	nullable func() bool
 
 	element *shape  // of a slice, an array or a map
@@ -101,13 +101,15 @@ func hasNil(t reflect.Type) bool {
 	return slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice}, t.Kind())
 }
 
-// canBeNull reports whether null is a value of the type. For a type with JSON methods it is, if decoding null has an effect or the
-// result encodes as null again. It is not for time.Time, whose UnmarshalJSON ignores null.
+// canBeNull reports whether JSON null stands for a value of the type. For a type with JSON methods, it does if decoding
+// null changes the value, or if the result encodes as null again. So it reports false for time.Time, whose
+// UnmarshalJSON ignores null.
 func canBeNull(t reflect.Type) (can bool) {
-	if hasNil(t) || t.Kind() != reflect.Struct && stdjson.MarshalJSON.In(reflect.PointerTo(t)) { // a float may write NaN as null
+	// A MarshalJSON of a type other than a struct may write null, as a float type does for NaN.
+	if hasNil(t) || t.Kind() != reflect.Struct && stdjson.MarshalJSON.In(reflect.PointerTo(t)) {
 		return true
 	}
-	defer func() { _ = recover() }() // a method of the user's may not expect the zero value
+	defer func() { _ = recover() }() // the user's JSON method may panic on the zero value
 	value := reflect.New(t)
 	if json.Unmarshal([]byte(null), value.Interface()) != nil {
 		return false

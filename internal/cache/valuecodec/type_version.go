@@ -32,7 +32,7 @@ func VersionOf(t reflect.Type) string {
 	return version
 }
 
-// hashType also returns all types that the description has.
+// hashType returns the hash of a type's description, and all types that the description includes.
 func hashType(t reflect.Type, s spelling) (version string, parts []reflect.Type) {
 	forms := make(typeForms)
 	version, complete := hashForm(forms.of(t, s), false)
@@ -46,12 +46,13 @@ const typeVersionLength = 12
 
 var typeVersions sync.Map // reflect.Type to string
 
-// A typeForm is what a codec can see of a type. Its description is text[0], parts[0], text[1], and so on, and ends with the last text.
+// A typeForm describes what a codec can see of a type. The description is text[0], parts[0], text[1], and so on, and
+// ends with the last text.
 type typeForm struct {
 	text  []string
 	parts []*typeForm
 
-	reference string // replaces the description while that is being written, so that a recursive type ends
+	reference string // written instead of the description when the type recurs, which ends the recursion
 }
 
 // typeForms holds the form of a type and of all its parts.
@@ -70,7 +71,7 @@ func (known typeForms) of(t reflect.Type, s spelling) *typeForm {
 	switch kind := t.Kind(); {
 	case t.PkgPath() != "" && isOpaque(t):
 		f.text[0] = s.name(t)
-	case kind == reflect.Pointer: // codecs write what it points to
+	case kind == reflect.Pointer: // a pointer is encoded like its target
 		add("", t.Elem(), "")
 	case kind == reflect.Slice:
 		add("[]", t.Elem(), "")
@@ -94,10 +95,12 @@ func (known typeForms) of(t reflect.Type, s spelling) *typeForm {
 	return f
 }
 
-// isOpaque reports whether only its name describes a type, because its methods decide its encoding, as those of time.Time do.
+// isOpaque reports whether a type is described by its name alone, because its methods decide its encoding, as for
+// time.Time.
 //
-// A marshal method alone does not hide fields or elements. JSON never calls MarshalBinary, and it decodes by fields unless the type
-// has the matching unmarshal method. The methods that only Go 1.27 calls do not count, or they would change the version.
+// A marshal method alone does not make a type opaque. JSON never calls MarshalBinary, and it decodes by fields unless
+// the type has the matching unmarshal method. Methods that only Go 1.27 calls do not count, or the version would depend
+// on the compiler.
 func isOpaque(t reflect.Type) bool {
 	encodes := hasMethods[json.Marshaler](t) || hasMethods[encoding.TextMarshaler](t)
 	decodes := hasMethods[json.Unmarshaler](t) || hasMethods[encoding.TextUnmarshaler](t)
@@ -108,7 +111,7 @@ func isOpaque(t reflect.Type) bool {
 		return false
 	}
 	switch t.Kind() {
-	case reflect.Struct: // the fields of url.URL change with the version of Go, not with the program
+	case reflect.Struct: // url.URL is opaque, because its fields change with the version of Go
 		return t == reflect.TypeFor[url.URL]() || !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
 	case reflect.Slice, reflect.Array:
 		return t.Elem().Kind() == reflect.Uint8
@@ -121,19 +124,19 @@ func hasMethods[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// maxFormVisits limits a description that repeats a type wherever it occurs, which is exponential for types that refer to each other.
-// The limit is part of the format: it decides which description a type has.
+// maxFormVisits limits the full description, which repeats a type wherever it occurs, and grows exponentially for types
+// that refer to each other. Do not change the limit: it decides which description, and so which version, a type has.
 const maxFormVisits = 1 << 22
 
-// hashForm returns the hash of a description. With once, it describes each type once and then refers to it, which takes linear time.
-// Otherwise it gives up after maxFormVisits.
+// hashForm returns the hash of a type's description. With once, it describes each type once and then refers to it,
+// which takes linear time. Without once, it gives up after maxFormVisits.
 func hashForm(root *typeForm, once bool) (version string, complete bool) {
 	hash := sha256.New()
 	w := formWriter{out: bufio.NewWriter(hash), once: once}
 	if !w.write(root, 0) {
 		return "", false
 	}
-	_ = w.out.Flush() // a hash accepts every write
+	_ = w.out.Flush() // writing to a hash never fails
 	return base64.RawURLEncoding.EncodeToString(hash.Sum(nil))[:typeVersionLength], true
 }
 

@@ -11,17 +11,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// versionsMark begins what Redis holds of an item for caches with a Config.Version: the item in the form of each version that has loaded or
-// written it. All are under one key, so that a write, a deletion and a tag reach all of them. After the mark come, for each version, its name and
-// its data, each after its length. It is no ReservedPrefix: nodes that know no versions must take this for a value, which they replace.
+// versionsMark begins a Redis value that holds an item in several versions, one for each Config.Version that has loaded
+// or written it. All versions share one key, so that a write, a deletion or a tag reaches them all. The mark is
+// followed by each version's name and data, each preceded by its length as a uvarint.
+//
+// The mark deliberately differs from l2.ReservedPrefix. Nodes that do not know versions must treat it as an ordinary
+// value, which they replace.
 const versionsMark = "\x00nearcache:versions\x00"
 
-const mostVersions = 8 // under one key; a rollout has two
+const mostVersions = 8 // the most versions under one key; a rollout needs two
 
 // MaxVersionLength is the limit of Config.Version, in bytes.
 const MaxVersionLength = 64
 
-// ErrOtherVersion is the ErrNotFound of an item that Redis holds only in other versions.
+// ErrOtherVersion wraps ErrNotFound, for an item that Redis holds only for other values of Config.Version.
 var ErrOtherVersion = fmt.Errorf("%w", errs.ErrNotFound)
 
 type versioned struct {
@@ -29,7 +32,7 @@ type versioned struct {
 	data []byte
 }
 
-// versionsOf reads what Redis holds. Plain data is that of the version "".
+// versionsOf splits a Redis value into its versions. A value without versionsMark has the single version "".
 func versionsOf(data []byte) ([]versioned, error) {
 	if !isVersioned(data) {
 		return []versioned{{"", data}}, nil
@@ -55,8 +58,8 @@ func versionsOf(data []byte) ([]versioned, error) {
 	return all, nil
 }
 
-// ofVersion returns the data of one version, or an ErrOtherVersion if there is none.
-// It falls back on the name that an earlier release gave the same version with Go 1.27.
+// ofVersion returns the data of one version, or ErrOtherVersion if there is none. It also accepts the name that an
+// earlier release, built with Go 1.27, gave to the same version.
 func ofVersion(data []byte, version string) ([]byte, error) {
 	if version == "" && !isVersioned(data) {
 		return data, nil
@@ -76,12 +79,13 @@ func ofVersion(data []byte, version string) ([]byte, error) {
 	return all[i].data, nil
 }
 
-// besidePlain is the version under which a cache without one keeps its values while Redis holds the plain values of another type.
+// besidePlain returns a version name that is derived from a type. A cache without Config.Version stores its value under
+// that name while the key holds an unversioned value of another type.
 func besidePlain(t reflect.Type) string { return "\x00" + VersionOf(t) }
 
 func isVersioned(data []byte) bool { return bytes.HasPrefix(data, []byte(versionsMark)) }
 
-// withVersion returns the form in which data of a version is stored, beside the other versions that old holds.
+// withVersion returns the Redis value that holds data as the given version, together with the other versions in old.
 func withVersion(old, data []byte, version string) []byte {
 	all := []versioned{{version, data}}
 	if old != nil {
