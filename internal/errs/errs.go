@@ -26,7 +26,8 @@ var ErrLoadCycle = Sentinel("nearcache: a loader would wait for itself")
 // Pending wraps the reason why Redis did not accept an invalidation in ErrPending.
 func Pending(cause error) error { return fmt.Errorf("%w: %w", ErrPending, cause) }
 
-// AddPending adds the error of a write's announcement, which may be nil, to the results of its keys. failures may be nil too.
+// AddPending adds unannounced, the error of publishing a write's invalidation on the bus, to the result of each of the
+// write's keys. unannounced and failures may be nil.
 func AddPending(failures []error, keys int, unannounced error) []error {
 	if unannounced == nil {
 		return failures

@@ -19,21 +19,21 @@ func Range(d, shortest, longest time.Duration) string {
 	return rule
 }
 
-// A Timeout is the option that limits one of the user's functions.
+// A Timeout describes a Config option that limits how long a user's function, such as the loader, may run.
 type Timeout struct {
-	Cache    string // empty if the caller's error names it
+	Cache    string // the cache's name; empty if the caller adds it to the error
 	Function string // such as "the loader"
 	Option   string // a field of Config
 	Limit    time.Duration
 }
 
-// Explain names the option in the error of a function whose context has passed its deadline. That deadline must be the
-// option's. The result matches what err matches. Absences and earlier failures are returned as they are.
+// Explain adds the option's name to err if ctx has passed its deadline, which must be the deadline that the option has
+// set. The result wraps err. ErrNotFound and errors before the deadline are returned unchanged.
 func (t Timeout) Explain(ctx context.Context, err error) error {
 	if Failure(err) == nil {
 		return err
 	}
-	// A socket with the same deadline may time out before ctx does.
+	// Compare the time, not ctx.Err: a socket with the same deadline may time out before ctx does.
 	if deadline, ok := ctx.Deadline(); !ok || time.Now().Before(deadline) {
 		return err
 	}

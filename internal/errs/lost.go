@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// ErrLost means that Redis has not accepted an invalidation, and that the queue had no room for it.
+// ErrLost means that Redis has not accepted an invalidation, and that the queue of pending invalidations was full.
 var ErrLost = errors.New("nearcache: the invalidation is lost, because too many are pending: " +
 	"repeat the call when Redis answers again")
 
@@ -18,8 +18,9 @@ func Unaccepted(cause error, queued bool) error {
 	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
-// PreferLost returns the results of one call, none of which matches ErrPending if an invalidation is lost.
-// ErrPending tells the caller not to repeat the call, and errors.Is would find it in any one of the joined results.
+// PreferLost takes the per-key errors of one call. If any invalidation is lost, it returns errors of which none matches
+// ErrPending. ErrPending tells the caller not to repeat the call, and errors.Is would find it in any one of the joined
+// errors.
 func PreferLost(failures []error) []error {
 	if !slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, ErrLost) }) {
 		return failures
@@ -33,7 +34,8 @@ func PreferLost(failures []error) []error {
 	return failures
 }
 
-// A notPending matches ErrLost, and all that its error matches except ErrPending.
+// A notPending wraps an ErrPending error. It matches ErrLost instead of ErrPending, and everything else that the
+// wrapped error matches.
 type notPending struct{ err error }
 
 func (e *notPending) Error() string {

@@ -6,14 +6,15 @@ import (
 	"sync"
 )
 
-// notFound holds the distinct values of Config.NotFound. Like the sentinels, they belong to the process, because a
-// program passes errors between caches and clients.
+// notFound holds the distinct values of Config.NotFound of all caches. It is global, because a program passes errors
+// between caches and clients.
 var notFound struct {
 	sync.Mutex
-	all []error // only grows
+	all []error // append-only, so a copy of the slice can be read without the lock
 }
 
-// anyNotFound calls matches without the lock, because errors.Is runs the program's methods.
+// anyNotFound reports whether matches accepts the Config.NotFound of any cache. It calls matches without the lock,
+// because errors.Is runs the program's methods.
 func anyNotFound(matches func(own error) bool) bool {
 	notFound.Lock()
 	all := notFound.all

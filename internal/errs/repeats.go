@@ -4,7 +4,8 @@ import "time"
 
 // Repeats decides which failures of a retried operation are logged. The zero value is ready. It is not safe for concurrent use.
 //
-// Texts alone do not identify a failure: a port or a request ID makes each one different. So only the first few are logged at once.
+// Comparing messages is not enough, because a port or a request ID can make each message different. So after the first
+// few failures, at most one is logged per minute.
 type Repeats struct {
 	last   string
 	at     time.Time
@@ -16,7 +17,8 @@ const (
 	repeatInterval = time.Minute
 )
 
-// Logs reports whether to log a failure: it differs from the last logged one, and is among the first few or a minute later.
+// Logs reports whether to log a failure with this message. The message must differ from the last logged one. After the
+// first few failures, a minute must also have passed.
 func (r *Repeats) Logs(text string) bool {
 	if text == r.last || r.logged >= promptFailures && time.Since(r.at) < repeatInterval {
 		return false

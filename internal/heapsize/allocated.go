@@ -1,15 +1,15 @@
 package heapsize
 
-// The allocator has classes of sizes, and rounds up to the next. They are not written down here but asked for, once.
+// Go's allocator rounds each object up to a size class. The classes are measured once at start-up, and not hard-coded.
 const (
 	fineStep, fineEnd     = 8, 1 << 10
 	coarseStep, coarseEnd = 128, 32 << 10
 	pageBytes             = 8 << 10
 
-	// pointerHeader comes before an object with pointers that is longer than headerless.
+	// An object with pointers that is larger than headerless gets a header of pointerHeader bytes.
 	pointerHeader, headerless = 8, 512
 
-	// Objects without pointers that are shorter than tiny share a block of that size.
+	// Objects without pointers that are smaller than tiny share a block of that size.
 	tiny = 16
 )
 
@@ -26,7 +26,7 @@ func classes(step, end int) []uint16 {
 	return of
 }
 
-// allocated returns what the allocator sets aside for an object of n bytes.
+// allocated returns the bytes that Go's allocator uses for an object of n bytes.
 func allocated(n int, pointers bool) int64 {
 	if pointers && n > headerless {
 		n += pointerHeader

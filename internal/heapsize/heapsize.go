@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// Sized is a value that knows what it keeps on the heap. At any depth, its method replaces the measurement.
+// Sized is implemented by a value that reports its own heap usage. Its method replaces the measurement, also for a
+// nested value.
 type Sized interface {
 	// HeapBytes returns the bytes that the value references, without those of its own fields.
 	HeapBytes() int64
@@ -22,12 +23,13 @@ type Sizer struct{ plan *plan }
 // New returns the Sizer of a type.
 func New(t reflect.Type) Sizer { return Sizer{planOf(t)} }
 
-// Of returns how many bytes a value references, without its own variable. Shared parts count once. Nobody may change the
-// value meanwhile.
+// Of returns how many bytes a value references, excluding the variable itself. A part that is referenced twice counts
+// once. The value must not change during the call.
 //
-// Memory behind a struct with a lock does not count, because others may change it. Nor does memory behind functions and channels, which is not visible.
+// Memory behind a struct with a lock does not count, because other goroutines may change it. Memory behind functions
+// and channels is not visible, and does not count either.
 func (s Sizer) Of(value erased.Value) int64 {
-	switch v := value.Pointer().(type) { // no reflection for the most common
+	switch v := value.Pointer().(type) { // the most common types skip reflection
 	case *string:
 		return allocated(len(*v), false)
 	case *[]byte:
@@ -41,18 +43,18 @@ func (s Sizer) Of(value erased.Value) int64 {
 	return w.measure(s.plan, value.Reflect())
 }
 
-// Variable returns the bytes of a variable that is allocated on its own.
+// Variable returns the bytes that the allocator uses for a variable of the type, without what it references.
 func (s Sizer) Variable() int64 { return allocated(s.plan.size, s.plan.pointers) }
 
 // A plan says which parts of a type's values to visit.
 type plan struct {
 	size     int
-	pointers bool // the allocator treats such objects differently
+	pointers bool // the type has pointers, which changes how the allocator rounds it
 	leaf     bool // the values reference nothing that counts
 	sized    bool // the type or its pointer implements Sized
 
 	key, elem *plan
-	fields    []field // those that are no leaves
+	fields    []field // only the fields that reference memory
 }
 
 type field struct {
@@ -78,7 +80,7 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	if p := made[t]; p != nil {
 		return p
 	}
-	p := &plan{size: int(t.Size()), pointers: true} // a recursive type has pointers, and is no leaf until it is complete
+	p := &plan{size: int(t.Size()), pointers: true} // what a recursive reference to this incomplete plan must see
 	made[t] = p
 	if t.Kind() != reflect.Interface && (t.Implements(sizedType) || reflect.PointerTo(t).Implements(sizedType)) {
 		p.sized = true
@@ -115,7 +117,8 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	return p
 }
 
-// foreign reports types that pointers share with the whole process.
+// foreign reports whether pointers to t lead to data that the whole process shares, such as a time.Location. Such data
+// is not counted.
 func foreign(t reflect.Type) bool {
 	return t == reflect.TypeFor[time.Location]() || t.PkgPath() == "reflect" || t.PkgPath() == "internal/abi"
 }

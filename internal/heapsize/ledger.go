@@ -11,20 +11,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// A Ledger charges a large part that several values point to only once.
+// A Ledger makes L1 count a large part only once if several cached values point to it.
 //
-// The first value with the part pays for it in its own size, and later values borrow it. If borrowers outlive that
-// value, the Ledger reserves the part's bytes until the last of them is garbage.
+// The first value with the part includes it in its own size, and later values "borrow" it for free. If borrowers
+// outlive the first value, the Ledger reserves the part's bytes until the last borrower is garbage collected.
 type Ledger struct {
 	maxLent int64
-	reserve func(bytes int64) // called by cleanups
+	reserve func(bytes int64) // charges bytes to L1, or frees them if negative; runs in GC cleanups
 
 	mu    sync.Mutex
 	parts map[partID]part
 	lent  int64 // the bytes of the parts with borrowers
 }
 
-// NewLedger returns a Ledger that lends at most maxLent bytes. Beyond that, each value pays for all that it references.
+// NewLedger returns a Ledger that shares parts of at most maxLent bytes in total. Beyond that, each value's size
+// includes all that it references.
 func NewLedger(maxLent int64, reserve func(bytes int64)) *Ledger {
 	return &Ledger{maxLent: maxLent, reserve: reserve, parts: make(map[partID]part)}
 }
@@ -37,25 +38,27 @@ type partID struct {
 }
 
 type part struct {
-	paid      bool // the first value is not known to be garbage
+	paid      bool // the first value, whose size includes the part, has not been collected
 	borrowers int
-	bytes     int64          // while it has borrowers
-	target    unsafe.Pointer // while it has borrowers, so that the address is not reused
+	bytes     int64          // the part's size; set only while it has borrowers
+	target    unsafe.Pointer // set while it has borrowers, so that the address is not reused
 }
 
 const (
-	minPartBytes = 1 << 10 // a smaller part is not worth its entry
+	minPartBytes = 1 << 10 // a smaller part is not worth an entry in the ledger
 	idBytes      = int64(unsafe.Sizeof(partID{}))
 	entryBytes   = 2 * (idBytes + int64(unsafe.Sizeof(part{}))) // in a half-full map
 )
 
-// An account lists the parts of one value. A cleanup holds it, so it must keep neither the value nor the client alive.
+// An account lists the shared parts of one value. A GC cleanup holds the account, so it must keep neither the value nor
+// the client alive.
 type account struct {
 	ledger         weak.Pointer[Ledger]
 	paid, borrowed []partID
 }
 
-// OfShared is Sizer.Of without the parts that the ledger lends. The value counts as alive for as long as owner is.
+// OfShared is Sizer.Of, but omits large parts that another value's size already includes. The value counts as alive
+// until owner is garbage collected.
 func OfShared[O any](s Sizer, value erased.Value, l *Ledger, owner *O) int64 {
 	w := walks.Get().(*walk)
 	defer w.done()
@@ -84,7 +87,7 @@ func (w *walk) measureShared(p *plan, v reflect.Value) int64 {
 		w.account.borrowed = append(w.account.borrowed, id)
 		return 0
 	}
-	if known { // the ledger is full; an attempt for each nested part would take quadratic time
+	if known { // the ledger is full; trying each nested part would take quadratic time
 		defer func(l *Ledger) { w.ledger = l }(w.ledger)
 		w.ledger = nil
 		return w.measureOwn(p, v)
@@ -96,7 +99,8 @@ func (w *walk) measureShared(p *plan, v reflect.Value) int64 {
 	return size
 }
 
-// offer enters the parts that a value pays for, and returns those that were new.
+// offer registers the parts that a value's size includes, so that later values can borrow them. It returns the parts
+// that were not registered yet.
 func (l *Ledger) offer(ids []partID) []partID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,7 +113,8 @@ func (l *Ledger) offer(ids []partID) []partID {
 	})
 }
 
-// borrow reports whether another value has a part, and whether the caller now shares it.
+// borrow reports whether another value has registered a part, and whether the caller may omit the part from its own
+// size.
 func (l *Ledger) borrow(id partID, p *plan, v reflect.Value) (known, borrowed bool) {
 	l.mu.Lock()
 	found, known := l.parts[id]
@@ -118,7 +123,8 @@ func (l *Ledger) borrow(id partID, p *plan, v reflect.Value) (known, borrowed bo
 		return false, false
 	}
 	bytes := found.bytes
-	if found.borrowers == 0 { // the part alone may keep more alive than it added to the first value
+	// Measure the part by itself. It may reference memory that the first value has counted elsewhere.
+	if found.borrowers == 0 {
 		alone := walks.Get().(*walk)
 		bytes = alone.measure(p, v)
 		alone.done()
@@ -138,7 +144,8 @@ func (l *Ledger) borrow(id partID, p *plan, v reflect.Value) (known, borrowed bo
 	return true, true
 }
 
-// settle removes a value that is garbage.
+// settle releases the parts of a value that has been garbage collected. The ledger reserves the bytes of any part that
+// the value paid for and others still borrow.
 func (a account) settle() {
 	l := a.ledger.Value()
 	if l == nil {
@@ -159,7 +166,7 @@ func (a account) settle() {
 	}
 }
 
-// update stores a part, or frees what it no longer needs. The caller holds mu.
+// update stores the new state of a part. Without borrowers, the part's bytes are released. The caller holds mu.
 func (l *Ledger) update(id partID, p part) {
 	switch {
 	case p.borrowers > 0:

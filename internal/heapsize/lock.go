@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Guarded reports whether others may change a struct, so that its unexported fields are for its methods.
-// That holds if the struct has a lock, or a field of package sync or sync/atomic.
+// Guarded reports whether a struct has a lock, or a field of package sync or sync/atomic. Other goroutines may change
+// such a struct, so its unexported fields must not be read by reflection.
 func Guarded(t reflect.Type) bool {
 	for field := range t.Fields() {
 		f := field.Type
@@ -43,9 +43,9 @@ func hasLock(t reflect.Type, embedding typePath) bool {
 
 var lockerType = reflect.TypeFor[sync.Locker]()
 
-// isLock reports whether a type is a lock without data, or leads only to such locks.
+// isLock reports whether a type is a lock without data, or a pointer to or a collection of such locks.
 func isLock(t reflect.Type, path typePath) bool {
-	if path[t] || t.Size() == 0 { // an empty lock only tells go vet to report copies
+	if path[t] || t.Size() == 0 { // a zero-size "noCopy" lock only makes go vet report copies
 		return false
 	}
 	path[t] = true
@@ -62,7 +62,8 @@ func isLock(t reflect.Type, path typePath) bool {
 	}
 }
 
-// isLockStruct accepts a struct of locks, and a sync.Locker whose other fields are its state, such as an owner or a channel.
+// isLockStruct reports whether a struct is only a lock. It may consist of locks, or be a sync.Locker whose other fields
+// are its state, such as an owner or a channel.
 func isLockStruct(t reflect.Type, path typePath) bool {
 	locker := reflect.PointerTo(t).Implements(lockerType)
 	if t.PkgPath() == "sync" {

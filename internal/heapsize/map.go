@@ -5,20 +5,21 @@ import (
 	"reflect"
 )
 
-// How Go lays out a map: in groups of eight slots with a word of control. A small map is one group. A larger one has tables of up to 1,024 slots that
-// are at most seven eighths full. TestMaps compares this with the heap.
+// These constants describe Go's map layout. Slots come in groups of eight, with one control word. A small map is one
+// group. A larger map has tables of up to 1,024 slots, which are at most 7/8 full. TestMaps checks the constants
+// against the heap.
 const (
 	mapHeader    = 48
 	tableHeader  = 48
 	groupSlots   = 8
 	groupControl = 8
 	tableSlots   = 1024
-	inlineMost   = 128 // a longer key or element has a place of its own
+	inlineMost   = 128 // a larger key or element is allocated separately
 )
 
 func (w *walk) ofMap(p *plan, v reflect.Value) int64 {
 	if v.CanInterface() && w.ledger == nil {
-		switch m := v.Interface().(type) { // no reflection for the most common
+		switch m := v.Interface().(type) { // the most common types skip reflection
 		case map[string]any:
 			return ofStringMap(w, m, w.ofAny)
 		case map[string]string:
@@ -60,7 +61,7 @@ func (w *walk) ofMap(p *plan, v reflect.Value) int64 {
 	return size
 }
 
-// ofStringMap measures a map whose elements take two words, like its keys.
+// ofStringMap measures a map with string keys and elements of two words: a string or an interface.
 func ofStringMap[E any](w *walk, m map[string]E, ofElement func(E) int64) int64 {
 	if !w.reaches(reflect.ValueOf(m)) {
 		return 0
@@ -72,7 +73,7 @@ func ofStringMap[E any](w *walk, m map[string]E, ofElement func(E) int64) int64 
 	return size
 }
 
-// slot returns what a key or an element takes in its slot, and apart from it.
+// slot returns the bytes that a map key or element takes in its slot, and in a separate allocation.
 func slot(p *plan) (inline int, apart int64) {
 	if p.size > inlineMost {
 		return bits.UintSize / 8, allocated(p.size, p.pointers)
@@ -88,7 +89,7 @@ func mapBytes(n, slotSize int, pointers bool) int64 {
 	case n <= groupSlots:
 		return mapHeader + allocated(group, pointers)
 	}
-	slots := 1 << bits.Len(uint((n*8+6)/7-1)) // the least power of two of which n is no more than seven eighths
+	slots := 1 << bits.Len(uint((n*8+6)/7-1)) // the smallest power of two that n entries fill to at most 7/8
 	tables := max(slots/tableSlots, 1)
 	return mapHeader + int64(tables)*(tableHeader+8+allocated(slots/tables/groupSlots*group, pointers))
 }

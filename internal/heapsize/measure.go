@@ -76,13 +76,15 @@ func (w *walk) ofSized(v reflect.Value) int64 {
 	return heapBytes(p)
 }
 
-// heapBytes calls the method of a Sized. A panic, such as that of a nil embedded pointer, counts as 0: it must not fail the read of the value.
+// heapBytes calls HeapBytes. A panic, as from a nil embedded pointer, counts as 0 bytes, because it must not fail the
+// read of the value.
 func heapBytes(sized reflect.Value) int64 {
 	defer func() { _ = recover() }()
 	return sized.Interface().(Sized).HeapBytes()
 }
 
-// ofAny needs no reflection for the values that JSON, MessagePack and others decode into an interface.
+// ofAny measures the content of an interface. It avoids reflection for the types that JSON, MessagePack and other
+// codecs decode into.
 func (w *walk) ofAny(value any) int64 {
 	if w.ledger != nil && value != nil {
 		return w.ofDynamic(reflect.ValueOf(value))
@@ -115,7 +117,7 @@ func (w *walk) ofDynamic(v reflect.Value) int64 {
 	size := w.measure(p, v)
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Map, reflect.Chan, reflect.Func, reflect.UnsafePointer:
-	case reflect.Bool, reflect.Int8, reflect.Uint8: // Go has one of each value
+	case reflect.Bool, reflect.Int8, reflect.Uint8: // the runtime boxes one-byte values without allocating
 	default:
 		size += allocated(p.size, p.pointers)
 	}

@@ -1,4 +1,4 @@
 package heapsize
 
-// OfString returns what the allocator sets aside for the bytes of a string.
+// OfString returns the heap bytes of a string's content, rounded as the allocator does.
 func OfString(s string) int64 { return allocated(len(s), false) }

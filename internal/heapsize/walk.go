@@ -2,12 +2,13 @@ package heapsize
 
 import "sync"
 
-// A walk remembers what it has counted, so that what a value leads to twice counts once, and a cycle ends.
+// A walk is the state of one measurement. It remembers the visited addresses, so that memory that is referenced twice
+// counts once, and cycles end.
 type walk struct {
-	table []uintptr // open addressing; 0 is free
+	table []uintptr // a hash set of addresses, with open addressing; 0 is a free slot
 	count int
 
-	ledger  *Ledger // nil unless the value may borrow parts
+	ledger  *Ledger // nil unless large parts may be shared with other values
 	account account
 }
 
@@ -15,10 +16,10 @@ var walks = sync.Pool{New: func() any { return &walk{table: make([]uintptr, leas
 
 const (
 	leastTable = 64
-	mostTable  = 1 << 16 // a larger one is not kept for the next value
+	mostTable  = 1 << 16 // a walk with a larger table is not returned to the pool
 )
 
-// visits reports whether an address is new.
+// visits marks an address as visited, and reports whether it is new.
 func (w *walk) visits(address uintptr) bool {
 	if 2*w.count >= len(w.table) {
 		old := w.table

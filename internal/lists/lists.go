@@ -1,4 +1,4 @@
-// Package lists has what the packages slices and maps of the standard library lack.
+// Package lists has generic helpers that the standard packages slices and maps lack.
 package lists
 
 import (
@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Map returns what do makes of each element.
+// Map returns the result of do for each element.
 func Map[From, To any](of []From, do func(From) To) []To {
 	made := make([]To, len(of))
 	for i, from := range of {
@@ -16,7 +16,7 @@ func Map[From, To any](of []From, do func(From) To) []To {
 	return made
 }
 
-// Put sets an entry of a map, and makes the map if there is none yet.
+// Put sets an entry of a map, and creates the map if it is nil.
 func Put[K comparable, V any](in *map[K]V, key K, value V) {
 	if *in == nil {
 		*in = make(map[K]V)

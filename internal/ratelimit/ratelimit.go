@@ -1,4 +1,4 @@
-// Package ratelimit keeps what may happen all the time, such as a line in the log, from happening too often.
+// Package ratelimit limits how often a frequent event, such as a log line, takes effect.
 package ratelimit
 
 import (
@@ -11,7 +11,7 @@ import (
 // A Limit lets one caller pass in each interval. The zero Limit is ready.
 type Limit struct{ next atomic.Int64 }
 
-// Allow reports whether the caller may pass. Nobody else may then until the interval is over.
+// Allow reports whether the caller may proceed. If so, it reports false to all callers until the interval has passed.
 func (l *Limit) Allow(interval time.Duration) bool {
 	now, next := localcache.Now(), l.next.Load()
 	return int64(now) >= next && l.next.CompareAndSwap(next, int64(now.Add(interval)))

@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Sampler picks a share of all reads. The zero Sampler picks none.
+// A Sampler selects a fraction of all reads. The zero Sampler selects none.
 type Sampler uint64
 
 // NewSampler returns a Sampler for a rate from 0 to 1.
@@ -18,8 +18,9 @@ func NewSampler(rate float64) Sampler {
 	return Sampler(rate * (1 << 64))
 }
 
-// Picks runs on the hit path, so it hashes the read's start time instead of using a random generator. The key separates the
-// reads of one GetMany, which start together. The mixing step and its constants are wyhash's.
+// Picks reports whether a read is in the sample. It runs on the hit path, so it hashes the read's start time instead of
+// using a random generator. The key separates the reads of one GetMany, which start together. The mixing step and its
+// constants are wyhash's.
 func (s Sampler) Picks(k localcache.Key, began localcache.Instant) bool {
 	if s == 0 {
 		return false

@@ -8,18 +8,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// Clip removes the spare capacity of the slices that a variable holds directly, so that readers can append to them.
-// It follows no pointer, map or slice, because their targets may belong to the program.
+// Clip removes the spare capacity of the slices that a variable holds directly. A reader's append then copies the
+// slice, instead of writing to shared memory. Clip follows no pointer, map or slice, because their targets may belong
+// to the program.
 //
-// Clip returns the bytes of that capacity. They stay in memory, but can no longer be measured.
+// Clip returns the bytes of the removed capacity. They stay in memory, but package heapsize cannot see them afterwards.
 func Clip(value erased.Value) (hidden int64) {
 	var c clipper
 	c.clip(planOf(value.Reflect().Type()), value.Reflect(), false)
 	return c.hidden
 }
 
-// ClipJSON removes the spare capacity of all slices that encoding/json has allocated for a value.
-// Of a part that decodes itself, it clips only what Clip would.
+// ClipJSON removes the spare capacity of all slices that encoding/json has allocated for a value. In a part with its
+// own unmarshal method, it clips only what Clip would.
 func ClipJSON(value erased.Value) {
 	var c clipper
 	c.clip(planOf(value.Reflect().Type()), value.Reflect(), true)
@@ -27,8 +28,8 @@ func ClipJSON(value erased.Value) {
 
 type clipper struct{ hidden int64 }
 
-// clip reports whether it has changed the memory of v itself. owned says that the library has allocated all that v
-// references.
+// clip removes the spare capacity of the slices in v, and reports whether it has modified v itself. owned means that
+// the library has allocated all that v references, so clip may follow pointers.
 func (c *clipper) clip(p *plan, v reflect.Value, owned bool) (changed bool) {
 	if !p.hasSlices {
 		return false
@@ -110,7 +111,7 @@ func clipUntyped(value any) (replacement any) {
 	return nil
 }
 
-// worthCopying reports whether a slice has so much spare capacity that it should not stay in memory.
+// worthCopying reports whether a slice has so much spare capacity that copying it to free that memory pays off.
 func worthCopying(length, capacity int) bool { return capacity-length > length/8 }
 
 func (c *clipper) slice(p *plan, v reflect.Value, owned bool) (changed bool) {

@@ -12,11 +12,11 @@ import (
 // A plan says where the values of a type have slices that a reader can reach.
 type plan struct {
 	hasSlices     bool
-	guarded       bool // it has a lock, so it must be neither read nor copied
-	decodesItself bool // so it may reference memory of the program
+	guarded       bool // the type has a lock, so it must be neither read nor copied
+	decodesItself bool // its unmarshal method may have stored pointers to the program's memory
 
 	elem   *plan
-	fields []field // those with slices
+	fields []field // only the fields that contain slices
 }
 
 type field struct {
@@ -78,7 +78,8 @@ func (p *plan) addFields(t reflect.Type, made map[reflect.Type]*plan) {
 // IsHiddenField reports whether a field holds the data of an opaque protobuf message.
 func IsHiddenField(f reflect.StructField) bool { return strings.HasPrefix(f.Name, "xxx_hidden_") }
 
-// isVisible reports whether a field is data that other packages can reach, and no bookkeeping of protobuf.
+// isVisible reports whether a field holds data that other packages can reach. Protobuf's bookkeeping fields do not
+// count.
 func isVisible(f reflect.StructField) bool {
 	return f.IsExported() && !strings.HasPrefix(f.Name, "XXX_") || f.Anonymous || IsHiddenField(f)
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 )
 
-// A Watch finds out whether readers modify the values of one cache. It is for tests, because it hashes a value on each
-// read and forgets none. K identifies an item. All methods may be called on nil.
+// A Watch detects readers that modify the shared values of one cache. It is only for tests, because it hashes a value
+// on each read and never frees a hash. K identifies an item. All methods may be called on nil.
 type Watch[K comparable] struct {
 	report func()
-	shared sync.Map // of version[K]
+	shared sync.Map // the set of version[K] that Share has recorded
 }
 
 type version[K comparable] struct {
@@ -23,7 +23,7 @@ type version[K comparable] struct {
 	hash uint64
 }
 
-// NewWatch returns a Watch that reports its cache at most once, or nil if report is nil.
+// NewWatch returns a Watch that calls report with the cache's name, at most once. It returns nil if report is nil.
 func NewWatch[K comparable](cache string, report func(cache string)) *Watch[K] {
 	if report == nil {
 		return nil
@@ -31,14 +31,15 @@ func NewWatch[K comparable](cache string, report func(cache string)) *Watch[K] {
 	return &Watch[K]{report: sync.OnceFunc(func() { report(cache) })}
 }
 
-// Share records a value before any reader has it.
+// Share records the hash of a value. Call it before any reader gets the value.
 func (w *Watch[K]) Share(key K, value erased.Value) {
 	if w != nil {
 		w.shared.Store(version[K]{key, make(hasher).of(value.Reflect())}, true)
 	}
 }
 
-// Check reports a value that the item never had.
+// Check calls report if a value matches no hash that Share has recorded for the key, because a reader has then modified
+// it.
 func (w *Watch[K]) Check(key K, value erased.Value) {
 	if w == nil {
 		return
@@ -48,9 +49,11 @@ func (w *Watch[K]) Check(key K, value erased.Value) {
 	}
 }
 
-// A hasher hashes the visible parts of a value. Unexported fields and data behind a lock may change by themselves.
+// A hasher hashes the exported parts of a value. It skips unexported fields and data behind a lock, which may change
+// without a reader's fault.
 //
-// A reference counts by its address, and its target once. So neither cycles nor the order of a map change the result.
+// A pointer, slice or map is hashed by its address, and its target is added once. So neither cycles nor the iteration
+// order of a map change the result.
 type hasher map[reference]uint64
 
 var seed = maphash.MakeSeed()

@@ -23,7 +23,7 @@ type Settings struct {
 	Secrets   *secret.Keeper
 }
 
-// Warn logs an error for operators.
+// Warn logs a message and an error at the warning level.
 func (s *Settings) Warn(ctx context.Context, message string, err error) {
 	s.Logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("error", err.Error()))
 }

@@ -20,8 +20,8 @@ var quotedInput = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile("(?s)[\"`].*[\"`]" + `|'(.|\\.\w*)'|\bnumber -?\d\S*`)
 })
 
-// Redact removes the data from the text of an error that a codec has returned for a value of the type t.
-// The result wraps err, so errors.Is and errors.As still find the details.
+// Redact removes cached data from the text of an error that a codec has returned for a value of the type t. The result
+// wraps err, so errors.Is and errors.As still find the details.
 func Redact(t reflect.Type, err error) error {
 	if err == nil {
 		return nil
@@ -30,8 +30,9 @@ func Redact(t reflect.Type, err error) error {
 	return withText(err, quotedInput().ReplaceAllLiteralString(text, elided))
 }
 
-// RedactMismatches is Redact for an error of other code, such as a loader, whose quotes may name a table or a host.
-// It changes only the text of each json.UnmarshalTypeError in err, and of each error of encoding/json/v2.
+// RedactMismatches is Redact for an error of other code, such as a loader. Quotes in such an error may name a table or
+// a host, and stay. Only the text of each json.UnmarshalTypeError in err, and of each error of encoding/json/v2, is
+// redacted.
 func RedactMismatches(err error) error {
 	text := fmt.Sprint(err)
 	walk(err, func(part error) {
@@ -45,7 +46,7 @@ func RedactMismatches(err error) error {
 	return withText(err, text)
 }
 
-// withoutData rewrites the errors that show data without quotes.
+// withoutData removes from text, the message of err, the data that some error types show without quotes.
 func withoutData(t reflect.Type, text string, err error) string {
 	walk(err, func(part error) {
 		switch e := part.(type) { //nolint:errorlint // walk unwraps
@@ -61,7 +62,7 @@ func withoutData(t reflect.Type, text string, err error) string {
 }
 
 func redactMismatch(t reflect.Type, text string, e *json.UnmarshalTypeError) string {
-	if e.Type == nil { // its Error method panics
+	if e.Type == nil { // Error would panic on a nil Type
 		return text
 	}
 	redacted := json.UnmarshalTypeError{Value: e.Value, Type: e.Type, Struct: e.Struct, Field: FieldPath(t, e)}
@@ -76,7 +77,8 @@ func redactMismatch(t reflect.Type, text string, e *json.UnmarshalTypeError) str
 
 // FieldPath returns the struct fields that lead to a mismatch in a value of the type t, which is nil if it is unknown.
 //
-// In Go 1.27, the error's own path also has map keys and indexes. So every name in the result comes from t.
+// In Go 1.27, the error's own path also has map keys and indexes, which are cached data. So FieldPath takes every name
+// from t.
 func FieldPath(t reflect.Type, e *json.UnmarshalTypeError) string {
 	if !V2 {
 		return e.Field
@@ -91,7 +93,8 @@ func FieldPath(t reflect.Type, e *json.UnmarshalTypeError) string {
 		case t.Kind() == reflect.Map, t.Kind() == reflect.Slice, t.Kind() == reflect.Array:
 			t = t.Elem()
 		case t.Kind() == reflect.Struct:
-			if name, of := fieldNamed(t, segment); of != nil { // otherwise the segment continues a key with dots
+			// A segment that names no field is part of a map key that contains dots.
+			if name, of := fieldNamed(t, segment); of != nil {
 				names, t = append(names, name), of
 			}
 		}
@@ -126,7 +129,8 @@ func walk(err error, visit func(error)) {
 	}
 }
 
-// withText gives err another text. Telemetry looks through fmt's wrapper, so error.type stays that of err.
+// withText wraps err in an error with another message. Telemetry unwraps fmt's wrapper, so the attribute error.type
+// still names the type of err.
 func withText(err error, text string) error {
 	if text == fmt.Sprint(err) {
 		return err

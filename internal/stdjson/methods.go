@@ -12,7 +12,8 @@ import (
 	"slices"
 )
 
-// Methods are interfaces that encoding/json calls for one purpose.
+// Methods is a list of the interfaces that encoding/json calls for one purpose, such as MarshalJSON and its v2
+// equivalent.
 type Methods []reflect.Type
 
 // The methods that this build's encoding/json calls. It prefers the JSON methods to the text methods.

@@ -13,8 +13,8 @@ func MayHaveReplacedBytes(data []byte) bool {
 	return bytes.Contains(data, []byte(escapedReplacement)) || bytes.ContainsRune(data, utf8.RuneError)
 }
 
-// EscapeReplacements escapes U+FFFD in the output of json.Marshal, if this build leaves it unescaped in place of
-// invalid UTF-8. Earlier releases recognize only the escape as a loss.
+// EscapeReplacements escapes U+FFFD in the output of json.Marshal, which Go 1.27 leaves unescaped in place of invalid
+// UTF-8. Earlier releases of nearcache detect the lost bytes only by the escape.
 func EscapeReplacements(data []byte) []byte {
 	replacement := []byte(string(utf8.RuneError))
 	if !V2 || !bytes.Contains(data, replacement) {

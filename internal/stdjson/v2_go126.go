@@ -1,6 +1,7 @@
 //go:build !go1.27 && goexperiment.jsonv2
 
-// This is v2.go for the experiment of Go 1.26. The files are separate because go vet in Go 1.27 wants that build tag.
+// This is v2.go for Go 1.26 with GOEXPERIMENT=jsonv2. It is a separate file, because go vet in Go 1.27 requires the tag
+// go1.27 on v2.go.
 
 package stdjson
 

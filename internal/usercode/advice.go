@@ -12,15 +12,15 @@ import (
 
 type adviceKey struct{}
 
-// Advice returns the context for a log line about something that only a change of the program or its set-up can cure.
-// Only such lines pass the DefaultLogger.
+// Advice marks the context of a log line as advice: a problem that only a change of the program or its configuration
+// can fix. The DefaultLogger logs only such lines.
 func Advice(ctx context.Context) context.Context { return context.WithValue(ctx, adviceKey{}, true) }
 
 // DefaultLogger returns the logger of a client without Options.Logger. It passes advice to slog.Default, once for each
 // cache and cause.
 func DefaultLogger() *slog.Logger { return slog.New(new(adviser)) }
 
-// maxAdvice bounds the lines of one client, because a program may make caches without end.
+// maxAdvice limits the lines that one client logs, because a program may create any number of caches.
 const maxAdvice = 1000
 
 type adviser struct {
@@ -30,7 +30,7 @@ type adviser struct {
 
 func (*adviser) Enabled(ctx context.Context, _ slog.Level) bool { return ctx.Value(adviceKey{}) != nil }
 
-// Advice carries its own attributes.
+// WithAttrs ignores the attributes, because each line of advice carries all that it needs.
 func (a *adviser) WithAttrs([]slog.Attr) slog.Handler { return a }
 func (a *adviser) WithGroup(string) slog.Handler      { return a }
 

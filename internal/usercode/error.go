@@ -7,11 +7,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Error returns an error that a user's function returned if its methods can be called. Otherwise it returns one that says what is wrong: most often
-// it is a nil pointer. Of joined errors only the broken ones are replaced. It costs a call of each method.
+// Error makes an error from the user's code safe to use. It returns err unless a method of err panics, most often
+// because err is a typed nil pointer. It then returns an error that explains the problem. In a joined error, only the
+// broken parts are replaced. The check calls each method once.
 //
-// An error that holds more than its text may be rebuilt around the broken one that it wraps. For that, rebuild returns the new one, or nil for any
-// that it does not know. It may be nil.
+// rebuild, which may be nil, lets the caller preserve a wrapper with its own fields around a broken error. It returns
+// the repaired wrapper, or nil for a type that it does not know.
 func Error(err error, rebuild func(error) error) error {
 	if err == nil {
 		return nil
@@ -34,14 +35,15 @@ func Error(err error, rebuild func(error) error) error {
 	return &brokenError{text: fmt.Sprintf("nearcache: an error of type %T was returned whose methods panic (%v): if it is a nil pointer, return nil instead", err, cause)}
 }
 
-// fault returns what the function panicked with, or nil.
+// fault calls do, and returns the value of its panic, or nil.
 func fault(do func()) (recovered any) {
 	defer func() { recovered = recover() }()
 	do()
 	return nil
 }
 
-// inspect calls the methods that fmt, errors.Is and errors.As call, of the error and of all that it wraps.
+// inspect calls the methods that fmt, errors.Is and errors.As would call, on err and on all errors that it wraps. It
+// panics if one of them does.
 func inspect(err error) {
 	_ = err.Error()
 	_ = errors.Is(err, errNone)
@@ -49,7 +51,7 @@ func inspect(err error) {
 	_ = errors.As(err, &none)
 }
 
-// errNone is no error that anybody returns, so the search for it goes through all.
+// errNone is never returned, so errors.Is visits every wrapped error when it searches for errNone.
 var errNone = errors.New("nearcache: none")
 
 type brokenError struct{ text string }

@@ -5,7 +5,8 @@ import (
 	"log/slog"
 )
 
-// Logger returns a logger that gives its records to the same handler, and survives whatever that does. Each record costs a goroutine.
+// Logger wraps a logger so that a panic or runtime.Goexit in its handler cannot reach the caller. Each call of the
+// handler costs a goroutine.
 func Logger(logger *slog.Logger) *slog.Logger {
 	switch logger.Handler().(type) {
 	case handler, *adviser:

@@ -9,8 +9,8 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// Redis returns the option with functions that fail where the user's panic, end their goroutine, or return neither a connection nor an error. The
-// reason is that rueidis calls them on goroutines of its own, where a panic ends the process.
+// Redis wraps the user's dial and credentials functions in option. A panic, runtime.Goexit, or a nil connection without
+// an error becomes an error. rueidis calls these functions on its own goroutines, where a panic would end the process.
 func Redis(option rueidis.ClientOption) rueidis.ClientOption {
 	if credentials := option.AuthCredentialsFn; credentials != nil {
 		option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (found rueidis.AuthCredentials, err error) {

@@ -1,5 +1,5 @@
-// Package usercode calls functions and methods that users of the library have written. They may panic, end their goroutine (runtime.Goexit, which
-// every failing test calls), or return a nil pointer as an error.
+// Package usercode safely calls functions and methods that users of the library have written. Such code may panic, call
+// runtime.Goexit (as t.Fatal does), or return a typed nil pointer as an error.
 package usercode
 
 import (
@@ -10,10 +10,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// An Ending is how a function ended that did not return.
+// An Ending describes a function that did not return, because it panicked or called runtime.Goexit.
 type Ending struct {
 	Value any    // what was passed to panic; nil for runtime.Goexit
-	Stack []byte // of its goroutine
+	Stack []byte // the stack trace of the function's goroutine
 }
 
 func (e *Ending) Error() string {
@@ -33,7 +33,8 @@ func (e *Ending) Summary() string {
 	return "runtime.Goexit"
 }
 
-// Run calls do on a goroutine of its own, since runtime.Goexit ends the one that it is called on. It returns nil if do has returned.
+// Run calls do and waits for it. It returns nil if do has returned normally. do runs on its own goroutine, so that
+// runtime.Goexit cannot end the caller's.
 func Run(do func()) *Ending {
 	ended := make(chan *Ending)
 	go func() {
@@ -44,8 +45,8 @@ func Run(do func()) *Ending {
 	return <-ended
 }
 
-// Go calls do on a new goroutine and sends its result, or that of caught if do panics or exits the goroutine.
-// The goroutine does not wait for a receiver, so the caller may abandon it.
+// Go calls do on a new goroutine, and sends the result on the returned channel. If do panics or exits the goroutine, it
+// sends the result of caught. The channel is buffered, so the caller may abandon it.
 func Go[T any](do func() T, caught func(*Ending) T) <-chan T {
 	result := make(chan T, 1)
 	background.Go(func() { Catch(func() { result <- do() }, func(e *Ending) { result <- caught(e) }) })
@@ -69,7 +70,8 @@ func Caught(recovered any) *Ending {
 	return &Ending{Value: printable(recovered), Stack: debug.Stack()}
 }
 
-// printable returns a value of a panic if its methods can be called, and else its type.
+// printable returns the value of a panic if it can be formatted without another panic. Otherwise it returns a
+// description of its type.
 func printable(recovered any) any {
 	if recovered == nil {
 		return nil
