@@ -5,7 +5,9 @@
 //	...
 //	err = near.Close(shutdownCtx) // give it a deadline
 //
-// [AttachWithOptions] takes all options. [NewHook] offers the same cache to frameworks that hide their client.
+// [Attach] supports clients for one server, Sentinel, Cluster and Ring. [AttachWithOptions] takes all options, and
+// [Near.Client] serves typed caches. [NewHook] offers the same cache to frameworks that hide their client.
+// docs/adopting.md has the steps, and the workloads that seldom hit.
 //
 // # Guarantees
 //
@@ -19,30 +21,72 @@
 //     See nearcache.Options.UnorderedPrefixes.
 //   - The same holds after a Pub/Sub message, if the subscription was made after Attach.
 //   - Such a command or message orders the reads of all attached clients of the same address and database.
-//   - A miss is the user's own command, with the same hooks, limiter, timeouts, retries, protocol and database.
+//   - A miss is your own command, with the same connections, hooks, limiter, timeouts, retries, protocol and database.
+//     So a context's deadline needs ContextTimeoutEnabled. Your hooks also see hits, except the hooks of OnNewNode.
 //   - Strings, slices and maps in results belong to the caller.
+//
+// # Clients that Attach refuses
+//
+// The error names the remedy in each case:
+//
+//   - A client with go-redis's built-in cache, which has no staleness bound.
+//   - A client that reads replicas (ReadOnly, RouteByLatency, RouteRandomly), or whose address is a replica.
+//   - NewFailoverClusterClient and MultiDBClient. Do not give a MultiDBClient the hook of [NewHook] either.
+//   - A client that selects its database or authenticates in OnConnect, or that dials in a hook. Use the options of
+//     go-redis instead.
 //
 // # What L1 answers
 //
 // L1 answers read-only commands whose reply depends on one key under the prefixes: those of strings, bitmaps, hashes,
 // lists, sets, sorted sets, geo indexes and JSON. It also answers MGET, EXISTS of one key, and TTL and PTTL of a key
-// that it holds. All other commands go to Redis, and so does Do.
+// that it holds. All other commands go to Redis, including scripts, blocking commands and any call of Do.
 //
 //   - A pipeline sends its misses and all other commands in one round trip. A read is also sent if an earlier command
 //     of the pipeline could change its reply.
 //   - Transactions, Watch, Conn and an AutoPipeliner with FullDuplex read from Redis.
 //
-// # What a miss costs
+// # What L1 caches
 //
-// A miss that fills L1 adds PTTL and INFO server to its round trip, and for hashes and sets a question about the expiry
-// of fields. Other misses add nothing. Keys that are invalidated before they are hit are no longer filled, until they
-// are read repeatedly. Over time, Redis runs at most an eighth more commands than without L1.
+// A miss takes one round trip. A miss that fills L1 adds PTTL and INFO server to that round trip. For hashes and sets,
+// it also asks when their fields expire. So L1 caches a reply only while hits make up for those commands. Redis runs
+// at most an eighth more commands than for go-redis alone, apart from heartbeats and about 800 commands that fill a
+// cold L1. The rueidis drop-in client follows the same rules.
 //
-// For ten minutes after the last fill, the client also sends INFO server at each heartbeat, on each new connection, and
-// for a hit with a short [MaxStaleness]. That shows where it is connected. A client of NewFailoverClient always does once the program
-// has its nearcache client, so that typed caches follow too. Other hooks do not see these commands, but a limiter does.
+//   - The first read does not always fill L1. A large set of equally popular keys takes about five reads of each key.
+//     An MGET hits only when all its keys are cached, so it can take many more reads.
+//   - While most keys are read only once, as in an export, a reply is cached only at its second read.
+//   - If a key is invalidated before its cached replies are hit, L1 caches it again only after repeated reads.
+//   - The replies of one key may use a quarter of MaxBytes.
+//   - From Redis 7.4, the replies of a hash expire with its first field. Above 2,048 fields, or 128 for commands such
+//     as HLEN, L1 caches a reply for at most a second.
+//
+// # Commands that the hook sends
+//
+// L1 may answer only while your client reaches the server that nearcache tracks. To check that, the hook sends INFO
+// server at each heartbeat, on each new connection, and for a hit with a short [MaxStaleness]. If the check fails,
+// hits end after MaxStaleness. The checks stop ten minutes after the last fill. On a client of NewFailoverClient they
+// never stop once the program has its nearcache client, so that typed caches follow a failover too.
+//
+// Other hooks do not see these commands, but a limiter does. They keep one connection of the pipeline pool open.
 //
 // After a failover behind one address, go-redis may still have connections to the demoted server. So reads under the
 // prefixes also ask for the role while the tracking connection is down, and for a minute after it has moved. Reads with
 // [Fresh] or [MaxStaleness] always do. If a replica answers, go-redis drops the connection and retries.
+//
+// # Limits
+//
+//   - go-redis follows its own sentinel. If go-redis misses a failover, it stays on the old primary until that server
+//     is demoted, and so does L1.
+//   - Without the ACL permission +info, the hook tells primaries apart only by their addresses. That fails if one proxy
+//     leads to both primaries, or while the pool has connections to both.
+//   - With StartWithoutRedis, Attach takes a replica for a failover in progress. Attach succeeds, and reads under the
+//     prefixes fail until the address leads to a primary.
+//   - The servers of a Ring share MaxBytes. Removing a server closes its nearcache client.
+//   - Attach logs a warning if it does not recognize the internals of your version of go-redis. If that costs hits,
+//     Health.Reason says so too.
+//   - On a cluster client of go-redis 9.23 with NewDynamicResolver, the misses of MGet and Exists do not fill L1.
+//   - In a cluster, [NewHook] caches replies for at most a second, and misses Pub/Sub messages and the commands inside
+//     Watch. If several clients share one such hook, their clones and AutoPipeliners get no hits.
+//
+// docs/design/limits.md has the limits that both drop-in clients share.
 package goredis
