@@ -5,6 +5,9 @@ package manual_test
 import (
 	"context"
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,21 +67,49 @@ func programsOf(page, text string) (programs []program) {
 	return programs
 }
 
-// guideProgram appends the Go blocks of the guide to testdata/guide.go, which declares the names that they use.
-// A block is either a function, or statements that change the settings.
-func guideProgram(t *testing.T) program {
+// snippetPages are the pages whose Go blocks are no whole programs. Each has a file of its name in testdata.
+var snippetPages = []struct {
+	name    string
+	wrapper string // the function around a block of statements: "init" runs the block, and "_" only compiles it
+}{{"guide", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}}
+
+// snippetProgram appends the Go blocks of a page to its file in testdata, which declares the names that they use.
+// A block consists of either declarations or statements.
+func snippetProgram(t *testing.T, name, wrapper string) program {
 	t.Helper()
-	parts := []string{read(t, "test/integration/manual/testdata/guide.go")}
-	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "docs/guide.md"), -1) {
+	parts := []string{read(t, "test/integration/manual/testdata/"+name+".go")}
+	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "docs/"+name+".md"), -1) {
 		switch language, code := block[1], block[2]; {
 		case language != "go":
-		case strings.HasPrefix(code, "func "):
+		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type "):
 			parts = append(parts, code)
 		default:
-			parts = append(parts, "func init() {\n"+code+"}\n")
+			parts = append(parts, "func "+wrapper+"() {\n"+code+usesOfVariables(t, code)+"}\n")
 		}
 	}
-	return program{name: "guide", files: map[string]string{"main.go": strings.Join(parts, "\n")}}
+	return program{name: name, files: map[string]string{"main.go": strings.Join(parts, "\n")}}
+}
+
+// usesOfVariables returns a line "_ = x" for each variable that the statements declare outside nested blocks.
+// A page need not use its results, but the compiler rejects an unused variable.
+func usesOfVariables(t *testing.T, statements string) (lines string) {
+	t.Helper()
+	function, err := parser.ParseExpr("func() {\n" + statements + "}")
+	if err != nil {
+		t.Fatalf("%v in the block\n%s", err, statements)
+	}
+	for _, statement := range function.(*ast.FuncLit).Body.List {
+		assignment, ok := statement.(*ast.AssignStmt)
+		if !ok || assignment.Tok != token.DEFINE {
+			continue
+		}
+		for _, variable := range assignment.Lhs {
+			if name := nameOf(variable); name != "_" {
+				lines += "_ = " + name + "\n"
+			}
+		}
+	}
+	return lines
 }
 
 // patientOpen is a file of every program. It replaces nearcache.Open, because a busy machine may exceed the default RemoteTimeout.
@@ -105,7 +136,9 @@ func TestPrograms(t *testing.T) {
 	if len(programs) < 2 {
 		t.Fatalf("found %d programs, but the README and the tutorial have one each", len(programs))
 	}
-	programs = append(programs, guideProgram(t))
+	for _, page := range snippetPages {
+		programs = append(programs, snippetProgram(t, page.name, page.wrapper))
+	}
 	module, commands := newModule(t), []string{}
 	for _, p := range programs {
 		address := redistest.Start(t, redistest.Config{}).Addr()

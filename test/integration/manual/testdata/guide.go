@@ -18,13 +18,15 @@ type User struct{ ID, Name string }
 var (
 	options = nearcache.Options{Prefixes: []string{"user:"}}
 	config  = nearcache.Config[User]{Name: "users", Prefix: "user:"}
+	client  *nearcache.Client
 	users   *nearcache.Cache[User]
 	db      *sql.DB
 )
 
 func main() {
 	options.Redis.InitAddress = []string{"127.0.0.1:6379"}
-	client, err := nearcache.Open(context.Background(), options)
+	var err error
+	client, err = nearcache.Open(context.Background(), options)
 	check(err)
 	users, err = nearcache.New(client, config)
 	check(err)

@@ -1,0 +1,30 @@
+// This file declares the names that docs/adopting.md uses. It compiles only after TestPrograms has appended the page's
+// Go blocks.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/embedded"
+	"github.com/go-nearcache/nearcache/goredis"
+)
+
+type User struct{ Name string }
+
+var (
+	ctx          context.Context
+	options      nearcache.Options
+	client       *nearcache.Client
+	queryUser    func(ctx context.Context, id string) (User, error)
+	redisOptions *redis.Options
+	rdb          *redis.Client
+	option       rueidis.ClientOption
+)
+
+func main() {}
