@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -16,11 +15,10 @@ var excerpts = []struct {
 	file, name string
 	text       func(*quoter) string
 }{
-	{"../README.md", "stale reads", (*quoter).staleReads},
-	{"../README.md", "speed", (*quoter).speed},
+	{"../README.md", "staleness and speed", (*quoter).stalenessAndSpeed},
 	{"../README.md", "build", (*quoter).build},
-	{"../docs/performance.md", "figures", (*quoter).figures},
-	{"../docs/fleets.md", "scale", (*quoter).scale},
+	{"../docs/modes.md", "figures", (*quoter).figures},
+	{"../docs/modes.md", "scale", (*quoter).scale},
 }
 
 // updateManual rewrites all excerpts from the results page, whichever suites have just run.
@@ -66,49 +64,27 @@ func (q *quoter) number(figure string) float64 {
 	return n
 }
 
-var (
-	quotedStrategies = []string{"nearcache", asideName, plainName, "jetcache-go", "go-redis/cache"}
-	quotedScenarios  = []string{"0.1 % writes", "1 % writes", "10 % writes"}
-)
+var quotedStrategies = []string{"nearcache", asideName, plainName, "jetcache-go", "go-redis/cache"}
 
-func (q *quoter) staleReads() string {
-	last := quotedScenarios[len(quotedScenarios)-1]
-	t := table{slices.Concat([]string{"stale reads"}, quotedScenarios, []string{"the stalest, at " + last})}
-	for _, name := range quotedStrategies {
-		cells := []string{name}
-		for _, s := range quotedScenarios {
-			cells = append(cells, q.cell("writes", s, name, "stale reads"))
-		}
-		t = append(t, append(cells, q.cell("writes", last, name, "stalest")))
-	}
-	return t.markdown()
-}
-
-func (q *quoter) speed() string {
-	rate := func(suite, scenario, name string) string {
-		thousands := math.Round(q.number(q.cell(suite, scenario, name, "reads/s")) / 1000)
+// stalenessAndSpeed quotes the suite writes for its lowest and its highest share of writes, and the time of a hit.
+func (q *quoter) stalenessAndSpeed() string {
+	const fewWrites, manyWrites, away = "0.1 % writes", "10 % writes", ", 1ms away"
+	rate := func(scenario, name string) string {
+		thousands := math.Round(q.number(q.cell("writes", scenario, name, "reads/s")) / 1000)
 		return measure.Grouped(1000 * thousands)
 	}
-	first := quotedScenarios[0]
-	t := table{slices.Concat([]string{"reads per second"}, quotedScenarios, []string{"strings, " + first})}
+	t := table{{
+		"library", "stale reads, " + manyWrites, "the stalest",
+		"reads/s, " + fewWrites, "the same, 1 ms away", "reads/s, " + manyWrites, "the same, 1 ms away",
+	}}
 	for _, name := range quotedStrategies {
-		cells := []string{name}
-		for _, s := range quotedScenarios {
-			cells = append(cells, rate("writes", s, name))
-		}
-		t = append(t, append(cells, rate("strings", first, name)))
+		t = append(t, []string{
+			name, q.cell("writes", manyWrites, name, "stale reads"), q.cell("writes", manyWrites, name, "stalest"),
+			rate(fewWrites, name), rate(fewWrites+away, name), rate(manyWrites, name), rate(manyWrites+away, name),
+		})
 	}
-	_, besideKeyTracking, _ := strings.Cut(q.result("keytracking", "hit with RequireKeyTracking, against BCAST"), " to ")
-	hits := []float64{
-		q.number(besideKeyTracking),
-		q.number(q.result("hit", "nearcache")),
-		q.number(q.result("features", "a hit with nothing set")),
-		q.number(q.result("derived", "a plain hit")),
-		q.number(q.result("mirror", "a plain hit")),
-		q.number(q.result("telemetry", "no SDK")),
-	}
-	const hit = "\nA hit allocates nothing, and takes %.0f to %.0f ns, depending on the benchmark suite.\n"
-	return t.markdown() + fmt.Sprintf(hit, slices.Min(hits), slices.Max(hits))
+	const hit = "\nRedis is on loopback unless a column says otherwise. A hit takes %.0f ns and allocates nothing.\n"
+	return t.markdown() + fmt.Sprintf(hit, q.number(q.result("hit", "nearcache")))
 }
 
 // build quotes the services with one cached type, whose rows come first.
@@ -117,12 +93,12 @@ func (q *quoter) build() string {
 		own := q.cell(buildSuite, "contender", "nearcache.Cache", column)
 		return fmt.Sprintf("%s (%s with %s)", own, q.cell(buildSuite, "contender", asideName, column), asideName)
 	}
-	const format = "A small HTTP service with one cached type has a binary of %s.\n" +
+	const format = "A small HTTP service with one cached type has a stripped binary of %s.\n" +
 		"Rebuilding it after an edit takes a CPU time of %s.\n"
 	return fmt.Sprintf(format, both("binary"), both("edit of the handler"))
 }
 
-// quotedFigures are the rows of the table in docs/performance.md.
+// quotedFigures are the rows of the table in docs/modes.md.
 var quotedFigures = []struct{ label, suite, measurement string }{
 	{"a hit, against otter with a TTL", "hit", "hit, against otter's GetIfPresent with TTL"},
 	{"what one tag adds to a hit", "features", "an item of a Tagged, with one tag"},
