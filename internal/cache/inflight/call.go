@@ -11,30 +11,36 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Call is one call of a loader, or of the Compute of a derived value. Its context carries it, which identifies its own reads.
+// A Call is one call of a loader, or of the Compute of a derived value. The loader's context carries the Call, so a
+// cache can recognize the reads that the loader makes.
 type Call struct {
-	// NotBefore is the bound of those reads. They must see every write acknowledged before the load took its lease, because an
-	// invalidation from before the lease does not keep the result from being stored.
+	// NotBefore limits the staleness of the loader's reads. They must see every write that was acknowledged before the
+	// load took its lease. Otherwise an item B that is built from a cached item A could stay outdated:
+	//
+	//  1. A writer invalidates A, and then B. The invalidation of A has not reached this node yet.
+	//  2. This node takes the lease of B. The loader reads the old A from L1.
+	//  3. The load stores its result, because the invalidation of B came before the lease.
 	NotBefore localcache.Instant
 
-	// Only a Compute has these. Its NotBefore is the bound of its readers, because Inputs protects the result.
-	Inputs  *deps.Set // records its reads
-	Flags   uint32    // readthrough.Flags that apply to its reads
-	Bounded bool      // its reader accepts no stale input
+	// Only the Compute of a derived value sets the next three fields. Its NotBefore is that of its readers, because a
+	// later invalidation of an input still evicts the result through Inputs.
+	Inputs  *deps.Set // records the keys that Compute reads
+	Flags   uint32    // readthrough.Flags that apply to the reads of Compute
+	Bounded bool      // the reader of the derived value accepts no stale input
 
-	Depth int // the number of calls that enclose it
+	Depth int // how many outer loaders have led to this call through their reads
 
-	parent   *Call    // the call whose read caused this one
+	parent   *Call    // the loader whose read caused this call, or nil
 	owner    *Limiter // identifies the cache
 	cache    string
-	keys     []string // as the user knows them
+	keys     []string // the keys that the loader was asked for
 	ended    atomic.Bool
 	stale    atomic.Pointer[Staleness]
 	absences atomic.Int64
 	waits    []*wait // guarded by waitGraph
 }
 
-// Staleness describes a value that was served beyond its bound.
+// Staleness describes a value that a read returned although the value may be older than the staleness bound allows.
 type Staleness struct {
 	Age    time.Duration
 	Reason error
@@ -42,9 +48,10 @@ type Staleness struct {
 
 type callKey struct{}
 
-// running counts the calls of the process. While it is 0, a hit need not look at its context.
+// running counts the loader calls of the process. While the count is 0, no read can come from a loader, so a hit saves
+// the lookup in its context.
 var running struct {
-	_     [64]byte // its own cache line
+	_     [64]byte // padding, so that the counter shares its CPU cache line with no other variable
 	calls atomic.Int64
 	_     [56]byte
 }
@@ -52,7 +59,7 @@ var running struct {
 // AnyCall reports whether any loader runs. It is cheap enough for the hit path.
 func AnyCall() bool { return running.calls.Load() != 0 }
 
-// CallOf returns the running call that a context belongs to, or nil.
+// CallOf returns the running loader call that a context belongs to, or nil.
 func CallOf(ctx context.Context) *Call {
 	if !AnyCall() {
 		return nil
@@ -63,7 +70,7 @@ func CallOf(ctx context.Context) *Call {
 	return nil
 }
 
-// InputsOf returns the set that records the reads with a context, or nil.
+// InputsOf returns the set in which a Compute records its reads, or nil if ctx belongs to no Compute.
 func InputsOf(ctx context.Context) *deps.Set {
 	if call := CallOf(ctx); call != nil {
 		return call.Inputs
@@ -71,11 +78,12 @@ func InputsOf(ctx context.Context) *deps.Set {
 	return nil
 }
 
-// Outside returns a context for work that a loader's read starts but does not wait for.
+// Outside returns a context whose reads do not count as reads of the enclosing loader. One use is background work, such
+// as a refresh, that a loader's read starts but does not wait for.
 func Outside(ctx context.Context) context.Context { return context.WithValue(ctx, callKey{}, nil) }
 
-// Enter returns the context for a loader call that serves the given claims. The caller must End the call.
-// Enter fails if the read comes from a loader of one of the same keys.
+// Enter returns the context for a loader call that serves the given claims. The caller must End the call. Enter returns
+// an ErrLoadCycle if ctx comes from a running loader of one of the same keys in the same cache.
 func (l *Limiter) Enter(ctx context.Context, cache string, keys []string, claims []*Claim) (context.Context, *Call, error) {
 	call := &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), parent: CallOf(ctx), owner: l, cache: cache, keys: keys}
 	for outer := call.parent; outer != nil; outer = outer.parent {
@@ -92,7 +100,7 @@ func (l *Limiter) Enter(ctx context.Context, cache string, keys []string, claims
 	return context.WithValue(ctx, callKey{}, call), call, nil
 }
 
-// End records that the loader has returned or was abandoned. Its goroutines count as ordinary readers from then on.
+// End records that the loader has returned or was abandoned. Later reads with its context count as ordinary reads.
 func (c *Call) End() {
 	running.calls.Add(-1)
 	waitGraph.Lock()
@@ -101,7 +109,7 @@ func (c *Call) End() {
 	c.ended.Store(true)
 }
 
-// Taint records that the loader has read a stale value. It may be called on nil.
+// Taint records that the loader has read a stale value, so that its result is not cached. It may be called on nil.
 func (c *Call) Taint(s Staleness) {
 	if c != nil {
 		c.stale.CompareAndSwap(nil, new(s))
@@ -111,7 +119,8 @@ func (c *Call) Taint(s Staleness) {
 // Tainted returns the first stale value that the loader has read, or nil.
 func (c *Call) Tainted() *Staleness { return c.stale.Load() }
 
-// NoteAbsence records that a read with a loader's context has found no item, or has failed. It does nothing for other contexts.
+// NoteAbsence records that a loader's own read of a cache has found no item, or has failed. It does nothing if ctx
+// belongs to no loader.
 func NoteAbsence(ctx context.Context) {
 	if call := CallOf(ctx); call != nil {
 		call.absences.Add(1)

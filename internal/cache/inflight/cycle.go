@@ -10,24 +10,31 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// A loader that reads a cache waits for a flight, and a flight waits for a loader. A cycle of such waits would last until
-// LoadTimeout. So every wait inside a loader is recorded, and the wait that closes a cycle fails.
+// Loaders that read caches can deadlock:
+//
+//  1. The loader of A reads B, and waits for the flight of B.
+//  2. The flight of B waits for the loader of B.
+//  3. The loader of B reads A, and waits for the flight of A, which waits for the loader of A.
+//
+// Both loaders would hang until LoadTimeout. So every wait inside a loader is recorded, and the wait that closes a
+// cycle fails with ErrLoadCycle.
 
-// waitGraph guards who waits for whom, across all caches of the process.
+// waitGraph guards the record of which loader waits for which flight, across all caches of the process.
 var waitGraph sync.Mutex
 
-// A Claim is a load in the graph of waits.
+// A Claim represents a load in the graph that detects deadlocks between loaders.
 type Claim struct {
 	call *Call // nil until the loader is called; guarded by waitGraph
 }
 
 // A wait is a read inside a loader that waits for a flight.
 type wait struct {
-	blocker **Claim // of the flight
+	blocker **Claim // points to the flight's field that names the load for which the flight waits
 	cancel  context.CancelCauseFunc
 }
 
-// setWaits also tells the limiter whether the call is blocked. The caller holds waitGraph.
+// setWaits replaces the waits of a loader call. It tells the limiter whether the loader is blocked, so that nested
+// loads may use its slot. The caller holds waitGraph.
 func (c *Call) setWaits(waits []*wait) {
 	if !c.ended.Load() {
 		c.owner.block(min(len(waits), 1) - min(len(c.waits), 1))
@@ -46,7 +53,7 @@ func (c *Call) cycle() error {
 	return fmt.Errorf("%w: the loader of %s in the cache %q reads an item that waits for that loader: read it from the source instead", errs.ErrLoadCycle, keys, c.cache)
 }
 
-// visit calls do for each wait that the load depends on. The caller holds waitGraph.
+// visit calls do for each wait of the load's loader, and of all loaders that it waits for. The caller holds waitGraph.
 func (l *Claim) visit(seen map[*Call]bool, do func(*Call, *wait)) {
 	if l == nil || l.call == nil || l.call.ended.Load() || seen[l.call] {
 		return
@@ -58,8 +65,8 @@ func (l *Claim) visit(seen map[*Call]bool, do func(*Call, *wait)) {
 	}
 }
 
-// Watch records that a read waits for the flight, until release is called. Outside a loader it does nothing.
-// The returned context ends with an ErrLoadCycle if the flight depends on that loader, now or later.
+// Watch records that a loader's read waits for the flight, until release is called. Outside a loader it does nothing.
+// The returned context ends with an ErrLoadCycle if the flight waits for that same loader, already or later.
 func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func()) {
 	call := CallOf(ctx)
 	if call == nil {
@@ -83,7 +90,8 @@ func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func(
 	}
 }
 
-// BlockOn records that the flight now depends on a load. Reads inside that load stop waiting for the flight.
+// BlockOn records that the flight waits for a load. If that load's loader waits for the flight too, directly or through
+// other loaders, its read fails with an ErrLoadCycle.
 func (f *Flight[T]) BlockOn(load *Claim) {
 	waitGraph.Lock()
 	defer waitGraph.Unlock()

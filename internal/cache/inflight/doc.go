@@ -1,32 +1,45 @@
-// Package inflight coordinates the readers of one process: shared fetches, one load per key, and waits for invalidations.
+// Package inflight coordinates the readers of one process: shared fetches, one load per key, and waits for
+// invalidations.
+//
+// A flight is one fetch of a key from Redis, with the load that may follow. The reader that starts a flight is its
+// leader, and other readers join it. A flight's token is its permission to fill L1. An invalidation of the key ends the
+// token.
 //
 // # Fetches that overtake each other
 //
-// docs/coherence.md says when a reader may join a fetch. A reader who may not starts its own, and the older fetch may still find the newer value.
-// Before its readers return, the older fetch therefore invalidates the key, unless one of these holds:
+// docs/coherence.md says when a reader may join a flight. A reader that may not join starts a new flight, which
+// overtakes the older flight. The two commands can reach Redis in either order, so the older flight may find the newer
+// value. The older flight therefore invalidates the key before its readers return. Table.publish lists the steps of
+// that race. There are two exceptions:
 //
-//   - The fetch that overtook it has returned the same bytes. Its own readers all began before that fetch, so writes in between do not matter.
-//   - The latest fetch still waits for a primary's reply, and L1 has no entry and no other token. That fetch asks again if its reply has other bytes.
+//   - The overtaking flight has returned the same bytes. All readers of the older flight began before the overtaking
+//     flight, so writes in between do not matter.
+//   - The latest flight still waits for a primary's reply, and L1 has no entry and no other token. The latest flight
+//     then asks Redis again if its reply has other bytes.
 //
-// Without these exceptions, each invalidation would send the next reader past a running fetch, and a busy key would stay out of L1.
+// Without these exceptions, each invalidation would make the next reader overtake the running flight. A busy key would
+// never get into L1.
 //
-// GetMany starts each batch's fetches when it sends the batch, and a reader of an item that waits to be loaded starts that load at once. A read that
-// starts before GetMany has cached its results queries Redis again.
+// GetMany starts the flights of each batch when it sends the batch. If another reader needs an item that is still
+// queued for the loader, that reader starts the load at once. A read that starts before GetMany has cached its results
+// queries Redis again.
 //
 // # Waiting for a lease
 //
-// A reader that finds a marker registers for the key's push, then checks its token, and waits for at most the marker's TTL. If the token has ended,
-// it first reads again. In the other order it could miss the end of the lease. Unless another fetch has overtaken it, it takes a new token before
-// each further read, so its result fills L1.
+// A reader that finds a lease in a key first subscribes to the key's invalidation, and then checks its token. In the
+// other order, the lease could end unnoticed between the two steps. If the token has ended, the reader fetches the key
+// again. Otherwise it waits, for at most the lease's TTL. Before each further fetch the flight takes a new token,
+// unless it was overtaken, so that its result can fill L1.
 //
-// A load finishes for later readers although its own have left, unless ReaderCounts cancels it. A load that still waits in a
-// batch's queue, or for
-// MaxConcurrentLoads, is dropped once nobody waits for it.
+// A load goes on after its readers have left, because later readers can use the result. ReaderCounts says when such a
+// load is cancelled. A load that is still queued, in a batch or for MaxConcurrentLoads, is dropped once no reader waits
+// for it.
 //
 // # Skipping the fetch
 //
-// After an invalidation, a node guesses from the number of pushes whether the key is empty. If so, a Get skips its fetch, and sends SET NX, GET and
-// PTTL in one pipeline. A wrong guess changes nothing in Redis, and the reply counts as the fetch. Batches, tagged items, caches with
-// MaxConcurrentLoads, reads from replicas, and servers that fail or refuse commands always fetch first. While Redis pauses writes, a wrong guess
-// waits like any lease, for at most RemoteTimeout, and then loads without one. The node then stops guessing for as long.
+// After an invalidation, MissPredictor guesses from the number of pushes whether Redis has deleted the key. If so, a
+// Get skips its fetch, and sends SET NX, GET and PTTL in one pipeline. A wrong guess changes nothing in Redis, and the
+// reply to GET counts as the fetch. Batches, tagged items, caches with MaxConcurrentLoads, reads from replicas, and
+// servers that fail or refuse commands always fetch first. While Redis pauses writes, a wrong guess waits for at most
+// RemoteTimeout, like any lease, and then loads without a lease. The node then stops guessing for the same time.
 package inflight

@@ -10,15 +10,20 @@ type Priority int
 
 // The priorities, highest first.
 const (
-	Nested     Priority = iota // another loader waits for it
-	Foreground                 // a user waits for it
+	Nested     Priority = iota // another loader waits for the load
+	Foreground                 // a user's read waits for the load
 	Background
 )
 
-// A Limiter bounds the concurrent loader calls of one cache. The zero value has no limit.
+// A Limiter enforces MaxConcurrentLoads: each loader call of a cache needs a slot. The zero value has no limit.
 //
-// A loader that waits for a read of its own may be waiting for a call that needs its slot. So nested loads may use the slots of
-// such loaders, which rules out a deadlock. Other loads may not.
+// A strict limit could deadlock. With one slot:
+//
+//  1. The loader of A takes the slot.
+//  2. That loader reads B from the same cache, and misses.
+//  3. The load of B waits for the slot, while the loader of A waits for B.
+//
+// So nested loads may use the slots of loaders that are blocked in a read. Other loads may not.
 type Limiter struct {
 	Max int // 0 means no limit
 
@@ -27,13 +32,13 @@ type Limiter struct {
 	queues         [Background + 1]list.List // of *Ticket
 }
 
-// A Ticket is a place in the queue of a Limiter, and then a slot.
+// A Ticket is a request for one of a Limiter's slots. It first waits in a queue, and then holds the slot.
 type Ticket struct {
-	Granted chan struct{} // closed when the ticket becomes a slot
+	Granted chan struct{} // closed when the ticket gets its slot
 
 	limiter *Limiter
 	queue   *list.List
-	place   *list.Element // nil unless it is queued
+	place   *list.Element // nil unless the ticket is queued
 	holds   bool
 }
 
@@ -69,14 +74,15 @@ func (l *Limiter) Queued() (n int) {
 	return n
 }
 
-// block counts calls that begin (1) or end (-1) to wait for reads of their own.
+// block counts the loaders that are blocked in a read of a cache. delta is 1 when such a wait begins, and -1 when it
+// ends.
 func (l *Limiter) block(delta int) {
 	if l.Max > 0 {
 		l.change(func() { l.blocked += delta })
 	}
 }
 
-// change applies a change, and grants the slots that are free afterwards.
+// change runs apply under the lock, and then gives the free slots to queued tickets, highest priority first.
 func (l *Limiter) change(apply func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

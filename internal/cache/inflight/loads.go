@@ -10,22 +10,24 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Loads lets one load of a key run at a time in this process. R is what a load leaves for those that waited. The zero value is ready.
+// Loads lets one load of a key run at a time in this process. R is the result that a load passes to the readers that
+// waited for it. The zero value is ready.
 type Loads[R any] struct {
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*Load[R]
 	watches map[localcache.Key]map[*Watch[R]]bool
 }
 
-// A Watch notes the loads of some keys, for a caller that waits for something else.
+// A Watch records the loads that begin for some keys. A caller that is queued for MaxConcurrentLoads uses it to learn
+// that another reader already loads its key.
 type Watch[R any] struct {
-	Claimed background.Signal // given when a load of one of the keys begins
+	Claimed background.Signal // signaled when a load of one of the keys begins
 
 	all  *Loads[R]
-	last map[localcache.Key]*Load[R] // has every key; guarded by all.mu
+	last map[localcache.Key]*Load[R] // has every watched key; guarded by all.mu
 }
 
-// Watch notes the running and the later loads of keys. The caller must call Stop.
+// Watch starts to record the running and the later loads of keys. The caller must call Stop.
 func (l *Loads[R]) Watch(keys []localcache.Key) *Watch[R] {
 	w := &Watch[R]{Claimed: background.NewSignal(), all: l, last: make(map[localcache.Key]*Load[R], len(keys))}
 	l.mu.Lock()
@@ -39,7 +41,7 @@ func (l *Loads[R]) Watch(keys []localcache.Key) *Watch[R] {
 	return w
 }
 
-// Last returns the last load of a key that the watch has noted, or nil. That load may have ended.
+// Last returns the last load of a key that the watch has recorded, or nil. That load may have ended.
 func (w *Watch[R]) Last(k localcache.Key) *Load[R] {
 	w.all.mu.Lock()
 	defer w.all.mu.Unlock()
@@ -58,17 +60,18 @@ func (w *Watch[R]) Stop() {
 	}
 }
 
-// A Load is the claim to load one key.
+// A Load is the exclusive right to load one key in this process.
 type Load[R any] struct {
 	Claim
-	Span   trace.SpanContext // of the read that claimed it
+	Span   trace.SpanContext // the trace span of the read that claimed the load
 	Done   chan struct{}     // closed by Release
-	Result R                 // complete before Release
+	Result R                 // the owner completes it before Release
 
 	key localcache.Key
 }
 
-// Claim returns a new claim with an initial result, which the caller must Release, or the running load of the key.
+// Claim takes the right to load a key, with an initial result. The caller must Release the load. If a load of the key
+// is already running, Claim returns that load and false.
 func (l *Loads[R]) Claim(k localcache.Key, span trace.SpanContext, result R) (load *Load[R], claimed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +87,7 @@ func (l *Loads[R]) Claim(k localcache.Key, span trace.SpanContext, result R) (lo
 	return load, true
 }
 
-// Release ends a claim. It does nothing for nil or for a claim that has ended.
+// Release ends a load, and wakes the readers that wait for it. It does nothing for nil or for a load that has ended.
 func (l *Loads[R]) Release(load *Load[R]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +104,7 @@ func (l *Loads[R]) Running(k localcache.Key) *Load[R] {
 	return l.byKey[k]
 }
 
-// Each calls do for every running load. do must not use the Loads.
+// Each calls do for every running load. do runs under the lock, so it must not call a method of l.
 func (l *Loads[R]) Each(do func(*Load[R])) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,8 +2,9 @@ package inflight
 
 import "github.com/go-nearcache/nearcache/localcache"
 
-// OwnInvalidations are the invalidations that a load causes on its own node: up to three pushes, and one local eviction.
-// They evict as any others do, but the statistics do not count them as writes.
+// OwnInvalidations counts the invalidations that a load causes on its own node, because its lease and its result are
+// writes to Redis. There are up to three pushes, and one local eviction. They evict the key like any other
+// invalidation, but the statistics must not report them as changes of the item.
 type OwnInvalidations uint32
 
 const (
@@ -11,15 +12,16 @@ const (
 	ownEviction OwnInvalidations = 4
 )
 
-// The echoes of each kind of load.
+// The invalidations that each kind of load causes on its own node.
 const (
 	NoInvalidations       OwnInvalidations = 0
-	LoadInvalidations                      = 2*ownPush + ownEviction // the lease and the result
-	RefreshInvalidations                   = ownPush + ownEviction   // the result
-	ElectionInvalidations                  = 2 * ownPush             // the key beside the item is set and deleted
+	LoadInvalidations                      = 2*ownPush + ownEviction // the load writes a lease, and then its result
+	RefreshInvalidations                   = ownPush + ownEviction   // a refresh writes only its result
+	ElectionInvalidations                  = 2 * ownPush             // a refresh sets and deletes its election key
 )
 
-// ExcludeFromStats replaces the echoes that are to come for a key. Call it before the commands are sent.
+// ExcludeFromStats announces the invalidations that this node's next commands will cause for a key, so that the
+// statistics skip them. It replaces any earlier announcement. Call it before the commands are sent.
 func (p *MissPredictor) ExcludeFromStats(k localcache.Key, own OwnInvalidations) {
 	if g := p.get(k); g.own != own {
 		g.own = own
@@ -27,7 +29,8 @@ func (p *MissPredictor) ExcludeFromStats(k localcache.Key, own OwnInvalidations)
 	}
 }
 
-// TakeExcludedFromStats reports whether an invalidation is an expected echo, which is then no longer expected.
+// TakeExcludedFromStats reports whether ExcludeFromStats has announced an invalidation, so that the statistics must
+// skip it. Each announced invalidation is reported once.
 func (p *MissPredictor) TakeExcludedFromStats(k localcache.Key, cause localcache.Cause) bool {
 	g := p.get(k)
 	switch {

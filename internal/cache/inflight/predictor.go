@@ -6,17 +6,22 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// MissPredictor guesses which keys Redis does not hold. An invalidation does not say what changed, but those of a cached item mostly repeat
-// one cycle: a deletion, a lease, a value. This node knows what its own commands leave behind, so it skips their pushes, however late they come.
+// MissPredictor guesses which keys Redis does not hold, so that a read can take its lease without a fetch. That saves
+// each reload a round trip. Without the guess, the mean read is up to 20 % slower in a simulation with Redis 1 ms away.
+//
+// A push does not say how its key has changed. But the pushes of a cached item mostly repeat one cycle: a deletion, a
+// lease, a value. This node knows what its own commands leave in the key, so their pushes do not advance the cycle,
+// however late they come.
+//
 // No guarantee rests on a guess, so keys may displace each other and updates may race. The zero value is ready.
 type MissPredictor struct {
-	slots [8192]atomic.Uint32 // see put
+	slots [8192]atomic.Uint32 // each packs a guess and 16 bits of its key's hash: see put
 }
 
-// A guess is what a key probably holds.
+// A guess is what a key probably holds in Redis.
 type guess struct {
 	holds content
-	due   uint32 // pushes of this node's commands that are still to come
+	due   uint32 // pushes that this node's own commands have caused, and that have not arrived
 	own   OwnInvalidations
 }
 
@@ -28,7 +33,7 @@ const (
 	lease
 	value
 
-	maxDue = 3 // a deletion, a lease and a value
+	maxDue = 3 // one push each for a deletion, a lease and a value
 )
 
 var contentAfterPush = [...]content{nothing: lease, lease: value, value: nothing}
@@ -60,7 +65,8 @@ func (p *MissPredictor) Invalidated(k localcache.Key, cause localcache.Cause, ev
 		p.set(k, nothing, 0)
 	case pushed && g.holds != unknown:
 		p.set(k, contentAfterPush[g.holds], 0)
-	case evicted && (g.holds != value || g.due == 0): // this node deletes the key, unless it is storing a value
+	// A local eviction means that this node deletes the key, unless the node is storing a value.
+	case evicted && (g.holds != value || g.due == 0):
 		p.set(k, nothing, 1)
 	}
 }
@@ -71,7 +77,8 @@ func (p *MissPredictor) Leasing(k localcache.Key) { p.set(k, lease, p.get(k).due
 // Storing records that this node is about to store a value.
 func (p *MissPredictor) Storing(k localcache.Key) { p.set(k, value, p.get(k).due+1) }
 
-// Take reports whether Redis probably holds nothing for a key. It says so once, because the caller is about to find out.
+// Take reports whether Redis probably holds nothing for a key. It then forgets the guess, because the caller is about
+// to learn what the key really holds.
 func (p *MissPredictor) Take(k localcache.Key) bool {
 	g := p.get(k)
 	if g.holds == nothing {

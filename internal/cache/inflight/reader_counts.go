@@ -10,41 +10,43 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// ReaderCounts is the account of a cache's readers. It cancels a loader call without a reader, an orphan, in two cases:
+// ReaderCounts counts the readers that wait for each key of a cache. A loader call whose readers have all left is an
+// orphan. An orphan normally goes on, because later readers can use its result. ReaderCounts cancels it in two cases:
 //
-//   - Nothing would keep its result.
-//   - It is overdue, and a later call needs the source: see MakeRoom.
+//   - The result could not be cached.
+//   - The database has fallen behind, and a newer load needs its capacity: see MakeRoom.
 //
 // The zero value is ready.
 type ReaderCounts struct {
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*keyCounts
-	shedder *shedder // nil before the first call
+	shedder *shedder // nil before the first loader call
 }
 
 // A keyCounts has the readers and the loader calls of one key.
 type keyCounts struct {
-	waiting int // readers inside their calls
-	leaving int // readers that have a stale answer, and still want the load
+	waiting int // readers whose read has not returned
+	leaving int // readers that have returned with a stale value, and still want the load: see LeaveAfter
 	calls   []*runningCall
 }
 
 func (counts *keyCounts) wanted() bool { return counts != nil && counts.waiting+counts.leaving > 0 }
 
+// A runningCall is a loader call between Begin and its end.
 type runningCall struct {
 	keys      []localcache.Key
 	cancel    func()
 	began     localcache.Instant
 	keptUntil localcache.Instant
-	ahead     int           // calls that were running when it began
-	wanted    int           // its keys that have readers
-	place     *list.Element // among the orphans, or nil
-	expiry    *time.Timer   // of an orphan; may be nil
+	ahead     int           // how many other loader calls were running when this call began
+	wanted    int           // how many of its keys have readers; at 0 the call is an orphan
+	place     *list.Element // its element in shedder.orphans, or nil
+	expiry    *time.Timer   // cancels an orphan at keptUntil; may be nil
 	cancelled bool
-	counted   bool // in shedder.late
+	counted   bool // shedder.late has counted this call
 }
 
-// Join adds a waiting reader of some keys, who must Leave or LeaveAfter.
+// Join counts a reader that waits for some keys. The reader must call Leave or LeaveAfter.
 func (rc *ReaderCounts) Join(keys ...localcache.Key) {
 	rc.change(keys, func(counts *keyCounts) { counts.waiting++ })
 }
@@ -54,7 +56,8 @@ func (rc *ReaderCounts) Leave(keys ...localcache.Key) {
 	rc.change(keys, func(counts *keyCounts) { counts.waiting-- })
 }
 
-// LeaveAfter is Leave for a reader whose loads stay wanted for a while.
+// LeaveAfter removes a waiting reader, but protects its loads from cancellation for a while. It is for a reader that
+// has got a stale value, and whose loads are meant to replace that value.
 func (rc *ReaderCounts) LeaveAfter(while time.Duration, keys ...localcache.Key) {
 	rc.change(keys, func(counts *keyCounts) {
 		counts.waiting--
@@ -65,8 +68,8 @@ func (rc *ReaderCounts) LeaveAfter(while time.Duration, keys ...localcache.Key) 
 
 // Readers describes the readers of a key.
 type Readers struct {
-	Waiting bool // one is inside its call
-	Wanted  bool // one is waiting or lingering
+	Waiting bool // at least one reader's read has not returned
+	Wanted  bool // at least one reader is waiting, or is within the time of its LeaveAfter
 }
 
 // Of returns the readers of a key.
@@ -80,7 +83,8 @@ func (rc *ReaderCounts) Of(key localcache.Key) Readers {
 	return Readers{Waiting: counts.waiting > 0, Wanted: counts.wanted()}
 }
 
-// change applies a change to the account of each key, and tells the key's calls if it gains or loses its readers.
+// change applies a change to the counts of each key. A loader call becomes an orphan when its keys lose their last
+// reader, and stops being an orphan when a reader arrives.
 func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -101,7 +105,7 @@ func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 		rc.closeIfIdle(key, counts)
 	}
 	if len(rc.byKey) == 0 && len(keys) > keptFlights {
-		rc.byKey = nil // a map does not shrink
+		rc.byKey = nil // frees the memory of a large batch, because a Go map does not shrink
 	}
 }
 
@@ -120,8 +124,9 @@ func (rc *ReaderCounts) closeIfIdle(key localcache.Key, counts *keyCounts) {
 	}
 }
 
-// Begin adds a call for some distinct keys, until end is called. A result that comes after keptUntil serves no later reader.
-// cancel must not block, and may be called at once.
+// Begin records a loader call for some distinct keys, until end is called. A result that comes after keptUntil cannot
+// be cached, so from then on the call is cancelled if it has no reader. cancel must not block, and may be called at
+// once.
 func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) (end func(succeeded bool)) {
 	c := &runningCall{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
 	rc.mu.Lock()
@@ -173,7 +178,7 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
 	rc.shedder.add(c)
 }
 
-// adopt ends the time in which a call is an orphan.
+// adopt takes a call off the list of orphans, and stops the timer that would cancel it.
 func (rc *ReaderCounts) adopt(c *runningCall) {
 	if c.place != nil {
 		rc.shedder.orphans.Remove(c.place)
@@ -184,7 +189,8 @@ func (rc *ReaderCounts) adopt(c *runningCall) {
 	}
 }
 
-// MakeRoom precedes a loader call. On a source that has fallen behind, it cancels one orphan: see shedder.
+// MakeRoom cancels one load without a reader if the database has fallen behind: see shedder. Call it before each loader
+// call.
 func (rc *ReaderCounts) MakeRoom() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -198,8 +204,12 @@ func (rc *ReaderCounts) MakeRoom() {
 	}
 }
 
-// CancelledFromOutside follows a call that has failed with the cancellation of another context. If MakeRoom may have
-// caused that, through a singleflight or a dataloader, it cancels no further call.
+// CancelledFromOutside records that a loader call has failed with the cancellation of another context. If MakeRoom has
+// cancelled any load, load shedding stops for good, because MakeRoom may have caused the failure:
+//
+//  1. Two loads share one query through a singleflight or a dataloader. The query has the first load's context.
+//  2. MakeRoom cancels the first load, which has no reader.
+//  3. The second load fails too, although its reader still waits.
 func (rc *ReaderCounts) CancelledFromOutside() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -208,7 +218,7 @@ func (rc *ReaderCounts) CancelledFromOutside() {
 	}
 }
 
-// Usual returns how long a loader call takes on the healthy source. It is 0 until a call has succeeded.
+// Usual returns how long a loader call takes while the database is healthy. It is 0 until a call has succeeded.
 func (rc *ReaderCounts) Usual() time.Duration {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()

@@ -9,47 +9,61 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A shedder chooses the orphans that would keep a slow source from recovering.
+// A shedder chooses which orphans to cancel, so that a slow database can recover. An orphan is a loader call whose
+// readers have all left. Without load shedding, an overload sustains itself:
 //
-// A call is overdue after twice the usual time. The source has fallen behind once several calls in a row have lost their
-// readers, and no call has succeeded in time since: in the usual time, or while a reader still waited. Each new call then
-// replaces the oldest overdue orphan. So it does while there are many orphans, and later calls overtake them. An item may be
-// slow on a healthy source too, so a key loses only one call that way.
+//  1. The database slows down, and queries queue for its connections.
+//  2. Readers time out, but their loads stay in the queue.
+//  3. Each new load waits behind those orphans, so its reader times out too.
 //
-// Without shedding, all reads of TestOverload/slow-source still fail after the source has recovered.
+// In TestOverload/slow-source, all 560 reads after the slowdown fail without load shedding, and none with it.
+//
+// A call is overdue after twice the usual time. A call succeeds in time if it is not overdue, or if a reader still
+// waits. Each new call cancels the oldest orphan in two cases:
+//
+//   - That orphan is overdue, and minLate calls have become orphans since the last success in time.
+//   - There are at least manyOrphans, and the oldest has taken twice as long as the last success in time.
+//
+// An item may be slow on a healthy database too, so the next load of a cancelled key is spared.
 type shedder struct {
-	orphans list.List // of *demanded that may be cancelled, oldest first
-	running int       // the number of calls between Begin and end
+	orphans list.List // of *runningCall: the orphans that may be cancelled, oldest first
+	running int       // how many loader calls are running
 
-	usual   time.Duration      // the longest of the recent calls that were not overdue and met no backlog; 0 before the first
-	lowered localcache.Instant // when usual last decayed
-	last    time.Duration      // of the last call that succeeded in time
-	prompt  localcache.Instant // when the last successful call began that was not overdue
-	late    int                // calls that began later, and have become orphans since the last success in time
+	// usual is how long a loader call takes on a healthy database, or 0 before the first success. It is the longest of
+	// the recent calls that were neither overdue nor likely to have queued.
+	usual   time.Duration
+	lowered localcache.Instant // when a call last lowered usual: see learn
+	last    time.Duration      // the duration of the last call that succeeded in time
+	prompt  localcache.Instant // the start of the last call that succeeded before it was overdue
+	late    int                // calls begun since prompt that became orphans after the last success in time
 
-	// coupled means that the calls share their queries, so that cancelling one fails others.
+	// coupled turns load shedding off. The loader calls share their queries, so cancelling one call fails others.
 	coupled bool
 
-	// spared has the keys whose calls were cancelled. When it is full, it replaces sparedBefore.
+	// spared has the keys whose last load was cancelled, and whose next load may therefore finish. At maxSpared keys,
+	// it replaces sparedBefore and starts empty.
 	spared, sparedBefore map[localcache.Key]bool
 }
 
 const (
-	// minLate is how many calls in a row show that the source has fallen behind. The default pool of pgx has as few as
-	// four connections.
+	// minLate is how many loads in a row must lose their readers before the database counts as overloaded. Four loads
+	// can occupy a whole connection pool, because the default pool of pgx has as few as four connections.
 	minLate = 4
 
-	// manyOrphans show a backlog although some calls are fast. The pool of database/sql serves its queue at random.
+	// manyOrphans is how many loads without a reader show an overload, even if some loads are still fast. The pool of
+	// database/sql serves its queue in random order, so a few loads are fast behind any queue.
 	manyOrphans = 32
 
-	// decay is the part of the usual time that a faster call takes off. So one fast call makes no other overdue.
+	// decay limits how fast the usual load time falls: by an eighth for each faster load. So one fast load does not
+	// make the others look overdue.
 	decay = 8
 
-	// maxSpared is how many keys a shedder remembers at least.
+	// maxSpared is the size of each of the two sets in which a shedder remembers the keys whose loads it has cancelled.
 	maxSpared = 4096
 )
 
-// add takes a call that has lost its last reader.
+// add records a loader call that has lost its last reader. The call may be cancelled later, unless one of its keys is
+// spared.
 func (s *shedder) add(c *runningCall) {
 	if !c.counted && c.began >= s.prompt {
 		c.counted = true
@@ -60,7 +74,7 @@ func (s *shedder) add(c *runningCall) {
 	}
 }
 
-// victim returns the orphan that a new call replaces, or nil.
+// victim returns the load without a reader that must be cancelled to make room for a new load, or nil.
 func (s *shedder) victim() *runningCall {
 	if s.coupled || s.orphans.Len() == 0 {
 		return nil
@@ -81,7 +95,7 @@ func (s *shedder) overdue(c *runningCall) bool {
 	return s.usual > 0 && localcache.Now().Sub(c.began) > 2*s.usual
 }
 
-// finished learns from a call that has succeeded.
+// finished updates the estimate of the database's health after a loader call has succeeded.
 func (s *shedder) finished(c *runningCall) {
 	overdue := s.overdue(c)
 	if overdue && c.wanted == 0 {
@@ -89,10 +103,11 @@ func (s *shedder) finished(c *runningCall) {
 	}
 	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
 	s.last, s.late = took, 0
-	if overdue { // its reader may have waited through a queue, so the usual time must not follow it
+	if overdue { // the call may have waited in a queue, so its duration must not raise the usual time
 		return
 	}
-	// In a growing queue, each call takes little longer than the last one. The usual time must not follow that.
+	// In a growing queue, each call takes only a little longer than the previous call. If the usual time followed these
+	// calls, no call would ever be overdue.
 	mayHaveQueued := c.ahead >= minLate && s.orphans.Len() >= minLate
 	if !mayHaveQueued || s.usual == 0 {
 		s.learn(c, took)
@@ -104,7 +119,8 @@ func (s *shedder) finished(c *runningCall) {
 	}
 }
 
-// learn adapts the usual time. Overlapping calls lower it only once, because they may have joined one query late.
+// learn adapts the usual load time to a call's duration. Overlapping calls lower it only once: they may all have joined
+// one shared query just before its end, and so look fast.
 func (s *shedder) learn(c *runningCall, took time.Duration) {
 	if c.began >= s.lowered {
 		s.usual -= s.usual / decay

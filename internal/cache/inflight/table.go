@@ -15,32 +15,37 @@ type Name struct {
 	Command string
 }
 
-// A Flight is one fetch, shared by the readers that arrive while it runs. Its leader must end it.
+// A Flight is one fetch of a key, shared by the readers that arrive while it runs. The reader that starts it is its
+// leader, and must end it with Publish and Remove.
 type Flight[T any] struct {
 	Name
-	Token localcache.Token // taken before anything was sent
+	Token localcache.Token // the permission to fill L1; taken before any command is sent
 
-	// Confirmed means that the watermark already covered the leader's bound. Otherwise the server must prove that it is a
-	// primary, because a demoted server still answers reads.
+	// Confirmed means that the tracking connection had recently confirmed its server when the flight began: the
+	// watermark met the leader's staleness bound. Otherwise the fetch must check that the server is still a primary,
+	// because a demoted server answers reads with old values.
 	Confirmed bool
 
-	Data T // belongs to the user of the Table
+	Data T // the caller's own state for the flight; the Table does not read it
 
-	began   localcache.Instant // the result includes every write acknowledged before
+	began   localcache.Instant // the result includes every write acknowledged before this instant
 	blocker *Claim             // the load that the flight waits for; guarded by waitGraph
 
-	// The lock of the table's stripe guards these. Only the flight's driver changes Token and exclusive, so it reads them without the lock.
-	wanted    localcache.Instant // the strictest bound of its readers
+	// The lock of the table's stripe guards the fields below. Only the goroutine that drives the flight changes Token
+	// and exclusive, so that goroutine reads them without the lock.
+	wanted    localcache.Instant // the latest notBefore that any of its readers has passed to Join
 	done      chan struct{}      // nil until a reader waits
-	successor *Flight[T]         // the flight that has overtaken it
-	content   string             // see Publish
-	expected  string             // see Fetch
-	exclusive bool               // it asks a primary, and its token followed an invalidation: while that is current, L1 has no entry and no other token
-	fetching  bool               // it is exclusive and inside Fetch
+	successor *Flight[T]         // the next flight of the key, if that began while this flight ran
+	content   string             // the bytes that the flight has found in Redis: see Publish
+	expected  string             // the bytes that an earlier flight has found meanwhile: see Fetch
+	// exclusive means that the flight asks a primary, and took its token right after an invalidation of the key. While
+	// that token is current, L1 has no entry for the key, and no other flight can store one.
+	exclusive bool
+	fetching  bool // the flight is exclusive, and Fetch is waiting for its reply
 	ended     bool
 
-	loadToken localcache.Token   // see ShareLoad
-	loadBegan localcache.Instant // 0 unless loadToken is set
+	loadToken localcache.Token   // the token of a load without a lease: see ShareLoad
+	loadBegan localcache.Instant // when that load began; 0 unless loadToken is set
 }
 
 // View is the part of a localcache.View that a Table uses.
@@ -49,17 +54,19 @@ type View interface {
 	Invalidate(localcache.Key, localcache.Cause) bool
 }
 
-// A Table holds the flights of one view of L1.
+// A Table holds the running flights of one cache, so that concurrent readers of a key share one fetch.
 type Table[T any] struct {
 	View View
 
-	// Ordered means that a later flight never finds an older value, because all values come from loads that run one at a time.
+	// Ordered means that a later flight never finds an older value than an earlier flight. That holds without Redis,
+	// where all values come from loads that run one at a time.
 	Ordered bool
 
-	RegistersKeys bool // see servers.Capabilities
+	RegistersKeys bool // the client uses per-key tracking: see servers.Capabilities
 
 	stripes [stripes]stripe[T]
-	crowded atomic.Uint64 // a bit for each stripe that has exceeded keptFlights; kept outside it to avoid padding
+	// crowded has a bit for each stripe whose map has exceeded keptFlights. A flag in each stripe would add padding.
+	crowded atomic.Uint64
 }
 
 const stripes = 64
@@ -69,7 +76,8 @@ type stripe[T any] struct {
 	flights map[Name]*Flight[T]
 }
 
-// keptFlights limits the map that an idle stripe keeps. Go's maps do not shrink, and a batch for the fields of one hash has all its flights in one stripe.
+// keptFlights is the largest map that an idle stripe retains. A larger map is freed, because Go's maps do not shrink. A
+// batch that reads many fields of one Redis hash puts all its flights into one stripe.
 const keptFlights = 128
 
 func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
@@ -79,20 +87,25 @@ func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
 }
 
 // Join returns a flight whose result includes every write acknowledged before notBefore. If the running flight cannot
-// guarantee that, Join starts a new one for the caller to lead. It calls prepare before other readers can see that flight.
+// guarantee that, Join starts a new flight for the caller to lead. Join calls prepare before other readers can see the
+// new flight.
 //
 // A reader may join a flight whose token is still current, in two cases:
 //
-//   - The flight began after notBefore, and asks a server that proves its role, or a replica that had come that far.
-//   - The watermark covers notBefore. This node has then applied all those writes, and none of them ended the token.
+//   - The flight began after notBefore. It asks a server that proves its role, or a replica that had come that far.
+//   - The watermark has reached notBefore. This node has then applied all earlier writes, and none ended the token.
 //
-// A local write also ends the token, so a reader never joins a flight from before its own write.
-// Without a tracking connection no push ends the token, so a reader joins no flight from before the last fence either.
-// Under per-key tracking the flight may not have registered its key, so it must have begun after both instants.
+// A local write also ends the token, so a reader never joins a flight from before its own write. Without a tracking
+// connection no push ends the token, so the flight must also have begun after the last fence. With per-key tracking,
+// Redis may not track the flight's key yet. So the flight must have begun after both notBefore and the last fence.
 func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.Instant, prepare func(*T)) (f *Flight[T], leads bool) {
 	s := t.lock(name.Key)
 	defer s.Unlock()
-	watermark := from.Shard.AsOf() // before the token: a write that it covers has already ended the token
+	// Read the watermark before checking the token. In the other order:
+	//  1. Join finds the token of the running flight current.
+	//  2. A push ends that token, and a heartbeat moves the watermark past the write.
+	//  3. Join reads the new watermark, and the reader joins a flight that has fetched the old value.
+	watermark := from.Shard.AsOf()
 	wanted := notBefore
 	if !from.Shard.Live() {
 		notBefore = max(notBefore, from.LastFence())
@@ -101,8 +114,8 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
 		if t.RegistersKeys {
-			// A fence that still runs has promised nothing, so the watermark limits the bound. The limit is the next tick,
-			// because a flight from the watermark's own tick may have begun before the fence.
+			// A fence that is still running has guaranteed nothing yet, so it counts only up to the watermark. The
+			// limit is one clock tick later, because a flight from the watermark's own tick may predate the fence.
 			fenced := min(from.LastFence(), watermark.Add(1))
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}
@@ -111,7 +124,10 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 			old.wanted = max(old.wanted, wanted)
 			return old, false
 		}
-		// The new flight may find a newer value. The old one must not store its result after that.
+		// End the old flight's token. Otherwise reads could go back in time:
+		//  1. The old flight reads v1. Another client writes v2, and the push is late.
+		//  2. The new flight reads v2, and its reader returns.
+		//  3. The old flight stores v1 in L1, and the same reader gets v1 next.
 		t.View.Invalidate(name.Key, localcache.Local)
 	}
 	f = &Flight[T]{Name: name, Token: t.View.Token(name.Key, from.Shard), Confirmed: watermark >= notBefore, began: localcache.Now(), wanted: wanted}
@@ -129,17 +145,17 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	return f, true
 }
 
-// ShareLoad lets readers join a flight whose result will come from a load without a lease, although the flight's own
-// token has ended. They are the readers that L1 would serve with that result: their bound reaches back to the start of
-// the load, and the load's token is still current.
+// ShareLoad lets readers join a flight that loads without a lease, for example while Redis is down. The flight's own
+// token has ended by then. A reader may join if L1 would serve it the result: the load began within the reader's
+// staleness bound, and the load's token is still current.
 func (t *Table[T]) ShareLoad(f *Flight[T], token localcache.Token, began localcache.Instant) {
 	s := t.lock(f.Key)
 	defer s.Unlock()
 	f.loadToken, f.loadBegan = token, began
 }
 
-// Renew gives a flight a new token before it asks the same primary again. Readers can then join it again, and its result can fill L1.
-// Renew reports false, and does nothing, if a later flight has overtaken it.
+// Renew gives a flight a new token before the flight asks the same primary again. Readers can then join the flight
+// again, and its result can fill L1. Renew reports false, and does nothing, if a later flight of the key has begun.
 func (t *Table[T]) Renew(f *Flight[T], primary *servers.Server) bool {
 	s := t.lock(f.Key)
 	defer s.Unlock()
@@ -151,8 +167,8 @@ func (t *Table[T]) Renew(f *Flight[T], primary *servers.Server) bool {
 	return true
 }
 
-// Fetch calls fetch, which returns what the key holds in Redis. If an earlier flight has published other content meanwhile, that may be
-// the newer one, so Fetch calls fetch again.
+// Fetch calls fetch, which returns what the key holds in Redis. If an earlier flight of the key publishes other bytes
+// meanwhile, nobody can tell which bytes are newer. Fetch then calls fetch again, so that reads do not go back in time.
 func (t *Table[T]) Fetch(f *Flight[T], fetch func() (content string)) {
 	if !f.exclusive {
 		fetch()
@@ -171,18 +187,19 @@ func (t *Table[T]) Fetch(f *Flight[T], fetch func() (content string)) {
 	}
 }
 
-// Publish ends a flight: it calls set to record the result, and wakes the readers. It reports false, and does nothing, if the
-// flight has already ended. A flight that Join did not create can be published too. content is what the key holds in Redis, if the
-// result was decoded from that. Empty content counts as unknown.
+// Publish ends a flight: it calls set to record the result, and wakes the readers. It reports false, and does nothing,
+// if the flight has already ended. A flight that Join did not create can be published too. content is the key's bytes
+// in Redis, if the result was decoded from them. Empty content counts as unknown.
 //
-// The flight stays in the table until Remove. A reader that arrives in between ends its token, so the leader cannot store an
-// older result over that reader's newer one.
+// The flight stays in the table until Remove, because its leader may fill L1 after Publish. A reader that arrives in
+// between finds the flight, and ends its token. So the leader cannot store an old result over that reader's newer
+// result.
 func (t *Table[T]) Publish(f *Flight[T], content string, set func(*T)) bool {
 	return t.publish(f, localcache.Never, content, set)
 }
 
-// PublishAsOf is Publish for a result that includes only the writes acknowledged before asOf. It also reports false if one of
-// the flight's readers needs a newer result.
+// PublishAsOf is Publish for a result that includes only the writes acknowledged before asOf. It also reports false if
+// one of the flight's readers needs a newer result.
 func (t *Table[T]) PublishAsOf(f *Flight[T], asOf localcache.Instant, set func(*T)) bool {
 	return t.publish(f, asOf, "", set)
 }
@@ -194,7 +211,11 @@ func (t *Table[T]) publish(f *Flight[T], asOf localcache.Instant, content string
 		return false
 	}
 	if f.successor != nil && !t.Ordered && !s.reconcile(f, content) {
-		// Requests overtake each other, so the later flight may find or have stored an older value. No new reader may get that.
+		// Commands can reach Redis out of order. Without the invalidation, reads could go back in time:
+		//  1. This flight sends its GET, which is delayed.
+		//  2. A later flight reads v1, and stores it in L1.
+		//  3. Another client writes v2, and this flight reads v2.
+		//  4. This flight's reader gets v2, reads again before the push arrives, and gets v1.
 		t.View.Invalidate(f.Key, localcache.Local)
 	}
 	set(&f.Data)
@@ -205,10 +226,14 @@ func (t *Table[T]) publish(f *Flight[T], asOf localcache.Instant, content string
 	return true
 }
 
-// reconcile reports whether the later flights of a key are sure to give nobody an older value than an overtaken flight has found.
+// reconcile reports whether an overtaken flight may skip its invalidation, because no later flight of the key can
+// return an older value than content. It may ask the latest flight to compare its reply with content: see Fetch.
 //
-// An invalidation ensures that too, but it sends the next reader past the running flight. That flight is then overtaken as well, and
-// invalidates in turn. A key that is read all the time would stay out of L1.
+// Always invalidating would be correct, but could keep a busy key out of L1:
+//
+//  1. Flight A invalidates the key, which ends the token of the later flight B.
+//  2. The next reader cannot join B, and starts flight C.
+//  3. B is overtaken too, so it invalidates the key, which ends the token of C.
 func (s *stripe[T]) reconcile(overtaken *Flight[T], content string) bool {
 	if content == "" {
 		return false

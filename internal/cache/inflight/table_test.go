@@ -34,8 +34,8 @@ func twoFlights(t *testing.T) (view *localcache.View[string], table *Table[strin
 	}
 }
 
-// The later of two fetches of a key may find the older value. Once the earlier fetch has returned the newer value, no reader
-// gets the older one, and L1 does not store it.
+// The later of two fetches of a key may find the older value. Once the earlier fetch has returned the newer value, no
+// reader gets the older value, and L1 does not store it.
 func TestAFetchThatWasOvertakenIsForNobodyElse(t *testing.T) {
 	view, table, first, second, leads := twoFlights(t)
 	if leads(time.Hour) {
@@ -51,7 +51,7 @@ func TestAFetchThatWasOvertakenIsForNobodyElse(t *testing.T) {
 	}
 }
 
-// The same holds if the later fetch has already stored its value.
+// No reader gets the older value, even if the later fetch has already stored that value in L1.
 func TestAFetchThatWasOvertakenEvictsWhatOvertookIt(t *testing.T) {
 	view, table, first, second, _ := twoFlights(t)
 	if result := view.Fill(second.Key, second.Token, "older", localcache.Never, 10); result != localcache.Filled {
@@ -65,7 +65,8 @@ func TestAFetchThatWasOvertakenEvictsWhatOvertookIt(t *testing.T) {
 	}
 }
 
-// An overtaken fetch leaves the later one alone if that finds the same. Otherwise the later one asks again, or loses its token.
+// An overtaken fetch does not disturb a later fetch that finds the same bytes. If the bytes differ, the later fetch
+// asks again, or loses its token.
 func TestOverlappingFetchesCompareWhatTheyFound(t *testing.T) {
 	set := func(*string) {}
 	for later, same := range map[string]bool{"found": true, "older": false} {
@@ -106,7 +107,7 @@ func TestAnOvertakenFlightGetsNoNewToken(t *testing.T) {
 	}
 }
 
-// The map of a stripe is outside the memory budget. So it must not stay as large as a batch for one key has made it.
+// The map of a stripe is outside the memory budget. So the map must be freed after a large batch for one key.
 func TestIdleStripeKeepsNoLargeMap(t *testing.T) {
 	local, err := localcache.New(localcache.Options{MaxBytes: 1 << 20})
 	if err != nil {

@@ -8,9 +8,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Waiters lets loads wait for the next invalidation of a key, such as the end of another node's lease. The zero value is ready.
+// Waiters lets loads wait for the next invalidation of a key, such as the end of another node's lease. The zero value
+// is ready.
 type Waiters struct {
-	count atomic.Int32 // lets Wake skip the lock while nobody waits
+	count atomic.Int32 // lets Wake, which every invalidation calls, skip the lock while nobody waits
 	mu    sync.Mutex
 	byKey map[localcache.Key]*waiter
 }
