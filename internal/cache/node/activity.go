@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// An Activity counts hits and invalidations by key while an operator watches. Hit and Evicted may be called on nil.
+// An Activity counts hits and invalidations by key, while an operator records them through InspectHandler. Hit and
+// Evicted may be called on nil.
 type Activity struct {
 	hits, invalidations hotkeys.Counter
 
@@ -26,7 +27,7 @@ type CacheActivity struct {
 	Prefix    keycodec.Text `json:"prefix"`
 	Hits      uint64        `json:"hits"`      // from L1
 	Announced uint64        `json:"announced"` // invalidations under the prefix
-	Evicted   uint64        `json:"evicted"`   // those that L1 held, unexpired
+	Evicted   uint64        `json:"evicted"`   // invalidations that evicted an unexpired L1 entry
 	Loads     uint64        `json:"loads"`     // items that this node has loaded
 }
 
@@ -36,7 +37,7 @@ type Report struct {
 	Prefixes  []keycodec.Text `json:"prefixes"`
 	Caches    []CacheActivity `json:"caches"`
 	Mirrors   []keycodec.Text `json:"mirrors,omitempty"` // their prefixes
-	Strange   uint64          `json:"strange"`           // Unmatched, for older programs
+	Strange   uint64          `json:"strange"`           // equals Unmatched; older versions of the command read it
 	Unmatched uint64          `json:"unmatched"`         // invalidations of keys that belong to no cache
 	Hot       []hotkeys.Count `json:"hot"`
 	Announced []hotkeys.Count `json:"announced"`
@@ -45,7 +46,7 @@ type Report struct {
 // Totals are the L1 hits and the loads of a cache since it was made.
 type Totals struct{ Hits, Loads uint64 }
 
-// A Watcher records the activity of a node on an operator's request.
+// A Watcher records the hits and invalidations of a node, on an operator's request.
 type Watcher struct {
 	node    *Node
 	mu      sync.Mutex // serializes Watch
@@ -55,8 +56,8 @@ type Watcher struct {
 // Activity returns the running recording, or nil.
 func (w *Watcher) Activity() *Activity { return w.running.Load() }
 
-// Watch records activity until the period or ctx ends or the node closes. It reports the top keys.
-// Concurrent callers take turns. The function totals returns the counts of a cache so far.
+// Watch records activity until the period or ctx ends, or the node closes. The report lists the top most frequent keys.
+// Concurrent callers take turns. totals returns a cache's counts so far.
 func (w *Watcher) Watch(ctx context.Context, top int, period time.Duration, totals func(*Cache) Totals) Report {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -119,7 +120,7 @@ func (a *Activity) Hit(prefix, key string) {
 
 // Evicted counts an entry that another writer's invalidation evicted.
 func (a *Activity) Evicted(cache string) {
-	if a != nil && a.byCache[cache] != nil { // else the cache is newer than the recording
+	if a != nil && a.byCache[cache] != nil { // a cache that was opened during the recording has no entry
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.byCache[cache].Evicted++

@@ -1,7 +1,7 @@
 package node
 
-// This file logs calls that are probably mistakes. None is refused, because a program may mean it.
-// No line contains a key.
+// This file logs warnings about calls that are probably mistakes. The calls still succeed, because they may be
+// intended. No warning contains a key.
 
 import (
 	"context"
@@ -17,7 +17,8 @@ import (
 // AllKeys is documented in the root package.
 const AllKeys = "\x00all keys"
 
-// WarnOfAllKeys logs a prefix that begins with AllKeys. owner names the cache or the mirror.
+// WarnOfAllKeys warns if the prefix of a cache or a mirror begins with AllKeys, which is special only in
+// Options.Prefixes. owner names the cache or the mirror.
 func (n *Node) WarnOfAllKeys(prefix string, owner slog.Attr) {
 	if strings.HasPrefix(prefix, AllKeys) {
 		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
@@ -42,8 +43,8 @@ func (n *Node) WarnOnce(message string) {
 	}
 }
 
-// WarnOfDoubledPrefix logs a key that begins with the prefix of its cache or mirror, unless warned is set. It then sets
-// warned. Hits must not call it.
+// WarnOfDoubledPrefix warns if a key already begins with the prefix of its cache or mirror. It sets warned, and warns
+// only once. Do not call it on the hit path.
 func (n *Node) WarnOfDoubledPrefix(key, prefix string, owner slog.Attr, warned *atomic.Bool) {
 	if strings.HasPrefix(key, prefix) && !warned.Load() && isDistinct(prefix) && warned.CompareAndSwap(false, true) {
 		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
@@ -52,7 +53,8 @@ func (n *Node) WarnOfDoubledPrefix(key, prefix string, owner slog.Attr, warned *
 	}
 }
 
-// isDistinct reports whether a prefix has a word and a separator. Keys begin with "u" or "/" by chance.
+// isDistinct reports whether a prefix has both a letter or digit and a separator, as "user:" does. A key may begin with
+// a prefix such as "u" or "/" by chance.
 func isDistinct(prefix string) bool {
 	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
 	isSeparator := func(r rune) bool { return !inWord(r) }

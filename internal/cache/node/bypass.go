@@ -14,7 +14,7 @@ import (
 func (n *Node) SetBypass(ctx context.Context, cache string, flags uint8) error {
 	at := time.Now().UnixNano()
 	for _, known := range n.Caches.knownBypasses() {
-		at = max(at, known.At+1) // another node's clock may be ahead
+		at = max(at, known.At+1) // outdo every known setting, even if its node's clock is ahead
 	}
 	setting := map[string]peers.Bypass{cache: {Bypass: flags, At: at}}
 	n.Caches.adoptBypasses(setting)
@@ -32,7 +32,7 @@ func (d *Directory) knownBypasses() map[string]peers.Bypass {
 	return maps.Clone(d.bypasses)
 }
 
-// adoptBypasses applies the bypasses that are newer than the known ones.
+// adoptBypasses applies the bypass settings that are newer than this node's settings for the same names.
 func (d *Directory) adoptBypasses(bypasses map[string]peers.Bypass) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -55,7 +55,7 @@ func (d *Directory) adoptBypasses(bypasses map[string]peers.Bypass) {
 	}
 }
 
-// applyBypass gives a cache the later of its own setting and the general one. The caller holds mu.
+// applyBypass calls set with the newer of two settings: the cache's own, and that for all caches. The caller holds mu.
 func (d *Directory) applyBypass(cache string, set func(flags uint8)) {
 	setting, named := d.bypasses[cache]
 	all, general := d.bypasses[""]

@@ -22,8 +22,8 @@ type Deleter struct {
 	remote *l2.Store
 }
 
-// Delete deletes Redis keys and leaves tombstones for at least goneTTL. It returns nil, or one result per key.
-// The caller has called Node.Begin.
+// Delete deletes Redis keys, and leaves tombstones for at least goneTTL. It returns nil, or one result per key. The
+// caller must have called Node.Begin.
 func (d *Deleter) Delete(ctx context.Context, full []string, goneTTL time.Duration) []error {
 	d.node.Overwritten(full...)
 	defer d.node.Overwritten(full...)
@@ -31,11 +31,12 @@ func (d *Deleter) Delete(ctx context.Context, full []string, goneTTL time.Durati
 	return errs.AddPending(failures, len(full), d.node.AnnounceDeleted(ctx, full, goneTTL))
 }
 
-// DeletePrefix deletes all keys under a prefix, now or once Redis is back. The caller has called Node.Begin.
+// DeletePrefix deletes all keys under a prefix. If Redis fails, the deletion stays pending and is retried. The caller
+// must have called Node.Begin.
 func (d *Deleter) DeletePrefix(ctx context.Context, prefix string) error {
 	wrote.Note(ctx)
 	queue := &d.remote.Undelivered
-	times := queue.BeginPrefix(prefix) // a read of such a key now deletes it first
+	times := queue.BeginPrefix(prefix) // until the scan is done, a read under the prefix deletes its key first
 	d.node.flushUnder(prefix, servers.FlushManual)
 	err := d.remote.RunDetached(ctx, func(ctx context.Context) error {
 		if err := d.remote.Scanner.EmptyPrefix(ctx, prefix, times); err != nil {
@@ -51,11 +52,12 @@ func (d *Deleter) DeletePrefix(ctx context.Context, prefix string) error {
 	return err
 }
 
-// clearBatch is the most keys that Clear reports at a time. SCAN may return more than it was asked for.
+// clearBatch is the most keys that Clear deletes between two calls of pause. SCAN may return more keys than it was
+// asked for.
 const clearBatch = 500
 
-// Clear unlinks the items of the cache with this prefix. It spares nested caches and tombstones, and calls pause after
-// each batch.
+// Clear unlinks the items of the cache with this prefix. It skips tombstones and the keys of caches with a longer
+// prefix. It calls pause after each batch.
 func (d *Deleter) Clear(
 	ctx context.Context, prefix string, pause func(ctx context.Context, keys int, more bool) error,
 ) (removed int64, err error) {
@@ -91,7 +93,8 @@ func (d *Deleter) Clear(
 	return removed, errs.Join(Uncleared(ctx, markEmptied()), d.remote.Swept(ctx))
 }
 
-// Uncleared returns the error of a Clear that has failed, or nil. The node does not repeat the Clear.
+// Uncleared wraps the cause of a failed Clear with the advice to call it again, because the node does not retry. It
+// returns nil for nil.
 func Uncleared(ctx context.Context, cause error) error {
 	if cause == nil {
 		return nil
@@ -114,7 +117,7 @@ func (d *Deleter) unlink(ctx context.Context, batch l2.Batch, keys []string) (in
 	err := d.remote.RunDetached(ctx, func(ctx context.Context) error {
 		unlinked, err := batch.Unlink(ctx, keys)
 		removed.Store(unlinked)
-		_ = d.remote.Announce(ctx, keys) // it is queued after a failure
+		_ = d.remote.Announce(ctx, keys) // a failed announcement is queued and retried
 		return err
 	})
 	return removed.Load(), err

@@ -9,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Derived is a cache of derived values. It has a name, but no prefix: Node.Inputs invalidates its values.
+// A Derived is a cache of derived values. It has a name but no key prefix, so invalidations reach it through
+// Node.Inputs.
 type Derived struct {
 	Name      string // set by RegisterDerived
 	Bypass    func() (flags uint8)
@@ -18,8 +19,8 @@ type Derived struct {
 	Hits      func() uint64
 }
 
-// RegisterDerived adds a cache of derived values. The cache stores them under the returned shard, whose watermark
-// satisfies every read.
+// RegisterDerived adds a cache of derived values, and returns the L1 shard for its entries. That shard never makes an
+// entry stale, because a derived value's freshness depends on its inputs.
 func (d *Directory) RegisterDerived(name string, cache Derived) (*localcache.Shard, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

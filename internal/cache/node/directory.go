@@ -21,8 +21,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Member receives the invalidations under one prefix.
-// Its methods run on the goroutine that reads pushes and must not block.
+// A Member is a cache as the receiver of the invalidations under its prefix. Its methods run on the goroutine that
+// reads the tracking connection, and must not block.
 type Member interface {
 	Invalidate(full string, cause localcache.Cause)
 	Flushed(why servers.FlushReason)
@@ -31,12 +31,12 @@ type Member interface {
 	Shutdown() // the node is closing
 }
 
-// Typed is the additional interface of a typed cache.
+// Typed has the methods that a typed cache has in addition to Member.
 type Typed interface {
 	refill.Cache
 	Overwritten(full string) // this node writes or deletes the key
 	Emptied()                // all items may have been deleted
-	WakeAll()                // invalidations may have been lost
+	WakeAll()                // wakes reads that wait for an invalidation, which may have been lost
 	SetTracked(tracked bool)
 	SetWatched(watched bool) // see Watcher.Watch
 }
@@ -49,37 +49,39 @@ type Cache struct {
 	Typed Typed // nil for the drop-in client
 
 	LoaderInfo      LoaderInfo
-	LagTTL, GoneTTL time.Duration // of the markers that a deletion leaves in Redis; 0 for none
+	LagTTL, GoneTTL time.Duration // the TTLs of the tombstones for SourceLag and FailSafe; 0 for none
 
-	// ItemKey turns a Redis key into the key that operators know. It is nil if they are the same.
+	// ItemKey turns a Redis key into the key that reports show to operators. It is nil if the two are the same.
 	ItemKey func(full string) string
 
-	// Translate is tags.Index.Translate for the items of a Tagged cache, and otherwise nil.
+	// Translate handles the write of a key by a node that does not share this node's Redis: see tags.Index.Translate.
+	// It is nil unless the cache is Tagged.
 	Translate func(full string) (isItem bool)
 
 	Reported Reported
 }
 
-// Reported keeps the request counts of one cache from decreasing between collections of metrics.
-// These counts are differences of counters that are not read at one instant.
-// Prometheus takes any decrease for a restart, and counts the whole value again.
+// Reported keeps the request counts of one cache from decreasing between collections of metrics. The counts can dip,
+// because they are differences of counters that are not read atomically. Prometheus would take a decrease for a
+// restart, and count the whole value again.
 type Reported struct{ hits, misses, loads int64 }
 
-// Raise returns the snapshot with no count below an earlier one. Calls must not overlap.
+// Raise returns the snapshot with each count raised to at least its last reported value. Calls must not overlap.
 func (r *Reported) Raise(s telemetry.CacheSnapshot) telemetry.CacheSnapshot {
 	*r = Reported{max(r.hits, s.Local.Hit), max(r.misses, s.Local.Miss), max(r.loads, s.Source.Hit)}
 	s.Local.Hit, s.Local.Miss, s.Source.Hit = r.hits, r.misses, r.loads
 	return s
 }
 
-// A Directory holds the open caches of a node. It gives each cache its bypass, and says whether its prefix is tracked.
+// A Directory holds the open caches of a node, and finds them by key. It also tells each cache its bypass flags, and
+// whether its prefix is tracked.
 type Directory struct {
 	node  *Node
 	index atomic.Pointer[prefixIndex]
 
 	mu           sync.Mutex // guards the fields below, and serializes changes of index and of the tracked prefixes
 	lastSerial   uint64
-	overlaps     int                     // logged so far
+	overlaps     int                     // how many warnings about nested prefixes have been logged
 	bypasses     map[string]peers.Bypass // by cache name; "" stands for all caches
 	derived      map[string]Derived      // by name
 	derivedShard *localcache.Shard       // nil until there is a derived cache
@@ -93,7 +95,7 @@ func (d *Directory) init(n *Node) {
 // All returns the open caches, except those of derived values. Do not modify the slice.
 func (d *Directory) All() []*Cache { return d.index.Load().caches }
 
-// Holders yields the caches whose prefix a key has, longest prefix first.
+// Holders yields the caches whose prefix matches a full Redis key, longest prefix first.
 func (d *Directory) Holders(full string) iter.Seq[*Cache] {
 	return func(yield func(*Cache) bool) {
 		x := d.index.Load()
@@ -140,15 +142,16 @@ func (d *Directory) Register(c *Cache, build func()) error {
 			"nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+
 				"if that is not meant, end each prefix with a separator, and let no prefix begin with another one",
 			slog.String("cache", inner.Name), slog.String("other_cache", outer.Name),
-			slog.String("other cache", outer.Name)) // for older log queries
+			slog.String("other cache", outer.Name)) // the attribute's former name, for existing log queries
 	}
 	return err
 }
 
-// maxOverlaps bounds the warnings about nested prefixes.
+// maxOverlaps limits the warnings about nested prefixes.
 const maxOverlaps = 10
 
-// register returns a pair of caches if their nested prefixes deserve a warning.
+// register adds a cache under the lock. If its prefix is nested with that of another typed cache, it returns both
+// caches, for a warning.
 func (d *Directory) register(c *Cache, build func()) (inner, outer *Cache, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -171,10 +174,10 @@ func (d *Directory) register(c *Cache, build func()) (inner, outer *Cache, err e
 		return nil, nil, nil
 	}
 	d.applyTracked(c)
-	// The drop-in clients have the empty prefix, and are meant to reach every key.
+	// Only typed caches count. The drop-in clients have the empty prefix, which is meant to overlap all others.
 	insideTyped := func(i int) bool { return x.outer[i] >= 0 && x.caches[x.outer[i]].Typed != nil }
 	if !insideTyped(i) {
-		i++ // the next cache may lie inside the new one
+		i++ // the next cache's prefix may begin with the new prefix
 	}
 	if i == len(x.caches) || !insideTyped(i) || d.overlaps == maxOverlaps {
 		return nil, nil, nil
@@ -183,7 +186,7 @@ func (d *Directory) register(c *Cache, build func()) (inner, outer *Cache, err e
 	return x.caches[i], x.caches[x.outer[i]], nil
 }
 
-// checkName returns an error if a cache of either kind has the name. The caller holds mu.
+// checkName returns an error if another cache, derived or not, has the name. The caller holds mu.
 func (d *Directory) checkName(name string) error {
 	_, isDerived := d.derived[name]
 	if isDerived || slices.ContainsFunc(d.All(), func(c *Cache) bool { return c.Name == name }) {

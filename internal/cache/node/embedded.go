@@ -15,8 +15,8 @@ import (
 // EmbeddedAddress is the address of every store of package embedded.
 const EmbeddedAddress = "embedded"
 
-// An EmbeddedStore is a store of package embedded. It is the remote address of the store's connections, so a node
-// also finds it through a dialer that wraps them. Equal values are the same store.
+// An EmbeddedStore is an in-process store of package embedded. Its connections return it from RemoteAddr, so a node
+// finds the store even if a dialer wraps the connections. Equal values are the same store.
 type EmbeddedStore interface {
 	net.Addr
 
@@ -34,7 +34,7 @@ func findEmbedded(ctx context.Context, option rueidis.ClientOption) EmbeddedStor
 		return nil // Open dials again, and reports the error
 	}
 	store, _ := connection.RemoteAddr().(EmbeddedStore)
-	_ = connection.Close() // it is unused
+	_ = connection.Close() // it was dialed only for its RemoteAddr
 	return store
 }
 
@@ -44,9 +44,9 @@ func (n *Node) warnOfEmbeddedBesideBus(ctx context.Context) {
 			"leave Options.Redis empty to use the bus without a store, or share a Redis")
 }
 
-// AwaitPeers prepares a read of the embedded store that must see the writes from before notBefore. Unlike Redis, the
-// store learns of another node's write only from the bus, so the read waits for a fence. If that fails, the store
-// answers as it is. AwaitPeers does nothing unless the node has an embedded store and RequireBus.
+// AwaitPeers waits until the embedded store has applied the other nodes' writes from before notBefore. Unlike a shared
+// Redis, the store learns of those writes only from the bus, so this takes a fence. If the fence fails, the read uses
+// the store anyway. AwaitPeers does nothing unless the node has an embedded store and RequireBus.
 func (n *Node) AwaitPeers(ctx context.Context, notBefore localcache.Instant) {
 	if n.Embedded == nil || n.Peers == nil || !n.Peers.Bounded {
 		return

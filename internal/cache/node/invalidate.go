@@ -32,8 +32,12 @@ func (n *Node) Invalidate(full string, cause localcache.Cause) {
 	n.Inputs.Invalidate(full)
 }
 
-// Overwritten evicts keys that this node writes or deletes, together with their fail-safe values.
-// A writer calls it before the command and again after the reply, because the reply can overtake the push.
+// Overwritten evicts keys that this node writes or deletes, together with their fail-safe values. A writer calls it
+// before the command and again after the reply. Without the second call:
+//
+//  1. The writer evicts the key, and sends SET.
+//  2. A concurrent read fetches the old value, and caches it.
+//  3. SET returns before its invalidation has arrived, and the writer reads the old value from L1.
 func (n *Node) Overwritten(full ...string) {
 	for _, key := range full {
 		n.Mirrors.changed(key, true)
@@ -48,20 +52,21 @@ func (n *Node) Overwritten(full ...string) {
 	}
 }
 
-// Announce tells the caller's session, and the nodes that get no pushes, about keys that this node has written.
-// The error wraps ErrPending.
+// Announce publishes keys that this node has written, for the nodes that get no invalidations from Redis. It also
+// records the write for package session. The error wraps ErrPending.
 func (n *Node) Announce(ctx context.Context, full []string) error {
 	wrote.Note(ctx)
 	return n.Remote.Announce(ctx, full)
 }
 
-// AnnounceDeleted is Announce for keys that were deleted with markers for at least goneTTL.
+// AnnounceDeleted is Announce for keys that were deleted with tombstones that last at least goneTTL.
 func (n *Node) AnnounceDeleted(ctx context.Context, full []string, goneTTL time.Duration) error {
 	wrote.Note(ctx)
 	return n.Remote.AnnounceDeleted(ctx, full, goneTTL)
 }
 
-// help tells degraded nodes about written keys. It goes on after ctx has ended.
+// help publishes written keys on the bus for degraded nodes, whose server sends no invalidations. It returns when ctx
+// ends, but the publishing continues.
 func (n *Node) help(ctx context.Context, full []string) {
 	done := make(chan struct{})
 	detached := ctx.Done() != nil && n.spawn(ctx, nil, func(ctx context.Context) {
@@ -75,22 +80,26 @@ func (n *Node) help(ctx context.Context, full []string) {
 	_ = background.Wait(ctx, done)
 }
 
-// Fence implements Client.Fence. Values that Redis did not store have no invalidations to wait for, so it drops them.
+// Fence implements Client.Fence. It also drops the loaded values that are only in L1, because Redis sends no
+// invalidations for values that it has not stored.
 func (n *Node) Fence(ctx context.Context) error {
 	began := localcache.Now()
 	err := n.Servers.Fence(ctx)
-	if err == nil || n.NoRedis { // a session's request goes on after a failure, and must reach the loader
+	// Without Redis, drop them even after a failure: a session's request is still served, and must reach the loader.
+	if err == nil || n.NoRedis {
 		n.Unstored.Flush()
 	}
 	if err == nil {
 		for _, m := range n.Mirrors.all() {
-			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began) // otherwise the mirror's reads have to check
+			// If this check of the cluster's slots fails, the mirror's reads repeat it.
+			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began)
 			m.Fenced(began)
 		}
 	}
 	if errors.Is(err, tracking.ErrLinkDown) {
 		for _, m := range n.Mirrors.all() {
-			// A session's request goes on, and a copy would answer it until the bound has passed.
+			// A session's request is still served after this error. The mirror must not answer it from a copy that may
+			// lack the session's write.
 			m.Fenced(began)
 		}
 		return fmt.Errorf("%.0w%.0w%w", errs.ErrUnavailable, errs.ErrDisconnected, err) // %.0w omits their texts
@@ -98,18 +107,21 @@ func (n *Node) Fence(ctx context.Context) error {
 	return err
 }
 
-// FlushLocal empties L1 and voids all running fetches.
+// FlushLocal clears L1, and keeps running fetches from caching their results.
 func (n *Node) FlushLocal(why servers.FlushReason) { n.flushUnder("", why) }
 
-// flushUnder is FlushLocal for a change of the keys under a prefix. It spares the mirrors of other keys.
+// flushUnder is FlushLocal after a change of the keys under a prefix. It clears all of L1, but only the mirrors that
+// overlap the prefix.
 func (n *Node) flushUnder(prefix string, why servers.FlushReason) {
-	for _, m := range n.Mirrors.all() { // first, so that a derived value of the next epoch cannot read the old copy
+	// Mirrors come first. Otherwise a derived value could be computed from an old mirror and cached in the cleared L1.
+	for _, m := range n.Mirrors.all() {
 		if strings.HasPrefix(m.Prefix, prefix) || strings.HasPrefix(prefix, m.Prefix) {
 			m.Flushed()
 		}
 	}
 	n.Local.Flush()
-	if n.NoRedis { // with Redis, a flush of L1 says nothing about the source
+	// Without Redis, a flush is the only sign that items were deleted. With Redis, it does not imply a deletion.
+	if n.NoRedis {
 		for c := range n.Caches.typed {
 			c.Typed.Emptied()
 		}

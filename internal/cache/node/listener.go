@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A listener is a Node as the lower packages see it. It implements servers.Listener, peers.News and l2.Caches.
+// A listener is a Node as the lower packages see it. It implements servers.Listener, peers.Handler and l2.Caches.
 type listener Node
 
 func (l *listener) Invalidate(key string) { (*Node)(l).Invalidate(key, localcache.Tracking) }
@@ -25,18 +25,19 @@ func (l *listener) Bypasses() map[string]peers.Bypass { return l.Caches.knownByp
 
 func (l *listener) Flushed(why servers.FlushReason) {
 	if why != servers.FlushReconnect {
-		l.Unstored.Flush() // its entries belong to no server
+		l.Unstored.Flush() // no server's flush covers the values that are only in L1
 	}
 	(*Node)(l).flushed(why)
 }
 
 func (l *listener) Wake() {
 	(*Node)(l).wakeAll()
-	l.Remote.Undelivered.Wake() // a connection may have come up
+	l.Remote.Undelivered.Wake() // retry pending invalidations, because a connection may be back
 	l.Remote.Unannounced.Wake()
 }
 
-// Connected starts the refill of what L1 held before the reconnect.
+// Connected is called when a tracking connection is up. It starts to reread the entries that L1 held before the
+// disconnect.
 func (l *listener) Connected(s *servers.Server, resumed bool) {
 	n := (*Node)(l)
 	if resumed {

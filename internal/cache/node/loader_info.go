@@ -2,17 +2,19 @@ package node
 
 import "sync/atomic"
 
-// A LoaderInfo records where the items of a cache come from, and so what a deletion costs.
-// All methods may be called from any goroutine.
+// A LoaderInfo records whether a cache can load its items again, and so whether deleting a key from Redis is safe. All
+// methods may be called from any goroutine.
 type LoaderInfo struct {
-	// Configured means that the cache can restore each item by itself, as with Config.Load. Set it before use.
-	// The loader of GetFunc may only supply a default, such as an empty cart, for an item that exists only in Redis.
+	// Configured means that the cache can restore each item by itself, as with Config.Load. Set it before use. A loader
+	// of GetFunc does not count: it may only supply a default, such as an empty cart, for an item that exists only in
+	// Redis.
 	Configured bool
 
 	getFunc atomic.Bool
 }
 
-// NoteGetFunc records that a reader has brought its own loader. Only the first call writes, because hits call it too.
+// NoteGetFunc records that a reader has passed its own loader to GetFunc. Only the first call writes to memory, because
+// hits call it too.
 func (i *LoaderInfo) NoteGetFunc() {
 	if !i.getFunc.Load() {
 		i.getFunc.Store(true)

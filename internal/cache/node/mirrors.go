@@ -14,27 +14,27 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Mirror is a complete copy of the keys under a prefix.
-// It may share that prefix with a cache and with other mirrors, so it is not in the directory. Only Close may block.
+// A Mirror is the node's handle on a complete copy of the keys under a prefix. A mirror may share its prefix with a
+// cache and with other mirrors, so it is not in the Directory. Of its functions, only Close may block.
 type Mirror struct {
 	Name, Prefix string
 
-	Changed func(full string, own bool)    // own: this node writes the key
+	Changed func(full string, own bool)    // own means that this node is the writer
 	Fenced  func(began localcache.Instant) // later reads must see every write from before this instant
 	Flushed func()                         // this node may have changed any key
-	Wake    func()                         // a tracking connection or an epoch has changed
+	Wake    func()                         // a tracking connection has come up or gone down, or L1 was cleared
 	Health  func() MirrorHealth
 	Close   func(context.Context) error
 
 	release func() // lets the embedded store evict the keys again; nil without one
 }
 
-// A MirrorHealth is the part of a mirror in the health of its client.
+// A MirrorHealth is what a mirror contributes to Client.Health.
 type MirrorHealth struct {
-	Unloaded bool   // its user has it, and its first scan has not ended
-	Answers  bool   // plain reads need no Redis
-	Failure  string // why it is out of sync
-	Warning  string // how it can lose keys
+	Unloaded bool   // the program has the mirror, but its first scan has not finished
+	Answers  bool   // default reads are answered without Redis
+	Failure  string // why the mirror is out of sync, or ""
+	Warning  string // how the mirror can lose keys, or ""
 }
 
 // Mirrors holds the open mirrors of a node.
@@ -57,7 +57,7 @@ func (ms *Mirrors) Add(m *Mirror) error {
 		return errs.Config(m.Name, "Name", strconv.Quote(m.Name),
 			"is taken by another mirror of this client: use that one, close it, or take another name")
 	}
-	if ms.embedded != nil { // an evicted key would read as absent
+	if ms.embedded != nil { // the mirror would report a key that the store has evicted as not found
 		m.release = ms.embedded.Keep(m.Prefix)
 	}
 	ms.list.Store(new(append(slices.Clone(all), m)))
@@ -81,8 +81,8 @@ func (ms *Mirrors) all() []*Mirror {
 	return nil
 }
 
-// changed reports a write to the mirrors that hold the key. own means that this node is the writer.
-// changed tells the mirrors of a key, and reports whether there are any.
+// changed reports a write to the mirrors whose prefix matches the key, and reports whether there are any. own means
+// that this node is the writer.
 func (ms *Mirrors) changed(full string, own bool) (mirrored bool) {
 	for _, m := range ms.all() {
 		if strings.HasPrefix(full, m.Prefix) {
@@ -94,7 +94,7 @@ func (ms *Mirrors) changed(full string, own bool) (mirrored bool) {
 }
 
 func (ms *Mirrors) close(ctx context.Context) (err error) {
-	ms.mu.Lock() // Add has either returned, or will see that the node is closed
+	ms.mu.Lock() // a concurrent Add either has finished, or will see that the node is closed
 	all := ms.all()
 	ms.mu.Unlock()
 	for _, m := range all {

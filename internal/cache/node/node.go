@@ -57,8 +57,8 @@ type Config struct {
 	Panicked  func(function string, ending *usercode.Ending) error
 }
 
-// A Node is one client. Its own methods concern its lifetime, or several of its parts.
-// All methods may be called from any goroutine.
+// A Node is the state behind one Client. Its own methods manage its lifetime, or span several of its parts. All methods
+// may be called from any goroutine.
 type Node struct {
 	settings.Settings
 
@@ -68,8 +68,10 @@ type Node struct {
 	Deleter Deleter
 	Watcher Watcher
 
-	Local         *localcache.Cache
-	Unstored      *localcache.Shard // for loaded values that Redis did not accept; its watermark satisfies no read
+	Local *localcache.Cache
+	// Unstored is the L1 shard for loaded values that Redis did not accept. Redis never invalidates them, so its
+	// watermark is too old for every read.
+	Unstored      *localcache.Shard
 	Servers       *servers.Pool
 	Remote        *l2.Store
 	Peers         *peers.Link   // nil without a bus
@@ -80,25 +82,25 @@ type Node struct {
 	MissPredictor inflight.MissPredictor
 	Refiller      refill.Refiller
 	Relays        relay.Set
-	SharedParts   *heapsize.Ledger             // of derived values
-	OnModified    func(cache string)           // nearcachetest sets it before the first cache: see readonly.Watch
-	Inputs        deps.Index                   // of derived values
-	Names         *names.Budget                // nil if L1 is not refilled after a reconnect
+	SharedParts   *heapsize.Ledger             // counts memory that derived values share only once
+	OnModified    func(cache string)           // set by nearcachetest before the first cache: see readonly.Watch
+	Inputs        deps.Index                   // finds the derived values that depend on a key
+	Names         *names.Budget                // memory for the keys to reread after a reconnect; nil for none
 	Invalidations *rueidisclient.Invalidations // nil without Options.Redis.OnInvalidations
 	DegradedTTL   time.Duration
 	Panicked      func(function string, ending *usercode.Ending) error
 
 	NoRedis           bool
-	Unbounded         bool // there is no watermark: neither Redis nor RequireBus
+	Unbounded         bool // MaxStaleness cannot hold: the node has neither Redis nor RequireBus
 	StartWithoutRedis bool // see Options
 
 	Work       background.Work  // loads and writes, which Close waits for
 	Background background.Group // runs until Close
 
 	Flushes [servers.FlushReasons]atomic.Int64
-	Resumed atomic.Uint64 // reconnects that kept L1
+	Resumed atomic.Uint64 // reconnects after which L1 was still valid
 
-	avoidablePushes atomic.Int64 // pushed keys that no mirror needs: see WatchPushCost
+	avoidablePushes atomic.Int64 // invalidations of keys outside all mirrors: see WatchPushCost
 
 	warned sync.Map // the messages of WarnOnce
 
@@ -107,7 +109,8 @@ type Node struct {
 	done   chan struct{} // closed when Close returns
 }
 
-// The key names for refills, and the original TTLs for refreshes, each take at most this fraction of MaxBytes.
+// sideShare limits two tables beside L1 to MaxBytes / sideShare each: the keys for refills, and the original TTLs for
+// refreshes.
 const sideShare = 32
 
 // Open connects, and returns once the tracking connection is live.
@@ -185,8 +188,8 @@ func (n *Node) connect(ctx context.Context, config Config) error {
 func (n *Node) newPool(c servers.Config) *servers.Pool {
 	n.Secrets.Watch(&c.Redis)
 	n.Invalidations = rueidisclient.TakeInvalidations(&c.Redis, n.Logger, (*listener)(n).Invalidate)
-	// Without this, a lone command owns its connection, and its deadline closes that connection under later commands
-	// too.
+	// Without this, rueidis gives a lone command the whole connection, and closes the connection at that command's
+	// deadline. Later commands on that connection would fail too.
 	c.Redis.AlwaysPipelining = true
 	c.Settings, c.Local, c.Background = n.Settings, n.Local, &n.Background
 	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
@@ -235,10 +238,10 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 	return n.Peers.Subscribe(ctx)
 }
 
-// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends: rueidis waits
-// a second for each one to a silent server, and a dial may run the user's code.
+// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends. Closing can
+// be slow: rueidis waits a second for each connection to an unresponsive server, and a dial may run the user's code.
 func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
-	n.Servers.Suspend() // nothing is stored without protection
+	n.Servers.Suspend() // L1 must stop serving before invalidations stop arriving
 	closed := make(chan error, 1)
 	go func() { closed <- joinNew(ctx, n.Peers.Close(ctx), n.Servers.Close(ctx)) }()
 	select {
@@ -250,7 +253,7 @@ func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
 	return errors.Join(err, n.Telemetry.Close())
 }
 
-// outlast returns a context that ends some time after ctx.
+// outlast returns a context that ends the duration by after ctx has ended.
 func outlast(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
@@ -263,15 +266,16 @@ func outlast(ctx context.Context, by time.Duration) (context.Context, context.Ca
 	}
 }
 
-// Close implements Client.Close. After ctx has ended, all steps share one RemoteTimeout.
-// Its last quarter is kept for the connections.
+// Close implements Client.Close. After ctx has ended, all remaining steps share one RemoteTimeout. Its last quarter is
+// reserved for closing the connections.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, n.done)
 	}
 	defer close(n.done)
 	n.Servers.Suspend()
-	n.Remote.Undelivered.Attempt("") // a stuck loader may use up the time before their turn
+	// Send pending invalidations first, because a stuck loader may use up all the time.
+	n.Remote.Undelivered.Attempt("")
 	n.Remote.Unannounced.Attempt("")
 	grace := n.RemoteTimeout * 3 / 4
 	graceOver, cancelGrace := outlast(ctx, grace)
@@ -292,7 +296,7 @@ func (n *Node) Close(ctx context.Context) error {
 	return joinNew(ctx, unfinished, stopping, n.disconnect(ctx, overdue))
 }
 
-// joinNew adds errors to err, except those that repeat that ctx has ended.
+// joinNew joins errors to err. It skips an error that only repeats that ctx has ended.
 func joinNew(ctx context.Context, err error, others ...error) error {
 	for _, other := range others {
 		isRepeat := ctx.Err() != nil && errors.Is(err, ctx.Err()) && errors.Is(other, ctx.Err())
@@ -309,7 +313,7 @@ func (n *Node) Closed() bool { return n.closed.Load() }
 // Begin starts work that Close waits for. It reports false if the node is closed. Otherwise the caller must call End.
 func (n *Node) Begin() bool { return !n.Closed() && n.Work.Begin() }
 
-// End ends what Begin started.
+// End marks the work of a successful Begin as finished.
 func (n *Node) End() { n.Work.End() }
 
 // Unavailable returns the error of a read that Redis did not answer.
@@ -317,7 +321,7 @@ func (n *Node) Unavailable(cache string, cause error) error {
 	if n.Closed() {
 		return errs.ErrClosed
 	}
-	if send.NeedsOperator(cause) { // it matches ErrUnavailable without its text
+	if send.NeedsOperator(cause) { // %.0w makes the error match ErrUnavailable without its text
 		return fmt.Errorf("%.0wnearcache: cache %q: Redis refuses the read, so fix the server or the ACL: %w",
 			errs.ErrUnavailable, cache, cause)
 	}

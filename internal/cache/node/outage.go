@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// Outage makes the error of a write match ErrUnavailable if Redis has not answered, or cannot serve at the moment. It
-// then adds the consequence to the text. It returns other errors as they are, such as a refusal or the end of ctx.
+// Outage wraps the error of a write in ErrUnavailable if Redis has not answered, or cannot serve at the moment. It then
+// adds consequence to the message. It returns other errors unchanged, such as a refusal or the end of ctx.
 func Outage(ctx context.Context, err error, consequence string) error {
 	if err == nil || send.Expired(ctx) || errors.Is(err, errs.ErrClosed) || send.NeedsOperator(err) {
 		return err

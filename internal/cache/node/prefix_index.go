@@ -8,7 +8,7 @@ import (
 // A prefixIndex is an immutable list of caches, sorted by prefix.
 type prefixIndex struct {
 	caches []*Cache
-	outer  []int // the index of the longest other prefix that this one begins with, or -1
+	outer  []int // for each cache, the index of the longest prefix that encloses its prefix, or -1
 }
 
 func newPrefixIndex(caches []*Cache) *prefixIndex {
@@ -25,7 +25,7 @@ func (x *prefixIndex) search(prefix string) (i int, found bool) {
 	})
 }
 
-// enclosing walks outward from index i to the first prefix of key. It returns -1 if there is none.
+// enclosing follows outer from index i, and returns the first cache whose prefix matches key, or -1.
 func (x *prefixIndex) enclosing(i int, key string) int {
 	for i >= 0 && !strings.HasPrefix(key, x.caches[i].Prefix) {
 		i = x.outer[i]
@@ -33,8 +33,9 @@ func (x *prefixIndex) enclosing(i int, key string) int {
 	return i
 }
 
-// innermost returns the index of the longest prefix of key, or -1. A client may have thousands of caches, hence the
-// binary search. Every prefix of the key encloses the last entry that does not sort after the key.
+// innermost returns the index of the longest prefix of key, or -1. It uses a binary search, because a client may have
+// thousands of caches. The search finds the last prefix that does not sort after the key. Any prefix of the key is that
+// prefix, or encloses it.
 func (x *prefixIndex) innermost(key string) int {
 	i, found := x.search(key)
 	if !found {

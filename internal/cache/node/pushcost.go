@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// pushesPerHit is safely above the break-even point, where Redis uses as much CPU time as without any L1.
-	// See "Planning a fleet" in docs/fleets.md.
+	// pushesPerHit is the ratio of invalidations to hits above which a minute counts as costly. It is safely above the
+	// break-even point, where Redis uses as much CPU time as without any L1. See "Planning a fleet" in docs/fleets.md.
 	pushesPerHit = 2
 
-	// minCostlyPushes is the least number of pushes in a costly minute. Fewer take under a thousandth of a core.
+	// minCostlyPushes is the fewest invalidations in a costly minute. Fewer cost Redis under a thousandth of a core.
 	minCostlyPushes = 10_000
 
-	// costlyMinutes must follow each other before the warning, so that an import or a cold start causes none.
+	// costlyMinutes is how many consecutive costly minutes cause the warning. An import or a cold start is shorter.
 	costlyMinutes = 5
 )
 
@@ -25,23 +25,24 @@ const pushCostWarning = "nearcache: Redis sends many invalidations, which cost i
 	"narrow Options.Prefixes, leave a prefix out with Client.SetUntracked, " +
 	"or set Options.Tracking to RequireKeyTracking (typed caches only)"
 
-// CacheCounts returns a cache's totals: the reads that L1 answered, and the pushes for keys that L1 did not hold.
+// CacheCounts returns a cache's totals: the reads that L1 answered, and the invalidations of keys that L1 did not hold.
 type CacheCounts func(*Cache) (hits, unheld uint64)
 
-// A pushBalance is what a node has cost and saved Redis.
+// A pushBalance compares the invalidations that Redis has sent to a node with the reads that the node's L1 has saved.
 type pushBalance struct{ pushes, hits int64 }
 
 func (b pushBalance) since(earlier pushBalance) pushBalance {
 	return pushBalance{b.pushes - earlier.pushes, b.hits - earlier.hits}
 }
 
-// costly judges the balance of one minute. Its hits are negative, and so unknown, after a busy cache was closed.
+// costly reports whether one minute's invalidations have cost Redis more than its hits have saved. Closing a busy cache
+// makes hits negative, and that minute does not count.
 func (b pushBalance) costly() bool {
 	return b.pushes >= minCostlyPushes && b.hits >= 0 && b.pushes > pushesPerHit*b.hits
 }
 
-// WatchPushCost warns once if the node's pushes keep costing Redis more than its hits save.
-// It returns after that warning, or when ctx ends.
+// WatchPushCost warns once if the node's invalidations keep costing Redis more than its hits save. It returns after
+// that warning, or when ctx ends.
 func (n *Node) WatchPushCost(ctx context.Context, counts CacheCounts) {
 	var total, minute pushBalance
 	for streak := 0; streak < costlyMinutes; {
@@ -62,7 +63,7 @@ func (n *Node) WatchPushCost(ctx context.Context, counts CacheCounts) {
 		slog.Int64("invalidations_per_minute", minute.pushes), slog.Int64("hits_per_minute", minute.hits))
 }
 
-// hits returns the hits of all open caches. A derived hit saves at least one read.
+// hits returns the hits of all open caches. A hit of a derived value counts as one, because it saves at least one read.
 func (d *Directory) hits(counts CacheCounts) (sum int64) {
 	for _, c := range d.All() {
 		hits, _ := counts(c)
@@ -74,7 +75,8 @@ func (d *Directory) hits(counts CacheCounts) (sum int64) {
 	return sum
 }
 
-// mostUnheld names the cache with the most pushes for keys that L1 did not hold. It returns "" if no cache had any.
+// mostUnheld names the cache with the most invalidations of keys that L1 did not hold. It returns "" if no cache had
+// any.
 func (d *Directory) mostUnheld(counts CacheCounts) (name string) {
 	var most uint64
 	for _, c := range d.All() {

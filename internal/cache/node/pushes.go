@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Pushes knows for which keys the node gets pushes, and how to notice the changes of other keys.
+// Pushes knows for which keys Redis sends invalidations to the node, and how to notice the changes of other keys.
 type Pushes struct {
 	servers      *servers.Pool
 	caches       *Directory
@@ -26,7 +26,7 @@ type Pushes struct {
 func (p *Pushes) Track(prefixes []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// L1 stops using a prefix before its pushes end, and resumes only after they have started.
+	// L1 stops using a prefix before its invalidations end, and starts using one only after they have begun.
 	before := p.servers.Tracked()
 	p.caches.setTracked(lists.Filter(prefixes, func(prefix string) bool { return slices.Contains(before, prefix) }))
 	p.servers.Retrack(prefixes)
@@ -37,23 +37,26 @@ func (p *Pushes) tracks(key string) bool {
 	return p.noRedis || lists.UnderOneOf(key, p.servers.Tracked())
 }
 
-// ArriveAtOnce reports whether a key's primary itself pushes the key's changes to this node.
+// ArriveAtOnce reports whether a key's invalidations come directly from its primary, not from a replica or the bus.
 func (p *Pushes) ArriveAtOnce(full string) bool {
 	s := p.servers.Of("", full)
 	return s.PushesAll() && p.tracks(full) && s.FollowedReplica() == ""
 }
 
-// Poll intervals for a lease whose end may not be pushed.
+// These are the intervals at which a read that waits for a lease polls its key, if no invalidation may come.
 const (
 	shortestPoll = time.Millisecond
 	unpushedPoll = 50 * time.Millisecond
-	unsurePoll   = 5 * unpushedPoll // a replica may hang or lag, and a fetch may have failed to register its key
+	// An invalidation is expected but not certain: a replica may lag, or per-key tracking may have missed the key.
+	unsurePoll = 5 * unpushedPoll
 )
 
-// PollInterval returns when a waiter that began at since must read a key again to notice a change, at most limit.
+// PollInterval returns how long a waiter may sleep before it reads a key again to notice a change, at most limit. The
+// waiter began to wait at since.
 func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.Duration) time.Duration {
 	switch s := p.servers.Of("", full); {
-	case !s.Pushes() || !p.tracks(full): // the interval grows with the wait, so a short load is noticed soon
+	// No invalidation will come. The interval grows with the wait, so the end of a short load is noticed soon.
+	case !s.Pushes() || !p.tracks(full):
 		return min(limit, unpushedPoll, max(localcache.Now().Sub(since)/2, shortestPoll))
 	case s.FollowedReplica() != "" || s.Capabilities().RegistersKeys:
 		return min(limit, unsurePoll)
@@ -61,8 +64,8 @@ func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.
 	return limit
 }
 
-// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
-// It reads the tombstones of the keys whose invalidations may have been missed.
+// DeletedSince reports for each key whether it was deleted after since[i], without an invalidation reaching this node.
+// It reads the tombstones of only those keys whose invalidations may have been missed.
 func (p *Pushes) DeletedSince(ctx context.Context, prefix string, keys []string, since []localcache.Instant) []bool {
 	deleted := make([]bool, len(keys))
 	var unsure []int

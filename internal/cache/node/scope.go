@@ -47,7 +47,8 @@ func (s *Scope) Go(ctx context.Context, do func(context.Context)) bool {
 	return s.node.spawn(ctx, &s.work, do)
 }
 
-// GoOn is Go for work that a goroutine of the scope hands on while it still runs. Close lets such work finish.
+// GoOn is Go for a goroutine of the scope that hands work to another goroutine. It cannot fail: Close lets that work
+// finish.
 func (s *Scope) GoOn(ctx context.Context, do func(context.Context)) {
 	s.node.Work.More()
 	s.work.More()
@@ -55,7 +56,7 @@ func (s *Scope) GoOn(ctx context.Context, do func(context.Context)) {
 }
 
 // Close waits for the scope's goroutines, cancels them when ctx ends, and then calls release. Meanwhile it makes one
-// attempt to deliver the pending invalidations under the prefixes. A second call waits for the first.
+// attempt to send the pending invalidations under the prefixes. A second call waits for the first.
 func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) error {
 	if !s.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, s.done)
@@ -72,7 +73,7 @@ func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) e
 	for _, attempt := range attempts {
 		attempt.Wait(limit)
 	}
-	for _, prefix := range prefixes { // a deletion queues its announcement
+	for _, prefix := range prefixes { // announcements come last, because each deletion queues one
 		s.node.Remote.Unannounced.Attempt(prefix).Wait(limit)
 	}
 	return err
@@ -100,7 +101,8 @@ func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.
 	})
 }
 
-// Survive runs background work that may call the user's code, and logs a panic. The log never gets the panic's value.
+// Survive calls do, which may call the user's code, and logs a panic instead of crashing. The log omits the panic's
+// value, which may hold cached data.
 func (n *Node) Survive(do func()) {
 	usercode.Catch(do, func(ending *usercode.Ending) {
 		n.Logger.ErrorContext(usercode.Advice(context.Background()),

@@ -6,12 +6,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
-// This file applies the writes of the other kind of node, in a fleet of which only a part has Redis: see peers.News.
-// A read delivers the pending deletion of its key first, so a queued deletion takes effect on this node at once.
+// This file handles a fleet in which only some nodes have Redis. It applies the writes of the nodes that do not share
+// this node's Redis: see peers.Handler. Such a write may queue a deletion. That takes effect on this node at once,
+// because a read first sends the pending deletion of its key.
 
-// Translate implements peers.News.
+// Translate implements peers.Handler.
 func (l *listener) Translate(key string) {
-	// The node subscribes before it has servers. Until then it ignores messages, like those from before its start.
+	// The node subscribes to the bus before it opens its servers. It ignores messages until Open has succeeded, as if
+	// they had been sent before its start.
 	if !l.opened.Load() || !(*Node)(l).Begin() {
 		return
 	}
@@ -26,8 +28,8 @@ func (l *listener) Translate(key string) {
 	}
 }
 
-// isLoaded reports whether a key is an item of a cache with a loader. Redis may hold the only copy of any other key,
-// which a program has set before it announced that through a client without Redis.
+// isLoaded reports whether a key is an item of a cache with a loader, and so safe to delete. For any other key, Redis
+// may hold the only copy: a program may have set it, and then announced it through a client without Redis.
 func (l *listener) isLoaded(key string) bool {
 	for c := range l.Caches.Holders(key) {
 		if c.Typed != nil {
