@@ -5,8 +5,13 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A dropLog keeps a running fetch from bringing back a dropped value. It holds the valid token of each key that is being fetched,
-// so it is exact, and its size follows the running fetches.
+// A dropLog keeps a running fetch from restoring a last good value that was dropped meanwhile:
+//
+//  1. A fetch reads an item from Redis.
+//  2. The item is deleted, and the node drops its last good value.
+//  3. The fetch returns, and would store the deleted item as the last good value.
+//
+// So each fetch takes a token, which a drop of its key invalidates. The log holds only the keys that are being fetched.
 type dropLog struct {
 	last  uint64 // the newest token
 	valid map[localcache.Key]sharedToken

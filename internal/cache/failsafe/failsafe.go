@@ -20,24 +20,25 @@ type Config struct {
 	MaxAge, RetryAfter, SourceLag time.Duration
 	VariableBytes                 int64 // see heapsize.Sizer.Variable
 
-	// DeletedSince reports for each key whether it was deleted after the given instant without this node being told.
+	// DeletedSince reports for each key whether it was deleted after since[i], without an invalidation reaching this
+	// node.
 	DeletedSince func(ctx context.Context, keys []string, since []localcache.Instant) []bool
 
-	KeyTracking *KeyTracking // nil if notes are pushed
+	KeyTracking *KeyTracking // nil unless the client uses per-key tracking
 }
 
 // A Store implements readthrough.FailSafe. Forget, Flush and Close may be called on nil.
 type Store struct {
 	config  Config
-	view    *localcache.View[entry] // keyed by the twins of the cache's hashes
+	view    *localcache.View[entry] // keyed by the Twin of each cache key's hash
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
-	logged  sync.Map // the obstacles that the log has named
+	logged  sync.Map // the set of obstacles that have been logged
 
 	mu        sync.Mutex // makes the check of a token and the fill one step
 	drops     dropLog
-	scheduled map[localcache.Key]struct{} // see schedule
-	checking  bool                        // checkScheduled runs
+	scheduled map[localcache.Key]struct{} // the items that checkScheduled has yet to check
+	checking  bool                        // a goroutine is in checkScheduled
 }
 
 type entry struct {
@@ -45,16 +46,16 @@ type entry struct {
 	value   erased.Value // a copy, because the original may be part of a larger allocation
 	fetched localcache.Instant
 	proof   *proof                   // nil without Config.KeyTracking
-	failure *atomic.Pointer[failure] // of the last load
+	failure *atomic.Pointer[failure] // the failure of the last load, or nil
 }
 
 type failure struct {
 	err      error
-	until    localcache.Instant // the end of the pause
-	doubtful bool               // see readthrough.Observation
+	until    localcache.Instant // when the pause of RetryAfter ends
+	doubtful bool               // err is a timeout that may be one request's own, not the database's
 }
 
-// failureBytes is what entry.failure points to.
+// failureBytes is the heap size of the atomic.Pointer that entry.failure points to.
 const failureBytes = 16
 
 // New returns an empty store in local.
@@ -88,14 +89,16 @@ func (s *Store) Observe(o readthrough.Observation) {
 		s.drop(o.Hash)
 	case o.Err != nil:
 		s.rememberFailure(o)
-	case o.Loaded && s.deleted.Within(o.Hash, o.Fetched): // a lagging source may still have a deleted item
+	// The item was deleted within SourceLag, so the loader may have read it from a lagging replica. Do not remember it.
+	case o.Loaded && s.deleted.Within(o.Hash, o.Fetched):
 	default:
 		s.remember(o)
 	}
 }
 
-// rememberFailure starts the pause of RetryAfter. A doubtful timeout does so only if it follows another failure.
-// A success replaces the entry, and with it that failure.
+// rememberFailure starts the pause of RetryAfter, during which reads skip the loader. A timeout that may be one
+// request's own starts the pause only if it follows another failure. A successful load replaces the entry, and so
+// clears the failure.
 func (s *Store) rememberFailure(o readthrough.Observation) {
 	e := s.get(o.Hash)
 	if e == nil || s.config.RetryAfter == 0 {
@@ -121,7 +124,8 @@ func (s *Store) remember(o readthrough.Observation) {
 		e.proof = s.newProof(&o, known)
 		cost += proofBytes
 	}
-	// A token of L1 also ends when an unrelated key of its stripe is invalidated, so it cannot span the load.
+	// The dropLog token decides whether the value may be stored. An L1 token cannot, because it also ends when an
+	// unrelated key of its stripe is invalidated. So take a new L1 token, and retry if such a key ends it.
 	for again := s.drops.isValid(o.Hash, o.Token); again; {
 		again = s.view.Fill(twin, s.view.Token(twin, s.shard), e, o.Expires.Add(s.config.MaxAge), cost) == localcache.FillInvalidated
 	}
@@ -178,7 +182,7 @@ func keysOf(items []item) []string {
 	return lists.Map(items, func(item item) string { return item.key })
 }
 
-// Forget drops an item that was written or deleted.
+// Forget drops the last good value of an item that was written or deleted.
 func (s *Store) Forget(hash localcache.Key) {
 	if s != nil {
 		s.deleted.Mark(hash)
@@ -217,7 +221,7 @@ func (s *Store) drop(hash localcache.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drops.add(hash)
-	if _, held := s.view.FilledAt(hash.Twin()); held { // an invalidation also costs the running fills of other keys
+	if _, held := s.view.FilledAt(hash.Twin()); held { // avoid a needless Invalidate, which aborts other keys' fills
 		s.view.Invalidate(hash.Twin(), localcache.Local)
 	}
 }

@@ -13,17 +13,18 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// KeyTracking configures a store under per-key tracking, where no note is pushed. The store relies on the push of the
-// item's own key instead. After that push, only the tombstone can rule out a deletion.
+// KeyTracking configures a store for per-key tracking. Redis then sends invalidations only for keys that the node has
+// read ("registered"), and so none for a deletion's note. The store relies on the invalidation of the item's own key
+// instead. That may be a write or a deletion, so the store then checks the tombstone.
 //
-// The store leaves no absent key registered, such as a note or an expired item. Redis removes a key from its tracking table
-// only when the key changes, so absent keys would fill the table.
+// The store leaves no missing key registered, such as a note or an expired item. Redis removes a key from its tracking
+// table only when the key changes, so missing keys would fill the table.
 type KeyTracking struct {
 	Node   *node.Node
 	Prefix string
 	Spawn  func(ctx context.Context, do func(context.Context)) bool
 
-	// Explain records why a value is dropped or withheld.
+	// Explain records, for diagnostics, why a last good value is dropped or not served.
 	Explain func(hash localcache.Key, reason string)
 }
 
@@ -33,7 +34,8 @@ func (k *KeyTracking) promptUntil() localcache.Instant {
 	return localcache.Now().Add(k.Node.RemoteTimeout)
 }
 
-// knownLosses may be called on nil.
+// knownLosses returns the last known eviction counts of the servers that would hold a key's tombstones. It may be
+// called on nil.
 func (k *KeyTracking) knownLosses(key string) (known losses) {
 	if k == nil {
 		return known
@@ -44,22 +46,25 @@ func (k *KeyTracking) knownLosses(key string) (known losses) {
 	return known
 }
 
-// newProof also schedules a check unless the value's fetch has registered its key. The caller holds mu.
+// newProof returns the proof for a new last good value. Unless the fetch has registered the key for tracking, it also
+// schedules a tombstone check. The caller holds mu.
 func (s *Store) newProof(o *readthrough.Observation, known losses) *proof {
 	k := s.config.KeyTracking
 	owner := k.owner(o.Key)
-	dated := o.Fetched.Add(k.Node.RemoteTimeout) // the date of a tombstone that was written at the fetch
-	limit := dated.Add(k.Node.RemoteTimeout)     // a slow reply makes that date later
+	dated := o.Fetched.Add(k.Node.RemoteTimeout) // how late a tombstone from the time of the fetch may be dated
+	limit := dated.Add(k.Node.RemoteTimeout)     // allows for a slow reply, which makes that date later still
 	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, limit: limit, epoch: owner.LatestEpoch()}
 	p.promptUntil = dated
-	if o.Stored { // a deletion during the load would have ended its lease
+	if o.Stored { // no deletion happened during the load, or it would have ended the lease
 		p.promptUntil = k.promptUntil()
 	}
 	if o.Shard == owner.Shard && o.Fill.Of(o.Shard) && o.Fill.Live() && o.Fill.Current() {
 		p.state, p.losses = registered, known
 		return p
 	}
-	if o.Loaded { // the source changes before the tombstone is written, so only a later tombstone counts
+	// The database changes before the tombstone is written. So a loaded value already reflects any tombstone from
+	// before its load, and only a later tombstone counts.
+	if o.Loaded {
 		p.tombstonesFrom = dated
 	}
 	if inRedis := o.Stored || !o.Loaded; inRedis {
@@ -69,7 +74,8 @@ func (s *Store) newProof(o *readthrough.Observation, known losses) *proof {
 	return p
 }
 
-// Pushed takes the push of an item's key, after L1 has applied it. It does not block, and may be called on nil.
+// Pushed handles the invalidation of an item's key under per-key tracking, by scheduling a tombstone check. Call it
+// after L1 has applied the invalidation. It does not block, and may be called on nil.
 func (s *Store) Pushed(hash localcache.Key) {
 	if s == nil || s.config.KeyTracking == nil {
 		return
@@ -87,7 +93,7 @@ func (s *Store) Pushed(hash localcache.Key) {
 	}
 }
 
-// currentProof returns a copy of an entry's proof, and the result of its extension.
+// currentProof extends an entry's proof, and returns a copy of it. See proof.extend for lapsed.
 func (s *Store) currentProof(e *entry) (p proof, lapsed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +101,8 @@ func (s *Store) currentProof(e *entry) (p proof, lapsed bool) {
 	return *e.proof, lapsed
 }
 
-// schedule checks an item in the background, before Redis can fail or lose the tombstone. The caller holds mu.
+// schedule queues a background check of an item's tombstone. Checking now matters, because Redis may be down or have
+// lost the tombstone when the value is needed. The caller holds mu.
 func (s *Store) schedule(hash localcache.Key) {
 	lists.Put(&s.scheduled, hash, struct{}{})
 	if !s.checking {
@@ -106,7 +113,7 @@ func (s *Store) schedule(hash localcache.Key) {
 func (s *Store) checkScheduled(ctx context.Context) {
 	for hashes := s.takeScheduled(); len(hashes) > 0; hashes = s.takeScheduled() {
 		items := s.held(hashes)
-		epochs := s.register(ctx, items) // first, so that a deletion is either pushed or found
+		epochs := s.register(ctx, items) // first, so that a deletion sends an invalidation or is found below
 		for _, item := range s.checkTombstones(ctx, items) {
 			s.markRegistered(item, epochs[item.hash])
 		}
@@ -121,7 +128,8 @@ func (s *Store) takeScheduled() []localcache.Key {
 	return hashes
 }
 
-// register registers the items that have an attempt left. It returns the epoch of each success.
+// register asks Redis to track the keys of the items that have an attempt left. For each success, it returns the epoch
+// of the tracking connection.
 func (s *Store) register(ctx context.Context, items []item) (epochs map[localcache.Key]uint64) {
 	k := s.config.KeyTracking
 	s.mu.Lock()
@@ -142,7 +150,8 @@ func (s *Store) markRegistered(item item, epoch uint64) {
 	}
 }
 
-// needsTombstone reports whether an item's deletion from before the bound may not have been pushed.
+// needsTombstone reports whether an item's tombstone must be checked before its value is served. That is so if a
+// deletion from more than MaxStaleness ago may have gone unnoticed.
 func (s *Store) needsTombstone(item item) bool {
 	k := s.config.KeyTracking
 	p, lapsed := s.currentProof(item.entry)
@@ -150,8 +159,8 @@ func (s *Store) needsTombstone(item item) bool {
 	return p.state != registered || lapsed || late || !k.owner(item.key).Pushes()
 }
 
-// checkTombstones drops the items that may be deleted, and returns those that Redis has shown not to be deleted.
-// A drop spares a newer value and the running fetches, which have their own proofs.
+// checkTombstones drops the values that may have been deleted, and returns the items that Redis has shown not to be
+// deleted. It drops neither a newer value of the same key nor running fetches, which have their own proofs.
 func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []item) {
 	if len(items) == 0 {
 		return nil
@@ -160,7 +169,7 @@ func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []it
 	deletions := k.Node.Remote.Tombstones.LastDeletions(ctx, k.Prefix, keysOf(items))
 	counts := s.countLosses(ctx, items, deletions, began)
 	obstacles := make(map[localcache.Key]*obstacle)
-	defer s.report(ctx, obstacles) // without the lock, which pushes need
+	defer s.report(ctx, obstacles) // runs after the unlock, because invalidations need the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, item := range items {
@@ -184,7 +193,7 @@ func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []it
 			item.proof.losses, item.proof.outlivedEpoch = counts[i], false
 			cleared = append(cleared, item)
 		case lapsed:
-			item.failure.Store(nil) // the value is withheld, so RetryAfter must not withhold the loader too
+			item.failure.Store(nil) // the value cannot be served, so RetryAfter must not block the loader too
 			if ctx.Err() == nil {
 				obstacles[item.hash] = noAnswer
 			}
@@ -193,8 +202,9 @@ func (s *Store) checkTombstones(ctx context.Context, items []item) (cleared []it
 	return cleared
 }
 
-// countLosses follows the read of the tombstones, and skips the items whose tombstones are unknown.
-// Prompt checks are frequent, so they share a recent count.
+// countLosses returns, for each item, the run IDs and eviction counts of the servers with its tombstones. Call it after
+// reading the tombstones. It skips items whose tombstones could not be read. Checks right after a fetch or an
+// invalidation are frequent, so they may reuse a count from the last MaxStaleness.
 func (s *Store) countLosses(
 	ctx context.Context, items []item, deletions []l2.Deletion, began localcache.Instant,
 ) []losses {

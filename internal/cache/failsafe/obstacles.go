@@ -8,10 +8,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An obstacle is why the store cannot rule out that a value was deleted, under per-key tracking.
+// An obstacle is a reason why the store cannot rule out that a value was deleted, under per-key tracking.
 type obstacle struct {
 	cause, remedy string
-	lasting       bool // only a change of the set-up ends it
+	lasting       bool // only a change of the configuration removes the obstacle
 }
 
 const useBroadcast = "use the default Options.Tracking"
@@ -32,13 +32,13 @@ var (
 	noAnswer  = &obstacle{cause: "Redis did not answer the check for a tombstone", remedy: useBroadcast}
 )
 
-// report tells Explain about each obstacle, and the log about the first of each kind.
+// report passes each obstacle to Explain, and logs the first of each kind.
 func (s *Store) report(ctx context.Context, obstacles map[localcache.Key]*obstacle) {
 	k := s.config.KeyTracking
 	for hash, o := range obstacles {
 		k.Explain(hash, "FailSafe cannot rule out a deletion: "+o.cause+": "+o.remedy)
 		_, logged := s.logged.LoadOrStore(o, true)
-		if logged || o == noInfo { // the server has warned of that
+		if logged || o == noInfo { // package servers has already warned of a refused INFO
 			continue
 		}
 		logContext := ctx

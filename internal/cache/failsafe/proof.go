@@ -5,47 +5,52 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A proof is what the node knows about the deletions of one value under per-key tracking. Store.mu guards it.
+// A proof records up to when a last good value is known not to be deleted, under per-key tracking. Store.mu guards it.
 type proof struct {
-	until localcache.Instant // no deletion before this instant has outdated the value
+	until localcache.Instant // the value was not deleted before this time
 
-	// tombstonesFrom is the earliest l2.Deletion.Until that concerns the value. Without it, a tombstone would also
-	// drop the value that has followed its deletion.
+	// tombstonesFrom is the earliest deletion time (l2.Deletion.Until) that outdates the value. Without it, a tombstone
+	// would also drop a value that was loaded after its deletion.
 	tombstonesFrom localcache.Instant
 
-	// limit caps tombstonesFrom, so that a tombstone from well after the fetch counts even if its push was lost.
+	// limit caps tombstonesFrom, so that a tombstone from well after the fetch counts even if its invalidation was
+	// lost.
 	limit localcache.Instant
 
 	// A missing tombstone proves nothing if Redis may have lost it since the last check.
-	losses      losses             // at that check
-	promptUntil localcache.Instant // an earlier check directly follows the fetch or push, and so ignores evictions
+	losses losses // the servers' run IDs and eviction counts at that check
+	// A check before promptUntil directly follows the fetch or the invalidation, and so ignores evictions.
+	promptUntil localcache.Instant
 
-	epoch    uint64 // of the key's server; a registration ends with it
+	epoch    uint64 // of the key's tracking connection; a new epoch ends the registration
 	state    registration
-	attempts uint8 // left to register the key
+	attempts uint8 // how many more times the store may try to register the key
 
-	outlivedEpoch bool // the registration lasted to the end of its epoch, and no check has followed the later push
+	// outlivedEpoch means that the key stayed registered until its epoch ended, and was invalidated only afterwards.
+	// The next successful check resets it.
+	outlivedEpoch bool
 }
 
 // proofBytes is the heap that a proof takes.
 const proofBytes = 64
 
-// maxAttempts allows for the push of the node's own store, which can overlap the first attempt.
-// Without a limit, a full tracking table would cause a loop.
+// maxAttempts limits the attempts to register a key for tracking. The invalidation of the node's own write can cancel
+// the first attempt. Without a limit, a full tracking table would cause an endless loop.
 const maxAttempts = 2
 
 type registration uint8
 
 const (
 	unregistered registration = iota
-	registered                // Redis pushes the key's next change
-	pushed                    // a push has used up the registration
+	registered                // Redis will send an invalidation at the key's next change
+	pushed                    // Redis has sent that invalidation, and no longer tracks the key
 )
 
-// extend advances a registered key's proof to the watermark. It reports whether the proof has lapsed: a deletion may
-// have gone unnoticed while the tracking connection worked.
+// extend advances the proof of a registered key to the watermark, because a deletion before that would have sent an
+// invalidation. It reports whether the proof has lapsed: a deletion may have gone unnoticed while the tracking
+// connection worked.
 func (p *proof) extend(owner *servers.Server) (lapsed bool) {
-	watermark := owner.Shard.AsOf() // before the epoch, to which it must belong
+	watermark := owner.Shard.AsOf() // read before the epoch is checked, so that it belongs to that epoch
 	if p.state == pushed || p.epoch != owner.LatestEpoch() {
 		return true
 	}
@@ -64,23 +69,26 @@ func (p *proof) takeAttempt() bool {
 	return true
 }
 
-// losses are the counts of the servers with the item's tombstone and the cache's tombstone. nil means unknown.
+// losses holds the run ID and eviction count of two servers: those with the item's tombstone and with the whole
+// cache's. nil means unknown.
 type losses [2]*servers.LossCount
 
 func (l losses) known() bool { return l[0] != nil && l[1] != nil }
 
-// tombstoneLoss returns how Redis may have lost the tombstone of an unnoticed deletion before a check, or nil.
+// tombstoneLoss returns how Redis may have lost a tombstone since the last check, such as by eviction or a restart. It
+// returns nil if a missing tombstone proves that there was no deletion.
 func (p *proof) tombstoneLoss(current losses, checked localcache.Instant) *obstacle {
 	for i, now := range current {
 		before := p.losses[i]
 		evicted, why := now.Evicted > 0, evictions
 		switch {
-		case now.Run == "": // without INFO, nothing rules out a loss
+		case now.Run == "": // Redis refuses INFO, so an eviction cannot be ruled out
 			evicted, why = true, noInfo
 		case before == nil:
 		case before.Run == now.Run:
 			evicted = now.Evicted != before.Evicted
-		case p.state != registered && !p.outlivedEpoch: // the former server has pushed no deletion
+		// The server has changed, and the former server was not tracking the key, so a deletion there went unnoticed.
+		case p.state != registered && !p.outlivedEpoch:
 			return newServer
 		}
 		if evicted && checked > p.promptUntil {
