@@ -14,10 +14,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// lockFleet waits until no other update of the item runs in the fleet. The caller releases the lock, also after an error.
+// lockFleet acquires the item's lock in Redis, so that no other Update of the item runs on any node. The caller
+// releases the lock, even after an error.
 //
-// The last holder may have changed the source without deleting an older value that a reader had loaded meanwhile. If the lock is
-// dirty, lockFleet deletes the key in its place.
+// A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
+// an older value that a reader has loaded meanwhile, so lockFleet deletes the key.
 func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
 	for acquired, since := false, localcache.Now(); !acquired; {
 		var err error
@@ -28,7 +29,7 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 	if lock.Dirty && w.LoaderInfo.HasLoader() {
 		failures, err := w.change(ctx, []string{key}, func(full []string) Failures { return one(w.delete(ctx, full[0])) },
 			func(ctx context.Context, full []string) error {
-				_ = w.Node.Announce(ctx, full) // the update reads Redis, so it need not wait for a pending announcement
+				_ = w.Node.Announce(ctx, full) // a failed announcement is queued; Update reads Redis, and need not wait
 				return nil
 			})
 		if failures != nil || err != nil {
@@ -39,14 +40,15 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 	return nil, nil
 }
 
-// crowdedPause keeps waiters from trying in a loop: see l2.Lock.Crowded.
+// crowdedPause keeps waiters from spinning when a full tracking table wakes them needlessly: see l2.Lock.Crowded.
 const crowdedPause = 10 * time.Millisecond
 
 // awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
 func (w *Writer) awaitLock(
 	ctx context.Context, key string, lock *l2.Lock, since localcache.Instant,
 ) (acquired bool, err error) {
-	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix)) // before the try, so that no push is missed
+	// Watch before the attempt, so that a release right after it is not missed.
+	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix))
 	defer release()
 	if err := cmp.Or(w.Check(key), background.Cause(ctx)); err != nil {
 		return false, err
@@ -61,7 +63,7 @@ func (w *Writer) awaitLock(
 		select {
 		case <-pushed:
 			if lock.Crowded() {
-				_ = background.Pause(ctx, crowdedPause) // the next try reports the end of ctx
+				_ = background.Pause(ctx, crowdedPause) // if ctx has ended, the next attempt returns its error
 			}
 		case <-ctx.Done():
 		case <-time.After(w.Pushes.PollInterval(lock.Key, since, min(wait, w.LeaseTTL)+time.Millisecond)):

@@ -15,23 +15,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// setThrough writes to the source and then to Redis. Readers wait for the marker meanwhile, as they do for a load.
+// setThrough writes to the database and then to Redis. It first puts a marker into the key, so that readers wait
+// meanwhile, as they do for a load.
 func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, s.TTL) // the marker causes a push of its own
+	w.Storing(key, s.TTL) // writing the marker causes an invalidation too
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
 			return node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
 		}
-		marker = "" // a full Redis must not keep anybody from writing the source
+		marker = "" // go on without a marker: a full Redis must not block writes to the database
 	}
 	return w.storeUnder(ctx, marker, key, value, &s)
 }
 
-// storeUnder calls Store, and replaces the marker with the value if it still stands.
+// storeUnder calls Store, and then replaces the marker with the value if the key still holds the marker.
 //
-// Otherwise it deletes the key. Two writers may have reached the source in one order and Redis in the other, and only the
-// source knows which was last.
+// Otherwise another writer has overlapped, and storeUnder deletes the key. The two writers may have reached the
+// database in one order and Redis in the other, and only the database knows which was last.
 func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erased.Value, s *Encoded) error {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
@@ -41,7 +42,7 @@ func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erase
 		err = w.encodeSaved(key, value, s)
 	}
 	if uncommitted && w.LoaderInfo.HasLoader() {
-		s.TTL = min(s.TTL, w.LeaseTTL) // a load then shows whether the transaction was committed
+		s.TTL = min(s.TTL, w.LeaseTTL) // the transaction may roll back, so reload the item soon
 	}
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
@@ -58,8 +59,8 @@ func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erase
 	return errs.Join(err, w.delete(lasting, full))
 }
 
-// removeThrough calls Remove for each key, and then invalidates the keys, also those for which Remove has failed.
-// A batch starts no further key after ctx has ended, and leaves those keys alone.
+// removeThrough calls Remove for each key, and then invalidates the keys, even those for which Remove has failed. After
+// ctx has ended, a batch starts no further Remove, and does not invalidate the remaining keys.
 func (w *Writer) removeThrough(ctx context.Context, keys []string) Failures {
 	failures, skipped := make(Failures, len(keys)), make([]bool, len(keys))
 	w.Contexts.ForEach(ctx, len(keys), func(i int) {
@@ -84,7 +85,7 @@ func (w *Writer) removeThrough(ctx context.Context, keys []string) Failures {
 	return failures
 }
 
-// callSource calls Store or Remove, and reports whether that wrote in the caller's transaction.
+// callSource calls Store or Remove, and reports whether the function has used a transaction from the caller's context.
 func (w *Writer) callSource(ctx context.Context, do func(context.Context) error) (uncommitted bool, err error) {
 	write := w.Contexts.NewWrite(ctx)
 	err = do(write)
@@ -115,7 +116,8 @@ func (w *Writer) encodeSaved(key string, value erased.Value, s *Encoded) error {
 	return nil
 }
 
-// untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After that, l2 finishes in the background.
+// untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After the deadline,
+// package l2 finishes the command in the background.
 func untilDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithDeadline(context.WithoutCancel(ctx), deadline)

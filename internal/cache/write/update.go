@@ -26,8 +26,8 @@ const maxTries = 64
 // A Change computes an item's next value. current is empty if the item does not exist.
 type Change = func(current erased.Value, exists bool) (erased.Value, error)
 
-// Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers get it.
-// The source has no compare-and-set, so with Store each try also holds the item's l2.Lock.
+// Update replaces an item with what change computes from it, by compare-and-set. It returns the value as later readers
+// get it. The database has no compare-and-set, so with Store each attempt also holds the item's l2.Lock.
 func (w *Writer) Update(
 	ctx context.Context, key string, change Change, override time.Duration,
 ) (none erased.Value, _ Failures, err error) {
@@ -50,7 +50,8 @@ func (w *Writer) Update(
 		if swapped {
 			return value, nil, nil
 		}
-		if err := background.Pause(ctx, rand.N(2*time.Millisecond)); err != nil { // competing writers must not stay in step
+		// A random pause keeps competing writers from colliding again.
+		if err := background.Pause(ctx, rand.N(2*time.Millisecond)); err != nil {
 			return none, nil, err
 		}
 	}
@@ -64,7 +65,8 @@ func (w *Writer) tryUpdate(
 	defer cancel()
 	var lock *l2.Lock
 	if w.Store != nil {
-		lock = w.Leases.NewLock(w.Keys.Full(key), w.LeaseTTL+w.RemoteTimeout) // after its renewal come a round trip and Store
+		// After its renewal, the lock must last through one round trip and the call of Store.
+		lock = w.Leases.NewLock(w.Keys.Full(key), w.LeaseTTL+w.RemoteTimeout)
 		defer lock.Release(lasting)
 		if failures, err = w.lockFleet(ctx, key, lock); failures != nil || err != nil {
 			return value, false, failures, err
@@ -74,7 +76,7 @@ func (w *Writer) tryUpdate(
 	if err != nil {
 		return value, false, nil, err
 	}
-	if w.Codec.Borrows { // current may share these bytes, and change may modify it
+	if w.Codec.Borrows { // change may modify current, which shares these bytes
 		old.Data = bytes.Clone(old.Data)
 	}
 	leased := old.State == l2.Leased
@@ -90,7 +92,7 @@ func (w *Writer) tryUpdate(
 	if err != nil {
 		return value, false, nil, err
 	}
-	if lock != nil { // the read and change may have outlasted the lock
+	if lock != nil { // the lock may have expired during the read and change
 		if held, err := lock.Renew(ctx); !held {
 			return value, false, one(err), nil
 		}
@@ -100,13 +102,16 @@ func (w *Writer) tryUpdate(
 		var err error
 		swapped, err = w.swap(ctx, key, lock, old, value, &s)
 		conflict = !swapped && err == nil
-		leased = leased && reply.IsError(err)                     // otherwise the lease is gone, or l2 removes it
-		if reply.IsNetworkError(err) && w.LoaderInfo.Configured { // the next update could not load the item with GetFunc
+		// Only an error reply leaves the lease for the deferred Release. Otherwise the lease is gone, or l2 removes it.
+		leased = leased && reply.IsError(err)
+		// Redis may or may not hold the new value, so delete the key. That is safe only if the cache itself can load
+		// the item, because Update cannot use a loader of GetFunc.
+		if reply.IsNetworkError(err) && w.LoaderInfo.Configured {
 			w.Redis.QueueDelete(full[0])
 		}
 		return one(err)
 	})
-	if conflict { // ErrPending would claim that the value was replaced
+	if conflict { // drop any ErrPending, which would claim that the value was replaced
 		return value, false, nil, nil
 	}
 	if returned, err := w.Codec.Decode(s.Data); err == nil && s.TTL != 0 {
@@ -123,13 +128,13 @@ func (w *Writer) swap(
 		return w.replace(ctx, key, old, s.Setting)
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, s.TTL) // the marker causes a push of its own
+	w.Storing(key, s.TTL) // writing the marker causes an invalidation too
 	if marked, err := w.replace(ctx, key, old, l2.Setting{Data: []byte(marker), TTL: w.LeaseTTL}); !marked {
 		return false, err
 	}
 	lock.Dirty = true
 	err := w.storeUnder(ctx, marker, key, value, s)
-	// After these errors, Redis has not confirmed the deletion.
+	// After these errors, Redis may still hold an old value. The lock stays dirty, so its next holder deletes the key.
 	lock.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrLost) || errors.Is(err, errs.ErrClosed)
 	return true, err
 }
@@ -137,7 +142,8 @@ func (w *Writer) swap(
 func (w *Writer) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {
 	switch {
 	case w.Store != nil && old.State == l2.Held && old.TTL > 0:
-		// A write of a field that the codec leaves out keeps the bytes, but restarts the TTL.
+		// Compare the TTL too. A concurrent write of a field that the codec omits leaves the bytes unchanged, but
+		// restarts the TTL.
 		return w.Leases.ReplaceDue(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL, old.TTL)
 	case old.State != l2.Missing:
 		return w.Leases.Replace(ctx, w.Keys.Full(key), string(old.Data), s.Data, s.TTL)

@@ -1,7 +1,7 @@
-// Package write changes the items of one cache, in Redis and optionally in the source.
+// Package write changes the items of one cache, in Redis and optionally in the database.
 //
 // Two rules hold throughout. A write is never retried, because a second attempt might undo another node's later write.
-// A failed write becomes a deletion, because a late deletion costs a load, while a late value would be stale.
+// A failed write becomes a deletion, because a late deletion only costs a load, while a late value would be stale.
 package write
 
 import (
@@ -66,8 +66,8 @@ type Node interface {
 
 // A Writer writes the items of one cache. Set the exported fields before use.
 //
-// Its methods return two kinds of errors. err means that the write was rejected before it changed anything. A Failures value
-// holds the result of each key for a write that was attempted.
+// Its methods return two kinds of errors. An error result means that the write was rejected before it changed anything.
+// A Failures result holds the outcome of each key for a write that was attempted.
 type Writer struct {
 	Keys       keycodec.Space
 	Codec      *valuecodec.Codec
@@ -79,20 +79,23 @@ type Writer struct {
 	Pushes     *node.Pushes
 	LoaderInfo *node.LoaderInfo
 
-	Check       func(key string) error                                                                            // whether the cache is open and can hold the key
-	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) // see readthrough.Pipeline.ForUpdate
+	// Check fails if the cache is closed, or cannot hold the key.
+	Check func(key string) error
+	// Read reads an item for Update: see readthrough.Pipeline.ForUpdate.
+	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
 	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
-	Storing     func(key string, ttl time.Duration) // is told the value's TTL before each command that writes the key
+	// Storing is called with the value's TTL before each command that writes the key.
+	Storing func(key string, ttl time.Duration)
 
-	// Store and Remove change the source. They may be nil and must not panic.
+	// Store and Remove change the database. They may be nil and must not panic.
 	Store  func(ctx context.Context, key string, value erased.Value) error
 	Remove func(ctx context.Context, key string) error
 
-	Contexts reqctx.Keys // of Store and Remove
+	Contexts reqctx.Keys // the context keys that Store and Remove look up
 	Logger   *slog.Logger
 
-	NoRedis bool // a write is only its announcement
+	NoRedis bool // a write only publishes an invalidation on the bus
 
 	LeaseTTL, RemoteTimeout time.Duration
 
@@ -110,12 +113,13 @@ func one(err error) Failures {
 	return Failures{err}
 }
 
-// withLocalEviction makes this node read its own write. It evicts the keys before do and again afterwards, because the reply can overtake the push.
+// withLocalEviction runs the write do, and announces its keys. So that this node reads its own write, it evicts the
+// keys before do and again afterwards: see node.Node.Overwritten.
 func (w *Writer) withLocalEviction(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
 	return w.change(ctx, keys, do, w.Node.Announce)
 }
 
-// change is withLocalEviction with its own way to announce the keys.
+// change is withLocalEviction with a custom function to announce the keys.
 func (w *Writer) change(
 	ctx context.Context, keys []string, do func(full []string) Failures, announce func(context.Context, []string) error,
 ) (Failures, error) {
@@ -134,10 +138,11 @@ func (w *Writer) apply(
 	w.Node.Overwritten(full...)
 	defer w.Node.Overwritten(full...)
 	failures := do(full)
-	return errs.AddPending(failures, len(full), announce(ctx, full)) // a failed write may have been executed too
+	// Announce even a failed write, because Redis may have executed it.
+	return errs.AddPending(failures, len(full), announce(ctx, full))
 }
 
-// Encoded is a value as Redis is to hold it, with what has decided its TTL.
+// Encoded holds the bytes and the TTL that Redis will store for a value, and the inputs of that TTL.
 type Encoded struct {
 	l2.Setting
 	entry    expiry.Entry
@@ -165,13 +170,14 @@ func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) tim
 	return ttl
 }
 
-// Set writes one item, with Store to the source first.
+// Set writes one item. With Store, it writes the database first.
 func (w *Writer) Set(ctx context.Context, key string, value erased.Value, override time.Duration) (Failures, error) {
 	s, err := w.Encode(key, value, override)
 	if err != nil {
 		return nil, err
 	}
-	if w.Store != nil && !w.NoRedis && ctx.Err() != nil { // the marker would replace the item, and Store would not run
+	// Fail early. Otherwise the marker would replace the item in Redis, although Store cannot succeed.
+	if w.Store != nil && !w.NoRedis && ctx.Err() != nil {
 		return one(background.Cause(ctx)), nil
 	}
 	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
@@ -210,18 +216,19 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
-	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) { // the caller has left
+	// The callback runs only if the write finishes after its caller has returned.
+	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) {
 		w.Node.Overwritten(full)
 		switch {
-		case !w.LoaderInfo.Configured: // Redis may hold the only copy
-		case err != nil: // the value may still arrive
+		case !w.LoaderInfo.Configured: // do not delete: Redis may hold the only copy
+		case err != nil: // the value may still reach Redis, and overwrite a later write
 			w.Redis.QueueDelete(full)
-		default: // the value may have undone that caller's next write
-			_ = w.delete(context.Background(), full) // it is queued after a failure
+		default: // the late value may have overwritten the caller's next write
+			_ = w.delete(context.Background(), full) // a failed deletion is queued and retried
 		}
 	})
 	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
-		return err // the write goes on without its caller
+		return err // the write continues in the background
 	}
 	err = w.dropUnwritten(ctx, full, err)
 	w.deleteAfterBreak(ctx, []string{full}, one(err))
@@ -230,7 +237,7 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 
 func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
 	var failures Failures
-	left := ctx.Done() // the write must not use ctx after its caller has left
+	left := ctx.Done() // the write must not touch ctx after its caller has returned
 	hasLeft := func() bool {
 		select {
 		case <-left:
@@ -241,18 +248,18 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 	}
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
 		failures = w.Redis.PutMany(lasting, full, settings)
-		if !hasLeft() || w.LoaderInfo.Configured { // otherwise Redis may hold the only copies
+		if !hasLeft() || w.LoaderInfo.Configured { // otherwise do not delete: Redis may hold the only copies
 			for i, err := range failures {
 				failures[i] = w.dropUnwritten(lasting, full[i], err)
 			}
 			w.deleteAfterBreak(lasting, full, failures)
 		}
-		if hasLeft() { // readers may have fetched the old values since
-			if w.LoaderInfo.Configured { // the values may have undone the caller's next write
-				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // it is queued after a failure
+		if hasLeft() { // readers may have cached the old values since the caller returned
+			if w.LoaderInfo.Configured { // the late values may have overwritten the caller's next write
+				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // a failed deletion is queued
 			}
 			w.Node.Overwritten(full...)
-			_ = w.Node.Announce(lasting, full) // it is queued after a failure
+			_ = w.Node.Announce(lasting, full) // a failed announcement is queued
 		}
 		return nil
 	}); err != nil {
@@ -276,8 +283,8 @@ func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) er
 	return node.Outage(ctx, errs.Unaccepted(cause, queued), consequence)
 }
 
-// deleteAfterBreak delivers the pending deletions of writes that have only met a broken connection. Redis is probably
-// healthy, and a platform may freeze the process as soon as the call returns.
+// deleteAfterBreak sends the pending deletions at once if a write has failed only on a broken connection. Redis is
+// probably healthy, and a serverless platform may freeze the process as soon as the call returns.
 func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures Failures) {
 	if slices.ContainsFunc(failures, send.ConnectionBroke) {
 		w.Redis.TryPending(ctx, full)
@@ -288,7 +295,8 @@ func (w *Writer) delete(ctx context.Context, full string) error {
 	return cmp.Or(w.Redis.DeleteWithTombstones(ctx, []string{full}, 0)...)
 }
 
-// Delete deletes items, with fromSource in the source first. It deletes them in Redis even if that fails.
+// Delete deletes items in Redis. With fromSource, it first calls Remove to delete them in the database, and deletes
+// them in Redis even if Remove fails.
 func (w *Writer) Delete(ctx context.Context, keys []string, fromSource bool) (Failures, error) {
 	for _, key := range keys {
 		if err := w.Check(key); err != nil {

@@ -10,7 +10,7 @@ type key struct{}
 
 type record struct {
 	wrote atomic.Bool
-	outer *record // of an enclosing Watch, or nil
+	outer *record // the record of an enclosing Watch, or nil
 }
 
 // Watch returns a context that records writes.
