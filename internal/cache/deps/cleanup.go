@@ -7,16 +7,17 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A ticket names a set without keeping it or its client alive.
+// A ticket identifies a set without keeping the set or its client alive.
 type ticket struct {
 	index  weak.Pointer[Index]
 	number uint64
 }
 
-// DropAfter drops a set once its owner is garbage.
+// DropAfter calls Drop on a set once its owner has been garbage collected.
 //
-// The argument of a cleanup is a root for the garbage collector, so it must not be the set. A set refers to its client, and the client
-// may refer to the owner, such as through a context that a connection keeps. That cycle would outlive Client.Close.
+// The argument of a cleanup is a root for the garbage collector, so it must not be the set. A set refers to its client,
+// and the client may refer to the owner, for example through a context that a connection keeps. The owner would then
+// never be collected, even after Client.Close.
 func DropAfter[T any](owner *T, s *Set) {
 	x := s.index
 	x.graph.Lock()

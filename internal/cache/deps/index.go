@@ -13,27 +13,30 @@ import (
 
 // An Index finds the sets that contain a key. The zero value is ready. No method blocks.
 //
-// Call its methods after the change has taken effect for readers, such as after the eviction from L1. A computation then
-// either reads the new state, or has already added the key.
+// Call its methods after the change has taken effect for readers, such as after the eviction from L1. A concurrent
+// computation then either reads the new state, or has already added the key and is invalidated.
 type Index struct {
 	keys     [32]stripe
-	prefixes stripe      // few: one for each mirror
-	used     atomic.Bool // so that a client without derived values pays one load per invalidation
+	prefixes stripe      // holds few inputs: one prefix for each mirror
+	used     atomic.Bool // lets a client without derived values skip the index after one atomic load
 
-	// graph guards the edges between sets, and the fields below. Its place in the lock order is after Set.mu and the stripes.
-	// An invalidation holds it until all dependents have ended, so a concurrent one cannot return early.
+	// graph guards the edges between sets, and the fields below. Lock it after Set.mu and the stripes. An invalidation
+	// holds graph until it has reached all dependents, so that a concurrent invalidation cannot return before they are
+	// invalid.
 	graph    sync.Mutex
 	local    *localcache.Cache
-	retained int64 // the bytes of the sets that outlive their results
+	retained int64 // the bytes of the sets that are kept only because other sets refer to them
 
 	owned      map[uint64]*Set // by ticket: see DropAfter
 	lastTicket uint64
 }
 
-// SetBudget names the L1 that pays for the sets that outlive their results. They may take half of it. Call it before NewSet.
+// SetBudget sets the L1 that is charged for the sets whose own values have left it, but which other sets still need.
+// Those sets may take half of L1. Call SetBudget before NewSet.
 func (x *Index) SetBudget(local *localcache.Cache) { x.local = local }
 
-// A stripe maps each input to the first link of its list.
+// A stripe is one lock's share of the index. It maps each input to the first link of a list of the sets with that
+// input.
 type stripe struct {
 	sync.Mutex
 	first map[string]*link
@@ -53,7 +56,8 @@ func (in input) String() string {
 	return in.key
 }
 
-// A link is one input of one set. The lock of its stripe guards previous and next.
+// A link connects one input to one set, as an element of the input's list. The lock of its stripe guards previous and
+// next.
 type link struct {
 	key            string
 	isPrefix       bool
@@ -87,7 +91,7 @@ func (x *Index) insert(l *link) {
 	s.size.Add(1)
 }
 
-// remove does nothing for a link that is not in the index.
+// remove unlinks l from its list. It does nothing if l is not in the index.
 func (s *stripe) remove(l *link) {
 	switch {
 	case l.previous != nil:
@@ -108,11 +112,12 @@ func (s *stripe) remove(l *link) {
 
 func (s *stripe) shrink(links int64) {
 	if s.size.Add(-links) == 0 {
-		s.first = nil // a map does not shrink
+		s.first = nil // free the map, because Go maps never shrink
 	}
 }
 
-// end ends the sets of a list and their dependents, and removes the list. The caller holds the lock of its stripe.
+// end invalidates the sets in the list that begins at l, and their dependents. It then removes the list. The caller
+// holds the lock of the stripe.
 func (x *Index) end(s *stripe, l *link, end *End) {
 	x.graph.Lock()
 	defer x.graph.Unlock()
@@ -124,10 +129,10 @@ func (x *Index) end(s *stripe, l *link, end *End) {
 		l.previous, l.next = nil, nil
 		l = next
 	}
-	s.shrink(links) // last, because an invalidation skips an empty stripe without its lock
+	s.shrink(links) // last, because other invalidations skip an empty stripe without waiting for its lock
 }
 
-// endKey ends the sets that contain a key or an alias. written is the Redis key that has changed.
+// endKey invalidates the sets that contain a key or an alias. written is the Redis key that has changed.
 func (x *Index) endKey(key, written string) {
 	if s := x.stripeOf(input{key: key}); s.size.Load() > 0 {
 		s.Lock()
@@ -138,7 +143,7 @@ func (x *Index) endKey(key, written string) {
 	}
 }
 
-// Invalidate ends the sets that contain a key or one of its prefixes.
+// Invalidate invalidates the sets that contain a key, or a prefix of it.
 func (x *Index) Invalidate(key string) {
 	if !x.used.Load() {
 		return
@@ -155,15 +160,16 @@ func (x *Index) Invalidate(key string) {
 	}
 }
 
-// InvalidateAlias ends the sets that contain an alias, after a write of the Redis key that it now stands for. x may be nil.
+// InvalidateAlias invalidates the sets that contain an alias (see Set.AddAlias). written is the Redis key that the
+// alias currently stands for. x may be nil.
 func (x *Index) InvalidateAlias(alias, written string) {
 	if x != nil && x.used.Load() {
 		x.endKey(alias, written)
 	}
 }
 
-// InvalidatePrefix ends the sets with an input under a prefix. It scans the index, so it is for rare events.
-// The reason completes a sentence whose subject is the input.
+// InvalidatePrefix invalidates the sets with an input under a prefix. It scans the whole index, so it is for rare
+// events. reason completes a sentence whose subject is the input, such as "has changed".
 func (x *Index) InvalidatePrefix(prefix, reason string) {
 	scan := func(s *stripe) {
 		s.Lock()
@@ -180,7 +186,7 @@ func (x *Index) InvalidatePrefix(prefix, reason string) {
 	scan(&x.prefixes)
 }
 
-// Bypass ends the sets with an input under a prefix whose reads no longer use L1.
+// Bypass invalidates the sets with an input under a prefix, when the reads of that prefix stop using L1.
 func (x *Index) Bypass(prefix string) { x.InvalidatePrefix(prefix, Bypassed) }
 
 // Len returns the number of links.

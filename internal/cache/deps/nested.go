@@ -6,8 +6,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A set copies only what a hit checks from a nested set: the sources and the deadline. An edge carries the nested set's end to it.
-// The nested set stays in the index for as long as it has dependents, even if its own result has been replaced or evicted.
+// A derived value may read another derived value, whose set is then "nested". The outer set copies only what a hit
+// checks: the nested set's servers and deadline. An edge passes the nested set's invalidation on to the outer set. The
+// nested set stays in the index while it has dependents, even if its own value has been replaced or evicted.
 
 // An edge says that the computation of parent has read the value of child. Index.graph guards previous and next.
 type edge struct {
@@ -15,7 +16,7 @@ type edge struct {
 	previous, next *edge // among the dependents of child
 }
 
-// Include makes the value of a sealed set an input.
+// Include records that the computation has read another derived value, whose sealed set is child.
 func (s *Set) Include(child *Set) {
 	s.record(func() {
 		switch {
@@ -38,7 +39,8 @@ func (s *Set) Include(child *Set) {
 		if child.unpushed {
 			s.noteUnpushed(child.absentAt)
 		}
-		if end := child.End(); end != nil { // after dependOn, which skips a set that has ended
+		// Check after dependOn. That adds no edge to a set that is already invalid, so nothing else would pass this on.
+		if end := child.End(); end != nil {
 			s.refuse(end)
 		}
 		if child.Written() {
@@ -60,7 +62,7 @@ func (s *Set) dependOn(child *Set) *edge {
 	return e
 }
 
-// remove does nothing for an edge that is not among the dependents. The caller holds Index.graph.
+// remove unlinks the edge from its child's dependents, if it is among them. The caller holds Index.graph.
 func (e *edge) remove() {
 	switch {
 	case e.previous != nil:
@@ -76,12 +78,13 @@ func (e *edge) remove() {
 	e.previous, e.next = nil, nil
 }
 
-// endWithDependents ends a set and all that depend on it. It follows each edge once. The caller holds Index.graph.
+// endWithDependents invalidates a set and all sets that depend on it. It follows each edge once. The caller holds
+// Index.graph.
 func (s *Set) endWithDependents(end *End) {
 	if s.finish(end); s.dependents == nil {
 		return
 	}
-	for rest := []*Set{s}; len(rest) > 0; { // not recursive, because a chain of kept values has no limit
+	for rest := []*Set{s}; len(rest) > 0; { // a loop, because chains of cached values can be arbitrarily deep
 		child := pop(&rest)
 		for e := child.dependents; e != nil; e = child.dependents {
 			e.remove()
@@ -98,7 +101,8 @@ func pop(sets *[]*Set) *Set {
 	return last
 }
 
-// leaveGraph removes the edges of a set that has ended. It reports false, and does nothing, if the set has dependents.
+// leaveGraph removes the edges from an invalid set to its nested sets. If the set still has dependents, it does nothing
+// and reports false.
 func (s *Set) leaveGraph(nested []*edge) bool {
 	s.index.graph.Lock()
 	defer s.index.graph.Unlock()
@@ -111,7 +115,7 @@ func (s *Set) leaveGraph(nested []*edge) bool {
 	return true
 }
 
-// Drop says that the result of the set is garbage. The set is freed once no other set refers to it. Call Drop once.
+// Drop tells the set that its value is no longer used. The set is freed once no other set refers to it. Call Drop once.
 func (s *Set) Drop() {
 	if s.retain() {
 		return
@@ -127,18 +131,19 @@ func (s *Set) Drop() {
 
 var evicted = &End{Reason: "L1 had no room for the inputs of a nested value: see Options.MaxBytes"}
 
-// retain charges L1 for a set that others refer to, because no entry pays for it any longer. If the set exceeds the limit,
-// its dependents end instead. retain reports whether the set keeps its inputs.
+// retain keeps a dropped set that other sets refer to, and reports whether the set keeps its inputs. It charges L1 for
+// the set, because no entry includes the set's size any longer. If that exceeds the limit, it invalidates the set's
+// dependents instead.
 func (s *Set) retain() bool {
 	x, bytes := s.index, s.Bytes()
 	x.graph.Lock()
 	defer x.graph.Unlock()
 	if s.holders == 0 {
-		s.finish(released) // under the lock, so that it gets no dependent
+		s.finish(released) // under the lock, so that no dependent is added meanwhile
 		return false
 	}
 	limit := x.local.Stats().MaxBytes / 2
-	if s.dependents == nil { // only Names needs it
+	if s.dependents == nil { // no invalidation needs the set, only Names does, so it gets less room
 		limit /= 4
 	}
 	fits := x.retained+bytes <= limit
@@ -150,7 +155,7 @@ func (s *Set) retain() bool {
 	return fits
 }
 
-// charge changes what L1 pays for the set. The caller holds Index.graph.
+// charge adds bytes, which may be negative, to what L1 is charged for the set. The caller holds Index.graph.
 func (s *Set) charge(bytes int64) {
 	s.retained += bytes
 	s.index.retained += bytes
@@ -166,7 +171,8 @@ func (s *Set) free() (nested []*edge) {
 	return nested
 }
 
-// unhold removes a reference to the set. It reports whether that was the last one to a retained set.
+// unhold removes one reference to the set. It reports whether the set has been dropped and this was its last reference,
+// so that the caller must free it.
 func (s *Set) unhold() bool {
 	s.index.graph.Lock()
 	defer s.index.graph.Unlock()

@@ -1,8 +1,9 @@
 // Package deps records which Redis keys a computation has read, and tells whether its result is still valid.
 //
-// A read adds its key to the computation's [Set] before it looks at anything. The set notes the epoch of the key's server.
-// From then on an invalidation of the key ends the set, as it ends the token of a fetch. So a set that has not ended is as
-// fresh as the oldest watermark of its servers, for as long as their epochs last.
+// A read adds its key to the computation's [Set] before it looks at L1 or Redis. The set notes the current epoch of the
+// key's server, which ends with a disconnect or a flush. From then on, an invalidation of the key "ends" the set: it
+// makes the set invalid. So a set that has not ended is as fresh as the oldest watermark of its servers, while their
+// epochs last.
 //
 // A set refers to the sets of the derived values that its computation has read, and ends with any of them: see nested.go.
 package deps
@@ -31,12 +32,12 @@ var (
 
 // An End says why a set is not valid.
 type End struct {
-	Input   string // may be empty
-	Reason  string // a sentence, without its subject if that is the input
+	Input   string // the key or prefix that is the cause; may be empty
+	Reason  string // a sentence; it lacks its subject if Input is set
 	Changed bool   // the input was written
 }
 
-// Reasons of an End with an input.
+// These are values of End.Reason whose subject is the input.
 const (
 	Bypassed  = "is bypassed or untracked, or its cache is closed"
 	Failed    = "could not be read, or only as a stale value"
@@ -52,23 +53,23 @@ func (e *End) String() string {
 	return fmt.Sprintf("the input %.200q %s", e.Input, e.Reason)
 }
 
-// A source is a server that announces changes of inputs, in the epoch in which they were read.
+// A source is a server that sends the invalidations of some inputs, together with its epoch when they were read.
 type source struct {
 	shard   *localcache.Shard
 	epoch   uint64
-	primary *servers.Server // the server itself, unless it is a replica
+	primary *servers.Server // the server itself, or its primary if it is a replica
 }
 
-// A Set holds the inputs of one computation. The methods that record may be called on nil and from any goroutine, and do
-// nothing after Seal. The other methods require a sealed set.
+// A Set holds the inputs of one computation of a derived value. The methods that record inputs may be called on nil and
+// from any goroutine, and do nothing after Seal. The other methods require a sealed set.
 type Set struct {
 	end      atomic.Pointer[End]
 	sources  []source
 	first    [1]source   // backs sources for one server, so that a hit reads one cache line of the set
 	mirrored bool        // an input comes from a mirror
 	dropIn   bool        // an input comes from a drop-in client
-	unpushed bool        // an input is an absence whose end Redis will not push
-	written  atomic.Bool // an input has changed, whatever has ended the set
+	unpushed bool        // an input was not found, and Redis will send no invalidation when it is created
+	written  atomic.Bool // an input has changed, even if something else ended the set first
 
 	index    *Index
 	pool     *servers.Pool
@@ -77,13 +78,13 @@ type Set struct {
 	links    []*link
 	nested   []*edge
 	deadline localcache.Instant
-	absentAt localcache.Instant // with unpushed: when the oldest such absence was fetched
+	absentAt localcache.Instant // with unpushed: when the oldest such not-found result was fetched
 	err      error
 
 	// Guarded by Index.graph.
-	dependents *edge // the first edge from a set that an invalidation still has to reach
-	holders    int   // the sets that refer to this one, valid or not
-	retained   int64 // its part of Index.retained
+	dependents *edge // the list of edges from the sets that an invalidation must reach
+	holders    int   // how many sets refer to this one, valid or not
+	retained   int64 // the bytes of this set in Index.retained
 }
 
 // A recording is what a set needs only until it is sealed.
@@ -91,7 +92,7 @@ type recording struct {
 	seen     map[input]bool
 	included map[*Set]bool
 	aliases  int
-	replicas []source // may answer, and then become sources
+	replicas []source // replicas that may answer a read; Confirm then adds them to sources
 }
 
 // NewSet returns an empty set for the client with these servers. The caller must Drop it.
@@ -101,7 +102,7 @@ func (x *Index) NewSet(pool *servers.Pool) *Set {
 	return s
 }
 
-// finish ends the set. The first reason stays.
+// finish makes the set invalid. If it already is, the first reason stays.
 func (s *Set) finish(end *End) {
 	if end.Changed {
 		s.written.Store(true)
@@ -109,14 +110,15 @@ func (s *Set) finish(end *End) {
 	s.end.CompareAndSwap(nil, end)
 }
 
-// refuse is finish during the recording. Its reason replaces a change, because that alone would not last.
+// refuse is finish for a read whose result cannot be cached. Its reason replaces that of a changed input, because
+// computing again would cure only the change.
 func (s *Set) refuse(end *End) {
 	if s.finish(end); !end.Changed && s.end.Load().Changed {
 		s.end.Store(end)
 	}
 }
 
-// record calls do under the lock, unless the set is nil, sealed or has failed.
+// record calls do under the lock, unless the set is nil, is sealed or has failed.
 func (s *Set) record(do func()) {
 	if s == nil {
 		return
@@ -128,7 +130,8 @@ func (s *Set) record(do func()) {
 	}
 }
 
-// Add makes a key of the client with these servers an input. Call it before the read.
+// Add makes a key an input. pool identifies the client that reads the key. Call Add before the read, so that no
+// invalidation is missed.
 func (s *Set) Add(pool *servers.Pool, key string) {
 	s.record(func() {
 		if in := (input{key: key}); s.link(pool, in) {
@@ -138,7 +141,8 @@ func (s *Set) Add(pool *servers.Pool, key string) {
 	})
 }
 
-// AddAlias adds the lasting name of an item whose Redis key varies. It is no input: only InvalidateAlias looks at it.
+// AddAlias adds the stable name of an item whose Redis key varies, as with tags. An alias does not count as an input:
+// only InvalidateAlias uses it.
 func (s *Set) AddAlias(alias string) {
 	s.record(func() {
 		if !s.open.seen[input{key: alias}] {
@@ -156,7 +160,8 @@ func (s *Set) AddPrefix(pool *servers.Pool, prefix string) {
 	s.addAtAll(pool, input{key: prefix, isPrefix: true})
 }
 
-// AddAnywhere is Add for a reader that also accepts the key from the server to which its slot is migrating.
+// AddAnywhere is Add for a mirror, which also accepts the key from the server to which its slot is migrating. The set
+// then depends on all servers.
 func (s *Set) AddAnywhere(pool *servers.Pool, key string) { s.addAtAll(pool, input{key: key}) }
 
 func (s *Set) addAtAll(pool *servers.Pool, in input) {
@@ -175,7 +180,7 @@ func (s *Set) addAtAll(pool *servers.Pool, in input) {
 	})
 }
 
-// link enters an input into the index. It reports false if the set has failed instead.
+// link adds an input to the index. It reports false if the input is of another client, or one too many.
 func (s *Set) link(pool *servers.Pool, in input) bool {
 	switch {
 	case pool != s.pool:
@@ -196,10 +201,10 @@ func (s *Set) insert(l *link) {
 	s.index.insert(l)
 }
 
-// follow adds a primary as a source, and notes the replica that may answer for it, which may be nil.
+// follow makes the set depend on a primary's invalidations. replica, which may be nil, may answer the read instead.
 func (s *Set) follow(in input, primary, replica *servers.Server) {
 	epoch := primary.Shard.Epoch()
-	if epoch == 0 || primary.Degraded() { // a mode gets worse before its epoch begins
+	if epoch == 0 || primary.Degraded() { // in this order, because a server is marked degraded before its epoch begins
 		s.refuse(&End{Input: in.String(), Reason: untracked})
 	}
 	s.addSource(source{primary.Shard, epoch, primary})
@@ -216,8 +221,8 @@ func (s *Set) addSource(from source) {
 	}
 }
 
-// Confirm records the epoch under which a key was answered, and when the answer expires. Another epoch than Add has noted
-// means that the key has moved to another server in between.
+// Confirm records the epoch under which a key was read, and when the value expires. An epoch that Add has not noted
+// means that the key has moved to another server in between, so the set becomes invalid.
 func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	s.record(func() {
 		s.deadline = min(s.deadline, deadline)
@@ -230,8 +235,8 @@ func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	})
 }
 
-// NoteUnpushed records an input that was absent at an instant, and whose creation Redis will not push.
-// The set then covers only readers whose bound and last fence precede that instant.
+// NoteUnpushed records an input that was not found at absentAt, and whose creation will send no invalidation. The set
+// is then valid only for readers whose staleness bound and last fence precede absentAt.
 func (s *Set) NoteUnpushed(absentAt localcache.Instant) {
 	s.record(func() { s.noteUnpushed(absentAt) })
 }
@@ -247,7 +252,8 @@ func (s *Set) ExpireAt(deadline localcache.Instant) {
 	s.record(func() { s.deadline = min(s.deadline, deadline) })
 }
 
-// Refuse records a read whose result must not be kept. The arguments are those of an [End].
+// Refuse makes the set invalid, so that the computation's result is not cached. The arguments are the fields of an
+// [End].
 func (s *Set) Refuse(input, reason string) {
 	s.record(func() { s.refuse(&End{Input: input, Reason: reason}) })
 }
@@ -273,8 +279,8 @@ func (s *Set) Discard(reason string) {
 	s.Release()
 }
 
-// Release ends the set, but not its dependents, whose inputs have not changed. If there are none, the set leaves the index.
-// Release may be called more than once.
+// Release makes the set invalid, but not its dependents, whose inputs have not changed. Without dependents, the set
+// leaves the index. Release may be called more than once.
 func (s *Set) Release() {
 	s.finish(released)
 	links, nested := s.inputs()
@@ -296,11 +302,12 @@ func (s *Set) inputs() ([]*link, []*edge) {
 	return s.links, s.nested
 }
 
-// Covers reports whether the inputs include every write acknowledged before notBefore. It ignores the deadline.
-// It is on the hit path.
+// Covers reports whether the set's value reflects every write that was acknowledged before notBefore. It ignores the
+// deadline. It is on the hit path.
 func (s *Set) Covers(notBefore localcache.Instant) bool {
 	for _, from := range s.sources {
-		// The watermark comes first: a write that it covers has already ended the epoch or the set.
+		// Read the watermark first. Any write before the watermark has then already ended the epoch or the set, which
+		// the later checks see.
 		if from.shard.AsOf() < notBefore || from.shard.Epoch() != from.epoch {
 			return false
 		}
@@ -313,7 +320,8 @@ func (s *Set) Covers(notBefore localcache.Instant) bool {
 
 var epochOver = &End{Reason: "L1 was flushed, or the tracking connection of an input was lost"}
 
-// End returns why no fence can make the set valid, or nil.
+// End returns why the set is invalid for good. It returns nil if the set is valid, or if a fence can make it fresh
+// enough.
 func (s *Set) End() *End {
 	end := s.end.Load()
 	if end == nil && slices.ContainsFunc(s.sources, func(from source) bool { return from.shard.Epoch() != from.epoch }) {
@@ -359,7 +367,7 @@ func (s *Set) Len() int {
 }
 
 const (
-	setBytes  = int64(unsafe.Sizeof(Set{})) + 32 // with its slot in Index.owned
+	setBytes  = int64(unsafe.Sizeof(Set{})) + 32 // including its slot in Index.owned
 	linkBytes = 48 + 48                          // a link as the allocator rounds it, and a slot in a half-full map
 )
 

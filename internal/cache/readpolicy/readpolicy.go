@@ -1,4 +1,5 @@
-// Package readpolicy decides what L1 may still answer after the first lookup failed. Typed caches and the drop-in clients share it.
+// Package readpolicy decides whether L1 may still answer a read whose first lookup was not a hit: after a fence, or
+// under Options.OnDisconnect. Typed caches and the drop-in clients share it.
 package readpolicy
 
 import (
@@ -30,18 +31,21 @@ type Rules struct {
 
 // Fresh is the staleness bound of a read that must see every write acknowledged before it began.
 //
-// The bound is negative because the clock can be coarse. A heartbeat, a write and the read can all fall into one tick, so a
-// watermark equal to the start of the read proves nothing. Only a later watermark does, or a fence that the read waited for.
+// The bound is negative because the clock can be coarse. A heartbeat, a write and the read can all fall into one tick,
+// so a watermark equal to the start of the read proves nothing. Only a later watermark does, or a fence that the read
+// has waited for.
 const Fresh = -time.Nanosecond
 
 // A Query is the freshness that a reader asks for.
 type Query struct {
-	Began     localcache.Instant
-	NotBefore localcache.Instant // the answer must include every write acknowledged before; localcache.Never: L1 must not answer
-	Bounded   bool               // the caller chose the bound, so no policy may relax it
-	Nested    bool               // a loader reads, and NotBefore is the start of its call
-	Offline   bool               // the read does not use Redis, so it does not fence, and an outage does not fail it
-	ForWrite  bool               // a write makes the read, so the policy Fail does not apply
+	Began localcache.Instant
+	// The answer must include every write that was acknowledged before NotBefore. localcache.Never means that L1 must
+	// not answer.
+	NotBefore localcache.Instant
+	Bounded   bool // the caller chose the bound, so OnDisconnect must not relax it
+	Nested    bool // the read is from a loader, and NotBefore is the loader's start
+	Offline   bool // the read skips Redis: no fence, and no failure in an outage
+	ForWrite  bool // the read is part of a write, so the policy Fail does not apply
 }
 
 func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localcache.Never }
@@ -53,12 +57,12 @@ func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 	}
 	bound := q.Began.Sub(q.NotBefore)
 	if q.Nested {
-		bound = Fresh // one fence serves all reads of the call
+		bound = Fresh // one fence serves all reads of the loader's call
 	}
 	return s.FenceIsPrompt(bound)
 }
 
-// A Reader repeats lookups in one view.
+// A Reader repeats lookups in one view of L1, and applies the Rules.
 type Reader[V any] struct {
 	*Rules
 	View     *localcache.View[V]
@@ -68,26 +72,27 @@ type Reader[V any] struct {
 	Bypassed    atomic.Uint64 // reads that went to Redis because the tracking connection was down
 }
 
-// Look repeats a lookup, and counts that, so that statistics show one result per read.
+// Look repeats a lookup. It counts the repetition, so that statistics can show one result per read.
 func (r *Reader[V]) Look(k localcache.Key, now, notBefore localcache.Instant) (found *V, result localcache.Result) {
 	r.LookedAgain.Add(1)
 	return r.View.Get(k, now, notBefore)
 }
 
-// LookAgain continues after a lookup that was not a hit. It calls fence if only the watermark was too old, and applies the
-// policy if the tracking connection is down. The server s owns the key and is not degraded.
+// LookAgain continues after a lookup that was not a hit. It calls fence if L1 has the entry but the watermark is too
+// old. It applies OnDisconnect if the tracking connection is down. The server s must own the key, and not be degraded.
 //
-// If the answer is older than q asks for, asOf is its watermark. Otherwise asOf is 0.
+// If the answer is older than q asks for, asOf is the time up to which it is known to be current. Otherwise asOf is 0.
 func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, found *V, result localcache.Result, fence func() error) (_ *V, _ localcache.Result, asOf localcache.Instant, err error) {
 	var unfenced error
 	if q.WantsFence(s, result) {
 		if unfenced = fence(); unfenced == nil {
-			found, result = r.Look(k, localcache.Now(), min(q.NotBefore, q.Began)) // see Fresh
+			// After its own fence, a Fresh read accepts a watermark equal to its start: see Fresh.
+			found, result = r.Look(k, localcache.Now(), min(q.NotBefore, q.Began))
 		} else if servers.Fenced(unfenced) {
 			found, result = r.Look(k, localcache.Now(), q.NotBefore)
 		}
 	}
-	// The fence may learn of a lost connection a moment before the shard does.
+	// The fence may report a lost connection a moment before the shard is marked as down.
 	linked := s.Shard.Live() && !errors.Is(unfenced, tracking.ErrLinkDown)
 	switch {
 	case r.OnDisconnect == ServeStale && r.Refilled && result == localcache.Miss:

@@ -1,7 +1,8 @@
-// Package refill rereads what L1 held when a tracking connection was lost.
+// Package refill rereads the entries that L1 held when a tracking connection was lost.
 //
-// If the server changed anything before the next connection, L1 starts empty, and readers would ask for all their items at once.
-// So the node rereads them in batches before anybody waits: the most read first, at a pace that all nodes of the server share.
+// If anything has changed on the server before the reconnect, L1 starts empty, and readers would request all their
+// items at once. So the node rereads the items in batches before readers ask, the most popular first. All nodes of a
+// server share one rate limit.
 package refill
 
 import (
@@ -20,27 +21,28 @@ import (
 )
 
 const (
-	batchItems = 256 // keep Redis busy for a fraction of a millisecond
-	maxBatches = 3   // in flight, so that Redis works while L1 stores
+	batchItems = 256 // one batch keeps Redis busy for a fraction of a millisecond
+	maxBatches = 3   // batches in flight, so that Redis works while the node fills L1
 
-	// maxItems and maxBytes bound what all nodes together request from one server per second. So many items take an eighth of its time.
+	// maxItems and maxBytes limit what all nodes together request from one server per second. maxItems takes an eighth
+	// of the server's time.
 	maxItems = 250_000
 	maxBytes = 100 << 20
 
-	hot     = 1 << 14               // items that come first, in the order of their popularity
-	timeout = 30 * time.Second      // by then readers have asked for what they need
-	poll    = 10 * time.Millisecond // how often a waiting pass checks whether it is still wanted
+	hot     = 1 << 14               // this many of the most popular items are reread first
+	timeout = 30 * time.Second      // ends a refill; by then readers have fetched what they need
+	poll    = 10 * time.Millisecond // how often a waiting refill checks whether it is obsolete
 )
 
 // A Cache knows the keys of its entries in L1.
 type Cache interface {
-	// Items yields what the cache has stored in L1, newest first. Some items repeat, and some are gone.
+	// Items yields the keys that the cache has stored in L1, newest first. Keys may repeat, or may have been evicted.
 	Items() iter.Seq[Item]
-	// Refill rereads the items that L1 still keeps from before the loss.
+	// Refill rereads those items that L1 still holds from before the disconnect.
 	Refill(ctx context.Context, from *servers.Server, items []Item) Progress
 }
 
-// An Item is an entry that L1 may have kept.
+// An Item identifies an entry that L1 may still hold from before a disconnect.
 type Item struct {
 	Cache Cache
 	Name  string
@@ -51,11 +53,11 @@ type Item struct {
 // Progress counts the items of one batch that were requested, those that L1 holds again, and the bytes of their values.
 type Progress struct{ Asked, Refilled, Bytes int }
 
-// A Refiller refills the L1 of a client. It counts the items that L1 held at a loss, those that it reread before a reader
-// asked, and those that it did not reach in time. The zero value is ready.
+// A Refiller refills the L1 of a client. It counts the items that L1 held at a disconnect (Lost), those that it reread
+// before a reader asked (Refilled), and those that it did not reach in time (Forgotten). The zero value is ready.
 type Refiller struct{ Lost, Refilled, Forgotten atomic.Uint64 }
 
-// A pass is the refill of one server after one loss.
+// A pass is the refill of one server's entries after one disconnect.
 type pass struct {
 	*Refiller
 	server  *servers.Server
@@ -66,12 +68,12 @@ type pass struct {
 
 	mu           sync.Mutex
 	items, bytes int                // requested so far
-	nodes        int                // that follow the server
+	nodes        int                // how many nodes get invalidations from the server
 	counted      localcache.Instant // when nodes was last requested
 }
 
-// Run rereads what L1 has kept of a server. It returns when that is done, when the shard starts another epoch, or when ctx ends.
-// resumed means that an interrupted pass has already counted the items as lost.
+// Run rereads the entries that L1 holds from before a server's disconnect. It returns when that is done, after another
+// disconnect or flush, or when ctx ends. resumed means that an interrupted pass has already counted the items as lost.
 func (r *Refiller) Run(ctx context.Context, s *servers.Server, epoch uint64, resumed bool, caches []Cache) {
 	p := &pass{Refiller: r, server: s, epoch: epoch, began: localcache.Now(), nodes: 1, slots: make(chan struct{}, maxBatches)}
 	lost, hottest := s.Shard.Kept(hot)
@@ -85,7 +87,7 @@ func (r *Refiller) Run(ctx context.Context, s *servers.Server, epoch uint64, res
 		p.send(ctx, batch)
 	}
 	p.running.Wait()
-	if s.Shard.Beginnings() == epoch { // otherwise the next pass starts with them
+	if s.Shard.Beginnings() == epoch { // after another reconnect, the next pass takes over the remaining items
 		left, _ := s.Shard.Kept(0)
 		r.Forgotten.Add(uint64(left))
 	}
@@ -120,7 +122,7 @@ func (p *pass) charge(items, bytes int) {
 	p.items, p.bytes = p.items+items, p.bytes+bytes
 }
 
-// pause waits until the next batch may be sent. It reports false if the pass is over.
+// pause waits until the rate limit allows the next batch. It reports false if the pass must stop.
 func (p *pass) pause(ctx context.Context) bool {
 	for {
 		now := localcache.Now()
@@ -131,14 +133,15 @@ func (p *pass) pause(ctx context.Context) bool {
 		seconds := max(float64(p.items)/maxItems, float64(p.bytes)/maxBytes) * float64(p.nodes)
 		p.mu.Unlock()
 		early := time.Duration(seconds*float64(time.Second)) - now.Sub(p.began)
-		if early < time.Millisecond { // a timer cannot wait for less
+		if early < time.Millisecond { // too short for a timer
 			return true
 		}
 		_ = background.Pause(ctx, min(early, poll))
 	}
 }
 
-// countNodes asks how many nodes share the pace. Nodes reconnect one by one, so the answer is trusted only briefly.
+// countNodes asks the server how many nodes share the rate limit. Nodes reconnect one by one, so it asks again after a
+// short time.
 func (p *pass) countNodes(ctx context.Context) {
 	now := localcache.Now()
 	p.mu.Lock()
@@ -156,7 +159,7 @@ func (p *pass) countNodes(ctx context.Context) {
 	p.nodes = max(p.nodes, answer.Nodes)
 }
 
-// wanted yields the items whose names are known: first the hottest in their order, then the others.
+// wanted yields the items of all caches: first those in hottest, in that order, and then the others.
 func wanted(caches []Cache, hottest []localcache.Key) iter.Seq[Item] {
 	all := func(yield func(Item) bool) {
 		for _, cache := range caches {
