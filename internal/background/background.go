@@ -1,4 +1,5 @@
-// Package background runs the goroutines that work for a client while nobody calls it, and ends them.
+// Package background has helpers for a client's goroutines: starting and stopping them, waiting, backoff, and contexts
+// that outlive a call.
 package background
 
 import (
@@ -6,14 +7,15 @@ import (
 	"fmt"
 )
 
-// A Group is goroutines that end together. Start and Stop are for one goroutine at a time. The zero Group is ready.
+// A Group is a set of goroutines that are stopped together. Calls of Start and Stop must not overlap. The zero Group is
+// ready.
 type Group struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	done   []chan struct{}
 }
 
-// Start runs a function on a goroutine of its own. Its context ends with Stop.
+// Start calls run on a new goroutine. Stop cancels its context.
 func (b *Group) Start(run func(context.Context)) {
 	if b.cancel == nil {
 		b.ctx, b.cancel = context.WithCancel(context.Background())
@@ -29,7 +31,8 @@ func (b *Group) Start(run func(context.Context)) {
 // Len returns how many goroutines were started.
 func (b *Group) Len() int { return len(b.done) }
 
-// Stop ends the goroutines, and returns once all have ended. A codec of the user's may delay that: then the error is the cause of ctx.
+// Stop cancels the goroutines, and waits until all have returned. The user's code, such as a codec, may delay them. If
+// ctx ends first, the error wraps its cause.
 func (b *Group) Stop(ctx context.Context) error {
 	if b.cancel == nil {
 		return nil

@@ -9,9 +9,10 @@ import (
 
 // Cause returns the error of a call whose context has ended, or nil. The library uses it in place of context.Cause.
 //
-// A caller's cause is often the error of another call: errgroup cancels all reads with the first ErrNotFound. So the
-// error matches ctx.Err() and the caller's cause, but no sentinel of the library and no Config.NotFound through that
-// cause. A cause that the library has set itself, with WithCancelCause or WithTimeoutCause, is returned as it is.
+// A caller's cause is often the error of another call: errgroup cancels all reads with the first ErrNotFound. That must
+// not look like this call's own result. So the error matches ctx.Err() and the caller's cause, but not the library's
+// sentinels or a Config.NotFound inside that cause. A cause that the library has set itself, with WithCancelCause or
+// WithTimeoutCause, is returned unchanged.
 func Cause(ctx context.Context) error {
 	ended := ctx.Err()
 	if ended == nil {
@@ -27,8 +28,8 @@ func Cause(ctx context.Context) error {
 	return &endedError{ended: ended, err: cause}
 }
 
-// MaskCause applies the rule of Cause to the error of code that got the caller's context, such as Config.Store.
-// Such code may return the context's cause, as net/http does. MaskCause returns any other error as it is.
+// MaskCause applies the rule of Cause to the error of code that got the caller's context, such as Config.Store. Such
+// code may return the context's cause, as net/http does. MaskCause returns any other error unchanged.
 func MaskCause(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -39,7 +40,8 @@ func MaskCause(ctx context.Context, err error) error {
 	return err
 }
 
-// IsEnded reports whether err itself is the error that Cause or MaskCause makes of a caller's cause.
+// IsEnded reports whether err is the error that Cause or MaskCause returns for a context with a caller's cause. It does
+// not unwrap err.
 func IsEnded(err error) bool {
 	_, ok := err.(*endedError) //nolint:errorlint // the caller unwraps
 	return ok
@@ -63,8 +65,8 @@ func own(cause error) error {
 
 func (e *ownCause) Unwrap() error { return e.error }
 
-// An endedError is the end of a context for which the caller gave a cause.
-// It has no Unwrap method, because errors.Is would find the sentinels in err through it.
+// An endedError is the error of a context that the caller has canceled with a cause. It has no Unwrap method, because
+// errors.Is would then find the library's sentinels in that cause.
 type endedError struct {
 	ended error // context.Canceled or context.DeadlineExceeded
 	err   error // the cause, or an error that wraps it
@@ -73,18 +75,18 @@ type endedError struct {
 func (e *endedError) Error() string { return e.ended.Error() + ": " + e.err.Error() }
 
 func (e *endedError) Is(target error) bool {
-	if other, ok := target.(*endedError); ok { // each call of Cause makes a new one
+	if other, ok := target.(*endedError); ok { // compare the causes, because each call of Cause makes a new endedError
 		return errors.Is(e.err, other.err)
 	}
 	return target == e.ended || errors.Is(e.err, target) && !e.hides(target)
 }
 
-// hides reports whether a match of target would look like the call's own answer. An absence shows none of its parts,
-// such as the sql.ErrNoRows that a loader has joined with ErrNotFound.
+// hides reports whether matching target would make the cause look like the call's own result. If the cause is a
+// not-found error, its other parts are hidden too, such as an sql.ErrNoRows that a loader has joined with ErrNotFound.
 func (e *endedError) hides(target error) bool {
 	isPartOfAbsence := errs.IsAbsence(e.err) && !errs.IsAbsence(target)
 	return errs.IsSentinel(target) || errs.IsNotFound(target) || isPartOfAbsence
 }
 
-// As finds nothing in an absence, because some programs recognize that by its type.
+// As finds nothing in a cause that is a not-found error, because some programs recognize such errors by their type.
 func (e *endedError) As(target any) bool { return !errs.IsAbsence(e.err) && errors.As(e.err, target) }

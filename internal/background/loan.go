@@ -7,18 +7,19 @@ import (
 	"time"
 )
 
-// A Loan is a caller's context for a goroutine that may outlive the call. A framework may reuse that context for
-// another request once the call has returned. So after End, the loan has no values, and calls no method of that context.
+// A Loan wraps a caller's context for a goroutine that may outlive the call. A web framework may reuse that context for
+// another request once the call has returned. So after End, the Loan has no values, and calls no method of the caller's
+// context.
 //
-// A loan suits a command or a dial: it keeps the deadline and the cancellation. A loader needs the opposite, values
-// without an end: see reqctx.Request.
+// A Loan suits a command or a dial, because it keeps the deadline and the cancellation. A loader needs the opposite,
+// values without a deadline: see reqctx.Request.
 type Loan struct {
 	done     <-chan struct{}
 	deadline time.Time // zero for none
 
 	mu     sync.Mutex
 	lender context.Context // nil after End
-	err    error           // of the lender, at End
+	err    error           // the lender's Err at the time of End
 }
 
 // Lend returns a Loan of ctx. The caller must End it before it returns.

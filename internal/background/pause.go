@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pause waits for a while. If ctx ends before, the error is its cause.
+// Pause sleeps for a duration. If ctx ends first, it returns Cause(ctx).
 func Pause(ctx context.Context, while time.Duration) error {
 	select {
 	case <-time.After(while):
@@ -16,7 +16,7 @@ func Pause(ctx context.Context, while time.Duration) error {
 	}
 }
 
-// Wait waits until done is closed. If ctx ends before, the error is its cause.
+// Wait waits until done is closed. If ctx ends first, it returns Cause(ctx).
 func Wait(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:

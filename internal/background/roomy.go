@@ -9,7 +9,7 @@ func Go(do func()) {
 	}()
 }
 
-// GoDeep is Go with room for the stages of a read as well.
+// GoDeep is Go with a larger stack, which also has room for the read pipeline.
 func GoDeep(do func()) {
 	go func() {
 		grow[readFrame](0)
@@ -17,14 +17,14 @@ func GoDeep(do func()) {
 	}()
 }
 
-// These frames lead to stacks of 8 and 16 KiB.
+// A frame of these sizes makes the runtime grow the stack to 8 and 16 KiB.
 type (
 	commandFrame [5 << 10]byte
 	readFrame    [8 << 10]byte
 )
 
-// grow has so large a frame that the stack grows at once, while it holds nothing to copy. The stack keeps that size.
-// For 0, grow returns before it clears the frame, which would cost as much as growing.
+// grow has a large frame, so calling it grows the stack in one step, while there is nothing to copy. The stack keeps
+// that size. For i == 0, grow returns before it zeroes the frame, which would cost as much as the growing saves.
 //
 //go:noinline
 func grow[Frame commandFrame | readFrame](i int) byte {

@@ -1,12 +1,13 @@
 package background
 
-// A Signal wakes a goroutine, unless the goroutine is to wake already. A nil Signal wakes nobody.
+// A Signal wakes one goroutine. Wake-ups that the goroutine has not yet received are merged into one. A nil Signal
+// wakes nobody.
 type Signal chan struct{}
 
 // NewSignal makes a Signal, which one goroutine receives from.
 func NewSignal() Signal { return make(Signal, 1) }
 
-// Give does not block.
+// Give wakes the receiver. It does not block.
 func (s Signal) Give() {
 	select {
 	case s <- struct{}{}:

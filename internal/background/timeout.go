@@ -20,8 +20,9 @@ func WithTimeoutCause(parent context.Context, timeout time.Duration, cause error
 	return withDeadline(parent, time.Now().Add(timeout), own(cause))
 }
 
-// The timer of a context first wakes its waiters, and then looks up a value in a parent that can end. The call may
-// have returned by then. So a layer in between answers that lookup.
+// withDeadline puts a cancelCtx between the parent and the deadline. When a context's timer fires, it wakes the
+// waiters, and only then calls Value on its parent. The call may have returned by then, and a framework may be reusing
+// the parent. The cancelCtx answers that lookup instead.
 func withDeadline(parent context.Context, deadline time.Time, cause error) (context.Context, context.CancelFunc) {
 	if parent.Done() == nil {
 		return context.WithDeadlineCause(parent, deadline, cause)

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// Work counts the goroutines that run loaders and finish writes, so that Close can wait for them and, in the end, cancel the loaders.
+// Work counts the goroutines that run loaders and finish writes, so that Close can wait for them, and cancel them after
+// a timeout.
 type Work struct {
-	ended error // what the contexts of the loads end with
+	ended error // the cause with which Close cancels the work's context
 
 	mu      sync.Mutex
 	running int
@@ -19,7 +20,8 @@ type Work struct {
 	cancel  context.CancelCauseFunc
 }
 
-// Init is called once, before anything else. The contexts of the loads end with ended, at the latest when those of the loads within end, which may be nil.
+// Init must be called once, before any other method. It derives the work's context from within, which may be nil. ended
+// is the cause of that context's cancellation.
 func (l *Work) Init(within *Work, ended error) {
 	parent := context.Background()
 	if within != nil {
@@ -29,7 +31,7 @@ func (l *Work) Init(within *Work, ended error) {
 	l.ctx, l.cancel = WithCancelCause(parent)
 }
 
-// Begin reports false if the client is closed.
+// Begin counts one more task, which must call End. After Close, it counts nothing and reports false.
 func (l *Work) Begin() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -40,14 +42,15 @@ func (l *Work) Begin() bool {
 	return true
 }
 
-// More is begin for what somebody who has begun starts, and who has not ended yet.
+// More is Begin for a task that a running task starts. It succeeds even after Close, which is still waiting for the
+// running task.
 func (l *Work) More() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.running++
 }
 
-// End ends what Begin or More has begun.
+// End marks a task of Begin or More as finished.
 func (l *Work) End() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,7 +60,8 @@ func (l *Work) End() {
 	}
 }
 
-// Close returns once no load and no write runs. When ctx ends before, the loads are cancelled, and given up if they have not ended after a while.
+// Close waits until all tasks have ended. If ctx ends first, it cancels them, waits for at most the duration while, and
+// returns an error.
 func (l *Work) Close(ctx context.Context, while time.Duration) error {
 	l.mu.Lock()
 	l.closed = true
@@ -68,7 +72,7 @@ func (l *Work) Close(ctx context.Context, while time.Duration) error {
 		return nil
 	}
 	l.cancel(l.ended)
-	// A load that is cut off here would leave its lease behind, and the fleet would wait for its end.
+	// Give the canceled loads time to release their leases. Otherwise other nodes would wait until the leases expire.
 	select {
 	case <-l.idle:
 	case <-time.After(while):
@@ -85,11 +89,12 @@ func (l *Work) Attach(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 type attached struct {
-	values          context.Context // first, because package reqctx follows it as the parent
-	context.Context                 // of the work
+	values          context.Context // must be the first field, which package reqctx reads as the parent
+	context.Context                 // the work's context, for cancellation
 }
 
-// Value asks the work's context first. That context has only the key by which package context finds its cancellation.
+// Value asks the work's context first. That context answers only the private key with which package context finds a
+// cancelable parent.
 func (a *attached) Value(key any) any {
 	if own := a.Context.Value(key); own != nil {
 		return own
