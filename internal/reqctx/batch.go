@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// A Batch is the Origin of one background load for one or more readers. It has the lasting values on which they agree,
-// or no value at all if their cache is detached.
+// A Batch is the Origin of one background load for one or more readers. It has the context values that outlive a
+// request and are equal for all readers. After Keys.Detach, it has no values.
 type Batch struct {
 	Readers []*Request
 	Many    bool // the load is a refresh with LoadMany, so it gets no map or slice
@@ -52,28 +52,28 @@ func (b *Batch) find(key any) value {
 	return first.forLoad(b.Many)
 }
 
-// Outdated reports whether loaders need more than they did when the batch was grouped by some keys.
+// Outdated reports whether the batch must be regrouped, because loaders now look up keys that grouping did not cover.
 func (b *Batch) Outdated(grouped KeySet) bool {
 	return b.Readers[0].Expected()&^grouped != 0 || slices.ContainsFunc(b.Readers, (*Request).lacksCopy)
 }
 
-// Untried reports whether a context could not list its values, and no load has shown yet which of them to copy.
+// Untried reports whether a reader's context cannot list its values, and no load has shown yet which of them to copy.
 func (b *Batch) Untried() bool {
 	return !b.Readers[0].keys.loaded.Load() && slices.ContainsFunc(b.Readers, (*Request).hidesValues)
 }
 
-// ForBatch makes the request's maps and slices end with its call. Call it before any other use of the request.
+// ForBatch restricts the request's maps and slices to loads within its call. Call it before any other method.
 func (r *Request) ForBatch() { r.forBatch = true }
 
-// Expected returns the keys that the next load will probably look up.
+// Expected returns the context keys that the next load will probably look up.
 func (r *Request) Expected() KeySet { return r.keys.expected() }
 
-// Lasts reports whether the request's values under some keys are available to a background load.
+// Lasts reports whether a background load can use the request's values under these keys after the call has returned.
 func (r *Request) Lasts(keys KeySet) bool {
 	for _, key := range r.keys.in(keys) {
 		if r.peek(key).kind > plain {
 			if r.outer != nil {
-				r.outer.keys.read.add(key) // so that its next caller leaves a copy
+				r.outer.keys.read.add(key) // so that the enclosing cache's next request copies this value
 			}
 			return false
 		}
@@ -81,8 +81,8 @@ func (r *Request) Lasts(keys KeySet) bool {
 	return !r.Scoped() && !r.lacksCopy()
 }
 
-// Obstacles returns the learned keys under which the request has a transaction or a connection, and those under
-// which it has a map or a slice that ends with its call.
+// Obstacles returns the context keys that keep a load from running in the background: those with a transaction or a
+// connection, and those with a map or a slice.
 func (r *Request) Obstacles() (connections, containers []any) {
 	for _, key := range r.keys.read.all() {
 		switch of := r.peek(key).kind; {
@@ -95,7 +95,7 @@ func (r *Request) Obstacles() (connections, containers []any) {
 	return connections, containers
 }
 
-// A Group is the same for requests that can probably share a Batch.
+// A Group is a hash of context values. Requests with the same Group can probably share a Batch.
 type Group uint64
 
 var groupSeed = maphash.MakeSeed()
@@ -119,7 +119,7 @@ func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
 	return Group(hash.Sum64()), true
 }
 
-// Differences returns those of some keys under which two requests disagree.
+// Differences returns those of the context keys under which the two requests have different values.
 func (r *Request) Differences(other *Request, keys KeySet) (differing []any) {
 	for _, key := range r.keys.in(keys) {
 		if !r.peek(key).agrees(other.peek(key)) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// walk visits the values of a context, innermost first, for as long as the standard library made its layers.
-// It returns the first other layer, or nil if there is none.
+// walk visits the values of a context, from ctx towards its root, while the layers are of known standard types. It
+// returns the first unknown layer, or nil if there is none.
 //
 // No public API lists a context's keys, so walk reads two private fields. It checks their types first. A layer that
 // fails the check counts as another library's, which is safe.
@@ -53,7 +53,7 @@ func privateField[T any](v reflect.Value, index int) (field T, ok bool) {
 	return *(*T)(v.Addr().UnsafePointer()), true
 }
 
-// endless is the part of a context that never ends.
+// endless has the Deadline, Done and Err methods of a context that never ends.
 type endless struct{}
 
 func (endless) Deadline() (time.Time, bool) { return time.Time{}, false }

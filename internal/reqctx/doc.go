@@ -8,9 +8,10 @@
 //     look up, and the Request copies those values when the caller leaves.
 //   - Transactions and pooled objects cannot be copied. A [Load] that takes one is cancelled when the caller leaves.
 //
-// Readers share a [Batch] if they agree on what the last load has looked up. Maps and slices are never compared: a batch
-// that needs one runs inside a reader's call. After [Keys.Detach], background loads get no values, so all readers agree.
+// Readers share a [Batch] if they have equal values for the keys that the last load has looked up. Maps and slices are
+// never compared: a batch that needs one runs inside a reader's call. After [Keys.Detach], background loads get no
+// values, so all readers can share a batch.
 //
-// The result of a Load is discarded if the loader did not get a value that it asked for, or held one for too long.
+// A Load's result is discarded ("spoiled") if the loader missed a value that it asked for, or held one for too long.
 // That rule alone keeps requests apart. All else in this package only avoids loads that would be discarded.
 package reqctx

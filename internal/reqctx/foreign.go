@@ -6,32 +6,32 @@ import (
 	"time"
 )
 
-// Foreign says whether a loader's error is the end of somebody else's context. A dataloader or a singleflight inside
-// the loader runs one query for several callers, with the context of the first.
+// Foreign says whether a loader has failed because another caller's context has ended. That happens if a dataloader or
+// a singleflight inside the loader runs one query for several callers, with the context of the first.
 type Foreign uint8
 
 const (
 	notForeign Foreign = iota
 	ofStarter          // the request that started the load has ended, so the error concerns only that request
-	ofUnknown          // another load or request may have ended, or the loader fails that way by itself
+	ofUnknown          // another load or request may have ended, or the error is the loader's own
 )
 
-// maxRetries bounds the further loads for a loader that always fails with a context's error.
+// maxRetries limits the retries of a loader that always fails with a context's error.
 const maxRetries = 2
 
-// Retries reports whether a reader starts over, after it has already done that so often. A nested read leaves a doubtful
+// Retries reports whether a reader that has already retried before times loads again. A nested read leaves an ofUnknown
 // error to the outermost read, because the retries of all levels would multiply.
 func (f Foreign) Retries(before int, isNested bool) bool {
 	return f == ofStarter || f == ofUnknown && before < maxRetries && !isNested
 }
 
-// Is reports whether the error may be somebody else's.
+// Is reports whether the error may come from another caller's context.
 func (f Foreign) Is() bool { return f != notForeign }
 
 // IsUnknown reports whether the end of the load's own request does not explain the error.
 func (f Foreign) IsUnknown() bool { return f == ofUnknown }
 
-// Foreign judges the error of the loader, which has returned.
+// Foreign classifies the error that the loader has returned.
 func (l *Load) Foreign(err error) Foreign {
 	cancelled, expired := errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded)
 	if !cancelled && !expired || l.outlasted.Load() {
@@ -41,13 +41,13 @@ func (l *Load) Foreign(err error) Foreign {
 	switch {
 	case hasStarter && request.endedWith(err):
 		return ofStarter
-	case cancelled, !l.deadline.IsZero(): // other loads then have their callers' deadlines too
+	case cancelled, !l.deadline.IsZero(): // a timeout may be another caller's too, if loads inherit deadlines
 		return ofUnknown
 	}
 	return notForeign
 }
 
-// endedWith reports whether the caller's context has ended in the way that an error says.
+// endedWith reports whether the caller's context has ended as err says: by its deadline, or by cancellation.
 func (r *Request) endedWith(err error) bool {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return !r.deadline.IsZero() && !time.Now().Before(r.deadline)
@@ -55,7 +55,7 @@ func (r *Request) endedWith(err error) bool {
 	return r.GaveUp()
 }
 
-// Returned records that the loader has returned or was abandoned. ctx is the context that Watch got.
+// Returned records whether ctx, the argument of Watch, had ended when the loader returned or was abandoned.
 func (l *Load) Returned(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	l.outlasted.Store(ctx.Err() != nil || !time.Now().Before(deadline))

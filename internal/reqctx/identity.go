@@ -27,7 +27,7 @@ var baggageMembers = reflect.TypeFor[baggage.Baggage]().Field(0).Type
 
 type baggageText string
 
-// forLoad returns the value as a load treats it. Only a refresh batch tells containers from plain values.
+// forLoad marks a map or a slice as a container if the load is a refresh batch. Other loads treat it as plain.
 func (v value) forLoad(isBatch bool) value {
 	if isBatch && v.kind == plain && v.identity() == nil {
 		v.kind = container
@@ -35,7 +35,7 @@ func (v value) forLoad(isBatch bool) value {
 	return v
 }
 
-// agrees reports whether two values make a loader return the same.
+// agrees reports whether a loader would return the same result with either of two context values.
 func (v value) agrees(other value) bool {
 	if !v.kind.counts() && !other.kind.counts() {
 		return true

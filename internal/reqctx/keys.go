@@ -7,18 +7,18 @@ import (
 	"sync/atomic"
 )
 
-// Keys are what one cache has learned about the contexts of its loaders. The zero value is ready.
+// Keys records which context keys the loaders of one cache look up. The zero value is ready.
 type Keys struct {
 	read   keyList       // the keys that loaders have looked up
-	last   atomic.Uint64 // a KeySet: what the last successful load has looked up, and the discarded ones since
-	scoped atomic.Bool   // every load ends with its caller
-	loaded atomic.Bool   // a loader has returned, so read is probably complete
+	last   atomic.Uint64 // a KeySet: the lookups of the last successful load and of later discarded ones
+	scoped atomic.Bool   // every load ends with its caller, as with RequestScoped
+	loaded atomic.Bool   // a loader has returned, so the list in read is probably complete
 
 	missed func(key any) // nil unless the cache is detached
 }
 
-// Detach keeps the values of all requests from the cache's background loads. Call it before the first read.
-// missed gets the key of each such value that the nested load of another cache looks up.
+// Detach hides all request values from the cache's background loads. Call it before the first read. missed is called
+// with the key of a hidden value when a nested load of another cache looks it up.
 func (k *Keys) Detach(missed func(key any)) { k.missed = missed }
 
 // Detached reports whether Detach was called.
@@ -41,12 +41,12 @@ func (k *Keys) Learned() <-chan struct{} {
 // Any reports whether a loader has looked up a key.
 func (k *Keys) Any() bool { return len(k.read.all()) > 0 }
 
-// A KeySet is a subset of the learned keys. It has a bit for each position, and the last bit stands for all further ones.
+// A KeySet is a subset of Keys.read, with a bit for each position. The last bit stands for all further positions.
 type KeySet uint64
 
 func keyAt(position int) KeySet { return 1 << min(position, 63) }
 
-// expected predicts the lookups of the next load. A wrong prediction costs at most that load.
+// expected predicts the context keys that the next load looks up. A wrong prediction at worst discards that load.
 func (k *Keys) expected() KeySet { return KeySet(k.last.Load()) }
 
 // in yields the keys of a set with their positions.
@@ -60,7 +60,7 @@ func (k *Keys) in(set KeySet) iter.Seq2[int, any] {
 	}
 }
 
-// maxKeys bounds a keyList, in case a program makes up keys. A key beyond it can only cause discarded loads.
+// maxKeys limits a keyList, in case a program generates keys. A key beyond the limit can only cause discarded loads.
 const maxKeys = 256
 
 // A keyList is a set of context keys, in the order of their arrival. Reading it takes no lock.

@@ -17,18 +17,18 @@ import (
 type kind uint8
 
 const (
-	incidental  kind = iota // nil or a span of OpenTelemetry: it does not decide what a loader returns
-	logger                  // it decides nothing either, but a loader may fail without it
-	plain                   // it stays valid after its request
+	incidental  kind = iota // nil or an OpenTelemetry span, which cannot affect a loader's result
+	logger                  // cannot affect the result either, but a loader may fail without it
+	plain                   // an ordinary value, which stays valid after its request
 	container               // a map or a slice in a refresh batch: the request may change it after the call
-	pooled                  // a framework reuses it for another request
-	connection              // it ends with its request, and runs one query at a time
+	pooled                  // an object that a web framework reuses for another request
+	connection              // a database connection, which ends with its request and runs one query at a time
 	transaction             // a connection whose writes may be rolled back
-	unavailable             // the request has ended without a copy of it, or the readers of a batch disagree
-	withheld                // a reader had it, but the load gets no value of any request
+	unavailable             // the request has ended without leaving a copy, or a batch's readers differ
+	withheld                // a reader had the value, but this load gets no request's values
 )
 
-// counts reports whether such a value may decide what a loader returns.
+// counts reports whether a value of this kind may affect what a loader returns.
 func (k kind) counts() bool { return k >= plain }
 
 // endsWithRequest reports whether a load may use such a value only while its caller waits.
@@ -39,7 +39,7 @@ func (k kind) isConnection() bool { return k == connection || k == transaction }
 // isMissing reports whether a loader gets nil in place of a value that a reader may have had.
 func (k kind) isMissing() bool { return k >= unavailable }
 
-// withoutReader returns the kind of a reader's value for a load that gets none.
+// withoutReader returns the kind that a reader's value has in a load that gets no request's values.
 func (k kind) withoutReader() kind {
 	if k == incidental || k == unavailable {
 		return k
@@ -57,8 +57,8 @@ func kindOf(data any) kind {
 // maxDepth bounds the search through embedded fields, which may form a cycle.
 const maxDepth = 8
 
-// kindOfValue also looks into a struct that may wrap a transaction: into all fields of one that is passed by copy, and
-// otherwise into the embedded ones.
+// kindOfValue classifies a value. It also searches a struct for a wrapped transaction: all fields of a struct value,
+// but only the embedded fields behind a pointer.
 func kindOfValue(v reflect.Value, depth int) kind {
 	if v.Kind() == reflect.Interface {
 		v = v.Elem()
@@ -81,7 +81,7 @@ func kindOfValue(v reflect.Value, depth int) kind {
 		for _, i := range class.embedded {
 			field := v.Elem().Field(i)
 			if field.Kind() == reflect.Struct {
-				field = field.Addr() // its other fields may be changing
+				field = field.Addr() // search only its embedded fields, because others may be changing
 			}
 			if inner := kindOfValue(field, depth-1); inner.isConnection() {
 				class.kind = max(class.kind, inner)
@@ -100,7 +100,7 @@ func embeddedIn(t reflect.Type, depth int) (indexes []int) {
 		name := nameOf(f.Type)
 		isKnown := isTransaction(f.Type) || kindsByName[name].isConnection()
 		isClient := name == gormDB || strings.HasSuffix(name, sqlcQueries)
-		holdsAny := f.Type.Kind() == reflect.Interface && !heapsize.Guarded(t) // a lock suggests that it changes
+		holdsAny := f.Type.Kind() == reflect.Interface && !heapsize.Guarded(t) // with a lock, the field may be changing
 		if f.Anonymous && (isKnown || isClient || holdsAny || embeddedIn(pointee(f.Type), depth-1) != nil) {
 			indexes = append(indexes, f.Index[0])
 		}
@@ -129,13 +129,13 @@ func fieldOf(v reflect.Value, name string) reflect.Value {
 	return v.FieldByName(name)
 }
 
-// These types are a pool or a transaction, depending on their connection.
+// A gorm.DB or an sqlc Queries may wrap a pool or a transaction, so the connection inside decides its kind.
 const (
 	gormDB      = "gorm.io/gorm.DB"
 	sqlcQueries = ".Queries"
 )
 
-// kindsByName has the types that no method identifies. docs/loaders.md lists them.
+// kindsByName has the types whose kind cannot be told from their methods. docs/loaders.md lists them.
 var kindsByName = map[string]kind{
 	"github.com/gin-gonic/gin.Context":       pooled,
 	"github.com/go-chi/chi.Context":          pooled,
@@ -158,7 +158,7 @@ var transactionTypes = []reflect.Type{
 
 func isTransaction(t reflect.Type) bool { return slices.ContainsFunc(transactionTypes, t.Implements) }
 
-// A class is what the type of a value tells about it.
+// A class is what can be known about a context value from its type alone.
 type class struct {
 	name     string
 	kind     kind

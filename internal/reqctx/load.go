@@ -13,13 +13,13 @@ import (
 
 // An Origin supplies the context values of a load: a *Request, a *Batch, or NoReader.
 type Origin interface {
-	// Spoiled reports whether its values may be wrong.
+	// Spoiled reports whether the values may be wrong, so that the load's result must be discarded.
 	Spoiled() bool
 
-	// readerless reports whether it gives the load no value of a user's request.
+	// readerless reports whether the load gets no value of any user's request.
 	readerless() bool
 
-	// peek looks up a value without any effect. take does so for a loader, whose enclosing loads then depend on it too.
+	// peek looks up a value without side effects. take also records the lookup in the enclosing loads.
 	peek(key any) value
 	take(key any) value
 }
@@ -29,20 +29,20 @@ type Load struct {
 	endless
 	keys     *Keys
 	origin   Origin
-	worker   context.Context // answers the library's own lookups, before Start
+	worker   context.Context // the background goroutine's context; answers lookups before Start
 	cancel   context.CancelCauseFunc
 	unlink   func() bool
-	deadline time.Time // of the caller, if the load is expected to end with it
-	detached bool      // the loader needs only its key, and gets no value of a request
+	deadline time.Time // the caller's deadline, if the load is expected to end with its caller
+	detached bool      // the loader gets no request's values: see Keys.Detach
 
 	started   atomic.Bool
 	read      atomic.Uint64 // the KeySet of the loader's lookups
 	outlasted atomic.Bool   // the loader's own context had ended when it returned
 	spoiled   atomic.Bool
 	cancelled atomic.Bool
-	obeys     atomic.Bool // the loader has asked whether its context has ended
-	connected atomic.Bool // it has taken the caller's transaction or connection
-	exclusive atomic.Bool // the caller must not go on beside the loader, however long that takes
+	obeys     atomic.Bool // the loader has called Done or Err on its context
+	connected atomic.Bool // the loader has looked up the caller's transaction or connection
+	exclusive atomic.Bool // the caller must wait for the loader to return, without a time limit
 
 	holding sync.Once
 	held    bool
@@ -68,7 +68,7 @@ func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, 
 	return ctx, l
 }
 
-// Cause returns a context that has only the identity of the request's span, as the parent for a detached load.
+// Cause returns a context with only the ID of the request's span, as the trace parent of a detached load.
 func (r *Request) Cause() context.Context { return withSpanOf(context.Background(), r) }
 
 func withSpanOf(ctx, other context.Context) context.Context {
@@ -84,10 +84,10 @@ func (l *Load) WithTimeout(ctx context.Context, timeout time.Duration) (context.
 	return context.WithTimeout(ctx, timeout)
 }
 
-// Worker returns the context that NewLoad got. Neither Cancel nor the caller ends it.
+// Worker returns the context that NewLoad got. Neither Cancel nor the caller's context ends it.
 func (l *Load) Worker() context.Context { return l.worker }
 
-// Watch returns the context that the loader gets in place of ctx: see Cancel.
+// Watch wraps the loader's context to record whether the loader checks for cancellation: see Cancel.
 func (l *Load) Watch(ctx context.Context) context.Context { return &watched{ctx, l} }
 
 type watched struct {
@@ -105,8 +105,8 @@ func (w *watched) Err() error {
 	return w.Context.Err()
 }
 
-// Start reports false if the loader must not be called, because it is cancelled or overdue, or needs a caller that
-// has left or a value that is withheld.
+// Start reports whether the loader may be called. It reports false if the load is canceled or past its deadline, or if
+// it needs a caller that has returned or a value that Detach hides.
 func (l *Load) Start() bool {
 	l.started.Store(true)
 	if l.cancelled.Load() || l.overdue() {
@@ -125,7 +125,7 @@ func (l *Load) Start() bool {
 	return true
 }
 
-// scopeToCall ties the load to its caller, and likewise the loads that enclose it. Their caches remember that.
+// scopeToCall makes this load and the enclosing loads end with their caller, and all later loads of their caches.
 func (l *Load) scopeToCall() bool {
 	l.keys.ScopeToCalls()
 	l.exclusive.Store(true)
@@ -140,7 +140,7 @@ func (l *Load) scopeToCall() bool {
 	return true
 }
 
-// holdCaller makes the caller stop this load before it leaves. If no caller waits, it aborts the load instead.
+// holdCaller makes the caller stop this load before it returns. If no caller waits, it aborts the load instead.
 func (l *Load) holdCaller() bool {
 	request, ok := l.origin.(*Request)
 	l.holding.Do(func() { l.held = ok && request.hold(l) })
@@ -163,7 +163,7 @@ func (l *Load) abort() {
 	l.cancel(context.Canceled)
 }
 
-// spoil discards the result. Later loads are then expected to need the same values.
+// spoil discards the load's result, and predicts that later loads look up the same keys.
 func (l *Load) spoil() {
 	l.spoiled.Store(true)
 	l.keys.last.Or(l.read.Load())
@@ -187,7 +187,7 @@ func (l *Load) Value(key any) any {
 	return l.take(key).data
 }
 
-// hides reports whether the loader must do without a value. Only a nested load is discarded for its lack.
+// hides reports whether a detached load gets nil for a key. Only a nested load's lookup then discards the result.
 func (l *Load) hides(key any) bool { return l.detached && l.origin.peek(key).kind.isMissing() }
 
 func (l *Load) learn(key any) { l.read.Or(uint64(keyAt(l.keys.read.add(key)))) }
@@ -205,7 +205,7 @@ func (l *Load) take(key any) value {
 		v = value{kind: unavailable}
 	}
 	if v.kind.isMissing() {
-		l.spoil() // without a cancellation, so that one load teaches all the keys
+		l.spoil() // do not cancel, so that this one load reveals all keys that the loader needs
 	}
 	if v.kind == withheld && l.detached {
 		l.keys.missed(key)
@@ -220,7 +220,7 @@ func (l *Load) isSpoiled() bool { return l.spoiled.Load() || l.read.Load() != 0 
 // Usable reports whether the loader's result may be used. Call it once the loader has returned.
 func (l *Load) Usable() bool {
 	if request, ok := l.origin.(*Request); ok && l.exclusive.Load() && request.GaveUp() {
-		return false // a driver may have rolled the transaction back already
+		return false // the driver may already have rolled back the canceled caller's transaction
 	}
 	if l.overdue() || l.isSpoiled() || l.cancelled.Load() && l.obeys.Load() {
 		return false
@@ -229,8 +229,8 @@ func (l *Load) Usable() bool {
 	return true
 }
 
-// Owner returns the outermost request whose transaction the loader has taken, or nil. A failure may then be that request's
-// alone: its transaction may be aborted or rolled back.
+// Owner returns the outermost request whose transaction the loader has used, or nil. A failure may then concern only
+// that request, whose transaction may be aborted or rolled back.
 func (l *Load) Owner() *Request {
 	if request, ok := l.origin.(*Request); ok && l.connected.Load() {
 		return request.Outermost()
@@ -238,7 +238,7 @@ func (l *Load) Owner() *Request {
 	return nil
 }
 
-// End cancels the loader's context, and lets its caller leave.
+// End cancels the loader's context, and lets a caller that waits in Leave return.
 func (l *Load) End() {
 	l.unlink()
 	l.cancel(context.Canceled)
@@ -257,8 +257,8 @@ func (l *Load) hasEnded() bool {
 	}
 }
 
-// pooledGrace is how long a caller waits for a cancelled loader that holds a pooled object. That avoids a data race
-// with a loader that obeys its context. A slower one only reads the object, and its result is discarded.
+// pooledGrace is how long a caller waits for a canceled loader that holds a pooled object, such as a *gin.Context. That
+// avoids a data race if the loader obeys its context. A slower loader only reads, and its result is discarded.
 const pooledGrace = 100 * time.Millisecond
 
 // stop aborts the loads that still run, and waits for them.

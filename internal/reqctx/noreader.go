@@ -9,24 +9,25 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Readers learn under which keys a cache's sampled readers have values, for the loads that no reader starts.
+// Readers records under which context keys a cache's sampled readers have values. That tells whether a load without a
+// reader, such as a refresh after a write, lacks a value that its loader needs.
 //
-// Such a load gets none of those values, even if all readers have had the same. The write that causes the load may have
-// changed just that value, and a logger has the fields of its request.
+// Such a load gets none of those values, even if they were equal for all readers. The write that causes the load may
+// have changed that very value, and a logger has the fields of its request.
 type Readers struct {
 	Keys *Keys
 
 	mu      sync.Mutex
 	carried map[any]kind // withheld, for each key under which a reader had a value
-	loggers keyList      // those of the keys under which the value was a logger
+	loggers keyList      // the keys in carried whose value was a logger
 }
 
-// Coverage says which keys Observe has checked in a reader's context: so many of the learned ones, or every key.
+// Coverage says which keys Observe has checked in a reader's context: the first n of Keys.read, or everyKey.
 type Coverage int
 
 const everyKey Coverage = math.MaxInt
 
-// Observe notes the values of a reader.
+// Observe records under which keys a reader's context has values.
 func (r *Readers) Observe(ctx context.Context) Coverage {
 	complete := true
 	note := func(key any, of kind) { complete = r.note(key, of) && complete }
@@ -64,11 +65,11 @@ func (r *Readers) note(key any, of kind) bool {
 	return r.carried[key] == withheld
 }
 
-// NoReader is the Origin of a load that no reader has started. A lookup spoils the load unless the sampled readers had
-// no such value either.
+// NoReader is the Origin of a load that no reader has started. The load is discarded if it looks up a context key under
+// which a sampled reader had a value, or may have had one.
 type NoReader struct {
 	Readers  *Readers
-	Observed Coverage // of the readers of the load's items
+	Observed Coverage // the keys that were checked for the readers of the load's items
 }
 
 // Spoiled implements Origin.
@@ -88,7 +89,7 @@ func (n NoReader) peek(key any) value {
 	return value{kind: n.Readers.carried[key]}
 }
 
-// Lacks reports whether a load would probably be discarded. carried are the context keys that cause that for good.
+// Lacks reports whether a load would probably be discarded. carried lists the keys that make that permanent.
 func (n NoReader) Lacks() (lacks bool, carried []any) {
 	keys := n.Readers.Keys
 	switch {
@@ -97,8 +98,8 @@ func (n NoReader) Lacks() (lacks bool, carried []any) {
 	case keys.scoped.Load():
 		return true, nil
 	}
-	// A nil logger could end the process on a goroutine of the loader. So a reader's load must first show the lookups,
-	// and one lookup of a logger counts for good.
+	// A loader that gets nil for its logger could crash the process. So a reader's load must first reveal the lookups,
+	// and a key that has once been looked up for a logger always counts.
 	loggers := n.Readers.loggers.all()
 	lacks = !keys.loaded.Load() && (len(loggers) > 0 || n.Observed != everyKey)
 	for i, key := range keys.read.all() {

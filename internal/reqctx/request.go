@@ -15,20 +15,20 @@ type Request struct {
 	keys     *Keys
 	deadline time.Time       // of the caller, or zero
 	done     <-chan struct{} // of the caller
-	outer    *Load           // the loader that makes the call, or nil
+	outer    *Load           // the load whose loader makes this nested call, or nil
 	forBatch bool            // see ForBatch
 
 	mu      sync.Mutex
 	copies  []entry
-	covered int             // so many of the learned keys were copied when rest was lost
-	rest    context.Context // has the values that are not among the copies; nil if there are none, or if lost is set
-	lost    bool            // the caller has taken rest away
-	leaving bool            // no further load may hold the caller
+	covered int             // how many keys of Keys.read were copied from rest at Leave
+	rest    context.Context // the layers that could not be copied; nil if there are none, or if lost is set
+	lost    bool            // the caller has returned, so rest must not be used
+	leaving bool            // the caller is returning, and waits for no new load
 	left    bool
 	holders []*Load // the loads that must end before the caller leaves
 }
 
-// Borrow returns the Request of a call. The caller must Leave before that call returns.
+// Borrow returns the Request for a call with ctx. The caller must call Leave before that call returns.
 func (k *Keys) Borrow(ctx context.Context) *Request {
 	r := &Request{keys: k, done: ctx.Done()}
 	r.deadline, _ = ctx.Deadline()
@@ -46,7 +46,7 @@ func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
 
 // Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
 //
-// A cancelled query would break the caller's transaction. So such a load goes on for as long as the caller's context lives.
+// Canceling a query would break the caller's transaction. So Leave waits for such a load until the caller's ctx ends.
 func (r *Request) Leave() { stop(r.release()) }
 
 func (r *Request) release() (holders []*Load) {
@@ -81,7 +81,7 @@ func (r *Request) release() (holders []*Load) {
 	return holders
 }
 
-// Value returns nil in place of a value that ends with the request. Only a Load can take such a value.
+// Value returns nil instead of a value that ends with the request, such as a transaction. Only a Load gets those.
 func (r *Request) Value(key any) any {
 	if v := r.peek(key); v.kind <= container {
 		return v.data
@@ -89,7 +89,7 @@ func (r *Request) Value(key any) any {
 	return nil
 }
 
-// find returns a value, or else the enclosing load that has it.
+// find returns the value of a context key, or else the enclosing load to ask for it.
 func (r *Request) find(key any) (value, *Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +111,7 @@ func (r *Request) find(key any) (value, *Load) {
 	}
 }
 
-// fromRest asks another library's context. If that wraps the context of a detached loader, nil may hide a value.
+// fromRest looks up a key in another library's context. If that wraps a detached load, nil may mean a hidden value.
 func (r *Request) fromRest(key any) value {
 	data := r.rest.Value(key)
 	if data == nil && r.outer != nil && r.outer.hides(key) {
@@ -185,14 +185,14 @@ func (r *Request) Scoped() bool {
 			return true
 		}
 	}
-	// A batch in the background would get nil for a container, and the loader might panic.
+	// In the background, a batch would get nil for a map or a slice, and the loader might panic.
 	return r.keys.scoped.Load() || r.forBatch && r.mayUse(func(k kind) bool { return k == container })
 }
 
 // needsCaller reports whether a load that begins after the call would probably lack a value.
 func (r *Request) needsCaller() bool { return r.Scoped() || r.UsesConnection() || r.lacksCopy() }
 
-// takeWithheld reports whether a load would probably lack a withheld value. If so, it spoils the enclosing loads.
+// takeWithheld reports whether a load would probably need a value that Detach hides. If so, it spoils the outer loads.
 func (r *Request) takeWithheld() bool {
 	for _, key := range r.keys.in(r.keys.expected()) {
 		if r.peek(key).kind == withheld {
@@ -210,7 +210,7 @@ func (r *Request) hidesValues() bool {
 	return r.lost || r.rest != nil && !isLoad
 }
 
-// lacksCopy reports whether the caller has left before a loader looked up a further key.
+// lacksCopy reports whether a loader has looked up a new key since the caller returned, so its value was not copied.
 func (r *Request) lacksCopy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,7 +225,7 @@ func (r *Request) UsesConnection() bool {
 // HoldsConnection reports whether the request's loads may use its own transaction or connection.
 func (r *Request) HoldsConnection() bool { return r.mayUse(kind.isConnection) }
 
-// mayUse reports whether any load has looked up such a value. Before the first load, all of the context's values count.
+// mayUse reports whether loaders look up a value whose kind matches is. Before the first load, all values count.
 func (r *Request) mayUse(is func(kind) bool) bool {
 	wasUsed := slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return is(r.peek(key).kind) })
 	return wasUsed || !r.keys.loaded.Load() && r.anyOutward(func(caller *Request) bool {
@@ -239,7 +239,7 @@ func (r *Request) Serial() bool {
 	return r.keys.scoped.Load() || r.HoldsConnection() || !r.keys.loaded.Load() && r.anyOutward(isPooled)
 }
 
-// anyOutward tests the request and those of the enclosing loads, each under its lock.
+// anyOutward reports whether match accepts the request or that of an enclosing load. It holds each request's lock.
 func (r *Request) anyOutward(match func(*Request) bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -257,7 +257,7 @@ func (r *Request) Busy() bool {
 	return slices.ContainsFunc(r.holders, func(l *Load) bool { return !l.hasEnded() })
 }
 
-// Reclaim takes the request's connection back from its loads. It waits for a running one, and later ones are discarded.
+// Reclaim returns the request's connection to its caller. It waits for running loads, and later loads are discarded.
 func (r *Request) Reclaim() {
 	r.mu.Lock()
 	r.leaving = true
@@ -271,7 +271,7 @@ func (r *Request) Reclaim() {
 	}
 }
 
-// Outermost returns the request of the user's own call, of which nested reads are a part.
+// Outermost returns the request of the user's own call, which encloses the nested reads of loaders.
 func (r *Request) Outermost() *Request {
 	if r.outer != nil {
 		if outer, ok := r.outer.origin.(*Request); ok {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A value is the result of a lookup.
+// A value is a context value together with its kind.
 type value struct {
 	data any
 	kind kind
@@ -18,17 +18,17 @@ func isComparable(data any) bool {
 		return false
 	}
 	mayHoldInterfaces := t.Size() > 0 && (t.Kind() == reflect.Struct || t.Kind() == reflect.Array)
-	return !mayHoldInterfaces || reflect.ValueOf(data).Comparable() // that allocates
+	return !mayHoldInterfaces || reflect.ValueOf(data).Comparable() // Value.Comparable allocates, so it comes last
 }
 
 // An entry is a copy of a context value.
 type entry struct {
 	key   any
 	value value
-	text  string // if it is not empty, it must replace the string in value before any use
+	text  string // a clone of the string in value; get swaps it in at the first use
 }
 
-// copyAll copies the values that walk visits. Most are strings that no loader looks up, so those share one allocation.
+// copyAll copies the values that walk visits. Most are strings that no loader looks up, so all share one allocation.
 func copyAll(ctx context.Context) (entries []entry, rest context.Context) {
 	count, size := 0, 0
 	walk(ctx, func(_, data any) {
@@ -65,7 +65,7 @@ func (e *entry) get() value {
 	return e.value
 }
 
-// copyOf classifies a context value, and clones its strings.
+// copyOf classifies a context value, and clones its strings, whose memory a web framework may reuse.
 func copyOf(data any) value {
 	v := value{data, kindOf(data)}
 	if v.kind != plain {
@@ -79,7 +79,7 @@ func copyOf(data any) value {
 	return v
 }
 
-// Clone returns an equal value with strings of its own. It follows no pointer.
+// Clone returns an equal value whose strings are copied to new memory. It follows no pointer.
 func Clone[T comparable](v T) T {
 	cloneStrings(reflect.ValueOf(&v).Elem())
 	return v
@@ -92,7 +92,7 @@ func cloned(v reflect.Value) reflect.Value {
 	return own
 }
 
-// settable lifts the protection of an unexported field.
+// settable makes an addressable field writable, even if it is unexported.
 func settable(v reflect.Value) reflect.Value {
 	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A Write is the context of a callback that changes the source. It runs inside its call, so it needs no copies.
+// A Write is the context of Config.Store or Config.Remove. They run inside their call, so no values are copied.
 type Write struct {
 	context.Context
 	keys        *Keys
@@ -42,7 +42,7 @@ func (k *Keys) ForEach(ctx context.Context, n int, do func(i int)) {
 	defer request.Leave()
 	next := 0
 	for ; next < n && request.Serial(); next++ {
-		background.ForEach(1, func(int) { do(next) }) // do may exit its goroutine
+		background.ForEach(1, func(int) { do(next) }) // on its own goroutine, because do may call runtime.Goexit
 	}
 	background.ForEach(n-next, func(i int) { do(next + i) })
 }
