@@ -207,9 +207,9 @@ func (rc *ReaderCounts) MakeRoom() {
 // CancelledFromOutside records that a loader call has failed with the cancellation of another context. If MakeRoom has
 // cancelled any load, load shedding stops for good, because MakeRoom may have caused the failure:
 //
-//  1. Two loads share one query through a singleflight or a dataloader. The query has the first load's context.
-//  2. MakeRoom cancels the first load, which has no reader.
-//  3. The second load fails too, although its reader still waits.
+//  1. Loads A and B share one query through a singleflight or a dataloader. The query has the context of A.
+//  2. MakeRoom cancels A, which has no reader.
+//  3. B fails too, although its reader still waits.
 func (rc *ReaderCounts) CancelledFromOutside() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
