@@ -7,9 +7,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A budget divides the time of one read. An instant of 0 means never.
+// A budget is the schedule of one read: when it turns to fail-safe, and when to a hedged load. An instant of 0 means
+// never.
 type budget struct {
-	// check is when the read stops waiting for a fence, and looks for deletions so that fail-safe can answer.
+	// check is when the read stops waiting for a fence. It then asks Redis about missed deletions, so that fail-safe is
+	// ready to answer at fallBack.
 	check localcache.Instant
 
 	// fallBack is when fail-safe answers although the flights still run.
@@ -28,20 +30,21 @@ type budget struct {
 	deadline localcache.Instant
 }
 
-// The terms of a budget.
+// terms are the inputs from which budgetOf computes a read's schedule.
 type terms struct {
 	began, deadline localcache.Instant // deadline is 0 if there is none
 	softTimeout     time.Duration      // 0 if none applies
 	fallsBack       bool               // fail-safe may answer
 	mayLoadAgain    bool               // the read has a loader, and could use a hedged load
-	noOwnDeadline   bool               // a reader waits, and has no deadline or only that of an enclosing load
+	noOwnDeadline   bool               // a reader waits, without a deadline or with only an outer loader's
 }
 
-// deadlineMargin is how long before the caller's deadline fail-safe answers, or a tenth of the time if that is less.
+// deadlineMargin is how long before the caller's deadline fail-safe answers. The margin is a tenth of the read's time
+// if that is less.
 const deadlineMargin = 20 * time.Millisecond
 
-// A patient read first looks for a dead node after deadNodeWait, and then after each deadNodeInterval.
-// The wait spares the source if a node only stalls for a moment.
+// A read without a deadline of its own checks whether the node with the lease is dead: first after deadNodeWait, and
+// then after each deadNodeInterval. The first wait saves the database a hedged load if that node only stalls briefly.
 const (
 	deadNodeWait     = time.Second
 	deadNodeInterval = 500 * time.Millisecond
@@ -73,13 +76,13 @@ func budgetOf(t terms) (b budget) {
 	return b
 }
 
-// next returns the first instant of the budget, or 0.
+// next returns when the read's next timed action is due, or 0 for never.
 func (b *budget) next() localcache.Instant { return earlier(cmp.Or(b.check, b.fallBack), b.hedge) }
 
 // pastHalf reports whether the read has a deadline, and has used half its time.
 func (b *budget) pastHalf(now localcache.Instant) bool { return b.half != 0 && now >= b.half }
 
-// postponeHedge plans when the read considers a hedged load again.
+// postponeHedge schedules when the read next considers a hedged load.
 func (b *budget) postponeHedge(now localcache.Instant) {
 	if b.pastHalf(now) {
 		b.hedge = now.Add(b.interval)
@@ -88,13 +91,14 @@ func (b *budget) postponeHedge(now localcache.Instant) {
 	}
 }
 
-// interrupts reports whether the reader may act on a slow fetch that begins now, before that has timed out.
+// interrupts reports whether the reader may need fail-safe or a hedged load before a fetch that begins now times out.
+// Such a fetch must not block the reader's goroutine.
 func (b *budget) interrupts(now localcache.Instant, hedgeDelay, timeout time.Duration) bool {
 	mayLoad := b.half != 0 && b.half.Sub(now) < timeout && b.deadline.Sub(now) > hedgeDelay
 	return b.fallBack != 0 || mayLoad
 }
 
-// dropFailSafe removes the instants of fail-safe.
+// dropFailSafe removes fail-safe's actions from the schedule.
 func (b *budget) dropFailSafe() { b.check, b.fallBack, b.lastMoment = 0, 0, 0 }
 
 // earlier is min for instants of which 0 means never.

@@ -7,7 +7,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Counts are what the pipeline counts off the hit path. The root package's CacheStats documents most of them.
+// Counts are the pipeline's statistics, except for those that every hit updates. The root package's CacheStats
+// documents most of them.
 type Counts struct {
 	LocalNegatives, LocalStale                     atomic.Uint64
 	Coalesced, LeaseWaits                          atomic.Uint64
@@ -20,17 +21,18 @@ type Counts struct {
 	Abandoned atomic.Uint64
 	Stuck     atomic.Int64
 
-	LocalUnstored atomic.Uint64 // hits on a value that Redis did not accept
-	LookedBefore  atomic.Uint64 // lookups of Cached that the caller repeats
+	LocalUnstored atomic.Uint64 // hits on a loaded value that only L1 holds
+	LookedBefore  atomic.Uint64 // misses of Cached, which the caller's read counts again
 	Changes       atomic.Uint64 // invalidations of any cause
 }
 
-// Lookups returns how many reads L1 answered with a value within their bound, how many it did not answer, and how many bypassed it.
-// The view counts lookups, and one read can make several, so the repeated ones are subtracted.
+// Lookups returns how many reads L1 answered with a value within their staleness bound, how many it did not answer, and
+// how many bypassed it. L1 counts lookups, and one read can make several, so Lookups subtracts the repeated lookups.
 func (p *Pipeline) Lookups() (hits, misses, bypasses uint64) {
-	less := func(a, b uint64) uint64 { return max(a, b) - b } // the counters are not read at one instant
+	less := func(a, b uint64) uint64 { return max(a, b) - b } // stops at 0: the counters are read at different times
 	n := &p.Counts
-	unstored, lookups := n.LocalUnstored.Load(), p.View.Lookups() // first, so that a pause here cannot inflate the results
+	// Read these counters before those that are subtracted. Reads that run in between then cannot inflate the results.
+	unstored, lookups := n.LocalUnstored.Load(), p.View.Lookups()
 	others, again := n.LocalNegatives.Load()+n.LocalStale.Load(), p.reader.LookedAgain.Load()
 	bypasses = p.reader.Bypassed.Load()
 	return less(lookups.Hits+unstored, others), less(lookups.Misses+less(lookups.Stale, again), n.LookedBefore.Load()+bypasses), bypasses
@@ -51,10 +53,10 @@ func (r *Rejections) note(k localcache.Key, reason string) {
 	r.put(k, Rejection{Reason: reason, At: time.Now()})
 }
 
-// Reject records for Explain why a feature does not keep or serve a value.
+// Reject records why a value was not cached or served, for Explain.
 func (p *Pipeline) Reject(k localcache.Key, reason string) { p.Rejections.note(k, reason) }
 
-// countPush counts a push, which has evicted an entry or has found none.
+// countPush counts an invalidation from Redis, and whether it found an entry to evict.
 func (c *Counts) countPush(evicted bool) {
 	c.Announced.Add(1)
 	if !evicted {

@@ -8,11 +8,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A DueItem was read in its refresh window.
+// A DueItem is an item that was read shortly before its expiry, and so needs a refresh.
 type DueItem struct {
 	Key   string
 	Hash  localcache.Key
-	Since localcache.Instant // when the window opened
+	Since localcache.Instant // when the item became due
 }
 
 // A Refresher schedules refreshes. load is the reader's own loader, or nil.
@@ -20,15 +20,16 @@ type Refresher interface {
 	// Claim reports whether the item needs a refresh. If so, the caller must pass it to Schedule or Run.
 	Claim(DueItem) bool
 
-	// Schedule refreshes items in the background. It only gives up their claims if the loader would need more of the
-	// request than its copies.
+	// Schedule refreshes items in the background. If the loader needs a context value that ends with the request, such
+	// as a transaction, Schedule only releases the items' claims.
 	Schedule(request *reqctx.Request, items []DueItem, load Loader)
 
 	// Run refreshes items inside the reader's call.
 	Run(ctx context.Context, items []DueItem, load Loader)
 }
 
-// refreshes reports whether a reader can start a refresh. A cache that only GetFunc loads needs the reader's loader.
+// refreshes reports whether a reader can start a refresh. If the cache has no loader of its own, the reader must bring
+// a loader with GetFunc.
 func (p *Pipeline) refreshes(caller Loader) bool {
 	return caller != nil || p.Loads() || p.Extends
 }
@@ -47,8 +48,9 @@ func (p *Pipeline) refreshHit(ctx context.Context, l Lookup, q Query, caller Loa
 	p.refreshInCall(ctx, p.refreshHits(ctx, due, caller), caller)
 }
 
-// refreshHits starts the background refresh of a reader's hits. It returns them instead if their load must end with
-// the reader's call. A hit makes no query on the reader's transaction or connection.
+// refreshHits starts the background refresh of a reader's hits that are due. If their load must end with the reader's
+// call, it returns them for refreshInCall instead. It returns nothing if the loader would use the reader's transaction
+// or connection, because a hit must make no query there.
 func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader) (inCall []DueItem) {
 	if len(due) == 0 || !p.refreshes(caller) {
 		return nil
@@ -66,7 +68,7 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 	return nil
 }
 
-// borrowForRefresh returns the request of a reader that starts a refresh.
+// borrowForRefresh returns the context values of a reader that starts a refresh.
 func (p *Pipeline) borrowForRefresh(ctx context.Context, caller Loader) *reqctx.Request {
 	request := p.Contexts.Borrow(ctx)
 	if p.LoadMany != nil && caller == nil {
@@ -75,7 +77,8 @@ func (p *Pipeline) borrowForRefresh(ctx context.Context, caller Loader) *reqctx.
 	return request
 }
 
-// refreshInCall makes a reader that has all its answers wait for one loader call. Later readers refresh the rest.
+// refreshInCall refreshes items inside a reader's call, for loaders that cannot run in the background. The reader
+// already has its answers, so it waits for only one loader call. Later readers refresh the remaining items.
 func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Loader) {
 	limit := 1
 	if p.LoadMany != nil {
@@ -96,7 +99,9 @@ func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Load
 func (r *read) refreshFetched(f *flight) {
 	fs := &f.Data
 	hasReader := r.plan.foreground && r.plan.origin == nil
-	wanted := hasReader || r.Extends // a refill also adds a registration, which only the extension ends
+	// A refill has no reader, but must extend tag generations too. With per-key tracking, Redis remembers each node
+	// that has fetched a key until the key is written. Without the extension, these records would pile up.
+	wanted := hasReader || r.Extends
 	if !wanted || !r.due(fs.key, &fs.reply) || !r.refreshes(r.plan.caller) {
 		return
 	}

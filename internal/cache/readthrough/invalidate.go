@@ -8,7 +8,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Invalidate evicts a key, voids its running fetches and wakes the loads that wait for it. It does not block.
+// Invalidate evicts a key, keeps its running fetches from filling L1, and wakes the flights that wait for its lease. It
+// does not block.
 func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted bool) {
 	p.lag.Mark(k)
 	if p.NoMarkers && cause == localcache.Local {
@@ -32,16 +33,16 @@ func (p *Pipeline) Invalidate(k localcache.Key, cause localcache.Cause) (evicted
 	return evicted
 }
 
-// Emptied records that all items may have been deleted.
+// Emptied records that all items may have been deleted, for example by Clear. Running loads may then be outdated.
 func (p *Pipeline) Emptied() {
 	p.lag.MarkAll()
 	if p.NoMarkers {
 		p.loads.Each(markOverwritten)
-		p.Node.Unstored.Flush() // no deletion finds the absences there
+		p.Node.Unstored.Flush() // a not-found result has no Redis key, so no deletion would evict it from L1
 	}
 }
 
-// WakeAll makes every waiting load look at Redis again.
+// WakeAll makes every flight that waits for a lease fetch its key again.
 func (p *Pipeline) WakeAll() { p.waiters.WakeAll() }
 
 // Watch returns a channel that the next invalidation of a key closes, as does WakeAll. The caller must call release.
@@ -49,7 +50,7 @@ func (p *Pipeline) Watch(key string) (invalidated <-chan struct{}, release func(
 	return p.waiters.Add(p.View.Key(key))
 }
 
-// Changes grows with every invalidation.
+// Changes returns the number of invalidations that the cache has had.
 func (p *Pipeline) Changes() uint64 { return p.Counts.Changes.Load() }
 
 // EvictIf evicts a key if L1 holds a value that matches.
@@ -60,13 +61,14 @@ func (p *Pipeline) EvictIf(key string, matches func(erased.Value) bool) {
 	}
 }
 
-// Serves reports whether L1 would still serve the very record of a hit.
+// Serves reports whether L1 still serves the same record that a hit has returned, and the age of that record.
 func (p *Pipeline) Serves(hit Hit) (age time.Duration, serves bool) {
 	held, info, ok := p.View.PeekValue(hit.Hash)
 	return info.Age, ok && held == hit.Found && info.State == localcache.Servable
 }
 
-// ServesAfterFence is Serves after a fence of the key's server, if there is one.
+// ServesAfterFence is Serves after L1 has applied all earlier writes of the key's server. It reports false if that
+// fence fails. A client without a staleness bound has no fence, and skips it.
 func (p *Pipeline) ServesAfterFence(ctx context.Context, hit Hit) (age time.Duration, serves bool) {
 	if !p.Node.Unbounded && p.owner(hit.Key).FenceForRead(ctx) != nil {
 		return 0, false

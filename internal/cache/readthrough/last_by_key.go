@@ -13,10 +13,10 @@ type lastByKey[T Rejection | StaleAnswer] struct {
 	last map[localcache.Key]T
 }
 
-// maxExplained is the number of keys at which a lastByKey drops all of them.
+// maxExplained limits the memory for Explain: a lastByKey with this many keys forgets all of them.
 const maxExplained = 512
 
-// put needs mu.
+// put records the last event of a key. The caller holds mu.
 func (l *lastByKey[T]) put(k localcache.Key, event T) {
 	if len(l.last) >= maxExplained {
 		clear(l.last)

@@ -23,18 +23,20 @@ import (
 type Record struct {
 	Absent bool
 
-	// Missing marks an absence that only means that Redis holds nothing. It does not answer a reader with a loader.
+	// Missing marks a not-found result that only means that Redis lacks the key. The database may have the item, so a
+	// reader with a loader ignores the record.
 	Missing bool
 
-	// Unstored marks a record that no push may end. It is a loaded value that Redis did not accept (see keepUnstored),
-	// or with Missing an absence without a registration (see register.go). Then at is when its load or fetch began.
+	// Unstored marks a record for which Redis may never send an invalidation. It is a loaded result that Redis did not
+	// store (see keepUnstored). With Missing, it is a missing key that Redis does not track (see register.go). In both
+	// cases, the field at is when the load or fetch began.
 	Unstored bool
 
 	lastTouch uint32             // see touch.Reporter; atomic once the record is in L1
 	at        localcache.Instant // when a refresh is due, or 0 for never
 }
 
-// due is one comparison, in which 0 wraps around to never.
+// due reports whether the record needs a refresh. Every hit asks, so it is one comparison: 0 wraps around to never.
 func (r *Record) due(now localcache.Instant) bool { return uint64(r.at)-1 < uint64(now) }
 
 // A Hit is a read that L1 answered.
@@ -44,12 +46,14 @@ type Hit struct {
 	Caller Loader // the reader's own loader, or nil
 }
 
-// NeedsHooks reports whether a hit must be passed to Served. That is rare, and every hit pays for these comparisons.
+// NeedsHooks reports whether a hit must be passed to Served, which is rare. Every hit runs NeedsHooks, so keep it
+// cheap.
 func (p *Pipeline) NeedsHooks(q Query, found *Record) bool {
 	return found.due(q.Began) || q.flags&observed != 0 || p.touch.Wants(&found.lastTouch)
 }
 
-// Served tells the hooks and Redis about a hit.
+// Served reports a hit to subscribers, samplers and the Compute that made the read. It may also queue a touch of the
+// key, so that Redis does not evict an item that only L1 serves.
 func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader) {
 	if q.flags&(Subscribed|Watched) != 0 {
 		p.Events.Hit(l.Key, l.Found.Absent)
@@ -73,7 +77,7 @@ func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader)
 	}
 }
 
-// serve answers a slot with its record.
+// serve answers a key with the record that L1 holds.
 func (p *Pipeline) serve(ctx context.Context, s *keyRead, q Query, caller Loader) {
 	p.Served(ctx, s.Lookup, q, caller)
 	if s.Found.Absent {
@@ -85,8 +89,8 @@ func (p *Pipeline) serve(ctx context.Context, s *keyRead, q Query, caller Loader
 	s.answer.Revalidating = p.Expiry.StaleWhileRevalidate > 0 && !s.Found.Unstored && s.Found.due(q.Began)
 }
 
-// local answers what L1 can answer after all: cached absence, entries that a fence confirms, and whatever the mode of the
-// key's server allows. It returns how many slots are left for Redis.
+// local answers the keys that L1 can serve at a second look: cached not-found results, entries that a fence confirms,
+// and stale entries that an outage policy allows. It returns how many keys are left for Redis.
 func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []keyRead) (missing int) {
 	fences := p.fenceAll(ctx, pl, batch)
 	var due []DueItem
@@ -117,7 +121,8 @@ func (p *Pipeline) local(ctx context.Context, pl *plan, q Query, batch []keyRead
 	return missing
 }
 
-// serveStale answers failed slots from L1 if the tracking connection was lost during their fetch.
+// serveStale applies the policy ServeStale to keys whose read has failed. L1 answers them if the tracking connection
+// was lost during their fetch.
 func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []keyRead) {
 	if p.Node.Rules.OnDisconnect != readpolicy.ServeStale {
 		return
@@ -135,10 +140,11 @@ func (p *Pipeline) serveStale(ctx context.Context, pl *plan, q Query, batch []ke
 	}
 }
 
-// fenceAll fences the servers of a batch in parallel and once each, so late pushes cost the read one wait.
+// fenceAll fences each server for which the batch has found entries that the watermark is too old to confirm. The
+// fences run in parallel, so the read waits once even if several servers are late.
 func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []keyRead) (fences map[*servers.Server]error) {
 	if len(batch) == 1 {
-		return nil // lookAgain fences without the allocations
+		return nil // lookAgain fences a single key's server, which saves the allocations below
 	}
 	var stale []*servers.Server
 	for i := range batch {
@@ -166,7 +172,8 @@ func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []keyRead) (fen
 	return fences
 }
 
-// fence leaves half of the time until the soft deadline to Redis and fail-safe.
+// fence waits for a fence of the server. If fail-safe may answer, the wait takes at most half of the time until then.
+// The other half is for Redis and for fail-safe's check.
 func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
 	if pl.budget.check != 0 {
 		var cancel context.CancelFunc
@@ -181,7 +188,8 @@ func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
 	return err
 }
 
-// lookAgain updates the slot's lookup. It marks the answer as stale if the hit is not within the read's bound.
+// lookAgain looks a key up in L1 again, after a fence if necessary. It marks the answer as stale if an outage policy
+// serves the entry beyond the read's staleness bound.
 func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *keyRead, fences map[*servers.Server]error) (err error) {
 	if err := p.Check(s.Key); err != nil {
 		return err
@@ -215,8 +223,8 @@ func (p *Pipeline) lookAgain(ctx context.Context, pl *plan, s *keyRead, fences m
 	return err
 }
 
-// ignoreMissing makes a Missing record a miss if the read has a loader, or if the record is outdated.
-// It follows every look at L1, because each may find another record.
+// ignoreMissing turns a cached "Redis lacks the key" into a miss if the read has a loader, or if the record is too old.
+// Call it after every look at L1, because each look may find another record.
 func (p *Pipeline) ignoreMissing(pl *plan, s *keyRead, owner *servers.Server) {
 	if s.Found == nil || !s.Found.Missing {
 		return
@@ -225,13 +233,15 @@ func (p *Pipeline) ignoreMissing(pl *plan, s *keyRead, owner *servers.Server) {
 		return
 	}
 	if s.Found.Unstored {
-		p.View.Discard(s.Hash) // the read may find a value, after which no reader may get the absence
+		// No push evicts this record. If it stayed, this read could return a value and a later read ErrNotFound.
+		p.View.Discard(s.Hash)
 	}
 	s.Found, s.Result = nil, localcache.Miss
 }
 
-// lookDegraded serves any unexpired entry to a read without a bound of its own, because nothing confirms a bound.
-// A Compute asks Redis instead, for as long as it can.
+// lookDegraded is the look at L1 for a server that sends no invalidations. No staleness bound can be confirmed there,
+// so any unexpired entry answers a read that has not asked for a bound. A loader's read asks Redis instead. So does the
+// read of a Compute, unless Redis is unreachable.
 func (p *Pipeline) lookDegraded(pl *plan, s *keyRead, owner *servers.Server) {
 	switch mode := owner.Mode(); {
 	case mode == servers.ByNothing:
@@ -246,7 +256,8 @@ func (p *Pipeline) lookDegraded(pl *plan, s *keyRead, owner *servers.Server) {
 	}
 }
 
-// degradedError is why a degraded L1 served a value. Returning it allocates nothing.
+// degradedError is the reason for a stale answer from an L1 that gets no invalidations. Every hit in that mode returns
+// it, so it is a type that needs no allocation.
 type degradedError servers.Mode
 
 func (e degradedError) Error() string {

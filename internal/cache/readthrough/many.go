@@ -13,11 +13,11 @@ import (
 // A Report has what a batch returns besides its items.
 type Report struct {
 	Failures []Failure
-	Stale    inflight.Staleness // of the oldest stale answer; its Reason is nil if there is none
+	Stale    inflight.Staleness // describes the oldest stale answer; its Reason is nil if there is none
 }
 
-// GetMany reads several items of a cache of V. A key without an item is neither in the map nor a failure.
-// clone makes the reader's own values, and may be nil.
+// GetMany reads several items of a cache of V. A key that is not found is neither in the map nor among the failures.
+// clone copies each value for the reader, and may be nil.
 func GetMany[V any](
 	ctx context.Context, p *Pipeline, keys []string, o Options, clone *func(V) V,
 ) (map[string]V, Report) {
@@ -55,13 +55,13 @@ func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
 	return m.finish(ctx).Failures
 }
 
-// many is the part of a batch that needs no value type.
+// many is the state of one GetMany or Warm. It has no type parameter, so its code is compiled once for all value types.
 type many struct {
 	*Pipeline
 	query Query
-	keys  int       // that the reader has asked for
-	seen  int       // by look
-	miss  Lookup    // the last one
+	keys  int       // how many keys the reader has asked for
+	seen  int       // how many keys look has looked up
+	miss  Lookup    // the last lookup that missed
 	batch []keyRead // the distinct misses
 	due   []DueItem
 }
@@ -83,7 +83,7 @@ func (m *many) look(ctx context.Context, key string) *Record {
 	return found
 }
 
-// addMiss adds the last miss to the batch.
+// addMiss adds the key that look has just missed to the batch for Redis.
 func (m *many) addMiss() {
 	if len(m.batch) == cap(m.batch) { // append's small steps would allocate five times the final size
 		m.batch = slices.Grow(m.batch, min(m.keys-m.seen+1, max(3*len(m.batch), 16)))

@@ -2,21 +2,32 @@
 //
 // Every read is a batch of keys with a plan. It passes through these stages, one file each:
 //
-//	plan      what the read may use and store, its freshness bound and its deadline
+//	plan      what the read may use and store, its staleness bound and its deadline
 //	local     a second look at L1, after a fence or under an outage policy
 //	coalesce  join a running flight of the key, or lead a new one
 //	fetch     ask Redis
 //	queue     schedule what Redis does not have, and wait for other loads
 //	admit     wait for a slot of MaxConcurrentLoads
-//	lease     take the right to load, in this process and in the fleet
+//	lease     take the right to load, in this process and among all nodes
 //	load      call the loader
 //	store     write the result to Redis, L1 and fail-safe
-//	answer    wait for the flights, load a second time, and fall back on fail-safe
+//	answer    wait for the flights, start hedged loads, and fall back on fail-safe
 //
-// Three pure functions hold the rules: budgetOf divides a read's time, next decides a flight's step, and progress.shouldHedge
-// says when a reader loads a second time.
+// Three pure functions hold the rules: budgetOf divides a read's time, next decides a flight's step, and
+// progress.shouldHedge says when a reader starts a hedged load.
 //
-// Get is a batch of one. Refreshes, refills, audits and the read of Update are reads with other plans: see background.go.
+// Get is a batch of one. Refreshes, refills, audits and the read of Update are reads with other plans: see
+// background.go.
+//
+// # Terms
+//
+//   - A flight is the fetch of one key from Redis, and the load that may follow. Concurrent readers share it. The
+//     reader that starts a flight is its leader. One goroutine at a time drives the flight through the stages.
+//   - A token is a flight's permission to fill L1. An invalidation of the key ends the token.
+//   - A claim is the right to load a key in this process.
+//   - A lease is the right to load a key among all nodes. It is a marker in the Redis key, so any write ends it.
+//   - The watermark is the instant up to which L1 has applied all writes. A fence waits until the watermark is current.
+//   - A hedged load is an extra load that a reader starts when its flight is delayed: see hedge.go.
 package readthrough
 
 import (
@@ -51,17 +62,19 @@ type Loader interface {
 	Load(ctx context.Context, key string) (erased.Value, error)
 }
 
-// A LoadManyFunc loads several items. failures holds the errors of single keys, and err applies to all other keys without a value.
+// A LoadManyFunc loads several items. failures holds the errors of single keys, and err applies to all other keys
+// without a value.
 type LoadManyFunc = func(ctx context.Context, keys []string) (values map[string]erased.Value, failures map[string]error, err error)
 
-// Errors converts between the program's errors and those of the pipeline, in which only ErrNotFound is an absence.
+// Errors converts between the program's errors and the pipeline's errors. Inside the pipeline, only ErrNotFound means
+// that an item does not exist. A program may use its own error for that, such as sql.ErrNoRows.
 type Errors interface {
-	OfLoad(error) error    // gets the error of a Loader, on its goroutine
-	IsOfOneRow(error) bool // gets the error of a LoadManyFunc: an absence that may concern only one of its keys
-	ForReader(error) error // gets the error that a user's read returns for a key
+	OfLoad(error) error    // converts the error of a Loader, on the loader's goroutine
+	IsOfOneRow(error) bool // whether an error of LoadMany may mean that just one key was not found
+	ForReader(error) error // converts the error that a user's read returns for a key
 }
 
-// A Config describes one cache. The fields from Load on mean what they mean in the root package.
+// A Config describes one cache. The root package's Config documents the fields from Load on.
 type Config struct {
 	Node   *node.Node
 	Scope  *node.Scope
@@ -70,15 +83,16 @@ type Config struct {
 	Codec  *valuecodec.Codec
 	Expiry *expiry.Policy
 
-	// Origins has the original TTLs, which place the refresh point. If it is nil, every value is taken to have had Expiry.TTL.
+	// Origins has the TTL with which each value was stored, which decides when its refresh is due. If Origins is nil,
+	// every value counts as stored with Expiry.TTL.
 	Origins *expiry.Origins
 
-	// Describe returns what the log may show of a loader's failure.
+	// Describe returns the log attributes for a loader's error.
 	Describe func(error) []slog.Attr
 
 	Errors Errors
 
-	// Extends means that a refresh restarts the TTL instead of loading.
+	// Extends means that a refresh restarts the TTL instead of calling a loader. The cache of tag generations sets it.
 	Extends bool
 
 	Load                                Loader
@@ -96,22 +110,24 @@ type Hooks struct {
 	Registry  Registry
 	Samplers  []Sampler // called while the flag Sampled is on
 
-	// Missed is told of each key that L1 did not answer, with the error of its read. It runs on the reader's goroutine.
+	// Missed is called for each key that L1 did not answer, with the error of its read. It runs on the reader's
+	// goroutine.
 	Missed func(key string, err error)
 }
 
-// Events receives what users can subscribe to. No method may block.
+// Events receives the hits, misses and loads that users can subscribe to. No method may block.
 type Events interface {
 	Hit(key string, absent bool) // called while the flag Subscribed or Watched is on
 	Miss(key string)
 	Loaded(key string, err error)
 }
 
-// A Registry must know of each key before a loaded value is stored under it.
+// A Registry records the Redis keys of tagged items, so that a writer can find and delete them. Each key must be
+// registered before a loaded value is stored under it.
 type Registry interface {
 	Register(ctx context.Context, keys []string, ttls []time.Duration) error
 
-	// Findable reports whether writers can find a key. Otherwise Redis counts as unavailable for it.
+	// Findable reports whether writers can find a key. If not, a read of the key treats Redis as unavailable.
 	Findable(key string) bool
 }
 
@@ -122,8 +138,8 @@ type Sampler interface {
 
 // A Pipeline reads the items of one cache. All methods may be called from any goroutine.
 type Pipeline struct {
-	// The hit path reads these.
-	View *localcache.View[Record] // only Values may fill it
+	// Every hit reads the next three fields.
+	View *localcache.View[Record] // L1; only Values may fill it, because only Values knows the value type
 	Switches
 	touch *touch.Reporter
 
@@ -135,20 +151,24 @@ type Pipeline struct {
 	Limiter      inflight.Limiter
 	Contexts     reqctx.Keys
 
-	reader       readpolicy.Reader[Record]
-	flights      inflight.Table[flightState]
-	loads        inflight.Loads[sharedResult]
-	clock        atomic.Uint64 // orders flights and loads: a flight reads it, and a load advances it
+	reader  readpolicy.Reader[Record]
+	flights inflight.Table[flightState]
+	loads   inflight.Loads[sharedResult]
+	// clock is a logical clock that orders flights and loads. A flight reads it when it begins, and a load advances it
+	// before it calls the loader. A load's result may answer the flights that read a lower value.
+	clock        atomic.Uint64
 	readerCounts inflight.ReaderCounts
-	nextSign     atomic.Int64 // see keepAlive
+	nextSign     atomic.Int64 // when the next keepalive is due: see keepAlive
 	waiters      inflight.Waiters
-	itemSize     send.ItemSize // of the values in Redis
+	itemSize     send.ItemSize // estimates the size of a value in Redis, to size batches
 	sizes        heapsize.Sizer
-	watch        *readonly.Watch[localcache.Key] // nil outside nearcachetest
-	names        *names.List                     // of the keys in L1, for refills; may be nil
-	lag          *LagMarks                       // may be nil
+	watch        *readonly.Watch[localcache.Key] // detects readers that modify a value; nil outside nearcachetest
+	names        *names.List                     // the keys in L1, to refetch them after a reconnect; may be nil
+	lag          *LagMarks                       // nil without Config.SourceLag
 
-	spareReads *sync.Pool // of *read; a pointer, because the runtime's list of pools must not keep the pipeline alive
+	// spareReads holds *read values for reuse, which saves most misses an allocation. It is a pointer, because the
+	// runtime's list of pools would otherwise keep the whole pipeline alive.
+	spareReads *sync.Pool
 
 	spellingLog, stuckLog, failureLog ratelimit.Limit
 	oneRowLog                         sync.Once
@@ -182,7 +202,7 @@ func (p *Pipeline) Close() {
 // Loads reports whether the cache has a loader of its own.
 func (p *Pipeline) Loads() bool { return p.Load != nil || p.LoadMany != nil }
 
-// LeaseTTL covers a load and the storing of its result.
+// LeaseTTL returns the TTL of a lease, which is long enough for a load and the storing of its result.
 func (p *Pipeline) LeaseTTL() time.Duration { return p.LoadTimeout + p.Node.RemoteTimeout }
 
 // Check returns an error if the cache is closed or cannot hold the key.
@@ -193,7 +213,7 @@ func (p *Pipeline) Check(key string) error {
 	return p.Keys.Check(key)
 }
 
-// Storing records that this node is about to store a value with a TTL.
+// Storing records that this node is about to store a value with a TTL, for the miss predictor and for refreshes.
 func (p *Pipeline) Storing(key string, ttl time.Duration) {
 	if ttl <= 0 {
 		return

@@ -17,7 +17,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Flags come from the options of a read and from the Switches of its cache. Only Query, Served and the plans interpret them.
+// Flags come from the options of a read and from the Switches of its cache. Only Query, Served and the plans interpret
+// them.
 type Flags uint32
 
 // The first three flags have the values of the root package's Bypass constants, so add new ones after them.
@@ -25,13 +26,13 @@ const (
 	BypassL1 Flags = 1 << iota
 	BypassRedis
 	NoStore
-	Bounded    // Options.Staleness replaces the cache's bound, and no policy may relax it
+	Bounded    // Options.Staleness replaces MaxStaleness, and no outage policy may relax it
 	ForWrite   // a writer builds on the result, so BypassRedis, NoStore and FailReads do not apply
-	Optional   // nobody waits for the read
-	Warming    // a batch returns only once L1 holds its items, also the loaded ones
-	AnyType    // a batch reports a key of another type as missing, which saves a round trip
+	Optional   // nobody waits for the read, so its loads have the lowest priority
+	Warming    // a batch returns only once L1 holds its items, including the loaded items
+	AnyType    // a batch reports a key of another Redis type as missing, which saves a round trip
 	KnownMiss  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
-	Expected   // each key exists, or the reader creates it next, so per-key tracking needs no search for absent keys
+	Expected   // each key exists or is created next, so per-key tracking skips its check for missing keys
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
@@ -53,7 +54,8 @@ type Options struct {
 	Staleness time.Duration // with Bounded
 }
 
-// Switches are the flags that apply to every read of a cache. They share one word, so that a hit loads them at once.
+// Switches are the flags that apply to every read of a cache. They share one word, so that a hit needs only one atomic
+// load.
 type Switches struct {
 	flags     atomic.Uint32
 	staleness time.Duration
@@ -85,17 +87,19 @@ func (s *Switches) Set(flag Flags, on bool) {
 	}
 }
 
-// A Query is the part of a plan that a hit needs. The compiler keeps it in registers as long as it has at most four fields.
+// A Query is the part of a plan that a hit needs. The compiler keeps a Query in registers as long as it has at most
+// four fields.
 type Query struct {
-	Began     localcache.Instant
-	NotBefore localcache.Instant // the answer must include every write acknowledged before; nothing satisfies localcache.Never
+	Began localcache.Instant
+	// The answer must include every write acknowledged before NotBefore. With localcache.Never, L1 cannot answer.
+	NotBefore localcache.Instant
 	flags     Flags
 }
 
-// unbounded is the staleness bound of a client without a watermark.
+// unbounded is the staleness bound of a client that cannot guarantee any bound, because it has no watermark.
 const unbounded time.Duration = math.MaxInt64
 
-// Query starts a read.
+// Query starts a read: it reads the clock, and combines the options into flags and a staleness bound.
 func (s *Switches) Query(ctx context.Context, o Options) Query {
 	now := localcache.Now()
 	q := Query{Began: now, NotBefore: now.Add(-s.staleness), flags: o.Flags | s.Flags()}
@@ -123,17 +127,17 @@ func (s *Switches) Query(ctx context.Context, o Options) Query {
 	return q
 }
 
-// Flags returns the flags of the read: its own, those of its cache, and those of the Compute that makes it.
+// Flags returns the read's own flags, combined with the flags of its cache and of the Compute that makes the read.
 func (q Query) Flags() Flags { return q.flags }
 
 // AsksRedis reports whether the read may use Redis.
 func (q Query) AsksRedis() bool { return q.flags&BypassRedis == 0 }
 
-// Stores reports whether the read may leave anything behind, in Redis or in L1.
+// Stores reports whether the read may store anything, in Redis or in L1.
 func (q Query) Stores() bool { return q.flags&storeless == 0 }
 
-// A plan says what one read may use and store. It is computed once, and the stages look at nothing else.
-// The zero plan uses nothing and stores nothing.
+// A plan says what one read may use and store. It is computed once from the read's options, which the later stages
+// never look at. The zero plan uses nothing and stores nothing.
 type plan struct {
 	readpolicy.Query
 
@@ -143,45 +147,49 @@ type plan struct {
 	loadMany     LoadManyFunc
 	seesPrevious bool // the loader gets the item's previous value
 	fallsBack    bool // fail-safe may answer
-	raw          bool // a loaded value does not pass through the codec
+	raw          bool // the reader gets the loader's own value, which is not encoded and decoded
 
-	priority inflight.Priority // of its loads
+	priority inflight.Priority // of the read's loads in the queue of MaxConcurrentLoads
 	call     *inflight.Call    // the loader that makes this read, or nil
-	origin   reqctx.Origin     // of the context values for a background load; nil means the caller
-	inputs   *deps.Set         // of the Compute that makes this read, or nil
+	origin   reqctx.Origin     // supplies the context values of a background load; nil means the caller
+	inputs   *deps.Set         // records the inputs of the Compute that makes this read, or nil
 
 	budget budget
-	keys   int // that the reader has asked for
+	keys   int // how many keys the reader has asked for, including hits
 
-	// unfenced is how long the read has waited for a fence in vain. That counts towards the timeout of its fetch.
+	// unfenced is how long the read has waited for a fence that timed out. That time counts towards the timeout of the
+	// fetch, so that an unresponsive Redis does not cost the read two full waits.
 	unfenced time.Duration
 
 	// What the read may store.
 	lease     leaseKind
 	fillsL1   bool
-	remembers bool // in fail-safe
-	noMarkers bool // the lease is only this node's claim: see unmarked.go
+	remembers bool // fail-safe saves the result as the last good value
+	noMarkers bool // Config.NoMarkers: the load sets no lease in Redis; see unmarked.go
 
-	// shared means that the read joins other readers' flights and they join its own. Its loads then outlive its caller.
+	// shared means that the read joins other readers' flights, and other readers join its flights. Its loads then
+	// outlive its caller.
 	shared bool
 
-	// hedged means that the loads run beside the flights of another plan: see hedge.go.
+	// hedged means that the read makes hedged loads, which run in addition to the flights of another read: see
+	// hedge.go.
 	hedged bool
 
-	// foreground means that a user asked for the value. The read is counted, and backs off after a failed load.
+	// foreground means that a user asked for the value. The statistics count the read, and FailSafe.RetryAfter applies.
 	foreground bool
 
 	batch  bool            // the keys are fetched with MGET, and their TTLs afterwards
-	warms  bool            // the read waits for those TTLs, and fetches what it has loaded: see warm
+	warms  bool            // Warm: the read waits for the TTLs, and fetches loaded items into L1
 	caller Loader          // the loader of GetFunc, which a refresh uses too
-	refill *servers.Server // whose entries from before a reconnect the read replaces
+	refill *servers.Server // the server whose L1 entries the read replaces after a reconnect, or nil
 
 	anyType   bool // see AnyType
 	knownMiss bool // see KnownMiss
 	expected  bool // see Expected
 }
 
-// planRead plans a user's read of so many keys. caller is the loader of GetFunc or nil. A batch prefers LoadMany.
+// planRead plans a user's read. keys is the number of keys, and caller is the loader of GetFunc or nil. A batch prefers
+// LoadMany.
 func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys int, batch bool) plan {
 	bounded := q.flags&(Bounded|BypassL1) != 0
 	pl := plan{
@@ -215,7 +223,7 @@ func (p *Pipeline) planRead(ctx context.Context, q Query, caller Loader, keys in
 	return pl
 }
 
-// callerOf returns the loader that a context belongs to, or nil, and the priority of the loads that it waits for.
+// callerOf returns the loader call that ctx belongs to, or nil, and the priority for the loads of a read with ctx.
 func callerOf(ctx context.Context) (*inflight.Call, inflight.Priority) {
 	if call := inflight.CallOf(ctx); call != nil {
 		return call, inflight.Nested
@@ -229,7 +237,7 @@ func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
 		t.deadline = localcache.At(deadline)
 	}
 	t.noOwnDeadline = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
-	if pl.shared { // any other load ends with its reader
+	if pl.shared { // an unshared load ends with its reader, so an early answer would cancel it
 		t.softTimeout = p.SoftTimeout
 	}
 	return budgetOf(t)
@@ -240,7 +248,8 @@ func (pl *plan) dropLoads() {
 	pl.load, pl.loadMany, pl.fallsBack, pl.budget = nil, nil, false, budget{}
 }
 
-// mayLoadAlone reports whether a user waits for the read, which would share the loads of others.
+// mayLoadAlone reports whether this is a user's read with a loader, which normally shares loads with other readers.
+// Only such a read can switch to its own query: see connection.go.
 func (pl *plan) mayLoadAlone() bool { return pl.lease == toFill && pl.origin == nil && pl.loads() }
 
 // loaders picks the loader of a read.
@@ -258,15 +267,22 @@ func (pl *plan) loads() bool { return pl.load != nil || pl.loadMany != nil }
 
 func (pl *plan) loadsBatches() bool { return pl.batch && pl.loadMany != nil }
 
-// waits reports whether the read waits for another load or write of its key. A user's read without a loader has no other way.
+// waits reports whether the read waits if another load or write holds the key's lease. A user's read without a loader
+// always waits, because it has no other way to get the value.
 func (pl *plan) waits() bool {
 	return pl.lease == toFill || pl.lease == toUpdate || pl.foreground && !pl.loads()
 }
 
-// maxLocalTTL is the part of a plan that depends on the mode of a key's server.
+// maxLocalTTL returns how long L1 may cache a value from a server. The limit is lower if no invalidations arrive.
 //
-// Call it after the flight's token was taken. A mode gets worse, and a prefix becomes untracked, before the next epoch begins.
-// So a token that is still valid later was taken under the mode seen here or a better one.
+// Call it after taking the flight's token. In the other order:
+//
+//  1. The flight sees that the server sends invalidations, and gets no limit.
+//  2. The server becomes degraded, or the prefix untracked. A new epoch then ends all tokens.
+//  3. The flight takes a valid token, and L1 caches a value for a long time that nothing invalidates.
+//
+// The mode always gets worse before the new epoch begins. So a token that stays valid was taken under the mode seen
+// here, or under a better mode.
 func (p *Pipeline) maxLocalTTL(from *servers.Server) time.Duration {
 	switch {
 	case p.Flags()&Untracked != 0:

@@ -37,15 +37,15 @@ type Failure struct {
 	Err error
 }
 
-// A keyRead is one key of a read. Only the reader's goroutine uses it.
+// A keyRead is the state of one key in a read. Only the reader's goroutine uses it.
 type keyRead struct {
 	Lookup
 	answer   Result
 	answered bool
 	flight   *flight
 	leads    bool
-	hedge    *flight // of its hedged load, or nil
-	early    bool    // the answer is not the outcome of the flight
+	hedge    *flight // the flight of the key's hedged load, or nil
+	early    bool    // the answer did not come from flight, but from a hedged load, for example
 }
 
 func (s *keyRead) setAnswer(answer Result) { s.answer, s.answered = answer, true }
@@ -55,19 +55,20 @@ func (s *keyRead) answerEarly(answer Result) {
 	s.early = true
 }
 
-// A read is a batch on its way through the stages after local. Its flights may outlive its caller.
+// A read is a batch of keys that L1 did not answer, on its way through Redis and the loader. Its flights may outlive
+// its caller.
 type read struct {
 	*Pipeline
 	plan      plan
-	ctx       context.Context   // the caller's, which only the caller's goroutine may use: see caller.go
+	ctx       context.Context   // the caller's context; only the caller's goroutine may use it: see caller.go
 	span      trace.SpanContext // the caller's
-	beganAt   uint64            // see Pipeline.clock
+	beganAt   uint64            // Pipeline.clock when the read began
 	timeouts  send.Timeouts
 	queue     queue
 	caller    caller
 	waiting   waiting
-	hedgeRead *read      // that runs its hedged loads, or nil
-	single    [1]keyRead // the batch of runSingle
+	hedgeRead *read      // the read that runs this read's hedged loads, or nil
+	single    [1]keyRead // holds the key of runSingle, which saves an allocation
 }
 
 // Look is the first look at L1.
@@ -77,8 +78,8 @@ func (p *Pipeline) Look(key string, q Query) Lookup {
 	return l
 }
 
-// Get reads one item after the first look, whatever that found. caller is the reader's own loader, or nil.
-// Other readers share the value.
+// Get reads one item, given the result of the first look at L1. caller is the reader's own loader, or nil. Other
+// readers share the returned value.
 func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Result {
 	batch := [1]keyRead{{Lookup: l}}
 	s := &batch[0]
@@ -113,7 +114,9 @@ func (p *Pipeline) reportMisses(batch []keyRead) {
 	}
 }
 
-// handOut returns the error of one key for its reader. A loader may pass any such error on, and its own cache may take that for an absence.
+// handOut converts the error of one key for its reader. If the reader is a loader, handOut records the error there too.
+// That loader may return the error, and its own cache must then know that it may concern another item: see
+// mayConcernOneKey.
 func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
 	if q.flags&nested != 0 {
 		inflight.NoteAbsence(ctx)
@@ -121,8 +124,8 @@ func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
 	return p.Errors.ForReader(err)
 }
 
-// Cached returns the record of a key if L1 answers at once with a value. Otherwise the caller must read the key, which
-// counts the miss.
+// Cached returns the record of a key if L1 has a value that needs no wait. Otherwise it returns nil, and the caller
+// must read the key. Only that read counts as a miss.
 func (p *Pipeline) Cached(ctx context.Context, key string, o Options) *Record {
 	q := p.Query(ctx, o)
 	l := p.Look(key, q)
@@ -137,13 +140,14 @@ func (p *Pipeline) Cached(ctx context.Context, key string, o Options) *Record {
 	return l.Found
 }
 
-// run answers the open slots of a batch from Redis, the loader and fail-safe.
+// run answers the unanswered keys of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline) run(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
 	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: span}
 	r.runStages(batch)
 }
 
-// runSingle is run for one slot, which stays on its caller's stack. Most misses start no goroutine, so their read is reused.
+// runSingle is run for one key, with fewer allocations. It copies the keyRead, which can so stay on the caller's stack.
+// It also reuses the read if no goroutine was started, as in most misses.
 func (p *Pipeline) runSingle(ctx context.Context, pl *plan, span trace.SpanContext, s *keyRead) {
 	r, ok := p.spareReads.Get().(*read)
 	if !ok {
@@ -171,7 +175,8 @@ func (r *read) runStages(batch []keyRead) {
 		defer r.recordMisses(r.plan.inputs, r.plan.NotBefore, batch)()
 	}
 	for restarts, again := 0, true; again; restarts++ {
-		// The read starts all its own flights before it waits for another reader's, so two reads never wait for each other.
+		// Start all of this read's flights before waiting for any other reader's flight. Otherwise two batches could
+		// each wait for a flight that the other has not sent yet.
 		r.start(batch)
 		again = r.answer(batch, restarts)
 	}

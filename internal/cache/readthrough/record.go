@@ -11,19 +11,23 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// The functions in this file record the reads of a Compute. A derived value may be kept for as long as L1 may keep its inputs.
+// The functions in this file record which items the Compute of a derived value reads. A derived value may be cached for
+// as long as L1 may cache all these inputs.
 
-// addInput makes a key an input.
+// addInput records a key as an input of a derived value, and returns its Redis key.
 func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
 	full = p.Keys.Full(key)
 	set.Add(p.Node.Servers, full)
-	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 { // after Add: whoever sets such a flag then ends the sets
+	// Check the flags after Add. Code that sets such a flag then invalidates the derived values of the recorded inputs.
+	// In the other order, it could do both between the check and Add, and miss this input.
+	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 {
 		set.Refuse(full, deps.Bypassed)
 	}
 	return full
 }
 
-// recordHit adds the key after the lookup. That is as good as before it if L1 still holds the same record afterwards.
+// recordHit records a hit as an input of a derived value. An invalidation between the hit and this call would not reach
+// the derived value. So recordHit adds the key, and then checks that L1 still holds the same record.
 func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	set := inflight.InputsOf(ctx)
 	full := p.addInput(set, l.Key, q.NotBefore)
@@ -40,8 +44,9 @@ func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	}
 }
 
-// inputDeadline ends a derived value when the refresh of an input is due, because only a read of the input starts it.
-// While the refresh is overdue, the input is read once per MaxStaleness.
+// inputDeadline returns when a derived value expires because of one input: at the input's deadline, or when its refresh
+// is due. Only a read of the input starts that refresh, and hits of the derived value read no input. While the refresh
+// is overdue, the derived value is computed once per MaxStaleness.
 func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
 	if record.at == 0 {
 		return deadline
@@ -51,7 +56,8 @@ func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) lo
 
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
 
-// recordMisses adds the keys of the open slots before they are fetched. Call done once they are answered.
+// recordMisses records the unanswered keys as inputs of a derived value. It runs before their fetch, so that no
+// invalidation is missed. Call done once the keys are answered.
 func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []keyRead) (done func()) {
 	open := make([]string, len(batch)) // the Redis keys
 	for i := range batch {
@@ -81,10 +87,12 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, s *keyRead) {
 		}
 	case deadline != 0:
 		set.Confirm(full, fs.from.Shard.Epoch(), deadline)
-	case fs.outcome.err == nil || fs.outcome.absent: // a batch may still be writing the TTL into this reply
+	// This case must precede the next, which reads the reply. A batch may still be writing the TTL into this reply.
+	case fs.outcome.err == nil || fs.outcome.absent:
 		set.Refuse(full, notStored)
 	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && fs.maxTTL > 0 && p.owner(s.Key).Pushes():
-		// Redis pushes any write of the item, so the absence needs no Config.NegativeTTL. A bus does not announce another node's load.
+		// The key is missing, and Redis will push its creation. So the derived value may be cached even without
+		// Config.NegativeTTL. That does not hold on a bus, where a node does not announce the values that it loads.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
 		if reply.Unregistered {
 			set.ExpireAt(reply.Fetched.Add(p.staleness))

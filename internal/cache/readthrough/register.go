@@ -10,12 +10,16 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Under per-key tracking, Redis keeps the registration of an absent key until somebody writes that key.
-// So a fetch registers absent keys only if it expects to lease them, or its reader to create them. A flight that ends
-// without a lease ends the registration instead. Other fetches leave absent keys out, and L1 reuses such an absence
-// only within the bound.
+// With per-key tracking, a read registers its key in Redis's tracking table, even if the key is missing. Only a write
+// of the key ends that registration, so reads of missing keys could fill the table.
+//
+// A fetch therefore registers missing keys only if it expects to write them: with a lease, or because its reader
+// creates them. If a flight then sets no lease, it ends the registration itself. Other fetches register only existing
+// keys. No push reports the creation of an unregistered key, so L1 caches its not-found result only within the
+// staleness bound.
 
-// registering returns the context for a fetch. needsPush means that the flights may wait for a lease.
+// registering returns the context for a fetch, which says which keys to register with per-key tracking. needsPush means
+// that the flights may wait for a lease, and so need the push of its end.
 func (r *read) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
 	leases := r.plan.lease == toFill && r.plan.loads() && !r.plan.noMarkers
 	switch {
@@ -29,13 +33,14 @@ func (r *read) registering(ctx context.Context, flights []*flight, needsPush boo
 	return ctx
 }
 
-// skipsWrite reports whether it is known that no write will follow if the flight finds its key absent.
+// skipsWrite reports whether the flight will set no lease even if its key is missing. That is so during
+// FailSafe.RetryAfter, and while the server refuses writes.
 func (r *read) skipsWrite(f *flight) bool {
 	backsOff := r.FailSafe != nil && r.FailSafe.Peek(f.Key).Backoff != nil
 	return backsOff || f.Data.from.Send.Refusals.Refuses(send.Writes)
 }
 
-// noteRegistration records whether a flight's latest fetch may have left an absent key registered.
+// noteRegistration records whether the flight's latest fetch may have left a missing key in Redis's tracking table.
 func (fs *flightState) noteRegistration(ctx context.Context) {
 	switch {
 	case !fs.from.Capabilities().RegistersKeys:
@@ -46,15 +51,15 @@ func (fs *flightState) noteRegistration(ctx context.Context) {
 	}
 }
 
-// endRegistration ends the registration of an absent key that the flight has not leased.
+// endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
 func (p *Pipeline) endRegistration(f *flight) {
 	if f.Data.registeredAbsent.Swap(false) {
 		p.Node.Remote.Registrations.End(p.Keys.Full(f.Data.key))
 	}
 }
 
-// Outdated reports whether the record is an unregistered absence from before notBefore or the last fence.
-// No push ends such a record, so the watermark does not vouch for it.
+// Outdated reports whether the record says that a key is missing, and is too old for a read. Redis does not track such
+// a key, so no push would evict the record. It is too old if it was fetched before notBefore or the last fence.
 func (r *Record) Outdated(owner *servers.Server, notBefore localcache.Instant) bool {
 	return r.Missing && r.Unstored && r.at < max(notBefore, owner.LastFence())
 }

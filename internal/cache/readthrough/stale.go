@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A StaleAnswer is an answer beyond the bound. The root package documents the fields.
+// A StaleAnswer describes an answer that may be older than the staleness bound. The root package documents the fields.
 type StaleAnswer struct {
 	Option string
 	Age    time.Duration
@@ -20,7 +20,8 @@ type StaleAnswer struct {
 // StaleAnswers remembers the last stale answer of some keys, for Explain.
 type StaleAnswers struct{ lastByKey[StaleAnswer] }
 
-// note skips the answer if another is being noted. During an outage every hit comes here, and must not block.
+// note records a stale answer for Explain, unless the lock is taken. During an outage every hit calls note, and a hit
+// must not block.
 func (s *StaleAnswers) note(k localcache.Key, answer StaleAnswer) {
 	if !s.mu.TryLock() {
 		return
@@ -29,8 +30,8 @@ func (s *StaleAnswers) note(k localcache.Key, answer StaleAnswer) {
 	s.put(k, answer)
 }
 
-// staleOption returns the option that allows a stale answer with this reason. It returns "" for a degraded L1, which
-// has no bound to exceed.
+// staleOption returns the name of the option that allows a stale answer with this reason. It returns "" for an L1 that
+// gets no invalidations, because that has no staleness bound to exceed.
 //
 //nolint:errorlint // a loader's error may wrap either reason
 func staleOption(reason error) string {
@@ -71,7 +72,8 @@ func (p *Pipeline) reportStale(span telemetry.Get, batch []keyRead) {
 	}
 }
 
-// reportStaleHits is reportStale for a batch that L1 has answered. It gets a span only if an answer is stale.
+// reportStaleHits is reportStale for a batch that L1 has answered. Hits normally have no trace span, so it starts a
+// span only if an answer is stale.
 func (p *Pipeline) reportStaleHits(ctx context.Context, batch []keyRead) {
 	oldest, found := p.noteStale(batch)
 	if !found || !p.Node.Telemetry.Sampled(ctx) {
