@@ -11,13 +11,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// errDeclined ends a flight that was dropped from a queue, or whose result was discarded. Readers that still want it
-// start over.
+// errDeclined ends a flight that was dropped from a queue, or whose result was discarded. Readers that still want the
+// key start a new flight.
 var errDeclined = fmt.Errorf("nearcache: the load was dropped, because its caller has left: %w", context.DeadlineExceeded)
 
-// admit waits for a slot for one loader call, before any lease is taken. It returns the flights that are left for that call.
+// admit waits for a slot of MaxConcurrentLoads for one loader call. It runs before any lease is taken, so that other
+// nodes do not wait for this node's queue. It returns the flights that still need the call.
 func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflight.Ticket) {
-	if r.Limiter.Max == 0 || r.loadsOnConnection() { // a call that holds a slot may need that connection or its locks
+	// A load in the reader's transaction takes no slot. The loaders that hold the slots may be waiting for that
+	// transaction's connection or row locks, which would be a deadlock.
+	if r.Limiter.Max == 0 || r.loadsOnConnection() {
 		return flights, nil
 	}
 	watch := r.loads.Watch(lists.Map(flights, r.claimKey))
@@ -39,8 +42,8 @@ func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflig
 
 type loadWatch = inflight.Watch[sharedResult]
 
-// leaveToOthers lets flights wait for the loads that other flights of their keys have begun, which needs no slot.
-// It returns the remaining flights.
+// leaveToOthers finds the flights whose key another flight has begun to load. They wait for that load, and need no slot
+// of MaxConcurrentLoads. leaveToOthers returns the remaining flights.
 func (r *read) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*flight) {
 	for _, f := range flights {
 		if load := watch.Last(r.claimKey(f)); load != nil && r.plan.lease != noLease {
@@ -52,8 +55,8 @@ func (r *read) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*fligh
 	return rest
 }
 
-// awaitSlot returns the flights that still need the slot. It gives up if nobody wants them any more, and checks that
-// when the caller leaves and when the slot is granted.
+// awaitSlot waits for a slot of MaxConcurrentLoads, and returns the flights that still need it. It gives up if no
+// reader waits for them. It checks that when the caller leaves, and when the slot is granted.
 func (r *read) awaitSlot(
 	ctx context.Context, ticket *inflight.Ticket, flights []*flight, watch *loadWatch,
 ) ([]*flight, error) {
@@ -63,10 +66,10 @@ func (r *read) awaitSlot(
 	default:
 	}
 	if r.plan.shared && r.plan.priority == inflight.Background {
-		return flights, errDeclined // users could join these flights, and would wait behind all others
+		return flights, errDeclined // a user who joined these flights would wait at the lowest priority
 	}
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
-		return flights, errDeclined // a reader that already has its value would wait
+		return flights, errDeclined // the refresh would block a reader that already has its value
 	}
 	for leader, granted := r.borrow().CallerDone(), false; !granted && len(flights) > 0; {
 		select {

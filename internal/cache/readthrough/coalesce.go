@@ -26,41 +26,41 @@ type flight = inflight.Flight[flightState]
 
 // A flightState is the pipeline's state of a flight.
 type flightState struct {
-	// These never change.
+	// These fields never change.
 	key        string            // a copy, because the caller may reuse its memory before the flight ends
-	span       trace.SpanContext // of the leader
-	loaderless bool              // the leader has no loader
-	first      *status           // of the flight beside which this is a hedged load, or nil
-	stealable  bool              // the load may wait in the leader's queue behind other loader calls
+	span       trace.SpanContext // the trace span of the reader that started the flight
+	loaderless bool              // the reader that started the flight has no loader
+	first      *status           // for a hedged load: the status of the delayed flight; otherwise nil
+	stealable  bool              // the load may be queued behind other loader calls: see steal
 
-	// These belong to the goroutine that currently drives the flight.
+	// Only the goroutine that currently drives the flight uses these fields.
 	from          *servers.Server
-	beganAt       uint64        // when it took its token: see Pipeline.clock
-	maxTTL        time.Duration // in L1
-	replaces      bool          // L1 holds an older entry of the key, which a late watermark could make servable again
+	beganAt       uint64        // Pipeline.clock when the flight took its token
+	maxTTL        time.Duration // how long L1 may cache the result: see maxLocalTTL
+	replaces      bool          // L1 holds an older entry, which must be replaced or evicted: see dropReplaced
 	reply         l2.Reply      // what Redis held at the last fetch
-	step          step          // what follows from the reply
-	predictedMiss bool          // Redis was not asked, and the reply is a guess: see leaseWithoutFetch
-	knownMiss     bool          // Redis was not asked, because the key was missing a moment ago: see leaseKnownMisses
-	entry         expiry.Entry  // of the fetched value: see decode
-	bytes         int64         // that the value references: see examine
-	clipped       int64         // bytes of capacity that readonly.Clip has hidden from examine
+	step          step          // what the flight does next, given the reply
+	predictedMiss bool          // the fetch was skipped on a guess that the key is missing: see leaseWithoutFetch
+	knownMiss     bool          // the fetch was skipped, as the key was just found missing: see leaseKnownMisses
+	entry         expiry.Entry  // the expiry settings of the fetched value: see decode
+	bytes         int64         // the heap memory that the value references: see examine
+	clipped       int64         // bytes of slice capacity that readonly.Clip has hidden from examine
 	previous      erased.Value  // the value that a refresh replaces
 
-	waited  bool   // it has waited aside: see await
-	awaited *claim // the last load of this process that it waited for
+	waited  bool   // the flight has waited for another load or a lease: see await
+	awaited *claim // the last load of this process that the flight waited for, or nil
 	leases  leaseWait
 
-	supersedes *creation // the value that its load replaces, or nil: see read.supersedes
+	supersedes *creation // with NoMarkers: the stored value that the load replaces, or nil; see read.supersedes
 
-	// Any goroutine may use these.
+	// Any goroutine may use these fields.
 	status status
-	queued atomic.Bool // the flight waits in a queue; whoever clears this drives it
+	queued atomic.Bool // the flight waits in a queue; the goroutine that clears the flag drives the flight
 
-	registeredAbsent atomic.Bool // see register.go
+	registeredAbsent atomic.Bool // Redis may still track the key although it is missing: see register.go
 
-	lastGood      atomic.Uint64 // the token of fail-safe, until the flight is removed
-	inputDeadline atomic.Int64  // until when a derived value may rest on the result; 0 if L1 must not keep it
+	lastGood      atomic.Uint64 // the result of FailSafe.Token, until the flight is removed
+	inputDeadline atomic.Int64  // when a value derived from the result expires; 0 if L1 must not cache it
 
 	outcome outcome // valid once the flight has ended
 }
@@ -68,23 +68,24 @@ type flightState struct {
 // An outcome is how a flight ended.
 type outcome struct {
 	value   erased.Value
-	absent  bool // the source has no such item; err is an ErrNotFound
+	absent  bool // the item does not exist; err is an ErrNotFound
 	err     error
-	reply   *l2.Reply           // what the key holds, if that is what ended the flight
-	stale   *inflight.Staleness // the loader has read a stale value
-	owner   *reqctx.Request     // to which a failure may be limited: see reqctx.Load.Owner
-	foreign reqctx.Foreign      // whether a failure is the end of somebody else's context
+	reply   *l2.Reply           // what the Redis key holds, if a fetch ended the flight
+	stale   *inflight.Staleness // set if the loader has read a stale value from a cache
+	owner   *reqctx.Request     // the request in whose transaction the load failed, or nil
+	foreign reqctx.Foreign      // whether the load failed because another request's context ended
 	stored  bool                // Redis accepted the loaded value
 
-	withoutTTL bool // a batch reads the TTL after it has published the outcome
+	withoutTTL bool // the key's TTL is unknown, because a batch fetches TTLs after it has answered
 	expired    bool // the fetched value has passed its own expiry, so it answers only reads without a loader
-	doubtful   bool // err is a timeout that may be a request's or the loader's own
-	backedOff  bool // err is the failure that FailSafe.RetryAfter remembers
-	wrongType  bool // the key holds no string, which fail-safe must not hide
+	doubtful   bool // err is a timeout, and may come from another request's deadline or from the loader
+	backedOff  bool // the loader was not called, and err is its last failure: see FailSafe.RetryAfter
+	wrongType  bool // the Redis key holds another type than string; fail-safe must not hide that error
 }
 
-// start gives each open slot a flight, and fetches those that this read leads.
-// The flights of one round trip begin just before it is sent, so no other reader waits for a key that has not been requested.
+// start gives each unanswered key a flight, and fetches the flights that this read leads. A large batch takes several
+// round trips. The flights of each round trip begin just before it is sent, so no other reader waits for a key that has
+// not been requested yet.
 func (r *read) start(batch []keyRead) {
 	var led []*flight
 	limit, sent := 0, false
@@ -116,8 +117,9 @@ func (r *read) start(batch []keyRead) {
 	}
 }
 
-// send fetches flights. If the reader may have to act before the fetch has timed out, it does so on another goroutine,
-// and waits only to pace further round trips.
+// send fetches flights, usually on the caller's goroutine. If the reader may need fail-safe or a hedged load before the
+// fetch times out, the fetch gets its own goroutine. send then waits only if more round trips follow, so that a batch
+// does not send them all at once.
 func (r *read) send(flights []*flight, more bool) {
 	b, now := &r.plan.budget, localcache.Now()
 	if !b.interrupts(now, r.hedgeDelay(), r.Node.RemoteTimeout) {
@@ -144,10 +146,13 @@ func (r *read) send(flights []*flight, more bool) {
 	}
 }
 
-// coalesce joins the running flight of a key if the plan allows it, and otherwise begins one.
+// coalesce joins the running flight of a key if the plan allows that, and otherwise starts a new flight.
 func (r *read) coalesce(s *keyRead) {
-	// A nested load must keep its priority, or it could wait for the slot of the loader that waits for it. So with a limit, a nested
-	// read joins no flight, and no other read takes over its flights. It still shares loads.
+	// With MaxConcurrentLoads, a loader's read must load with its own priority, Nested. Otherwise it can deadlock:
+	//  1. The loader of A holds the last slot, and reads B.
+	//  2. That read joins a user's flight of B, which waits for a slot.
+	//  3. No slot becomes free, because the loader of A waits for B.
+	// So a nested read joins no flight, and no other read takes over its flights. It still shares running loads.
 	apart, joinBound := r.plan.Nested && r.Limiter.Max > 0, r.plan.NotBefore
 	if apart {
 		joinBound = localcache.Never
@@ -172,7 +177,8 @@ func (r *read) coalesce(s *keyRead) {
 		from = cmp.Or(r.plan.refill, r.owner(s.Key))
 		f := &flight{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}
 		if r.plan.refill != nil {
-			// This token loses against a push, and against any reader that asks for the key meanwhile.
+			// The refill must not overwrite a newer value. So a push ends this token, as does any reader's own fetch of
+			// the key.
 			var kept bool
 			if f.Token, kept = r.View.Reread(s.Hash, from.Shard); !kept {
 				s.answered = true
@@ -219,12 +225,14 @@ func (p *Pipeline) fail(flights []*flight, err error) {
 	}
 }
 
-// guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a PanicError.
+// guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a
+// PanicError, so that their readers do not wait forever.
 func (p *Pipeline) guarded(flights []*flight, stage func()) {
 	usercode.Catch(stage, func(ending *usercode.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
 }
 
-// expired is the error of a context for which send.Expired is true. The context itself may not have noticed its deadline yet.
+// expired returns the error of a context for which send.Expired is true. The deadline may have passed while ctx.Err is
+// still nil.
 func expired(ctx context.Context) error {
 	return cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
 }

@@ -12,44 +12,58 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// electionPrefix follows the cache's prefix in the key that elects the node for a refresh. The marker cannot be in the item's
-// own key, because the value must stay readable.
+// electionPrefix follows the cache's prefix in the Redis key that decides which node refreshes an item. That marker
+// cannot be in the item's own key, because the old value must stay readable during the refresh.
 const electionPrefix = l2.ReservedPrefix + "refresh\x00"
 
-// leaseMargin is how long before the expiry of a value that is being refreshed a lease replaces it.
+// leaseMargin is how long before its expiry a value is replaced with a lease, if its refresh is still running.
 const leaseMargin = 50 * time.Millisecond
 
 // An election is this node's right to refresh one item.
 //
-// If the value expired during the load, its readers would load it a second time. So a lease replaces the value just before
-// its expiry. Readers on all nodes wait for that lease, and any write ends it.
+// A slow refresh would otherwise be loaded twice:
+//
+//  1. The refresh calls the loader, while the old value stays in Redis.
+//  2. The old value expires.
+//  3. A reader finds the key empty, and starts another load.
+//
+// So a timer replaces the value with a lease just before its expiry. Readers on all nodes wait for that lease, and any
+// write ends it.
 type election struct {
 	right l2.Lease
-	keep  bool // the load failed, so the right stays until its TTL ends and spares the source
+	keep  bool // the load failed, so the election key stays until its TTL ends, which delays the next try
 
 	key      string
 	old      l2.Reply
-	seen     localcache.Instant // when old had its TTL
-	leasesAt localcache.Instant // when the timer fires
-	stop     func()             // returns once the timer is idle; nil before hold
+	seen     localcache.Instant // the instant from which old.TTL counts
+	leasesAt localcache.Instant // when the timer replaces the old value with a lease
+	stop     func()             // stops the timer, and waits if it is running; nil before hold
 	lease    string             // empty unless the timer has replaced the value
 }
 
-// confirmDue fetches the elected keys again, because another node may have finished a refresh since the first fetch.
-// It returns the attempts whose value is still due, and was not written within Config.SourceLag.
+// confirmDue fetches the keys again after this node has won their elections. Without that, an item could be refreshed
+// twice:
+//
+//  1. This node finds the value due.
+//  2. Another node finishes its refresh, and deletes the election key.
+//  3. This node wins the election, and reloads a value that is new.
+//
+// confirmDue returns the attempts whose value is still due, and was not written within Config.SourceLag.
 func (r *read) confirmDue(ctx context.Context, elected []*attempt) (due []*attempt) {
 	if len(elected) == 0 {
 		return nil
 	}
 	r.ask(ctx, flightsOf(elected), len(elected) == 1)
 	lagging := make([]bool, len(elected))
-	if r.SourceLag > 0 { // after the fetch, because a writer sets the tombstone before the value
+	// Check the tombstones after the fetch. A writer sets the tombstone before the value, so the tombstone of any
+	// fetched value is then visible.
+	if r.SourceLag > 0 {
 		keys, _ := r.addresses(flightsOf(elected))
 		lagging = r.Node.Remote.Tombstones.WithinLag(ctx, keys, r.LeaseTTL())
 	}
 	for i, a := range elected {
-		// The result could not be stored if the value expired before a lease replaced it. That script may take two round trips,
-		// and the TTL is rounded to a millisecond.
+		// Skip a value that is about to expire. If it expired before a lease replaced it, the result could not be
+		// stored. The script that sets the lease may take two round trips, and Redis rounds the TTL to a millisecond.
 		late := a.Data.reply.TTL/4 < 2*localcache.Now().Sub(a.Data.reply.Fetched)+time.Millisecond
 		r.interpret(ctx, &a.Data)
 		if a.Data.step == answer || late || lagging[i] || a.refusal != nil {
@@ -64,7 +78,7 @@ func (r *read) confirmDue(ctx context.Context, elected []*attempt) (due []*attem
 	return due
 }
 
-// hold starts the timer that replaces the value with a lease.
+// hold starts the timer that replaces the old value with a lease, just before that value expires.
 func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, lease string, leaseTTL time.Duration) {
 	e.key, e.old, e.seen = key, old, localcache.Now()
 	e.leasesAt = old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
@@ -77,15 +91,20 @@ func (e *election) hold(ctx context.Context, n *node.Node, key string, old l2.Re
 	})
 }
 
-// replaceOld compares the TTL as well as the bytes. A value that was changed and changed back during the load has a longer
-// TTL, and the loader may have seen the state in between.
+// replaceOld replaces the value that was found due, unless the key was written since. It compares the TTL as well as
+// the bytes, because equal bytes are not enough:
+//
+//  1. The refresh finds v1, and calls the loader.
+//  2. A writer stores v2, and the loader reads v2 from the database.
+//  3. A writer stores v1 again. Only the longer TTL shows that the refresh must not store v2.
 func (e *election) replaceOld(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
 	left := e.old.TTL - localcache.Now().Sub(e.seen)
 	replaced, _ := remote.Leases.ReplaceDue(ctx, e.key, rueidis.BinaryString(e.old.Data), data, ttl, left)
 	return replaced
 }
 
-// replace stores the result, or deletes the key if ttl is 0, unless somebody has written the key since it was found due.
+// replace stores the result of the refresh, or deletes the key if ttl is 0. It does nothing if somebody has written the
+// key since it was found due.
 func (e *election) replace(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
 	if e.stop(); e.lease == "" {
 		return e.replaceOld(ctx, remote, data, ttl)
@@ -97,7 +116,8 @@ func (e *election) replace(ctx context.Context, remote *l2.Store, data []byte, t
 	return replaced
 }
 
-// end removes the lease, if it still stands, and the right.
+// end stops the timer, and removes the lease if it still stands. It deletes the election key too, unless the load has
+// failed.
 func (e *election) end(ctx context.Context, remote *l2.Store) {
 	if e.stop != nil {
 		e.stop()

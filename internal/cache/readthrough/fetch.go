@@ -18,7 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// fetch asks Redis and settles the flights. Almost every miss ends here, on the caller's goroutine.
+// fetch asks Redis for the flights' keys. It ends the flights that Redis answers, and queues the others for the loader.
+// Almost every miss ends here, on the caller's goroutine.
 func (r *read) fetch(ctx context.Context, flights []*flight) {
 	if !r.plan.batch && r.mayPredictMiss(flights[0]) && r.Node.MissPredictor.Take(flights[0].Key) {
 		r.leaseWithoutFetch(flights[0])
@@ -32,7 +33,8 @@ func (r *read) fetch(ctx context.Context, flights []*flight) {
 	r.resolve(ctx, flights, r.ask(asking, flights, !r.plan.batch))
 }
 
-// limitFetch makes a wait for a fence count towards the timeout of the fetch.
+// limitFetch shortens the timeout of a fetch by the time that the read has already waited for a fence in vain, by at
+// most half.
 func (r *read) limitFetch(ctx context.Context) context.Context {
 	if r.plan.unfenced == 0 {
 		return ctx
@@ -41,27 +43,30 @@ func (r *read) limitFetch(ctx context.Context) context.Context {
 	return send.WithTimeLimit(ctx, timeout-min(r.plan.unfenced, timeout/2))
 }
 
-// leaseWithoutFetch skips the fetch of a key that is probably missing. The round trip that takes the lease then reads the key too.
+// leaseWithoutFetch skips the fetch of a key that is probably missing, which saves a reload one round trip. The round
+// trip that takes the lease reads the key too, in case the guess is wrong. inflight.MissPredictor has the figures.
 func (r *read) leaseWithoutFetch(f *flight) {
 	f.Data.reply, f.Data.step, f.Data.predictedMiss = l2.Reply{State: l2.Missing}, takeLease, true
 	r.enqueue([]*flight{f})
 }
 
-// mayPredictMiss reports whether a wrong guess would do no harm. Nothing known must delay or refuse the lease, because a value in Redis would answer
-// the read at once. The reply must need no proof of the server's role, and replace no entry of L1.
+// mayPredictMiss reports whether a flight may skip its fetch, because a wrong guess would do no harm. After a wrong
+// guess, the value in Redis must still answer the read at once. So nothing may be known that would delay or refuse the
+// lease. Also, the reply must need no check of the server's role, and must replace no entry of L1.
 func (r *read) mayPredictMiss(f *flight) bool {
 	fs := &f.Data
 	if fs.from.Capabilities().RegistersKeys {
-		return false // the lease's connection registers no key, and the guess needs all pushes
+		return false // per-key tracking would not track the key, and the guess needs every push
 	}
-	if r.plan.noMarkers { // no lease would check the guess
+	if r.plan.noMarkers { // without a lease, no command would reveal a wrong guess
 		return false
 	}
 	return r.plan.lease == toFill && r.plan.loads() && r.Limiter.Max == 0 && f.Confirmed && !fs.replaces && r.Node.Remote.Healthy(fs.from) &&
 		r.Registry == nil && (r.FailSafe == nil || r.FailSafe.Peek(f.Key).Backoff == nil) && r.loads.Running(f.Key) == nil
 }
 
-// leaseKnownMisses goes on as if a fetch had found the keys missing. A flight that gets no lease fetches its key then.
+// leaseKnownMisses skips the fetch of keys that Redis lacked a moment ago, which saves a round trip. A flight that then
+// gets no lease fetches its key after all.
 func (r *read) leaseKnownMisses(flights []*flight) {
 	for _, f := range flights {
 		f.Data.reply, f.Data.step, f.Data.knownMiss = l2.Reply{State: l2.Missing}, takeLease, true
@@ -70,13 +75,14 @@ func (r *read) leaseKnownMisses(flights []*flight) {
 	r.enqueue(flights)
 }
 
-// needsFetch reports whether a flight of an unwritten key must ask Redis all the same, because it may send no lease.
+// needsFetch reports whether a flight must fetch its key although Redis lacked it a moment ago. It must if no lease may
+// follow that would confirm the miss, or if L1 holds an older entry.
 func (r *read) needsFetch(f *flight) bool {
 	leases := r.plan.lease == toFill && r.plan.loads() && r.Node.Remote.Healthy(f.Data.from)
 	return !leases || f.Data.replaces
 }
 
-// refetch asks the key's primary again, after a wait.
+// refetch fetches a flight's key again from its primary, after the flight has waited for a lease or a load.
 func (r *read) refetch(ctx context.Context, f *flight) {
 	f.Data.status.set(progress{state: fetching})
 	f.Data.from, f.Data.predictedMiss, f.Data.knownMiss = r.owner(f.Data.key), false, false
@@ -85,8 +91,9 @@ func (r *read) refetch(ctx context.Context, f *flight) {
 	r.ask(r.registering(ctx, flights, true), flights, true)
 }
 
-// renew replaces a token that ended while the flight waited. The flight then counts as begun now, so it keeps its old token while a
-// load of this process, or its result in L1, may still answer it.
+// renew replaces a token that has ended while the flight waited, so that the next reply can fill L1. The flight then
+// counts as begun now, which makes the results of earlier loads too old for it. So it keeps its old token while a load
+// of this process, or that load's result in L1, may still answer it.
 func (r *read) renew(f *flight) {
 	fs := &f.Data
 	if !r.plan.shared || r.Node.NoRedis || f.Token.Current() || !f.Token.Of(fs.from.Shard) || r.loads.Running(f.Key) != nil {
@@ -97,8 +104,9 @@ func (r *read) renew(f *flight) {
 	}
 }
 
-// ask sets the reply of each flight, and reports whether the replies include TTLs. A single key comes with its TTL.
-// For several keys the TTLs cost more than the values, so a user's read waits for them only if it must replace entries of L1.
+// ask sends the fetch, sets the reply of each flight, and reports whether the replies include TTLs. A single key comes
+// with its TTL. For a batch, the TTLs cost more than the values, so a user's read usually returns without them: see
+// keepLater. It waits for them if it must replace entries of L1, and for Warm and derived values.
 func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTLs bool) {
 	if slices.ContainsFunc(flights, r.withoutRedis) {
 		if flights = slices.DeleteFunc(slices.Clone(flights), r.withoutRedis); len(flights) == 0 {
@@ -131,13 +139,14 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		f.Data.noteRegistration(ctx)
 	}
 	if r.plan.foreground && !r.plan.loads() && !r.plan.anyType {
-		// MGET returns nil for a key of another type. With a loader, the refused lease reveals that.
+		// MGET returns nil for a key that holds another type than string, so check the missing keys. A read with a
+		// loader needs no check, because it fails to set its lease in such a key.
 		err := remote.RefuseOtherTypes(ctx, keys, replies)
 		for i, f := range flights {
 			f.Data.reply = replies[i]
 			f.Data.noteRegistration(ctx)
 			if err != nil {
-				f.Data.reply.Shard = nil // so that no absence is stored
+				f.Data.reply.Shard = nil // the check failed, so L1 must not cache a not-found result
 			}
 		}
 	}
@@ -151,7 +160,7 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 
 var errUnfindable = errors.New("the generations of the item's tags are unknown")
 
-// withoutRedis sets the reply of a flight for which Redis is not asked, and reports whether it did.
+// withoutRedis reports whether a flight must not ask Redis. If so, it sets a reply that says why.
 func (r *read) withoutRedis(f *flight) bool {
 	switch {
 	case !r.plan.asksRedis, r.plan.hedged:
@@ -168,7 +177,8 @@ func holdsResult(f *flight) bool {
 	return f.Data.reply.State == l2.Held || f.Data.reply.State == l2.Negative
 }
 
-// askTTLs adds the TTLs to the replies. A write in between does no harm, because its push ends the token.
+// askTTLs adds the keys' TTLs to the replies. A write between the value and its TTL does no harm, because the write's
+// push keeps the pair out of L1.
 func (r *read) askTTLs(ctx context.Context, flights []*flight) {
 	if len(flights) == 0 {
 		return
@@ -189,7 +199,7 @@ func (r *read) addresses(flights []*flight) (keys []string, from []*servers.Serv
 	return keys, from
 }
 
-// resolve ends the flights whose reply is an answer, and queues the others.
+// resolve ends the flights that Redis has answered, and queues the others for a load or a wait.
 func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 	var published, cutOff, open []*flight
 	for _, f := range flights {
@@ -222,7 +232,8 @@ func (r *read) resolve(ctx context.Context, flights []*flight, withTTLs bool) {
 	r.enqueue(open)
 }
 
-// fetchLater repeats a fetch that the leader's deadline cut off. That deadline must not fail the flight's other readers.
+// fetchLater repeats a fetch in the background, after the deadline of the reader that sent it has passed. Other readers
+// may have joined the flights, and that deadline must not fail them.
 func (r *read) fetchLater(flights []*flight) {
 	r.joinReaders()
 	r.detach(flights, func(ctx context.Context) {
@@ -230,7 +241,8 @@ func (r *read) fetchLater(flights []*flight) {
 	})
 }
 
-// keepLater reads the TTLs of published flights and stores their values, while the reader goes on.
+// keepLater fetches the TTLs of a batch in the background, and then stores its values in L1. The readers already have
+// the values, and so save that round trip.
 func (r *read) keepLater(flights []*flight) {
 	r.detach(flights, func(ctx context.Context) {
 		wanted := lists.Filter(flights, func(f *flight) bool { return f.Token.Live() || r.plan.remembers })
@@ -244,8 +256,8 @@ func (r *read) keepLater(flights []*flight) {
 	})
 }
 
-// interpret sets the flight's next step. It returns the outcome in case that step is the answer.
-// A value that does not decode or has expired counts as missing, so that a load replaces it.
+// interpret decodes a flight's reply and sets its next step. The returned outcome is valid if that step is answer. A
+// value that does not decode or has expired counts as missing, so that a load replaces it.
 func (r *read) interpret(ctx context.Context, fs *flightState) (o outcome) {
 	known := r.factsOf(fs)
 	o.reply = &fs.reply
@@ -282,7 +294,8 @@ func (r *read) interpret(ctx context.Context, fs *flightState) (o outcome) {
 	return o
 }
 
-// decode returns the value in a flight's reply, and sets the flight's entry. A read without a loader gets an expired value too.
+// decode returns the value in a flight's reply, and sets the flight's expiry settings. It returns an expired value too,
+// which answers a read without a loader.
 func (r *read) decode(ctx context.Context, fs *flightState) (value erased.Value, expired bool, err error) {
 	value, err = r.Codec.Decode(fs.reply.Data)
 	if err != nil {
@@ -305,7 +318,7 @@ func (r *read) decode(ctx context.Context, fs *flightState) (value erased.Value,
 	return value, expired, nil
 }
 
-// unanswered is the error of a read that does not load, if Redis has told it nothing about the item.
+// unanswered returns the error for a read without a loader, if Redis has failed or was not asked.
 func (r *read) unanswered(reply *l2.Reply) error {
 	if reply.State == l2.Unavailable {
 		return r.Node.Unavailable(r.Keys.Cache, reply.Err)
@@ -314,14 +327,15 @@ func (r *read) unanswered(reply *l2.Reply) error {
 		errs.ErrUnavailable, r.Keys.Cache)
 }
 
-// count counts an event of a user's read.
+// count increments a counter, unless the read is background work such as a refresh.
 func (r *read) count(counter *atomic.Uint64) {
 	if r.plan.foreground {
 		counter.Add(1)
 	}
 }
 
-// countUndecoded counts a fetch whose value did not decode. A value of another version is a miss.
+// countUndecoded counts a fetch whose value did not decode. A value of another Config.Version counts as a miss, and any
+// other as an error.
 func (r *read) countUndecoded(err error) {
 	if errs.Failure(err) == nil {
 		r.count(&r.Counts.RemoteMisses)
@@ -330,15 +344,15 @@ func (r *read) countUndecoded(err error) {
 	}
 }
 
-// due reports whether the value in a reply is in its refresh window.
+// due reports whether the value in a reply is so close to its expiry that it needs a refresh.
 func (p *Pipeline) due(key string, reply *l2.Reply) bool {
 	at := p.refreshAt(key, reply)
 	return at != 0 && at <= reply.Fetched
 }
 
-// refreshAt returns when the refresh window of the value in a reply opens, or 0 for never.
+// refreshAt returns when the value in a reply becomes due for a refresh, or 0 for never.
 func (p *Pipeline) refreshAt(key string, reply *l2.Reply) localcache.Instant {
-	if p.Refresher == nil || reply.State != l2.Held || reply.TTL <= 0 { // it does not expire, or its TTL is unknown
+	if p.Refresher == nil || reply.State != l2.Held || reply.TTL <= 0 { // no TTL, or an unknown TTL
 		return 0
 	}
 	original := p.Expiry.TTL

@@ -18,42 +18,44 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A leaseKind says which right a load needs, and so what becomes of its result.
+// A leaseKind says which lease a load takes in Redis, and so where its result goes.
 type leaseKind uint8
 
 const (
 	noLease   leaseKind = iota // the result goes to the reader alone
 	toFill                     // a marker in the key, which the result replaces
-	toRefresh                  // an election beside the key, whose value stays until the result replaces it
+	toRefresh                  // a marker in a separate key, so the old value stays readable: see election
 	toUpdate                   // a marker in the key, which is handed to the writer with the result
 )
 
-// An attempt is one flight's pass through the stages lease, load and store.
+// An attempt is one flight's pass through the stages lease, load and store. A flight that loses the race for the lease
+// makes a new attempt later.
 type attempt struct {
 	*flight
 	outcome
 
 	claim     *claim    // the right to load in this process
 	firstLoad *claim    // for a hedged load without Redis: the load that was running when it began
-	marker    string    // the lease in the key, until it is replaced or handed over
-	election  *election // for a refresh
+	marker    string    // the lease in the Redis key, until it is replaced or handed to a writer
+	election  *election // the right to refresh the item; nil for other loads
 
 	refusal  error            // why Redis gave no lease
-	unstored localcache.Token // for the result of a load without a lease
+	unstored localcache.Token // the permission to cache the result in L1 if the load has no lease
 
 	result storable // set by encode
 }
 
-// leased reports whether the attempt holds the right to load in the fleet.
+// leased reports whether the attempt holds the right to load its key among all nodes.
 func (a *attempt) leased() bool { return a.marker != "" || a.election != nil }
 
-// attempt leases, loads and stores flights together. Flights that another load got first go back to waiting.
+// attempt takes the leases for some flights, calls the loader once, and stores the results. A flight whose key is
+// already being loaded waits for that load instead.
 func (r *read) attempt(ctx context.Context, flights []*flight) {
 	r.readerCounts.MakeRoom()
 	flights, slot := r.admit(ctx, flights)
 	defer slot.Release()
 	attempts := r.claim(ctx, flights)
-	defer r.release(ctx, attempts) // in case the user's code ends this goroutine
+	defer r.release(ctx, attempts) // also runs if the user's code panics or calls runtime.Goexit
 	if leased := r.lease(ctx, attempts); len(leased) > 0 {
 		for _, a := range leased {
 			a.Data.status.set(progress{state: loading, keys: len(leased), marker: a.marker, loader: r})
@@ -72,7 +74,8 @@ func (r *read) attempt(ctx context.Context, flights []*flight) {
 	}
 }
 
-// claim takes the right to load in this process.
+// claim takes the right to load each flight's key in this process. A flight whose key is already claimed waits for that
+// load, and gets no attempt.
 func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attempt) {
 	for _, f := range flights {
 		if r.skipLoad(ctx, f) {
@@ -99,14 +102,18 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 	return attempts
 }
 
-// skipLoad ends a flight that needs no load or may not have one: its last load failed a moment ago, its context has ended,
-// or another load has just produced a result that satisfies all its readers.
+// skipLoad ends a flight that must not call the loader, and reports whether it did. The reasons are:
+//
+//   - The flight has no reader left, and its result would not be stored.
+//   - The key's last load failed within FailSafe.RetryAfter.
+//   - The context has ended.
+//   - Another load has just produced a result that is recent enough for all the flight's readers.
 func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	if !r.plan.shared && r.flights.Done(f) == nil {
 		return true // its only reader has left
 	}
 	if r.plan.shared && f.Data.reply.State == l2.Unavailable && !r.readerCounts.Of(f.Key).Wanted {
-		r.end(f, outcome{err: errDeclined}) // Redis would not store the result
+		r.end(f, outcome{err: errDeclined}) // no reader is left, and Redis could not store the result
 		return true
 	}
 	var backoff error
@@ -122,7 +129,8 @@ func (r *read) skipLoad(ctx context.Context, f *flight) bool {
 	return r.plan.shared && (r.takeShared(f) || r.endWithUnstored(f))
 }
 
-// lease takes the right to load in the fleet, and returns the attempts that go on to the loader.
+// lease sets the leases in Redis, so that other nodes wait for this load. It returns the attempts that go on to the
+// loader, with or without a lease.
 func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attempt) {
 	if r.Node.NoRedis && !r.plan.hedged {
 		r.refuseWhileSuspended(attempts)
@@ -148,7 +156,8 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 			wanted = append(wanted, a)
 		}
 	}
-	// A lease replaces a value that does not decode. Its TTL bounds that of the versions that are kept beside the result.
+	// A lease may replace a value of another Config.Version. That value is stored again together with the result, and
+	// must not outlive its old TTL. So fetch the TTLs that are still unknown.
 	lacksTTL := func(f *flight) bool { return f.Data.reply.State == l2.Held && f.Data.reply.TTL == 0 }
 	r.askTTLs(ctx, lists.Filter(flightsOf(wanted), lacksTTL))
 	r.takeLeases(ctx, wanted, len(attempts))
@@ -164,16 +173,16 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 	return leased
 }
 
-// afterRace takes the step that follows the try to set a lease. It reports whether the attempt goes on to the loader.
+// afterRace handles the result of an attempt to set a lease. It reports whether the attempt goes on to the loader.
 func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loads bool) {
-	if a.Data.predictedMiss && !a.leased() { // the guess was wrong, and the reply is what the key holds
+	if a.Data.predictedMiss && !a.leased() { // the key was not missing after all, and reply is what it holds
 		a.Data.predictedMiss = false
 		r.loads.Release(a.claim)
 		r.resolve(ctx, []*flight{a.flight}, true)
 		return false
 	}
 	if a.Data.knownMiss && !a.leased() && refusedByRedis(a.refusal) {
-		a.refusal = nil // Redis still answers reads, so the flight fetches its key as after a lost race
+		a.refusal = nil // Redis refuses only writes, so the flight makes the fetch that it had skipped
 	}
 	known := r.factsOf(&a.Data)
 	known.race, known.cutOff, known.ridesWith = a.race(), ctx.Err() != nil, callsLoader && r.ridesAlong(a)
@@ -193,7 +202,8 @@ func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loa
 	return false
 }
 
-// refusedByRedis reports whether Redis has answered a lease with an error, or has just done so for another write.
+// refusedByRedis reports whether Redis is reachable but refuses writes: it has answered this lease, or a recent write,
+// with an error.
 func refusedByRedis(refusal error) bool { return reply.IsError(refusal) || send.NeedsOperator(refusal) }
 
 func (a *attempt) race() race {
@@ -206,12 +216,14 @@ func (a *attempt) race() race {
 	return refused
 }
 
-// newLease returns the marker for one of the keys that are loaded together.
+// newLease returns the marker for one lease. keys is the size of the loader call, which waiting nodes read from the
+// marker.
 func (r *read) newLease(ctx context.Context, keys int) string {
 	return r.Node.Remote.Holders.NewLease(r.Keys.Prefix, keys, r.LeaseTTL(), r.Node.Telemetry.TraceParent(ctx))
 }
 
-// takeLeases sets the markers for a loader call of so many keys in one round trip, and registers the keys meanwhile.
+// takeLeases sets the attempts' leases in one round trip, and meanwhile adds their keys to the Registry. keys is the
+// size of the loader call.
 func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 	if len(attempts) == 0 {
 		return
@@ -255,18 +267,20 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 			}
 			a.marker = l.Marker
 			if unregistered != nil {
-				r.Node.Remote.QueueDelete(l.Key) // a writer could not find the value, so it must not stay
+				r.Node.Remote.QueueDelete(l.Key) // writers cannot find an unregistered key, so it must not get a value
 			}
 		}
 	}
 }
 
-// registeredTTL is the TTL that is registered before a load, when the item's own TTL is still unknown.
+// registeredTTL is the TTL with which a key is added to the Registry before its load, when the item's own TTL is still
+// unknown.
 func (r *read) registeredTTL() time.Duration {
 	return max(r.Expiry.MaxRemote(expiry.Entry{}, 0), r.Expiry.NegativeTTL)
 }
 
-// register starts to tell the Registry about keys. The returned function waits for the result. A writer registers its own key.
+// register adds keys to the Registry in the background. The returned function waits for the result. The load of an
+// update registers nothing, because the writer registers the key itself.
 func (r *read) register(ctx context.Context, attempts []*attempt, ttl func(*attempt) time.Duration) (wait func() error) {
 	if r.Registry == nil || r.plan.lease == toUpdate || len(attempts) == 0 {
 		return func() error { return nil }
@@ -278,8 +292,8 @@ func (r *read) register(ctx context.Context, attempts []*attempt, ttl func(*atte
 	return func() error { return <-result }
 }
 
-// release gives up whatever the attempts still hold. A lease that stayed would make the fleet wait for its TTL, so the end
-// of the context does not stop this.
+// release gives up the leases and claims that the attempts still hold. It does so even if ctx has ended, because other
+// nodes would wait for a forgotten lease until its TTL ends.
 func (r *read) release(ctx context.Context, attempts []*attempt) {
 	r.releaseLeases(ctx, attempts)
 	for _, a := range attempts {

@@ -11,25 +11,26 @@ import (
 // A leaseWait limits how many leases of other nodes a flight waits for: see share.go.
 type leaseWait struct {
 	state  leaseWaitState
-	lease  []byte             // the last one that the flight has waited for
-	since  localcache.Instant // when it began to wait for the first one
-	silent bool               // the holder of this lease gave no sign of life at the last check
-	pushes int                // that have woken the flight during this lease
+	lease  []byte             // the last lease that the flight has waited for
+	since  localcache.Instant // when the flight began to wait for the first lease
+	silent bool               // the node that holds this lease had sent no keepalive at the last check
+	pushes int                // how many pushes have woken the flight during this lease
 }
 
 type leaseWaitState uint8
 
 const (
 	noLeaseMet    leaseWaitState = iota // the flight waits for any lease
-	atFirstLease                        // it waits for that lease, and for a second one that follows within briefWait
-	atSecondLease                       // it waits only for that lease
-	waitExhausted                       // it waits for no lease
+	atFirstLease                        // it waits for its first lease, and for a second lease within briefWait
+	atSecondLease                       // it waits for its second lease, and for no further lease
+	waitExhausted                       // it loads without waiting for any lease
 )
 
-// briefWait allows a second lease, which follows when a busy key is deleted. A load without a lease is then wasted.
+// briefWait is the time within which a flight also waits for a second lease. Leases follow each other that quickly when
+// a busy key is deleted during its load. The second lease will probably store a value, so another load would be wasted.
 const briefWait = 25 * time.Millisecond
 
-// allows reports whether the flight may wait for a lease. A key of LoadMany waits for no second one, because it would
+// allows reports whether the flight may wait for a lease. A key of LoadMany waits for no second lease, because it would
 // hold up its batch.
 func (w *leaseWait) allows(lease []byte, seen localcache.Instant, inBatch bool) bool {
 	switch w.state {
@@ -45,7 +46,8 @@ func (w *leaseWait) allows(lease []byte, seen localcache.Instant, inBatch bool) 
 	}
 }
 
-// begin records a wait. A wait for a write to the source does not count.
+// begin records that the flight waits for a lease. A wait for the marker of a running write, such as Config.Store, does
+// not count towards the limit.
 func (w *leaseWait) begin(lease []byte, now localcache.Instant) {
 	switch {
 	case l2.IsWriteMarker(lease), bytes.Equal(lease, w.lease), w.state == waitExhausted:
@@ -56,18 +58,25 @@ func (w *leaseWait) begin(lease []byte, now localcache.Instant) {
 	}
 }
 
-// A lease causes two pushes, at its start and at its end. Many more come from a full tracking table, where each fetch of
-// a waiter evicts the key of another one. A pause keeps them from fetching in a loop.
+// A lease causes two pushes, at its start and at its end. With per-key tracking, a full tracking table in Redis causes
+// many more:
+//
+//  1. A waiting flight fetches its key, which Redis adds to the table.
+//  2. Redis drops the key of another waiting flight from the table, and pushes that key.
+//  3. The other flight wakes and fetches its key, which repeats the cycle.
+//
+// So after promptPushes pushes, a flight pauses for crowdedPause before each fetch.
 const (
 	promptPushes = 4
 	crowdedPause = 10 * time.Millisecond
 )
 
-// countPush reports whether more pushes have woken the flight than its lease explains.
+// countPush counts a push that has woken the flight, and reports whether one lease cannot explain so many.
 func (w *leaseWait) countPush() (tooMany bool) {
 	w.pushes++
 	return w.pushes > promptPushes
 }
 
-// exhaust records that the flight has waited for a load without a lease, which did not answer it.
+// exhaust stops the flight from waiting for further leases. The flight has already waited for a load without a lease,
+// whose result was too old for it.
 func (w *leaseWait) exhaust() { w.state = waitExhausted }

@@ -11,44 +11,44 @@ type step uint8
 
 const (
 	answer           step = iota // the reply ends the flight
-	fetchAgain                   // the leader's deadline has cut the fetch off, which must not fail other readers
+	fetchAgain                   // the leader's deadline ended the fetch, which must not fail other readers
 	waitForLease                 // wait for the lease in the key to end, and then fetch again
 	takeLease                    // try to set a lease
 	loadWithLease                // load, and store the result in Redis
-	loadWithoutLease             // load for the flight's readers
-	failUnleased                 // a writer cannot go on without a lease
+	loadWithoutLease             // load for the flight's readers, and store nothing in Redis
+	failUnleased                 // fail, because an update or a refresh cannot go on without a lease
 )
 
-// A race is the result of the try to set a lease.
+// A race is the result of an attempt to set a lease, for which nodes compete.
 type race uint8
 
 const (
 	notTried race = iota
 	won
-	lost    // the key holds something else by now
+	lost    // another lease or a value has reached the key first
 	refused // Redis has failed the command, or would fail it
 )
 
-// facts are all that decides the next step of a flight.
+// facts are the inputs from which next decides a flight's step.
 type facts struct {
-	// Of the plan.
+	// These fields come from the read's plan.
 	lease  leaseKind
-	loads  bool // it has a loader
+	loads  bool // the read has a loader
 	waits  bool // see plan.waits
 	shared bool
 
-	// Of the last fetch.
+	// These fields come from the last fetch, and from the attempt to set a lease.
 	reply     l2.State
-	usable    bool // a held value decodes, has not expired, and is not due for this refresh
+	usable    bool // the fetched value decodes, has not expired, and is not due for this refresh
 	cutOff    bool // the context of the fetch or of the lease has ended
-	closed    bool // that was the end of the cache
-	mustWait  bool // the lease is a write to the source, or an update could not take it over
+	closed    bool // that context ended because the cache was closed
+	mustWait  bool // the marker belongs to a running write, or an update cannot take the lease over
 	mayWait   bool // the flight has not used up its waits for leases: see leaseWait
 	race      race
-	ridesWith bool // see ridesAlong
+	ridesWith bool // the key joins its batch's loader call even without a lease: see ridesAlong
 }
 
-// next decides what a flight does after a fetch, and after the try to set a lease.
+// next decides what a flight does after a fetch, and after the attempt to set a lease.
 func next(f facts) step {
 	switch f.race {
 	case won:
@@ -99,7 +99,7 @@ func atLease(f facts, loads bool) step {
 		return waitForLease
 	case !loads:
 		return answer
-	case f.lease == toUpdate: // it takes the lease over, as any write would end it
+	case f.lease == toUpdate: // an update takes the lease over, as any write would end the lease too
 		return takeLease
 	}
 	return loadWithoutLease
@@ -108,22 +108,25 @@ func atLease(f facts, loads bool) step {
 func afterRefusal(f facts) step {
 	switch {
 	case f.cutOff:
-		return waitForLease // which reports the end of the context
+		return waitForLease // that wait ends at once, with the context's error
 	case f.lease == toFill:
 		return loadWithoutLease
 	}
 	return failUnleased
 }
 
-// errLeased is why an attempt that no longer waits for the leases of other nodes has none itself.
+// errLeased is the reason for a load without a lease when another node holds the lease, and the flight has stopped
+// waiting for it.
 var errLeased = errors.New("another node holds the lease")
 
-// factsOf returns the facts of a flight's plan and reply. The caller adds those of a held value, a context and a race.
+// factsOf returns the facts that follow from a flight's plan and reply. The caller sets usable, cutOff, closed, race
+// and ridesWith.
 func (r *read) factsOf(fs *flightState) facts {
 	pl, reply := &r.plan, &fs.reply
 	f := facts{lease: pl.lease, loads: pl.loads(), waits: pl.waits(), shared: pl.shared, reply: reply.State}
 	if reply.State == l2.Leased {
-		f.mustWait = l2.IsWriteMarker(reply.Data) || pl.lease == toUpdate && reply.TTL <= 0 // a takeover needs the TTL
+		// An update can take a lease over only if it knows the lease's TTL.
+		f.mustWait = l2.IsWriteMarker(reply.Data) || pl.lease == toUpdate && reply.TTL <= 0
 		f.mayWait = fs.leases.allows(reply.Data, reply.Fetched, pl.loadsBatches())
 	}
 	return f

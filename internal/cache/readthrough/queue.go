@@ -19,10 +19,11 @@ import (
 // MaxBatch is how many keys one call of LoadMany gets, because databases limit the length of a key list.
 const MaxBatch = 500
 
-// A queue holds the flights of one read that wait for a loader call. Only running loaders count as workers: waits for other
-// loads happen aside. Another reader that wants a queued key takes it over, so that it does not wait for the whole batch.
+// A queue holds the flights of one read that wait for a loader call. A limited number of workers make these calls. A
+// flight that waits for another load or a lease is parked, and occupies no worker. Another reader that needs a queued
+// key takes its flight over, so that it does not wait for the whole batch.
 type queue struct {
-	long bool // the read has more keys than one loader call takes; it never changes
+	long bool // the read has more keys than one loader call takes; never changes
 
 	mu      sync.Mutex
 	ready   []*flight
@@ -33,7 +34,8 @@ type queue struct {
 	parked   parked
 }
 
-// enqueue takes over flights that Redis did not resolve.
+// enqueue queues the flights that Redis did not answer for the loader. A flight that has found a lease waits for that
+// lease instead.
 func (r *read) enqueue(flights []*flight) {
 	var ready []*flight
 	for _, f := range flights {
@@ -49,7 +51,7 @@ func (r *read) enqueue(flights []*flight) {
 		f.Data.status.set(progress{state: queued, regroups: regroups})
 		f.Data.queued.Store(true)
 		if f.Data.stealable {
-			f.Data.status.wake() // see steal
+			f.Data.status.wake() // a reader that has joined the flight may now take it over: see steal
 		}
 		ready = append(ready, f)
 	}
@@ -58,7 +60,8 @@ func (r *read) enqueue(flights []*flight) {
 	}
 }
 
-// hurry starts the load of a queued flight at once, beyond the limit of workers.
+// hurry starts the load of a queued flight at once, on an extra goroutine. A reader of that key then does not wait for
+// the earlier keys of another reader's batch.
 func (r *read) hurry(f *flight) {
 	if f.Data.queued.CompareAndSwap(true, false) {
 		one := []*flight{f}
@@ -66,8 +69,8 @@ func (r *read) hurry(f *flight) {
 	}
 }
 
-// steal takes over a flight that has entered another read's queue, unless it waits there for the rest of its batch.
-// The returned channel is closed when steal should be called again.
+// steal takes over a flight that waits in another read's queue, unless the flight waits there to be loaded together
+// with the rest of its batch. The returned channel is closed when steal should be called again.
 func (r *read) steal(f *flight) <-chan struct{} {
 	p, changed := f.Data.status.watch()
 	switch {
@@ -80,7 +83,8 @@ func (r *read) steal(f *flight) <-chan struct{} {
 	return changed
 }
 
-// push adds flights to the queue and starts the workers that they need. A flight may be in several queues: the first worker to reach it loads it.
+// push adds flights to the queue, and starts the workers that they need. A flight may be in the queues of several
+// reads. The first worker that reaches it loads it.
 func (r *read) push(flights []*flight) {
 	r.joinReaders()
 	q := &r.queue
@@ -101,15 +105,17 @@ func (r *read) push(flights []*flight) {
 	}
 }
 
-// abandoned reports whether the read's caller has no use for further loads. Those that fail-safe has answered, and refreshes,
-// serve later readers until the context ends or the cache closes.
+// abandoned reports whether the read's queued loads have lost their purpose, usually because the caller's context has
+// ended. If fail-safe has answered the caller, or the read is background work, the loads are for later readers. They
+// are then also abandoned when the cache closes.
 func (r *read) abandoned() bool {
 	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
 	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
 }
 
-// maxWorkers drops to one when the caller has left. Readers that still want a key take it from the queue.
-// Loads that share the caller's transaction also run one at a time.
+// maxWorkers returns how many loader calls of the read may run at once. An abandoned read gets only one worker, and
+// readers that still want one of its keys take that key over. Loads that may share the caller's transaction also run
+// one at a time.
 func (r *read) maxWorkers() int {
 	if r.abandoned() || r.serial() {
 		return 1
@@ -126,9 +132,10 @@ func (r *read) batchSize() int {
 	return 1
 }
 
-// next takes the flights for one loader call. If it reports false, the worker has been retired.
+// next takes the flights for one loader call from the queue. If it reports false, the worker must exit.
 //
-// It drops the flights of a batch that nobody waits for. The first call is spared, so that even callers with a very short deadline fill the cache.
+// If a batch is abandoned, next drops the flights that no reader waits for. The batch's first loader call always runs,
+// so that even callers with a very short deadline fill the cache.
 func (r *read) next() (flights []*flight, ok bool) {
 	q := &r.queue
 	q.mu.Lock()
@@ -153,7 +160,7 @@ func (r *read) next() (flights []*flight, ok bool) {
 func (r *read) work(ctx context.Context) {
 	retired := false
 	defer func() {
-		if !retired { // the user's code has ended this goroutine, so another one takes its place
+		if !retired { // the user's code has called runtime.Goexit, so start another worker
 			r.queue.mu.Lock()
 			r.queue.workers--
 			r.queue.mu.Unlock()
@@ -170,18 +177,19 @@ func (r *read) work(ctx context.Context) {
 		r.guarded(flights, func() { r.attempt(ctx, flights) })
 		r.queue.starting.Add(1)
 		if r.plan.batch && r.plan.load != nil {
-			r.push(nil) // the load may have shown that it uses no transaction
+			r.push(nil) // more workers may start if the load has shown that it uses no transaction
 		}
 	}
 	retired = true
 }
 
-// await waits aside for a running load of this process or, if that is nil, for the end of the lease in Redis. Then it ends
-// the flight with that load's result, or settles it with what Redis holds.
+// await parks a flight on a new goroutine until another load of its key ends. That is the load running in this process
+// or, if running is nil, the load that holds the lease in Redis. The flight then takes that load's result if it may,
+// and otherwise fetches or loads the key again.
 func (r *read) await(f *flight, running *claim) {
 	one := []*flight{f}
 	if !r.plan.waits() {
-		r.end(f, outcome{}) // the other load does the work of this refresh
+		r.end(f, outcome{}) // a refresh does not wait, because the other load renews the item
 		return
 	}
 	f.Data.waited = true
@@ -210,7 +218,8 @@ func (r *read) await(f *flight, running *claim) {
 	})
 }
 
-// dependOn records that a flight waits for a load of this process, and returns that load's span.
+// dependOn records that a flight waits for a load of this process, for the flight's readers and for deadlock detection.
+// It returns that load's trace span.
 func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
 	if f.Data.awaited == nil && !r.plan.hedged {
 		r.count(&r.Counts.Coalesced)
@@ -225,9 +234,15 @@ func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
 	return running.Span
 }
 
-// awaitLease waits until the key's lease may have ended: by a push, by its TTL, or by the end of the load in this process.
-// It first subscribes, and then makes sure that it has missed no push: by the flight's token, or else by another fetch.
-// It reports false if that fetch found no lease to wait for.
+// awaitLease waits until the key's lease may have ended: by a push, by its TTL, or by the end of the load in this
+// process. It must not miss the push:
+//
+//  1. The flight's fetch finds a lease.
+//  2. The lease's holder stores its value, and the push arrives.
+//  3. The flight subscribes to the key's pushes, and sleeps until the lease's TTL ends.
+//
+// So awaitLease subscribes first. It then checks that the flight's token is still current, or else fetches the key
+// again. It reports false if that fetch found no lease to wait for.
 func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	pushed, release := r.waiters.Add(f.Key)
 	defer release()
@@ -267,14 +282,16 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 			if tooMany && f.Data.from.Capabilities().RegistersKeys {
 				_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
 			}
-			// The push is probably the load's own, and its result is about to be shared.
+			// This process's load is storing its result, which has probably caused the push. Wait for that result,
+			// which saves a fetch.
 			if running != nil && running.Result.status.get().state == storing {
 				_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
 			}
 		case <-done:
 		case <-ctx.Done():
 		case <-poll:
-			if reply.TTL == l2.NoExpiry { // our markers all expire, so nobody would ever remove this one
+			// Every real lease has a TTL. Nothing else would ever remove a marker without a TTL, so delete it.
+			if reply.TTL == l2.NoExpiry {
 				_, _ = r.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
 			}
 		}
@@ -282,11 +299,12 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	}
 }
 
-// watchHolder tells the readers of a flight about the node whose lease it waits for. It returns when to do so again, or 0.
+// watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the
+// flight's status, from which readers decide on a hedged load. It returns when to check again, or 0 for never.
 func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 	fs := &f.Data
 	p := progress{state: awaitingLease}
-	if l2.IsWriteMarker(fs.reply.Data) { // no load could replace a write
+	if l2.IsWriteMarker(fs.reply.Data) { // a write of the item is running, which no hedged load can replace
 		fs.status.set(p)
 		return 0
 	}

@@ -9,15 +9,21 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// The keys of a batch that wait for other loads return one by one if those loads store nothing. To keep them a batch,
-// they wait for each other, and then go to the loader with or without a lease.
+// Regrouping keeps the keys of a GetMany in one loader call. Without it, a batch falls apart:
+//
+//  1. Many keys of the batch are being loaded by other readers, so their flights wait.
+//  2. Those loads store nothing, for example because the items do not exist.
+//  3. The flights return to the queue one by one, and each causes its own call of LoadMany.
+//
+// So returned keys wait for each other, and then go to the loader together, with or without a lease. Without this rule,
+// TestGetManyOfAbsentKeysFormsNoConvoy fails with 156 and 254 loader calls.
 
-// minRegroup is the least time for which returned keys wait for the others.
+// minRegroup is the lowest limit on how long a batch's keys wait for its other keys, before they call LoadMany.
 const minRegroup = 25 * time.Millisecond
 
 // parked counts the flights of a read that wait for other loads.
 type parked struct {
-	returned atomic.Bool // one of them has come back to the queue
+	returned atomic.Bool // a parked flight has returned to the queue, and needs a load
 
 	mu      sync.Mutex
 	flights int
@@ -48,8 +54,9 @@ func (p *parked) emptied() <-chan struct{} {
 	return p.empty
 }
 
-// regroup delays a call of LoadMany that has room for the keys that still wait. It adds at most half to the read's time
-// so far, because one of those keys may wait for a loader that needs a queued key.
+// regroup delays a call of LoadMany until the batch's parked keys can join it. The delay is at most half of the read's
+// time so far, or minRegroup if that is more. An unlimited wait could deadlock, because a parked key may wait for a
+// loader that needs a queued key.
 func (r *read) regroup(ctx context.Context) {
 	q := &r.queue
 	if !q.parked.returned.Load() {
@@ -64,12 +71,12 @@ func (r *read) regroup(ctx context.Context) {
 	select {
 	case <-q.parked.emptied():
 	case <-time.After(max(localcache.Now().Sub(r.plan.Began)/2, minRegroup)):
-	case <-ctx.Done(): // attempt reports it
+	case <-ctx.Done(): // read.attempt fails the flights with the context's error
 	}
 }
 
-// ridesAlong reports whether a key that has lost the race for its lease joins the loader call all the same.
-// It has waited before, and another wait could cost another call.
+// ridesAlong reports whether a key that has lost the race for its lease joins its batch's loader call anyway. It does
+// if it has waited for a load before, because another wait could cost another call of LoadMany.
 func (r *read) ridesAlong(a *attempt) bool {
 	return r.plan.loadsBatches() && a.Data.waited
 }

@@ -5,34 +5,43 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Redis stores nothing for an absent item, a failed load or an oversized value. Readers that waited for such a load would each
-// load again, one after another. Two rules bound a read's wait to about two loads:
+// Redis stores nothing for a failed load, an oversized value, or a missing item without NegativeTTL. Readers that
+// waited for such a load would find the key empty, and would each load again, one after another. Two rules limit a
+// read's wait to about two loads:
 //
-//   - In a process, a load answers every flight that began before its result was valid.
-//   - In the fleet, a flight waits for one lease of another node. If it then meets another one, it loads without a lease.
-//     An update needs the lease, so it takes that one over, as any write would end it.
+//   - In a process, a load answers every flight that began before its result was valid: see sharedResult.validAt.
+//   - Among nodes, a flight waits for one lease of another node, or for two if the first was brief. At a further lease,
+//     it loads without a lease. An update needs the lease, so it takes that lease over, as any write would end it.
 
-// A sharedResult is what a load leaves for the flights that waited for it.
+// A sharedResult is the result that a load passes to the other flights of its key that waited for it.
 type sharedResult struct {
 	outcome outcome
 
-	// validAt orders the result among the flights: see Pipeline.clock. A result is valid when the loader is called. If its lease
-	// still stands at the end, the key was not written meanwhile, so the result is also valid then. 0 answers no flight.
+	// validAt is the Pipeline.clock at which the result was known to be current. The result answers only flights that
+	// began earlier, so 0 answers no flight. A later flight could miss a write:
+	//
+	//  1. The loader reads v1.
+	//  2. A writer commits v2, and deletes the key.
+	//  3. A new flight begins, and waits for the running load. Its reader must not get v1.
+	//
+	// So validAt is when the loader was called. If the lease still stands at the end, nobody has written the key, and
+	// validAt is the end of the load.
 	validAt uint64
 
-	// expires is when the TTL of a value ends, or 0. Only a client without Redis needs it: there, readers go on joining a flight that
-	// waits for a slot, however long ago the load ended.
+	// expires is when the value's TTL ends, or 0. Only a client without Redis sets it. There, readers can go on joining
+	// a flight that waits for MaxConcurrentLoads, and could otherwise get a result that expired long ago.
 	expires localcache.Instant
 
 	leaseless bool
-	created   *creation // what a load without a lease has stored, or nil
+	created   *creation // with NoMarkers: the value that the load has stored in Redis, or nil
 
-	status *status // of the flight that loads; set from the start
+	status *status // the status of the flight that loads; set when the load is claimed
 }
 
 type claim = inflight.Load[sharedResult]
 
-// takeShared ends a flight with the result of the load that it waited for, if that load has ended and answers it.
+// takeShared ends a flight with the result of the load that it waited for, if that load has ended and is recent enough.
+// It reports whether it has ended the flight.
 func (r *read) takeShared(f *flight) bool {
 	fs := &f.Data
 	if fs.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {

@@ -8,41 +8,44 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A state says what the driver of a flight is doing. docs/architecture.md draws the transitions.
+// A state says what a flight is doing. docs/architecture.md draws the transitions.
 type state uint8
 
 const (
 	fetching      state = iota
-	queued              // for a worker, or for a slot of MaxConcurrentLoads
-	awaitingLease       // of another node
-	awaitingLoad        // of another flight of this node
+	queued              // waits for a worker of its read, or for a slot of MaxConcurrentLoads
+	awaitingLease       // waits for another node's lease to end
+	awaitingLoad        // waits for the load of another flight on this node
 	leasing
 	loading
 	storing
 )
 
-// progress is what the readers of a flight may know about it.
+// progress is what the waiting readers of a flight can see of it. Each field's comment begins with the states in which
+// the field is set.
 type progress struct {
 	state state
 	since localcache.Instant
 
-	regroups bool // queued: it waits for other keys of its batch; see regroup.go
+	regroups bool // queued: the flight waits for other keys of its batch; see regroup.go
 
-	keys   int    // loading, awaitingLease: in the loader call, or 0 for a write
-	silent bool   // awaitingLease: the holder gives no sign of life
-	dead   bool   // awaitingLease: it is silent, and not just of a release that gives none
+	keys   int  // loading, awaitingLease: the number of keys in the loader call, or 0 for a write
+	silent bool // awaitingLease: the node that holds the lease sends no keepalive
+	// awaitingLease: that node is unresponsive, and is not an older version of nearcache that never sends keepalives.
+	dead   bool
 	marker string // loading, storing: the flight's lease, if it has one
-	loader *read  // loading: whose loader runs
+	loader *read  // loading: the read whose loader runs
 
-	result  *outcome // storing: a value or an absence that the readers may already have
-	validAt uint64   // storing: when the loader was called; see Pipeline.clock
+	result  *outcome // storing: a value or not-found result that readers may take before Redis has it
+	validAt uint64   // storing: Pipeline.clock when the loader was called
 
-	owner    *status // awaitingLoad: of the flight that loads
-	entitled bool    // awaitingLoad: that load satisfies this flight's readers, even if Redis does not store it
+	owner    *status // awaitingLoad: the status of the flight that loads
+	entitled bool    // awaitingLoad: that load is recent enough for this flight, even if Redis does not store it
 }
 
-// shouldHedge reports whether a reader of some keys that has used half its time should stop relying on the flight alone.
-// A round trip is slow once it has taken patience.
+// shouldHedge reports whether a reader that has used half its time should start a hedged load. It should if a round
+// trip to Redis has taken hedgeDelay, or if the node with the lease is unresponsive. It also should if the running
+// loader call has more keys than the reader has asked for, because a smaller query may be faster.
 func (p progress) shouldHedge(keys int, now localcache.Instant, hedgeDelay time.Duration) bool {
 	switch p.state {
 	case fetching, leasing, storing:
@@ -53,12 +56,12 @@ func (p progress) shouldHedge(keys int, now localcache.Instant, hedgeDelay time.
 	return false
 }
 
-// A status passes the progress of a flight from its driver to its readers.
+// A status passes the progress of a flight from the goroutine that drives it to the readers that wait for it.
 type status struct {
 	mu      sync.Mutex
 	current progress
 	changed chan struct{} // nil unless a reader watches
-	hedge   *claim        // the last hedged load for one of its readers, or nil
+	hedge   *claim        // the last hedged load that a reader of the flight has started, or nil
 
 	overwritten atomic.Bool // with NoMarkers: this node has written the key since the flight claimed its load
 }
@@ -114,7 +117,8 @@ func (s *status) effective() progress {
 	return awaited
 }
 
-// whileAtLease calls do if the flight only waits for a load under a lease. The flight does not go on meanwhile.
+// whileAtLease calls do if the flight is only waiting for another load that holds a lease. The flight cannot change its
+// state while do runs.
 func (s *status) whileAtLease(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
