@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// The reads in this file have no user waiting for an answer. Each is the same pipeline with its own plan.
+// No user waits for the answer of the reads in this file. Each read runs the same pipeline with its own plan.
 
 // runOne reads one key without a look at L1, and returns how its flight ended.
 func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
@@ -30,11 +30,11 @@ func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
 	return s.flight.Data.outcome
 }
 
-// Refresh reloads the items that Redis still holds as due and whose election this node wins. For each key it returns how long
-// another attempt is useless: another node is at work, or the push of its result is on its way.
-// origin is nil if ctx belongs to a reader that waits.
+// Refresh reloads the items that are still due in Redis, and whose election this node wins. For each key it returns how
+// long to pause before the next try. During that pause another node is refreshing the item, or the push of its result
+// is on its way. origin is nil if ctx belongs to a reader that waits for the refresh.
 func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []string, caller Loader) (pauses []time.Duration) {
-	if p.Scope.Err() != nil || ctx.Err() != nil { // Close does not work through the queue of refreshes
+	if p.Scope.Err() != nil || ctx.Err() != nil { // skip the queued refreshes, so that Close does not wait for them
 		return make([]time.Duration, len(keys))
 	}
 	pl := plan{asksRedis: true, lease: toRefresh, seesPrevious: true, remembers: p.FailSafe != nil, priority: inflight.Background, batch: len(keys) > 1}
@@ -57,14 +57,15 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	})
 }
 
-// Extend is Refresh for a cache without a loader: it restarts the TTLs. After a failure it waits an hour.
+// Extend is Refresh for the cache of tag generations, which has no loader: it restarts the TTLs that are due. For a key
+// that it has not extended, it returns a pause of an hour.
 func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ Loader) (pauses []time.Duration) {
 	if p.Scope.Err() != nil {
 		return make([]time.Duration, len(keys))
 	}
 	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	p.run(inflight.Outside(ctx), plan{asksRedis: true, batch: len(keys) > 1}, trace.SpanContextFromContext(ctx), batch)
-	if ctx.Err() != nil { // the flights may still run
+	if ctx.Err() != nil { // the flights may still be running, so their outcomes must not be read
 		return make([]time.Duration, len(keys))
 	}
 	var due []int
@@ -81,16 +82,17 @@ func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _
 		if renewed {
 			extended = append(extended, full[n])
 			pauses[due[n]] = 0
-			p.View.Invalidate(batch[due[n]].Hash, localcache.Local) // a bus does not bring a node its own announcement
+			// A node does not receive its own announcements from the bus, so evict the key here.
+			p.View.Invalidate(batch[due[n]].Hash, localcache.Local)
 		}
 	}
 	if len(extended) > 0 {
-		_ = p.Node.Remote.Announce(ctx, extended) // it is queued after a failure
+		_ = p.Node.Remote.Announce(ctx, extended) // a failed announcement is retried in the background
 	}
 	return pauses
 }
 
-// Reread reads items into L1 for no reader. Without loads, it only asks Redis.
+// Reread reads items into L1 in the background. If loads is false, it only asks Redis, and calls no loader.
 func (p *Pipeline) Reread(ctx context.Context, keys []string, origin reqctx.Origin, loads bool) {
 	q := p.Query(ctx, Options{Flags: Optional})
 	pl := p.planRead(ctx, q, nil, len(keys), len(keys) > 1)
@@ -105,13 +107,15 @@ func (p *Pipeline) Reread(ctx context.Context, keys []string, origin reqctx.Orig
 	}
 }
 
-// warm fetches the items of an answered batch that L1 lacks. A load does not fill L1, because the push of its own store ends its token.
-// The fence lets those pushes arrive first.
+// warm fetches the items of an answered batch that L1 still lacks. Loaded items are among them: a load does not fill
+// L1, because storing its result invalidates the key. warm first waits for a fence, so that those invalidations cannot
+// evict the items again.
 func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
 	batch = lists.Filter(batch, func(s keyRead) bool { return s.flight != nil && s.answer.Err == nil && !s.answer.Stale })
 	owners := lists.Set(lists.Map(batch, func(s keyRead) *servers.Server { return p.owner(s.Key) }))
 	live := lists.Filter(slices.Collect(maps.Keys(owners)), func(s *servers.Server) bool { return s.Shard.Live() && !s.Degraded() })
-	_ = servers.InParallel(live, func(s *servers.Server) error { return s.FenceForRead(ctx) }) // a failure costs only fills
+	// If a fence fails, the only harm is that L1 may lack some items.
+	_ = servers.InParallel(live, func(s *servers.Server) error { return s.FenceForRead(ctx) })
 	var lacking []keyRead
 	for _, s := range batch {
 		if _, held := p.View.FilledAt(s.Hash); !held && ctx.Err() == nil {
@@ -123,7 +127,8 @@ func (p *Pipeline) warm(ctx context.Context, pl plan, span trace.SpanContext, ba
 	p.run(ctx, pl, span, lacking)
 }
 
-// FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does not decode.
+// FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does
+// not decode.
 func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.State, error) {
 	o := p.runOne(ctx, plan{asksRedis: true}, key)
 	if o.reply == nil {
@@ -132,7 +137,7 @@ func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.
 	return o.value, o.reply.State, o.err
 }
 
-// FromSource returns what the loader says, and stores nothing.
+// FromSource calls the loader and returns its result. It stores nothing.
 func (p *Pipeline) FromSource(ctx context.Context, origin reqctx.Origin, key string, caller Loader) (erased.Value, error) {
 	pl := plan{priority: inflight.Background, origin: origin}
 	pl.load, pl.loadMany = p.loaders(caller, false)
@@ -157,13 +162,15 @@ func (p *Pipeline) Items() iter.Seq[refill.Item] {
 	}
 }
 
-// needsName reports whether L1 holds an entry that was stored no later than this copy of its name.
+// needsName reports whether an element of the list of cached keys still stands for an entry of L1. It does not if the
+// entry is gone, or if the key was cached again after added, which has added a newer element.
 func (p *Pipeline) needsName(key string, added names.Time) bool {
 	filled, ok := p.View.FilledAt(p.View.Key(key))
 	return ok && !names.At(int64(filled)).After(added)
 }
 
-// Refill rereads entries that L1 held before the server's tracking connection was lost. It implements refill.Cache.
+// Refill fetches the entries again that L1 held before the server's tracking connection was lost. It implements
+// refill.Cache.
 func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
 	batch := make([]keyRead, 0, len(items))
 	for _, item := range items {
@@ -172,7 +179,8 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 		}
 	}
 	pl := plan{asksRedis: true, fillsL1: true, batch: true, refill: from}
-	pl.remembers = p.FailSafe != nil && from.Capabilities().RegistersKeys // the last good values have lost their registrations too
+	// With per-key tracking, Redis has also stopped tracking the keys of the last good values. So renew these too.
+	pl.remembers = p.FailSafe != nil && from.Capabilities().RegistersKeys
 	p.run(ctx, pl, trace.SpanContext{}, batch)
 	for _, s := range batch {
 		if s.flight == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// logIfHidden logs the failure of a load unless its readers get it. They do not if the load ran in the background, if
-// they have left, or if fail-safe answers them.
+// logIfHidden logs the failure of a load if no reader gets the error. That happens if the load ran in the background,
+// if its readers have left, or if fail-safe answers them.
 func (r *read) logIfHidden(ctx context.Context, attempts []*attempt) {
 	if ctx.Err() != nil || r.Scope.Err() != nil { // the library has cancelled the load
 		return

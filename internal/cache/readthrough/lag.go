@@ -8,9 +8,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// LagMarks record when keys last changed. A load that begins within Config.SourceLag of a change may still see the old state.
-// The marks take a share of L1's budget. Beyond it the older half is forgotten, and every key counts as changed with those.
-// The exported methods may be called on nil.
+// LagMarks record when keys last changed, for Config.SourceLag. A load that begins within that lag of a change may read
+// the old row from a database replica, so its result must not be cached.
+//
+// The marks take a share of L1's memory. When that share is full, the older half is forgotten. Every key then counts as
+// changed at the time of the last forgotten mark. The exported methods may be called on nil.
 type LagMarks struct {
 	lag  time.Duration
 	half int // how many keys each map holds
@@ -19,22 +21,22 @@ type LagMarks struct {
 	local          *localcache.Cache // nil after Close
 	reserved       int64
 	recent, older  marks
-	forgotten, all localcache.Instant // the last change that is in neither map, and the last change of all keys
+	forgotten, all localcache.Instant // the last forgotten change, and the last change of all keys
 }
 
-// marks are the changes of one period.
+// marks holds the keys that changed in one period, from first to last.
 type marks struct {
 	byKey       map[localcache.Key]localcache.Instant
 	first, last localcache.Instant
 }
 
 const (
-	markBytes, marksShare = 48, 32      // a mark in its map, and the fraction of MaxBytes for all marks
-	marksStep             = 16 << 10    // bytes that are reserved at a time
-	marksLinger           = time.Minute // beyond the lag, because a load looks at the marks when it ends
+	markBytes, marksShare = 48, 32      // the size of one mark; all marks may take 1/marksShare of MaxBytes
+	marksStep             = 16 << 10    // how many bytes of L1's budget are reserved at a time
+	marksLinger           = time.Minute // marks outlast the lag by this, because a load checks them at its end
 )
 
-// NewLagMarks returns nil if the source does not lag.
+// NewLagMarks returns the marks for a cache with the given SourceLag, or nil if that is 0.
 func NewLagMarks(local *localcache.Cache, lag time.Duration) *LagMarks {
 	if lag == 0 {
 		return nil
@@ -74,7 +76,8 @@ func (l *LagMarks) MarkAll() {
 	}
 }
 
-// Within reports whether a load that began at the given instant may predate a change of the key.
+// Within reports whether a load that began at the given instant may have missed a change of the key, because it began
+// less than SourceLag after that change.
 func (l *LagMarks) Within(k localcache.Key, began localcache.Instant) bool {
 	if l == nil {
 		return false
@@ -86,7 +89,7 @@ func (l *LagMarks) Within(k localcache.Key, began localcache.Instant) bool {
 
 func (l *LagMarks) allWithin(began localcache.Instant) bool { return l != nil && began < l.endOfAll() }
 
-// endOfAll returns when the source has caught up with the last change of all keys.
+// endOfAll returns when SourceLag ends for the last change of all keys, such as a Clear.
 func (l *LagMarks) endOfAll() localcache.Instant {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,11 +20,13 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// load makes one loader call for the attempts, and sets their outcomes. It survives whatever the loader does.
-// It reports false if the result must be discarded, because the load was cancelled or missed a value of its request.
+// load makes one loader call for the attempts, and sets their outcomes. A loader that panics or hangs only fails these
+// attempts. load reports false if the result must be discarded: the load was cancelled, or the loader could not get a
+// context value of its request.
 func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	keys, claims := make([]string, 0, len(attempts)), make([]*inflight.Claim, 0, len(attempts))
-	first := make(map[string]*attempt, len(attempts)) // a tagged key can be in a batch under two generations
+	// A tagged item can be in a batch under two Redis keys, if its tag was invalidated meanwhile. Load it only once.
+	first := make(map[string]*attempt, len(attempts))
 	for _, a := range attempts {
 		if key := r.Keys.User(a.Data.key); first[key] == nil {
 			keys, first[key] = append(keys, key), a
@@ -84,23 +86,28 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	return true
 }
 
-// mayBeOwnTimeout reports whether an error that may be a request's could also be the loader's own timeout.
-// Such a timeout is longer than the loads that succeed.
+// mayBeOwnTimeout reports whether a timeout that looks like another request's deadline could be the loader's own, such
+// as a query timeout. A loader's own timeout is longer than a usual load, so a quicker failure is not its own.
 func (r *read) mayBeOwnTimeout(err error, began localcache.Instant) bool {
 	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.readerCounts.Usual()
 }
 
 const (
-	// maxGrace is how long after LoadTimeout a loader may take to return its own error, or a tenth of LoadTimeout if that is less.
+	// maxGrace is how long the cache still waits after LoadTimeout, so that the loader can return its own error. The
+	// wait is a tenth of LoadTimeout if that is less.
 	maxGrace = 100 * time.Millisecond
 
-	// maxStuck bounds the abandoned calls of a cache that still run.
+	// maxStuck limits how many loader calls of a cache may still run after LoadTimeout. At the limit, new loads fail,
+	// so that a loader which ignores its context cannot leak goroutines without end.
 	maxStuck = 1000
 )
 
-// callWithin runs the loader on its own goroutine. It abandons a call that outlasts its context, and discards its result.
-// ended is the context's Done channel, which only the loader may ask ctx for: see reqctx.Load.Watch.
-// leased is from when on other nodes may wait for the call, or 0.
+// callWithin runs the loader on its own goroutine. It abandons a call that outlasts LoadTimeout, and discards its
+// result.
+//
+// ended is the Done channel of ctx. It is passed separately, because a call of ctx.Done would count as the loader's own
+// use of its context: see reqctx.Load.Cancel. leased is the instant from which other nodes may wait for this call and
+// need keepalives, or 0 for never.
 func (r *read) callWithin(
 	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string, leased localcache.Instant,
 ) []outcome {
@@ -144,8 +151,8 @@ func (r *read) callWithin(
 	return failAll(fmt.Errorf("nearcache: cache %q: the loader did not return after Config.LoadTimeout (%v) and was abandoned: %w", r.Keys.Cache, r.LoadTimeout, context.DeadlineExceeded))
 }
 
-// explainTimeout names LoadTimeout in the failures of a loader that has run into it.
-// If ctx had the caller's deadline instead, the outcomes are discarded anyway.
+// explainTimeout adds the name and value of LoadTimeout to the errors of a loader that has run into that timeout. If
+// ctx had the caller's deadline instead, the outcomes are discarded anyway.
 func (r *read) explainTimeout(ctx context.Context, outcomes []outcome) []outcome {
 	timeout := errs.Timeout{Cache: r.Keys.Cache, Function: "the loader", Option: "LoadTimeout", Limit: r.LoadTimeout}
 	for i := range outcomes {
@@ -154,7 +161,8 @@ func (r *read) explainTimeout(ctx context.Context, outcomes []outcome) []outcome
 	return outcomes
 }
 
-// leasedAt returns when the first of the attempts' keys holds a lease for which readers wait, or 0 for never.
+// leasedAt returns from when on other nodes may wait for a lease of the attempts, or 0 for never. A refresh sets its
+// lease only just before the old value expires.
 func leasedAt(attempts []*attempt) (first localcache.Instant) {
 	for _, a := range attempts {
 		if a.election != nil {
@@ -166,8 +174,8 @@ func leasedAt(attempts []*attempt) (first localcache.Instant) {
 	return first
 }
 
-// keepAlive tells other nodes that this node still loads, unless another load of the cache has just done so.
-// It returns when the next sign is due.
+// keepAlive writes this node's alive key, so that nodes which wait for its leases start no hedged loads. All loads of a
+// cache share one write per interval. keepAlive returns when the next write is due.
 func (r *read) keepAlive() localcache.Instant {
 	due, now := r.nextSign.Load(), localcache.Now()
 	if int64(now) >= due && r.nextSign.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
@@ -212,8 +220,9 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 	return outcomes
 }
 
-// mayConcernOneKey reports whether LoadMany may have passed on the absence of one row, or of an item that it has read
-// from a cache. That error says nothing about the other keys of the batch.
+// mayConcernOneKey reports whether an error of LoadMany may only mean that one key was not found. LoadMany may have
+// passed on sql.ErrNoRows for one row, or the ErrNotFound of a cache that it has read. If that error counted for the
+// whole batch, existing items would be reported as not found.
 func (r *read) mayConcernOneKey(err error, readAbsentItem bool) bool {
 	if !r.Errors.IsOfOneRow(err) {
 		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
@@ -227,7 +236,8 @@ func (r *read) mayConcernOneKey(err error, readAbsentItem bool) bool {
 	return true
 }
 
-// loadHalves asks LoadMany for each half of the keys. That repeats until an absence belongs to one key.
+// loadHalves calls LoadMany again for each half of the keys, to find out which key a not-found error belongs to. The
+// halving repeats until that error comes from a call with one key.
 func (r *read) loadHalves(ctx context.Context, call *inflight.Call, keys []string) map[string]outcome {
 	byKey := make(map[string]outcome, len(keys))
 	for half := range slices.Chunk(keys, max((len(keys)+1)/2, 1)) {
@@ -244,7 +254,7 @@ func (r *read) loadHalves(ctx context.Context, call *inflight.Call, keys []strin
 	return byKey
 }
 
-// judge turns what the loader returned for a key into what its readers get, and counts it.
+// judge turns the loader's result for a key into the outcome for its readers, and counts the load.
 func (p *Pipeline) judge(key string, o outcome) outcome {
 	p.Counts.Loads.Add(1)
 	if o.err == nil && o.value.IsNil() {
@@ -287,11 +297,13 @@ func Previous[V any](ctx context.Context) (value V, ok bool) {
 	return erased.As[V](own), ok
 }
 
-// withPrevious gives a single-key loader the value that a refresh replaces, or the one that fail-safe remembers.
-// It hides the value of an outer loader.
+// withPrevious puts the item's previous value into the context of a single-key loader, for Previous. That is the value
+// that a refresh replaces, or else fail-safe's last good value. A nested loader never sees the previous value of an
+// outer loader.
 func (r *read) withPrevious(ctx context.Context, a *attempt) context.Context {
 	value := a.Data.previous
-	unchecked := value.Empty() && a.Data.from.Capabilities().RegistersKeys // no note has told fail-safe of a deletion
+	// With per-key tracking, fail-safe may have missed a deletion, so its value needs a check in Redis first.
+	unchecked := value.Empty() && a.Data.from.Capabilities().RegistersKeys
 	if value.Empty() && r.FailSafe != nil {
 		value = r.FailSafe.Peek(a.Key).Value
 	}
@@ -309,7 +321,7 @@ func (r *read) withPrevious(ctx context.Context, a *attempt) context.Context {
 	return ctx
 }
 
-// survivesCheck reports whether fail-safe may serve a last good value after it has looked for a missed deletion.
+// survivesCheck asks Redis whether an item was deleted, and reports whether its last good value may still be used.
 func (r *read) survivesCheck(ctx context.Context, f *flight) bool {
 	asked := localcache.Now()
 	if r.plan.asksRedis {

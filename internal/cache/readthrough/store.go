@@ -21,12 +21,13 @@ import (
 
 // A storable is a loaded result in the form that is stored.
 type storable struct {
-	ok    bool // there is a value that can be encoded, or the fact that there is none
+	ok    bool // the result can be stored: it is an encoded value, or a not-found result
 	data  []byte
 	entry expiry.Entry
 }
 
 // store writes the results of a load that began at the given instant, gives up the leases, and ends the flights.
+// validAt is the Pipeline.clock at which the loader was called.
 func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.Instant, validAt uint64) {
 	for _, a := range attempts {
 		a.result = r.encode(a)
@@ -41,7 +42,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		a.Data.status.set(progress{state: storing, marker: a.marker, result: early, validAt: validAt})
 	}
 	r.registerLonger(ctx, attempts)
-	lasting := context.WithoutCancel(ctx) // a lease must not stay behind
+	lasting := context.WithoutCancel(ctx) // a cancelled store would leave a lease for other nodes to wait for
 	var leased, unmarked []*attempt
 	var replacements []l2.Replacement
 	for _, a := range attempts {
@@ -53,7 +54,9 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 			r.handOver(a)
 		case a.marker != "":
 			data, ttl := r.remoteForm(a, &a.Data.reply)
-			if r.lag.allWithin(began) { // the script checks the lag markers of single keys
+			// Within SourceLag of a change of all keys, the result may be outdated, so only delete the lease. The
+			// script in Redis makes the same check for a change of a single key.
+			if r.lag.allWithin(began) {
 				ttl = 0
 			}
 			leased, replacements = append(leased, a), append(replacements, l2.Replacement{Key: r.Keys.Full(a.Data.key), Expected: a.marker, Data: data, TTL: ttl})
@@ -62,7 +65,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		case !a.result.ok, errors.Is(a.refusal, errLeased):
 		case a.refusal != nil:
 			r.keepUnstored(a, a.result.entry, began)
-		case !r.lag.Within(a.Key, began): // there is no Redis
+		case !r.lag.Within(a.Key, began): // the client has no Redis, so the result goes straight into L1
 			r.fill(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began, Shard: a.Data.from.Shard})
 		}
 		r.dropOutdated(a)
@@ -93,16 +96,19 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 	}
 }
 
-// rememberLoaded tells fail-safe about the result of a load. A second call adds whether Redis has stored it.
+// rememberLoaded tells fail-safe about the result of a load. store may call it twice: before readers can take the
+// result early, and again once it is known whether Redis has stored the result.
 func (r *read) rememberLoaded(a *attempt, began localcache.Instant) {
-	// RetryAfter must not fail other attempts for this one.
+	// Fail-safe must not learn of a failed hedged load, or of a failure that another request's context has caused.
+	// FailSafe.RetryAfter would pass that failure on to loads that could succeed.
 	ownFailure := errs.Failure(a.err) != nil && (r.plan.hedged || a.foreign.Is() && !a.doubtful)
 	if a.stale == nil && !ownFailure && (a.result.ok || a.err != nil || !r.Node.NoRedis) {
 		r.remember(a.flight, a.outcome, a.result.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: began}, true)
 	}
 }
 
-// earlyResult returns what readers may have while Redis stores it, or nil.
+// earlyResult returns the result that readers may take while Redis is still storing it, or nil. A slow store then does
+// not cost a reader its deadline.
 func (r *read) earlyResult(a *attempt) *outcome {
 	if r.plan.lease != toFill || a.marker == "" && !a.unmarked() || errs.Failure(a.err) != nil {
 		return nil
@@ -110,12 +116,14 @@ func (r *read) earlyResult(a *attempt) *outcome {
 	return new(a.outcome)
 }
 
-// encode replaces a loaded value with its round trip through the codec. A value that cannot be stored still goes to its readers.
+// encode encodes a loaded value for Redis. It also replaces the value with its decoded copy, so that the first reader
+// gets the same value as later readers. A value that cannot be stored still goes to its readers.
 func (r *read) encode(a *attempt) (result storable) {
 	if a.stale != nil {
 		r.Rejections.note(a.Key, "its loader read a stale value: "+a.stale.Reason.Error())
 		if r.plan.lease == toRefresh || r.plan.lease == toUpdate || r.plan.raw {
-			a.outcome = outcome{err: r.staleInput(a.stale), stale: a.stale} // the loader has not failed, so RetryAfter does not apply
+			// The loader has not failed, so FailSafe.RetryAfter must not apply. The field stale ensures that.
+			a.outcome = outcome{err: r.staleInput(a.stale), stale: a.stale}
 		}
 	}
 	if a.err != nil {
@@ -144,12 +152,13 @@ func (r *read) encode(a *attempt) (result storable) {
 	return result
 }
 
-// staleInput is the error of a read that must not get a result which was built on a stale value.
+// staleInput is the error for a read that accepts no stale data, if its loader has read a stale value from a cache.
 func (p *Pipeline) staleInput(stale *inflight.Staleness) error {
 	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w", p.Keys.Cache, stale.Reason)
 }
 
-// registerLonger registers leased keys again if their own TTL exceeds the one that was registered before the load.
+// registerLonger adds leased keys to the Registry again if their values' TTL exceeds the TTL that was registered before
+// the load. Otherwise a value would outlive its registration, and writers could not find it.
 func (r *read) registerLonger(ctx context.Context, attempts []*attempt) {
 	if r.Registry == nil {
 		return
@@ -163,8 +172,9 @@ func (r *read) registerLonger(ctx context.Context, attempts []*attempt) {
 	}
 }
 
-// remoteForm returns what replaces a lease, or a TTL of 0 if the key is deleted instead. Other versions in old are kept, even if
-// the load has nothing to store. They are still valid, because any write ends the lease.
+// remoteForm returns the bytes and the TTL that replace a lease. A TTL of 0 means that the key is deleted instead. old
+// is what the key held before the lease. Its values of other Config.Versions are stored again, even if the load has
+// nothing to store. They are still valid, because any write would have ended the lease.
 func (r *read) remoteForm(a *attempt, old *l2.Reply) (data []byte, ttl time.Duration) {
 	switch {
 	case !a.result.ok, a.result.entry.NoStore, a.absent && old.State == l2.Held && r.Codec.OnlyOtherVersions(old.Data):
@@ -179,7 +189,7 @@ func (r *read) remoteForm(a *attempt, old *l2.Reply) (data []byte, ttl time.Dura
 	ttl = r.Expiry.Remote(a.result.entry, 0)
 	data, shared := r.Codec.Merge(others, a.result.data)
 	if shared && old.TTL > 0 {
-		ttl = min(ttl, old.TTL) // the other versions must not live longer for it
+		ttl = min(ttl, old.TTL) // the other versions in the key must not outlive their own TTL
 	}
 	r.Storing(a.Data.key, ttl)
 	return data, ttl
@@ -187,7 +197,7 @@ func (r *read) remoteForm(a *attempt, old *l2.Reply) (data []byte, ttl time.Dura
 
 // replaceLeases stores results in place of the leases that still stand.
 func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replacements []l2.Replacement) {
-	if len(replacements) == 1 { // a single script is sent by its hash
+	if len(replacements) == 1 { // a single script is sent by its hash, which is shorter than its text
 		p := &replacements[0]
 		pushed, release := r.waiters.Add(attempts[0].Key)
 		if p.Replaced, p.Err = r.Node.Remote.Leases.Replace(ctx, p.Key, p.Expected, p.Data, p.TTL); p.Replaced && p.TTL > 0 {
@@ -208,11 +218,15 @@ func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replaceme
 	}
 }
 
-// maxPushDelay is how long a load's readers wait for the push of its result.
+// maxPushDelay is the longest that a load's readers wait for the invalidation that storing its result causes.
 const maxPushDelay = time.Millisecond
 
-// awaitOwnPush lets the push of a stored value arrive before its readers go on. Redis sends it together with the reply. If it came a moment
-// later, it would end the token of the next read, and the key would have to be fetched once more.
+// awaitOwnPush waits for the push that this node's own store causes, which Redis sends together with the reply. That
+// saves a fetch. Without the wait:
+//
+//  1. The load stores its value, and its reader returns.
+//  2. The next read fetches the value.
+//  3. The push arrives and ends that read's token, so L1 does not cache the value. A third read fetches it again.
 func (r *read) awaitOwnPush(full string, pushed <-chan struct{}) {
 	select {
 	case <-pushed:
@@ -239,7 +253,8 @@ func (p *Pipeline) noteUnstored(k localcache.Key, refusal error) {
 	}
 }
 
-// storeRefreshed replaces the due value. Its other versions are just as due, so they go. A failed load leaves the value alone.
+// storeRefreshed replaces the old value with the result of a refresh. Values of other Config.Versions in the key are
+// dropped, because they are just as old. A failed load leaves the old value in place.
 func (r *read) storeRefreshed(ctx context.Context, a *attempt) {
 	if a.err != nil && !a.absent {
 		a.election.keep = errs.Failure(a.err) != nil
@@ -250,14 +265,15 @@ func (r *read) storeRefreshed(ctx context.Context, a *attempt) {
 	a.stored = a.election.replace(ctx, r.Node.Remote, data, ttl)
 	if a.stored {
 		r.Node.Invalidate(a.election.key, localcache.Local)
-		_ = r.Node.Remote.Announce(ctx, []string{a.election.key}) // it is queued after a failure
+		_ = r.Node.Remote.Announce(ctx, []string{a.election.key}) // a failed announcement is retried in the background
 	} else {
 		r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
 		r.noteUnstored(a.Key, nil)
 	}
 }
 
-// handOver gives the lease to the writer together with the result, unless the load failed or the writer has left.
+// handOver passes the loaded value and its lease to the Update that waits for them. If the load has failed or the
+// writer has left, the attempt keeps the lease, and store releases it.
 func (r *read) handOver(a *attempt) {
 	if a.err != nil && !a.absent {
 		return
@@ -273,8 +289,12 @@ func (r *read) handOver(a *attempt) {
 	}
 }
 
-// examine reads all of a value that L1 and fail-safe need. It comes before any reader has the value, because a reader's
-// write to a map during a later walk would end the process.
+// examine walks a value to measure its size, and to take the checksum that nearcachetest compares. Call it before any
+// reader has the value. Otherwise:
+//
+//  1. A reader gets the value, and writes to a map in it, although values are read-only.
+//  2. examine iterates over that map at the same time.
+//  3. The Go runtime ends the process with a fatal error, which cannot be recovered.
 func (r *read) examine(f *flight, value erased.Value) {
 	f.Data.bytes = r.sizes.Of(value) + f.Data.clipped
 	r.watch.Share(f.Key, value)
@@ -292,7 +312,7 @@ func (r *read) keepFetched(f *flight, o outcome) {
 		defer r.dropUnreplaced(f)
 	}
 	if f.Data.reply.State == l2.Missing && r.plan.shared && r.Expiry.NegativeTTL > 0 {
-		missing := f.Data.reply // there is no loader, so Redis is the source
+		missing := f.Data.reply // the read has no loader, so a key that Redis lacks is not found
 		missing.TTL = l2.NoExpiry
 		r.fill(f, outcome{absent: true}, expiry.Entry{}, &missing)
 	}
@@ -305,7 +325,12 @@ func (r *read) keepFetched(f *flight, o outcome) {
 	r.refreshFetched(f)
 }
 
-// dropReplaced evicts an older entry that the reply of Redis has not replaced. Later reads would go back in time.
+// dropReplaced evicts a key's older L1 entry if the reply from Redis has not replaced it. Otherwise reads could go back
+// in time:
+//
+//  1. L1 holds v1, but the watermark is too old to serve it. A read fetches v2, which L1 does not cache.
+//  2. A late heartbeat advances the watermark, before the push of v2 arrives.
+//  3. The next read gets v1 from L1.
 func (r *read) dropReplaced(f *flight) {
 	if fs := &f.Data; fs.replaces && fs.reply.State != l2.Unavailable && fs.reply.State != l2.NoRedis {
 		fs.replaces = false
@@ -313,23 +338,27 @@ func (r *read) dropReplaced(f *flight) {
 	}
 }
 
-// dropOutdated is dropReplaced for a client without Redis, where the loader gives the newer answer. L1 may not have stored it: an absence, for example.
+// dropOutdated is dropReplaced for a client without Redis, where the newer answer comes from the loader. L1 may not
+// have cached that answer, for example a not-found result, so the older entry must be evicted.
 func (r *read) dropOutdated(a *attempt) {
 	if fs := &a.Data; fs.replaces && fs.reply.State == l2.NoRedis && a.stale == nil && errs.Failure(a.err) == nil {
-		if _, held := r.View.FilledAt(a.Key); held { // an invalidation would also void the fill of a later flight
+		// Invalidate only if there is an entry, because an invalidation also keeps a later flight from filling L1.
+		if _, held := r.View.FilledAt(a.Key); held {
 			r.View.Invalidate(a.Key, localcache.Local)
 		}
 	}
 }
 
-// dropUnreplaced evicts an entry from before the reconnect that its refill did not replace. ServeStale would go on serving it.
+// dropUnreplaced evicts an entry from before a reconnect, if its refill has asked Redis but stored nothing. The entry
+// may be outdated, and ServeStale would go on serving it.
 func (r *read) dropUnreplaced(f *flight) {
 	if _, old := r.View.Reread(f.Key, f.Data.from.Shard); old && f.Token.Current() {
 		r.View.Invalidate(f.Key, localcache.Local)
 	}
 }
 
-// fill stores a result in L1, unless the key has changed since the flight's token was taken.
+// fill stores a result in L1, unless the key has changed since the flight's token was taken. If it stores nothing, it
+// records the reason for Explain.
 func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 	record := Record{Absent: o.absent, Missing: reply.State == l2.Missing, lastTouch: r.touch.Round()}
 	ttl := r.Expiry.LocalAbsent()
@@ -386,7 +415,8 @@ func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 	r.Rejections.note(f.Key, reason)
 }
 
-// remember tells fail-safe about a result before its readers get it.
+// remember passes a result to fail-safe, which saves last good values. Call it before the flight's readers get the
+// result.
 func (r *read) remember(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply, loaded bool) {
 	if !r.plan.remembers || o.err == nil && entry.NoStore {
 		return
@@ -397,7 +427,7 @@ func (r *read) remember(f *flight, o outcome, entry expiry.Entry, reply *l2.Repl
 	}
 	asOf := reply.Fetched
 	if !loaded && f.Data.from.Primary != nil {
-		asOf = min(asOf, r.plan.NotBefore) // a replica may lack the deletions since then
+		asOf = min(asOf, r.plan.NotBefore) // a replica may not have applied the deletions since NotBefore
 	}
 	r.FailSafe.Observe(Observation{
 		Key: f.Data.key, Hash: f.Key, Token: f.Data.lastGood.Load(), Value: o.value, Bytes: f.Data.bytes, Absent: o.absent, Err: o.err,

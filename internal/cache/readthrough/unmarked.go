@@ -13,27 +13,35 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// With Config.NoMarkers, every load is one without a lease: see unstored.go. It then stores its value if the key is still empty.
+// With Config.NoMarkers, no load takes a lease: see unstored.go. A load stores its value if the key is still empty.
 //
-// The deletion of an empty key causes no push, so a node cannot know that another node has outdated its load. It does
-// know of its own writes, and of its readers' bounds. Two rules keep read-your-writes and Fresh:
+// Deleting an empty key causes no push, so a node cannot know that another node's write has outdated its load. But it
+// knows its own writes, and its readers' staleness bounds. Two rules use that.
 //
-//   - A write of this node prevents the store. If the store is already on its way, it is undone, and fetches wait for that.
-//   - A read with a bound that has found the key empty takes no value from an earlier load of this node. It loads again.
+// First, a write of this node prevents the store. If the store is already on its way, it is undone, and fetches wait
+// until then. Otherwise a node would not read its own write:
+//
+//  1. The loader reads v1.
+//  2. This node commits v2, and deletes the key, which is still empty.
+//  3. The load stores v1, and the writer's next read gets v1.
+//
+// Second, a read with its own staleness bound, such as Fresh, may find the key empty while this node is loading it. If
+// that load began too early for the read, the read does not take its value, and loads again: see supersedes.
 
-// errNoMarkers is why an attempt that may store its result has no lease.
+// errNoMarkers is the reason for a load without a lease under Config.NoMarkers. Such a load still stores its result.
 var errNoMarkers = errors.New("the cache writes no markers")
 
 // unmarked reports whether the attempt stores its result without a lease.
 func (a *attempt) unmarked() bool { return errors.Is(a.refusal, errNoMarkers) }
 
-// A creation is a value that a load has stored without a lease.
+// A creation is a value that a load has stored in Redis under Config.NoMarkers.
 type creation struct {
 	data  []byte
-	began localcache.Instant // of the load
+	began localcache.Instant // when the load began
 }
 
-// forgoLeases is the stage lease of a plan with noMarkers.
+// forgoLeases replaces the stage lease under Config.NoMarkers. It sends nothing, and only records in each attempt
+// whether its result may be stored in Redis.
 func (r *read) forgoLeases(attempts []*attempt) {
 	for _, a := range attempts {
 		switch {
@@ -45,7 +53,8 @@ func (r *read) forgoLeases(attempts []*attempt) {
 	}
 }
 
-// storeUnmarked stores the results of a load that began at the given instant. L1 keeps the others as during an outage.
+// storeUnmarked stores the results of a load under Config.NoMarkers, which began at the given instant. L1 caches a
+// result that Redis does not store for at most MaxStaleness, as during an outage.
 func (r *read) storeUnmarked(ctx context.Context, attempts []*attempt, began localcache.Instant) {
 	var creating, superseding []*attempt
 	for _, a := range attempts {
@@ -83,7 +92,7 @@ func (r *read) sendUnmarked(
 	for i, a := range attempts {
 		s := stores[i]
 		switch {
-		case a.Data.status.overwritten.Load() && s.Err != nil: // Redis may have executed the command
+		case a.Data.status.overwritten.Load() && s.Err != nil: // Redis may have stored the old value despite the error
 			r.Node.Remote.QueueDelete(s.Key)
 		case a.Data.status.overwritten.Load() && s.Replaced:
 			outdated = append(outdated, l2.Replacement{Key: s.Key, Expected: string(s.Data)})
@@ -103,7 +112,8 @@ func (r *read) sendUnmarked(
 	r.undoStores(ctx, outdated)
 }
 
-// unmarkedStore returns the command for a result. An absence only deletes the value that it supersedes.
+// unmarkedStore returns the command that stores a result under Config.NoMarkers. A not-found result stores nothing, and
+// only deletes the outdated value of an earlier load.
 func (r *read) unmarkedStore(a *attempt) l2.Replacement {
 	s := l2.Replacement{Key: r.Keys.Full(a.Data.key)}
 	if earlier := a.Data.supersedes; earlier != nil {
@@ -116,7 +126,8 @@ func (r *read) unmarkedStore(a *attempt) l2.Replacement {
 	return s
 }
 
-// undoStores deletes values that may have reached Redis after a write of this node.
+// undoStores deletes loaded values that may have reached Redis after this node wrote their keys, and so may be
+// outdated.
 func (r *read) undoStores(ctx context.Context, deletions []l2.Replacement) {
 	if len(deletions) == 0 {
 		return
@@ -130,11 +141,12 @@ func (r *read) undoStores(ctx context.Context, deletions []l2.Replacement) {
 	}
 }
 
-// replaceAndAnnounce replaces values that other nodes may already hold.
+// replaceAndAnnounce replaces values in Redis, and announces the keys on the bus, because other nodes may have cached
+// the old values.
 func (r *read) replaceAndAnnounce(ctx context.Context, replacements []l2.Replacement) {
 	r.Node.Remote.Leases.ReplaceMany(ctx, replacements)
 	keys := lists.Map(replacements, func(p l2.Replacement) string { return p.Key })
-	_ = r.Node.Remote.Announce(ctx, keys) // it is queued after a failure
+	_ = r.Node.Remote.Announce(ctx, keys) // a failed announcement is retried in the background
 }
 
 // markOverwritten tells a running load that this node has written its key. The load may be nil.
@@ -144,7 +156,13 @@ func markOverwritten(load *claim) {
 	}
 }
 
-// awaitUndoneStores precedes a fetch. A load that is not yet storing will see the write, and needs no wait.
+// awaitUndoneStores delays a fetch while an outdated store of the key is being undone. Without the wait:
+//
+//  1. A load sends the store of v1.
+//  2. This node commits v2 and deletes the key. The deletion reaches Redis before the store.
+//  3. The writer's next read fetches v1, before the load has deleted v1 again.
+//
+// A load that is not storing yet will notice the write and store nothing, so it needs no wait.
 func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 	if !r.NoMarkers {
 		return nil
@@ -161,8 +179,16 @@ func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 	return nil
 }
 
-// supersedes returns the value that a flight must not fetch: that of the load for which it has waited, if the read's own bound
-// or a fence is later than the start of that load. A plain read takes the value, or each slow load would run twice.
+// supersedes returns the value that a flight must replace instead of fetching, or nil. It applies under
+// Config.NoMarkers, after the flight has waited for another load of this node:
+//
+//  1. The other load reads v1.
+//  2. Another node commits v2 and deletes the empty key, which causes no push.
+//  3. A read with Fresh begins, finds the key empty, and waits for the load.
+//  4. The load stores v1. If the read fetched the key again, it would get v1.
+//
+// So the value is superseded if its load began before the read's own staleness bound, or before the last fence. A
+// default read takes the value, because otherwise each slow load would run twice.
 func (r *read) supersedes(f *flight) *creation {
 	fs := &f.Data
 	if !r.plan.noMarkers || r.plan.lease != toFill || fs.reply.State != l2.Missing || fs.awaited == nil {
@@ -183,8 +209,9 @@ func (r *read) supersedes(f *flight) *creation {
 	return nil
 }
 
-// unmarkedReply returns what the writer of an update must find in the key. After a write of this node that is a lease
-// which was never set, so the update starts over.
+// unmarkedReply returns what an Update under Config.NoMarkers must still find in the key when it writes. If this node
+// has written the key during the load, unmarkedReply returns a lease that was never set. The comparison then fails, and
+// the update starts over.
 func unmarkedReply(a *attempt) *l2.Reply {
 	if a.Data.status.overwritten.Load() {
 		return &l2.Reply{State: l2.Leased, Data: []byte(l2.NewLease(""))}
@@ -192,7 +219,8 @@ func unmarkedReply(a *attempt) *l2.Reply {
 	return new(a.Data.reply)
 }
 
-// holdsUnstored reports whether L1 serves the result of a load without a lease to readers with a wider bound.
+// holdsUnstored reports whether L1 holds a loaded result that Redis has not stored. Reads with a wide enough staleness
+// bound still get that result.
 func (p *Pipeline) holdsUnstored(k localcache.Key) bool {
 	found, info, ok := p.View.PeekValue(k)
 	return ok && found.Unstored && info.State == localcache.Servable

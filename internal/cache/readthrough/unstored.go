@@ -9,19 +9,20 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A load that Redis gave no lease for still helps later readers. The loader saw every write acknowledged before the load
-// began, so its result satisfies each read whose bound reaches back that far. During an outage an item is then loaded once
-// per MaxStaleness instead of once per read.
+// A load without a lease, for example while Redis is down, still helps later readers. The loader saw every write
+// acknowledged before the load began. So its result may answer each read whose staleness bound reaches back to that
+// start. During an outage, an item is then loaded once per MaxStaleness instead of once per read.
 //
-// L1 holds such a result under the item's key, so every invalidation evicts it. It belongs to a shard whose watermark
-// satisfies nobody, so the hit path never serves it. lookAgain compares the start of the load with the reader's bound, and a fence
-// flushes the shard.
+// L1 holds such a result under the item's key, so every invalidation evicts it. The entry belongs to a special shard,
+// Node.Unstored, whose watermark is too old for any read. So the hit path never serves the entry. Instead, lookAgain
+// compares the start of the load with the reader's staleness bound. A fence clears that shard.
 
-// errBusDown is the refusal of a load without Redis, while the bus does not vouch for L1.
+// errBusDown is the reason for treating a load as one without a lease, on a client without Redis whose bus is down.
 var errBusDown = errors.New("the bus is down")
 
-// refuseWhileSuspended treats a broker's outage as one of Redis, for a client that has only a bus.
-// A closed bus is no outage: it ends the use of L1.
+// refuseWhileSuspended is for a client that has a bus and no Redis. While the broker is down, loads are treated as
+// during an outage of Redis: L1 caches their results for at most MaxStaleness. A bus that was closed is no outage, and
+// L1 then caches nothing.
 func (r *read) refuseWhileSuspended(attempts []*attempt) {
 	if r.plan.lease != toFill {
 		return
@@ -34,8 +35,14 @@ func (r *read) refuseWhileSuspended(attempts []*attempt) {
 	}
 }
 
-// beginUnstored prepares the loads without a lease. A writer would delete a key that does not exist, which causes no push.
-// So the tokens of all flights that may share the result end here. No reader joins a hedged load by a token.
+// beginUnstored prepares the loads that have no lease. It ends the key's tokens, because no push would end them:
+//
+//  1. A flight loads v1, while its key is empty in Redis.
+//  2. Another node commits v2 and deletes the empty key, which causes no push.
+//  3. Much later, a reader finds the flight's token still current, joins the flight, and gets v1.
+//
+// From here on, only readers whose staleness bound reaches back to began may join: see inflight.Table.ShareLoad. A
+// hedged load ends no token here, because no reader joins it by a token.
 func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	for _, a := range attempts {
 		if a.refusal == nil {
@@ -53,14 +60,15 @@ func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	}
 }
 
-// keepUnstored keeps the result for at most MaxStaleness, also on a client without a bound.
+// keepUnstored caches a loaded result in L1 although Redis has not stored it, and reports whether L1 took it. No push
+// may ever evict the entry. So it expires after at most MaxStaleness, even on a client without a staleness bound.
 func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) (kept bool) {
 	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
 	if a.absent {
 		ttl = r.Expiry.NegativeTTL
 	}
 	if entry.NoStore || a.absent && ttl == 0 {
-		return false // Redis would not have kept it either
+		return false // the cache is configured not to store this result
 	}
 	if !a.unmarked() {
 		r.noteUnstored(a.Key, a.refusal)
@@ -74,7 +82,8 @@ func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Ins
 	return result == localcache.Filled && localcache.Now() < deadline
 }
 
-// endWithUnstored ends a flight with the result of another load, if that is recent enough for all its readers.
+// endWithUnstored ends a flight with a result that another load has cached only in L1, if that result is recent enough
+// for all the flight's readers. It reports whether it has ended the flight.
 func (r *read) endWithUnstored(f *flight) bool {
 	found, info, ok := r.View.PeekValue(f.Key)
 	if !ok || !found.Unstored || found.Missing || info.State != localcache.Servable || found.at < r.plan.NotBefore {

@@ -18,15 +18,15 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// ForUpdate returns an item's current value and what its key holds, once no load or write of the key is running.
-// If the value had to be loaded, the key holds a lease from before that load. The caller must replace it or give it back.
-// With NoMarkers there is no such lease.
-// A value that this cache cannot read is an error, unless the loader supplies the current one.
+// ForUpdate is the read of an Update. It waits until no load or write of the key is running, and returns the item's
+// current value and what its Redis key holds. If the value had to be loaded, the key holds a lease from before that
+// load, which the caller must replace or release. With NoMarkers there is no such lease. A value that this cache cannot
+// decode is an error, unless the loader supplies the current value.
 func (p *Pipeline) ForUpdate(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
 	return p.current(ctx, plan{asksRedis: true, lease: toUpdate, noMarkers: p.NoMarkers, seesPrevious: true}, key)
 }
 
-// runForWriter is runOne with the cache's loader, on behalf of the caller.
+// runForWriter reads one key for an Update, with the cache's loader and the caller's context values.
 func (p *Pipeline) runForWriter(ctx context.Context, pl plan, key string) outcome {
 	pl.load, pl.loadMany = p.loaders(nil, false)
 	pl.call, pl.priority = callerOf(ctx)
@@ -48,12 +48,16 @@ func (p *Pipeline) current(
 	return o.value, o.err == nil, *o.reply, nil
 }
 
-// maxLagWaits is how often an update waits for a lagging source while other writers go on changing the item.
+// maxLagWaits limits how often an update waits for the database to catch up, while other writers keep changing the
+// item.
 const maxLagWaits = 16
 
-// ForStore is ForUpdate for a value that goes to the source, and so must be neither damaged by the codec nor outdated.
-// It returns the loader's own value. While the source lags, it returns a complete value from Redis, or else waits.
-// stores has the context keys that Config.Store reads.
+// ForStore is ForUpdate for a value that Config.Store will write to the database. That value must not be outdated, and
+// must not lack fields that the codec drops. So ForStore returns the loader's own value, not a decoded copy.
+//
+// The loader may not see the last write yet, because of SourceLag or an open transaction. ForStore then returns the
+// value from Redis if the codec has lost nothing of it, and otherwise waits. stores has the context keys that
+// Config.Store reads.
 func (p *Pipeline) ForStore(
 	ctx context.Context, key string, stores *reqctx.Keys,
 ) (value erased.Value, exists bool, held l2.Reply, err error) {
@@ -74,7 +78,7 @@ func (p *Pipeline) ForStore(
 		case loaded:
 			p.Node.Remote.Leases.Release(ctx, p.Keys.Full(key), string(held.Data), held.Over)
 		case !lags:
-			o := p.runForWriter(ctx, plan{raw: true}, key) // readers keep the old value meanwhile
+			o := p.runForWriter(ctx, plan{raw: true}, key) // no lease, so readers still get the cached value
 			awaitsCommit := errs.Failure(o.err) == nil && p.mayBeUncommitted(ctx, held, stores) &&
 				(o.absent || !p.Codec.Equal(value, o.value))
 			if !awaitsCommit {
@@ -94,14 +98,16 @@ func (p *Pipeline) ForStore(
 		p.Keys.Cache, errs.ErrConflict)
 }
 
-// mayBeUncommitted reports whether Redis's value may come from a transaction that the loader cannot see yet.
-// Such a value has at most the TTL of a lease, and this caller shows that the program writes in transactions.
+// mayBeUncommitted reports whether the value in Redis may come from an open transaction, which the loader cannot see
+// yet. Such a value has at most the TTL of a lease. This caller must have a transaction too, which shows that the
+// program writes in transactions.
 func (p *Pipeline) mayBeUncommitted(ctx context.Context, held l2.Reply, stores *reqctx.Keys) bool {
 	brief := held.State == l2.Held && held.TTL > 0 && held.TTL <= p.LeaseTTL()
 	return brief && (stores.HoldsConnection(ctx) || p.Contexts.HoldsConnection(ctx))
 }
 
-// undamaged is ForStore without a loader. Only Redis has the value, so a known loss is an error.
+// undamaged is ForStore for a cache without a loader, which must use the value from Redis. It returns an error if the
+// codec is known to drop a part of that value, because Config.Store would erase that part in the database.
 func (p *Pipeline) undamaged(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
 	value, exists, held, err = p.ForUpdate(ctx, key)
 	if !exists {
@@ -114,7 +120,7 @@ func (p *Pipeline) undamaged(ctx context.Context, key string) (value erased.Valu
 	return value, true, held, err
 }
 
-// caughtUpAt returns from when on a load sees the item's last write.
+// caughtUpAt returns when SourceLag ends for the item's last write. A load that begins later sees that write.
 func (p *Pipeline) caughtUpAt(ctx context.Context, key string) localcache.Instant {
 	if p.SourceLag == 0 {
 		return math.MinInt64
@@ -126,15 +132,16 @@ func (p *Pipeline) caughtUpAt(ctx context.Context, key string) localcache.Instan
 	return max(end, p.lag.endOfAll())
 }
 
-// awaitSource waits until the source has caught up. It fails at once if the caller's deadline comes first.
+// awaitSource waits until caughtUp, when the loader should see the item's last write. It fails at once if the caller's
+// deadline comes first.
 func (p *Pipeline) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
-	caughtUp = caughtUp.Add(2 * time.Millisecond) // Redis rounds the TTL of the next check
+	caughtUp = caughtUp.Add(2 * time.Millisecond) // a margin, because Redis rounds the TTL that is checked next
 	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
 		return fmt.Errorf("nearcache: cache %q: update: the last write is uncommitted or within Config.SourceLag, so try again in %v: %w",
 			p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
 	}
 	for now := localcache.Now(); now < caughtUp; now = localcache.Now() {
-		step := min(caughtUp.Sub(now), p.Node.RemoteTimeout/4) // Close waits for updates
+		step := min(caughtUp.Sub(now), p.Node.RemoteTimeout/4) // short steps, because Close waits for this call
 		if err := cmp.Or(background.Pause(ctx, step), p.Scope.Err()); err != nil {
 			return err
 		}
