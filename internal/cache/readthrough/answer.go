@@ -16,8 +16,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// answer waits for the flights of the open slots. It reports whether a slot needs a new flight.
-// restarts is how often the read has already started over.
+// answer waits for the flights of the unanswered keys. It reports whether a key needs a new flight. restarts is how
+// often the read has already started over.
 func (r *read) answer(batch []keyRead, restarts int) (again bool) {
 	r.waiting = waiting{batch: batch, restarts: restarts, budget: r.plan.budget}
 	defer func() { r.waiting = waiting{} }()
@@ -57,7 +57,8 @@ func (r *read) answer(batch []keyRead, restarts int) (again bool) {
 	return false
 }
 
-// resultOf passes on the staleness of a loader's input, unless the read has a bound of its own.
+// resultOf turns a flight's outcome into this reader's result. If the loader has read a stale value, the result is
+// stale too. A read with its own staleness bound gets an error instead.
 func (r *read) resultOf(o *outcome) Result {
 	switch {
 	case o.err == errDeclined && send.Expired(r.ctx): //nolint:errorlint // a loader may wrap it
@@ -71,23 +72,26 @@ func (r *read) resultOf(o *outcome) Result {
 	return Result{Value: o.value, Err: o.err, Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason}
 }
 
-// maySteal reports whether this read may load a flight that waits in another read's queue. Both need a loader.
-// A reader that uses its connection makes its own query instead: see loadRest.
+// maySteal reports whether this read may take over a flight that waits in another read's queue. Both reads need a
+// loader. A reader whose loader uses the reader's transaction makes its own query instead: see loadRest.
 func (r *read) maySteal(f *flight) bool {
 	return r.plan.loads() && f.Data.stealable && !f.Data.loaderless && !r.usesConnection()
 }
 
-// retries reports whether the failure of a slot's ended flight is another read's alone: that read had no loader, left the queue,
-// loaded in its own transaction, or passed its cancellation to the loader.
-// The read of a Compute also starts over if it has joined a batch, because a derived value needs the TTL.
+// retries reports whether a key needs a new flight, because its flight has failed for a reason that concerns only
+// another reader. That reader had no loader, left while the load was queued, loaded in its own transaction, or passed
+// its cancellation to the loader. The read of a Compute also starts over if it has joined the flight of a batch. That
+// flight lacks the TTL, which a derived value needs.
 func (r *read) retries(s *keyRead) bool {
 	fs := &s.flight.Data
-	if fs.outcome.backedOff { // the pause ends with the last good value, which the check for missed deletions may have dropped
+	// RetryAfter has skipped the loader, because a last good value could answer. If the check for missed deletions has
+	// dropped that value since, the read must load after all.
+	if fs.outcome.backedOff {
 		last := r.FailSafe.Peek(s.Hash)
 		return last.Value.Empty() || !r.mayPause(last)
 	}
 	if fs.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
-		// A leader that still waits has lost its flight to another batch, which then gave up.
+		// Even the leader may have to retry: another batch can take over its queued flight, and then give up.
 		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
@@ -105,7 +109,7 @@ func (r *read) retries(s *keyRead) bool {
 // maxLinks is how many links of a span the OpenTelemetry SDK keeps by default.
 const maxLinks = 128
 
-// leaders returns the distinct spans of the reads that lead the flights.
+// leaders returns the distinct trace spans of the reads that started the flights, for links from this read's span.
 func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 	for _, f := range flights {
 		if span := f.Data.span; span.IsSampled() && len(spans) < maxLinks && !slices.ContainsFunc(spans, span.Equal) {
@@ -119,13 +123,14 @@ func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 type waiting struct {
 	batch     []keyRead
 	restarts  int
-	budget    budget        // the instants that are still to come
-	checked   chan struct{} // closed when DropDeleted has returned; nil until it is started
-	proven    chan struct{} // the channel above, while an overdue read waits for the proof of a last good value
-	loadsRest bool          // the read has stopped waiting for a flight: see connection.go
+	budget    budget        // the timed actions that are still to come
+	checked   chan struct{} // closed when FailSafe.DropDeleted has returned; nil until it is started
+	proven    chan struct{} // equals checked while a last good value waits for that check; otherwise nil
+	loadsRest bool          // the read makes its own query for the remaining keys: see connection.go
 }
 
-// waitAll waits for the flights that the read leads, or for the others.
+// waitAll waits for the flights that the read has started if led is true, and otherwise for the flights that it has
+// joined.
 func (r *read) waitAll(ctx context.Context, led bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
@@ -135,7 +140,7 @@ func (r *read) waitAll(ctx context.Context, led bool) {
 	}
 }
 
-// isOpen reports whether a slot has no answer, and its flight or its hedged load may still bring one.
+// isOpen reports whether a key has no answer yet, and its flight or its hedged load may still bring an answer.
 func (r *read) isOpen(s *keyRead) bool {
 	switch {
 	case r.settle(s):
@@ -147,7 +152,8 @@ func (r *read) isOpen(s *keyRead) bool {
 	return hedgeRuns && !r.succeeded(s.flight) && !r.retries(s)
 }
 
-// wait returns once the slot is no longer open, or is left to loadRest.
+// wait blocks until a key has an answer, has nothing left to wait for, or needs the reader's own query (see loadRest).
+// Meanwhile it runs the timed actions of the read's budget.
 func (r *read) wait(ctx context.Context, s *keyRead) {
 	r.joinReaders()
 	f := s.flight
@@ -191,7 +197,7 @@ func (r *read) wait(ctx context.Context, s *keyRead) {
 	}
 }
 
-// hedgeDone returns a channel that the end of a slot's hedged load closes, or nil if none runs.
+// hedgeDone returns a channel that is closed when a key's hedged load ends, or nil if no hedged load runs.
 func (r *read) hedgeDone(s *keyRead) <-chan struct{} {
 	if s.hedge == nil {
 		return nil
@@ -199,7 +205,8 @@ func (r *read) hedgeDone(s *keyRead) <-chan struct{} {
 	return r.flights.Done(s.hedge)
 }
 
-// spend does what the budget has planned for now, while the read waits for a slot.
+// spend runs the timed action that is due while the read waits for a key: fail-safe's check for deletions, fail-safe's
+// answer, or a hedged load.
 func (r *read) spend(s *keyRead) {
 	b, now := &r.waiting.budget, localcache.Now()
 	switch b.next() {
@@ -216,13 +223,13 @@ func (r *read) spend(s *keyRead) {
 	}
 }
 
-// giveUp ends the wait for a slot when the reader's context has ended.
+// giveUp ends the wait for a key when the reader's context has ended. It still takes a result that is already there.
 func (r *read) giveUp(ctx context.Context, s *keyRead) {
 	if r.settle(s) || r.flights.Done(s.flight) == nil || r.takeUnstored(s, r.progressOf(s)) {
 		return
 	}
 	if r.waiting.budget.fallBack != 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		r.fallBackOverdue() // this goroutine was held up past both deadlines
+		r.fallBackOverdue() // the goroutine woke so late that it missed fail-safe's turn
 	}
 	ended := r.withHedgeFailure(s, background.Cause(ctx))
 	if !r.plan.shared {

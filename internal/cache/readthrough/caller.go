@@ -11,24 +11,25 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A caller is what the goroutines of a read know of the call that started it. They must not use its context, because
-// a framework may reuse that for another request.
+// A caller is what the background goroutines of a read know about the call that started the read. They must not use the
+// caller's context, because a web framework may reuse that context for another request after the call.
 type caller struct {
-	// Only the caller's goroutine writes these: see readers.go.
-	batch         []keyRead // nil once its keys are demanded
+	// Only the caller's goroutine writes these fields: see readers.go.
+	batch         []keyRead // nil once joinReaders has counted the caller as a reader of its keys
 	joined        []localcache.Key
-	answeredEarly bool // by fail-safe, while a flight still runs
-	reclaimed     bool // the read's loads may no longer use the caller's connection: see connection.go
+	answeredEarly bool // fail-safe has answered the caller while a flight was still running
+	reclaimed     bool // the caller has taken its transaction back from the read's loads: see connection.go
 
-	request *reqctx.Request // borrow sets it before the read's first goroutine starts
-	left    atomic.Bool     // the caller has its answers, which fail-safe may have given early
+	request *reqctx.Request // the caller's context values; borrow sets it before any goroutine starts
+	left    atomic.Bool     // the caller has returned, perhaps early with fail-safe's answers
 
 	mu         sync.Mutex
-	goroutines int                       // of this read, besides the caller's
-	cancels    []context.CancelCauseFunc // of the goroutines that end when the caller leaves
+	goroutines int                       // how many goroutines this read runs, besides the caller's
+	cancels    []context.CancelCauseFunc // cancel the goroutines that must end when the caller returns
 }
 
-// borrow returns the values of the caller's context. A read that stays on the caller's goroutine never needs them.
+// borrow returns the values of the caller's context, in a form that other goroutines may use. It creates that form on
+// first use, so a read that stays on the caller's goroutine does not pay for it.
 func (r *read) borrow() *reqctx.Request {
 	if r.caller.request == nil {
 		r.caller.request = r.Contexts.Borrow(r.ctx)
@@ -36,7 +37,7 @@ func (r *read) borrow() *reqctx.Request {
 	return r.caller.request
 }
 
-// stayedAlone reports whether no other goroutine can refer to the read.
+// stayedAlone reports whether the read has run only on the caller's goroutine, so that nothing else refers to it.
 func (c *caller) stayedAlone() bool { return c.request == nil }
 
 // origin returns where the read's loaders get their context values.
@@ -47,14 +48,15 @@ func (r *read) origin() reqctx.Origin {
 	return r.borrow()
 }
 
-// leave is the last step on the caller's goroutine.
+// leave ends the caller's part in the read. It is the last step on the caller's goroutine.
 func (r *read) leave() {
 	c := &r.caller
 	defer r.leaveReaders()
 	if c.stayedAlone() {
 		return
 	}
-	c.request.Leave() // first, because it may wait for a query that nothing must cancel
+	// Leave comes first: it may wait for a query in the caller's transaction, which a cancellation would break.
+	c.request.Leave()
 	c.end(background.Cause(r.ctx))
 	if r.hedgeRead != nil {
 		r.hedgeRead.caller.end(background.Cause(r.ctx))
@@ -83,8 +85,8 @@ func (c *caller) untilLeft(ctx context.Context) context.Context {
 	return ctx
 }
 
-// spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already runs on
-// one. A load that stores nothing ends with its caller.
+// spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already has a
+// goroutine, whose work Close lets finish. A load that stores nothing is cancelled when the caller returns.
 func (r *read) spawn(do func(context.Context)) (started bool) {
 	c, request := &r.caller, r.borrow()
 	run := func(ctx context.Context) {
@@ -109,7 +111,7 @@ func (r *read) spawn(do func(context.Context)) (started bool) {
 	return true
 }
 
-// detach hands flights to a stage on a new goroutine.
+// detach runs a stage for some flights on a new goroutine. If the cache is closed, the flights fail with ErrClosed.
 func (r *read) detach(flights []*flight, stage func(context.Context)) {
 	if !r.spawn(func(ctx context.Context) { r.guarded(flights, func() { stage(ctx) }) }) {
 		r.fail(flights, errs.ErrClosed)

@@ -5,11 +5,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// A reader in a transaction holds a connection and perhaps row locks. Another load or write may need those, and neither
-// the database nor the cache would see that deadlock. So a reader whose loader uses its connection waits only for Redis
-// and for its own queries. Those run one at a time, and nobody shares the result of one that has no lease.
+// A reader in a transaction holds a database connection, and perhaps row locks. If it waited for another reader's load,
+// there could be a deadlock that neither the database nor the cache can see:
+//
+//  1. Request A begins a transaction, which takes the pool's last connection or locks a row.
+//  2. Request B misses, and its loader waits for that connection or row.
+//  3. Request A reads the same key, and waits for the load of B.
+//
+// So a reader whose loader uses the reader's connection waits only for Redis and for its own queries. Those queries run
+// one at a time. If such a query has no lease, no other reader gets its result.
 
-// usesConnection reports whether a read must make its own queries in place of sharing those of others.
+// usesConnection reports whether the read's loader uses the reader's transaction or connection. The read must then make
+// its own queries instead of waiting for other readers' loads.
 func (r *read) usesConnection() bool {
 	return r.plan.mayLoadAlone() && r.loadsOnConnection()
 }
@@ -19,8 +26,8 @@ func (r *read) loadsOnConnection() bool {
 	return r.plan.origin == nil && r.Contexts.Any() && r.borrow().UsesConnection()
 }
 
-// waitsForOthers reports whether a slot's flight depends on somebody else's load. Otherwise the channel is closed
-// when that may have changed.
+// waitsForOthers reports whether a key's flight depends on another reader's load. The channel is closed when the answer
+// may have changed.
 func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {
 	p, changed := s.flight.Data.status.watch()
 	if s.leads {
@@ -30,7 +37,8 @@ func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {
 	return p.state != fetching && p.state != storing, changed
 }
 
-// loadRest loads the slots that still wait for others, once the reader's connection is idle.
+// loadRest makes the reader's own query for the keys whose flights are still running. It first waits until the reader's
+// connection is idle.
 func (r *read) loadRest() {
 	var rest []*keyRead
 	for i := range r.waiting.batch {
@@ -43,7 +51,7 @@ func (r *read) loadRest() {
 	}
 }
 
-// loadOpenAlone loads all slots without an answer, in place of starting over.
+// loadOpenAlone makes the reader's own query for all keys without an answer, instead of starting new shared flights.
 func (r *read) loadOpenAlone() {
 	var open []*keyRead
 	for i := range r.waiting.batch {
@@ -60,7 +68,8 @@ func (r *read) answerAlone(open []*keyRead) {
 	}
 }
 
-// hedgeInCall is startHedge for a reader whose loads must not overlap. After a failure, the first flight may still answer.
+// hedgeInCall is startHedge for a reader whose loads must not overlap, because they may share one connection. It runs
+// the hedged load inside the reader's call. If that load fails, the original flight may still answer.
 func (r *read) hedgeInCall(delayed []*keyRead) {
 	if r.borrow().Busy() {
 		return
@@ -70,8 +79,9 @@ func (r *read) hedgeInCall(delayed []*keyRead) {
 	}
 }
 
-// failedForAnother reports whether the ended flight of an open slot has failed in another request's transaction.
-// Its other readers then load alone, because in an outage they would fail one after another.
+// failedForAnother reports whether the flight of an unanswered key has failed in another request's transaction. The
+// failure may concern only that transaction, so each other reader then makes its own query. If they shared a new flight
+// instead, they would fail one after another while the database is down.
 func (r *read) failedForAnother(s *keyRead) bool {
 	if s.answered || !r.plan.loads() || r.plan.origin != nil {
 		return false
@@ -80,8 +90,8 @@ func (r *read) failedForAnother(s *keyRead) bool {
 	return owner != nil && owner != r.borrow().Outermost() && !send.Expired(r.ctx)
 }
 
-// loadAlone loads the keys of some slots inside the caller's call, without Redis. It returns a new slot for each.
-// A hedged load that already runs may still answer first.
+// loadAlone loads some keys inside the caller's call, without Redis and without sharing. It returns a new keyRead for
+// each key. A hedged load that is already running may still answer first.
 func (r *read) loadAlone(open []*keyRead, fallsBack bool) []keyRead {
 	r.borrow().Reclaim()
 	r.caller.reclaimed = true

@@ -13,9 +13,10 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// FailSafe keeps the last good value of each item.
+// FailSafe saves the last good value of each item, which answers reads while loads fail or are slow.
 type FailSafe interface {
-	// Token is taken before a fetch, and is never 0. A later local write or deletion of the key voids it.
+	// Token returns the permission to save the result of a fetch, and is never 0. Take it before the fetch. A later
+	// write or deletion of the key on this node voids the token, so that an outdated result is not saved.
 	Token(hash localcache.Key) uint64
 
 	// Release must be called once for each token, after the last Observe with it.
@@ -24,10 +25,11 @@ type FailSafe interface {
 	// Observe records how a fetch or a load ended.
 	Observe(Observation)
 
-	// Peek returns what is remembered of a key.
+	// Peek returns the last good value and the last failure of a key.
 	Peek(hash localcache.Key) LastGood
 
-	// DropDeleted drops the values whose deletion this node has missed. It may ask Redis, and comes before they are served.
+	// DropDeleted drops the last good values of items whose deletion this node has missed. It may ask Redis. Call it
+	// before serving these values.
 	DropDeleted(ctx context.Context, hashes []localcache.Key)
 }
 
@@ -35,42 +37,44 @@ type FailSafe interface {
 type LastGood struct {
 	Value   erased.Value // empty if there is none
 	Age     time.Duration
-	Backoff error // the last failure, while the loader is to be spared
+	Backoff error // the loader's last failure during FailSafe.RetryAfter; otherwise nil
 
-	// Doubtful means that Backoff may be the end of another reader's request.
+	// Doubtful means that Backoff is a timeout which another reader's deadline may have caused.
 	Doubtful bool
 
-	// Only per-key tracking gives and needs proofs.
-	ProvenUntil localcache.Instant // no deletion before this instant has outdated the value
-	NeedsProof  bool               // a later deletion may have gone unnoticed while the tracking connection worked
+	// With per-key tracking, a node is not told of every deletion. So a last good value may need a proof from Redis
+	// that its item was not deleted. Other modes leave these fields zero.
+	ProvenUntil localcache.Instant // the item was not deleted before this instant
+	NeedsProof  bool               // a later deletion may have gone unnoticed, even without a disconnect
 }
 
-// An Observation is a value, an absence or a failed load.
+// An Observation tells fail-safe how a fetch or a load has ended: with a value, a not-found result or an error.
 type Observation struct {
 	Key              string
 	Hash             localcache.Key
 	Token            uint64
 	Value            erased.Value
-	Bytes            int64 // that Value references
+	Bytes            int64 // the heap memory that Value references
 	Absent           bool
 	Err              error
-	Doubtful         bool // Err is a timeout that may be a request's or the loader's own
-	Loaded           bool // it comes from the source, not from Redis
+	Doubtful         bool // Err is a timeout, from another request's deadline or from the loader
+	Loaded           bool // the result comes from the loader, not from Redis
 	Fetched, Expires localcache.Instant
 
 	Stored bool              // Redis has accepted the loaded value
-	Fill   localcache.Token  // of the fetch
-	Shard  *localcache.Shard // see l2.Reply.Shard
+	Fill   localcache.Token  // the fetch's permission to fill L1
+	Shard  *localcache.Shard // the part of L1 for the server that replied: see l2.Reply.Shard
 }
 
 var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
 
-// mayPause reports whether FailSafe.RetryAfter may keep this read from its loader. A read that takes no last good value
-// would get the failure, which must not be another reader's.
+// mayPause reports whether FailSafe.RetryAfter may skip this read's loader after a failed load. A read that accepts no
+// last good value then gets that failure. So such a read loads anyway if another reader's deadline may have caused the
+// failure.
 func (r *read) mayPause(last LastGood) bool { return r.plan.fallsBack || !last.Doubtful }
 
-// staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would end with its call. If each such reader left
-// early, a slow item would never be loaded.
+// staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would be cancelled when the reader returns, and
+// reports whether it did. If each such reader left early with the last good value, a slow item would never be loaded.
 func (r *read) staysForLoad() bool {
 	b := &r.waiting.budget
 	if b.fallBack == b.lastMoment || !r.borrow().Scoped() && !r.borrow().Busy() {
@@ -80,7 +84,8 @@ func (r *read) staysForLoad() bool {
 	return true
 }
 
-// fallbackReason returns why a last good value is the better answer for a slot, or nil.
+// fallbackReason returns why fail-safe should answer a key: its flight is still running, or has failed. It returns nil
+// if the key needs no last good value, or must not get one.
 func (r *read) fallbackReason(s *keyRead) error {
 	if r.settle(s) {
 		return nil
@@ -95,7 +100,8 @@ func (r *read) fallbackReason(s *keyRead) error {
 	return o.err
 }
 
-// checkDeletions starts to look for missed deletions of the keys that fail-safe may answer. It does so once.
+// checkDeletions asks Redis in the background whether the items that fail-safe may answer were deleted. It does so once
+// for each round of waiting.
 func (r *read) checkDeletions() {
 	if r.waiting.checked != nil {
 		return
@@ -120,8 +126,9 @@ func (r *read) checkDeletions() {
 	}
 }
 
-// fallBackFailed answers the slots whose flights failed. It waits for the check as long as the soft deadline allows,
-// and longer for a value that needs a proof.
+// fallBackFailed answers the keys whose flights have failed with their last good values. It first waits for the check
+// for missed deletions, until fail-safe's answer is due. It waits longer for a value that must not be served without
+// that check.
 func (r *read) fallBackFailed() {
 	if !r.plan.fallsBack || !slices.ContainsFunc(r.waiting.batch, func(s keyRead) bool { return r.fallbackReason(&s) != nil }) {
 		return
@@ -144,8 +151,9 @@ func (r *read) fallBackFailed() {
 	}
 }
 
-// fallBackOverdue does not wait for the check: a Redis that has not answered by now counts as unreachable.
-// A value that needs a proof is served when the check ends.
+// fallBackOverdue answers with last good values when SoftTimeout or the reader's deadline is reached. It does not wait
+// for the check for missed deletions, because a Redis that has not answered by then counts as unreachable. A value that
+// must not be served without that check is served when the check ends.
 func (r *read) fallBackOverdue() {
 	r.waiting.budget.dropFailSafe()
 	r.checkDeletions()
@@ -154,8 +162,8 @@ func (r *read) fallBackOverdue() {
 	}
 }
 
-// fallBack answers the slots whose flights have failed or still run with their last good values.
-// It reports whether it has withheld a value that the check may still prove.
+// fallBack answers with last good values the keys whose flights have failed or are still running. It reports whether it
+// has withheld a value that may be served once the check for missed deletions ends.
 func (r *read) fallBack() (withheld bool) {
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
@@ -177,7 +185,7 @@ func (r *read) fallBack() (withheld bool) {
 	return withheld
 }
 
-// mayServe reports whether there is a last good value, and the node knows enough about its deletions.
+// mayServe reports whether there is a last good value, and the node is sure enough that its item was not deleted.
 func (r *read) mayServe(key string, last LastGood, asked localcache.Instant) bool {
 	switch {
 	case last.Value.Empty():
@@ -187,11 +195,12 @@ func (r *read) mayServe(key string, last LastGood, asked localcache.Instant) boo
 	case last.NeedsProof:
 		return false
 	}
-	// A read that must not ask Redis gets no value that needs the check.
+	// A read with BypassRedis cannot check for missed deletions, so it gets no value that needs the check.
 	return r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, key, localcache.Now().Add(-last.Age))
 }
 
-// expectsFallback reports whether there is a last good value, and Redis can give any proof that it needs.
+// expectsFallback reports whether fail-safe can probably answer a flight's readers. That needs a last good value, and a
+// reachable Redis if the value needs a check for missed deletions.
 func (r *read) expectsFallback(f *flight) bool {
 	last := r.FailSafe.Peek(f.Key)
 	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable

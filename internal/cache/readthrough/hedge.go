@@ -10,19 +10,24 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A reader that has used half its time starts a hedged load of the keys whose flights are hindered: see progress.shouldHedge.
-// Before that, and without a deadline, only a dead node makes a patient reader start one: see terms.patient.
+// A hedged load is an extra load of a key whose flight is delayed, so that the reader still meets its deadline. Without
+// hedged loads, readers wait for the lease of a crashed node until its TTL ends. In TestOverload/loader-killed, 405 of
+// 760 reads then fail, instead of none.
 //
-// A hedged load has its own flight and no lease. It leaves the first flight alone, and the reader takes the first success.
+// A reader starts hedged loads once it has used half its time: progress.shouldHedge says for which keys. A reader
+// without a deadline of its own starts them after deadNodeWait, but only if the node with the lease is dead.
+//
+// A hedged load has its own flight and no lease. The original flight goes on, and the reader takes the first success.
 // Readers share a hedged load that began after they did.
 
-// errHedged is why a hedged load has no lease.
+// errHedged is the reason that a hedged load has no lease.
 var errHedged = errors.New("a reader could not wait for Redis, for a silent node or for a larger batch")
 
-// hedgeDelay is how long a round trip may take before it hinders a reader.
+// hedgeDelay is how long a round trip to Redis may take before a waiting reader may start a hedged load.
 func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10 }
 
-// considerHedge helps the open slots whose flights are hindered.
+// considerHedge starts hedged loads for the unanswered keys whose flights are delayed. If a key's result is already
+// loaded and only its store is slow, the reader takes that result instead.
 func (r *read) considerHedge(now localcache.Instant) {
 	var delayed []*keyRead
 	pastHalf := r.plan.budget.pastHalf(now)
@@ -46,8 +51,9 @@ func (r *read) considerHedge(now localcache.Instant) {
 	}
 }
 
-// progressOf returns the progress of a slot's flight, or of another flight that is storing a result for this read.
-// A load that began after the read satisfies it, even if the read's own flight is still in a queue.
+// progressOf returns the progress of a key's flight. If another flight is already storing a result that may answer this
+// read, it returns that flight's progress instead. A load that began after the read may answer it, even if the read's
+// own flight is still queued.
 func (r *read) progressOf(s *keyRead) progress {
 	own := s.flight.Data.status.effective()
 	sharesLoads := r.plan.lease == toFill && r.plan.loads()
@@ -64,7 +70,8 @@ func (r *read) progressOf(s *keyRead) progress {
 	return own
 }
 
-// takeUnstored answers a slot with a loaded result that is still on its way to Redis.
+// takeUnstored answers a key with a loaded result that is still on its way to Redis, if p has such a result. It reports
+// whether the key is answered.
 func (r *read) takeUnstored(s *keyRead, p progress) bool {
 	if p.result != nil {
 		s.answerEarly(r.resultOf(p.result))
@@ -72,7 +79,8 @@ func (r *read) takeUnstored(s *keyRead, p progress) bool {
 	return s.answered
 }
 
-// startHedge runs the hedged loads in a read of their own, because the workers of this one may all be waiting for Redis.
+// startHedge starts hedged loads. They run in a separate read, because all workers of this read may be waiting for
+// Redis.
 func (r *read) startHedge(delayed []*keyRead) {
 	if r.hedgeRead == nil {
 		r.hedgeRead = &read{Pipeline: r.Pipeline, plan: r.plan, span: r.span}
@@ -95,7 +103,8 @@ func (r *read) startHedge(delayed []*keyRead) {
 	r.hedgeRead.enqueue(flights)
 }
 
-// claimKey returns the key under which the read's loads of an item exclude each other.
+// claimKey returns the key under which a load claims an item in this process. Hedged loads use a separate key, so that
+// they wait for each other, but not for the delayed load.
 func (r *read) claimKey(f *flight) localcache.Key {
 	if r.plan.hedged {
 		return f.Key.Twin()
@@ -103,8 +112,8 @@ func (r *read) claimKey(f *flight) localcache.Key {
 	return f.Key
 }
 
-// settle answers a slot with the success of its hedged load, unless the first flight has succeeded.
-// It reports whether the slot is answered.
+// settle answers a key with the result of its hedged load, if that load has succeeded and the original flight has not.
+// It reports whether the key is answered.
 func (r *read) settle(s *keyRead) bool {
 	if !s.answered && s.hedge != nil && r.succeeded(s.hedge) && !r.succeeded(s.flight) {
 		s.answerEarly(r.resultOf(&s.hedge.Data.outcome))
@@ -117,7 +126,7 @@ func (r *read) succeeded(f *flight) bool {
 	return r.flights.Done(f) == nil && errs.Failure(o.err) == nil && o.stale == nil && !o.expired
 }
 
-// withHedgeFailure adds the failure of a slot's hedged load to the error of a reader that has run out of time.
+// withHedgeFailure adds the error of a key's failed hedged load to the error of a reader that has run out of time.
 func (r *read) withHedgeFailure(s *keyRead, ended error) error {
 	if s.hedge == nil || r.flights.Done(s.hedge) != nil {
 		return ended
@@ -129,15 +138,22 @@ func (r *read) withHedgeFailure(s *keyRead, ended error) error {
 	return fmt.Errorf("%w, and a second load has failed: %w", ended, failure)
 }
 
-// keepHedged precedes the answer of a hedged load. Its result may be newer than the one that another flight is about to
-// get, and later readers must not go back in time. So L1 serves the result, or the key's tokens end.
+// keepHedged runs before the readers of a hedged load get its result. It keeps later reads from going back in time:
+//
+//  1. The original flight fetches or loads v1, and is delayed.
+//  2. The database changes. The hedged load returns v2 to a reader.
+//  3. That reader reads again, joins the original flight, and gets v1.
+//
+// If the original flight only waits for a lease, L1 caches the hedged result, which then answers that flight too.
+// Otherwise keepHedged ends the key's tokens, so that nobody joins the original flight and it cannot fill L1. Neither
+// is needed if the two results are known to be equal.
 func (r *read) keepHedged(a *attempt, began localcache.Instant) {
 	kept := false
 	if first := a.Data.first; first != nil && a.result.ok {
 		first.whileAtLease(func() { kept = r.keepUnstored(a, a.result.entry, began) })
 	}
 	if kept {
-		r.waiters.Wake(a.Key) // the first flight ends with it: see endWithUnstored
+		r.waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see endWithUnstored
 	} else if errs.Failure(a.err) == nil && !r.servesSame(a) && !r.repeatsFirst(a) {
 		r.View.Discard(a.Key)
 	}
@@ -150,8 +166,8 @@ func (r *read) servesSame(a *attempt) bool {
 	return servesValue && a.err == nil && r.Codec.Equal(r.Values.Of(held), a.value)
 }
 
-// repeatsFirst reports whether the load beside which an attempt began has ended with the same result. Without Redis,
-// all later results come from later loads, so they are no older.
+// repeatsFirst reports whether the original load has ended with the same result as the hedged load. It applies only to
+// a client without Redis. There, every later result comes from a later load, and so cannot be older.
 func (r *read) repeatsFirst(a *attempt) bool {
 	if a.firstLoad == nil || r.loads.Running(a.Key) == a.firstLoad {
 		return false

@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// joinReaders makes the caller a reader of the keys that it is about to wait for, or whose load it is about to start.
-// The first call is on the caller's goroutine, and later ones do nothing.
+// joinReaders counts the caller as a reader of its unanswered keys, so that their loads are not cancelled as unwanted.
+// Call it before waiting for a flight or starting a load. The first call must be on the caller's goroutine, and later
+// calls do nothing.
 func (r *read) joinReaders() {
 	c := &r.caller
 	if c.batch == nil || !r.plan.waits() || r.plan.priority == inflight.Background {
@@ -25,8 +26,8 @@ func (r *read) joinReaders() {
 	r.readerCounts.Join(c.joined...)
 }
 
-// endDemand follows the caller's answers. A caller that fail-safe has answered counts as a reader until its deadline,
-// because its loads are meant to go on.
+// leaveReaders undoes joinReaders when the caller returns. A caller that fail-safe has answered early counts as a
+// reader until its deadline, because its loads are meant to go on.
 func (r *read) leaveReaders() {
 	keys, counts := r.caller.joined, &r.readerCounts
 	if len(keys) == 0 {
@@ -46,9 +47,12 @@ func (r *read) leaveReaders() {
 // awaited reports whether a reader is waiting for a flight's key.
 func (p *Pipeline) awaited(f *flight) bool { return p.readerCounts.Of(f.Key).Waiting }
 
-// cancelIfUnwanted lets a loader call be cancelled once it has no reader, until end is called.
+// cancelIfUnwanted lets inflight.ReaderCounts cancel a loader call whose readers have all left. Call end when the
+// loader has returned.
 func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(succeeded bool)) {
-	if r.plan.lease != toFill && r.plan.lease != toUpdate { // the others end with their caller, or are limited in number
+	// Other loads need no cancellation. Loads that store nothing end with their caller, and refreshes are limited in
+	// number.
+	if r.plan.lease != toFill && r.plan.lease != toUpdate {
 		return func(bool) {}
 	}
 	var keptUntil localcache.Instant
@@ -58,7 +62,8 @@ func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(su
 	return r.readerCounts.Begin(lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key }), keptUntil, cancel)
 }
 
-// keptUntil returns until when the result of a load that begins now would serve later readers, or 0.
+// keptUntil returns until when the result of a load that begins now could be cached for later readers, or 0 if it
+// cannot be cached. After that instant, a load without a reader is useless.
 func (r *read) keptUntil(a *attempt) localcache.Instant {
 	switch {
 	case r.plan.lease == toUpdate:
@@ -72,5 +77,5 @@ func (r *read) keptUntil(a *attempt) localcache.Instant {
 	case errors.Is(a.refusal, errLeased):
 		return 0
 	}
-	return localcache.Now().Add(r.Node.MaxStaleness) // see keepUnstored
+	return localcache.Now().Add(r.Node.MaxStaleness) // only L1 caches the result: see keepUnstored
 }
