@@ -10,11 +10,11 @@ import (
 
 // A leaseWait limits how many leases of other nodes a flight waits for: see share.go.
 type leaseWait struct {
-	state  leaseWaitState
-	lease  []byte             // the last lease that the flight has waited for
-	since  localcache.Instant // when the flight began to wait for the first lease
-	silent bool               // the node that holds this lease had sent no keepalive at the last check
-	pushes int                // how many pushes have woken the flight during this lease
+	state        leaseWaitState
+	lease        []byte             // the last lease that the flight has waited for
+	since        localcache.Instant // when the flight began to wait for the first lease
+	unresponsive bool               // the node that holds this lease had sent no keepalive at the last check
+	pushes       int                // how many pushes have woken the flight during this lease
 }
 
 type leaseWaitState uint8

@@ -119,16 +119,16 @@ func (r *read) callWithin(
 	done := usercode.Go(
 		func() []outcome { return r.explainTimeout(ctx, r.callLoader(ctx, call, keys)) },
 		func(ending *usercode.Ending) []outcome { return failAll(r.Node.Panicked("the loader", ending)) })
-	var sign localcache.Instant
+	var keepAliveAt localcache.Instant
 	if leased != 0 {
-		sign = leased.Add(l2.AliveInterval)
+		keepAliveAt = leased.Add(l2.AliveInterval)
 	}
 	for running := true; running; {
 		select {
 		case outcomes := <-done:
 			return outcomes
-		case <-at(sign):
-			sign = r.keepAlive()
+		case <-at(keepAliveAt):
+			keepAliveAt = r.keepAlive()
 		case <-ended:
 			running = false
 		}
@@ -177,11 +177,11 @@ func leasedAt(attempts []*attempt) (first localcache.Instant) {
 // keepAlive writes this node's alive key, so that nodes which wait for its leases start no hedged loads. All loads of a
 // cache share one write per interval. keepAlive returns when the next write is due.
 func (r *read) keepAlive() localcache.Instant {
-	due, now := r.nextSign.Load(), localcache.Now()
-	if int64(now) >= due && r.nextSign.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
+	due, now := r.nextKeepAlive.Load(), localcache.Now()
+	if int64(now) >= due && r.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
 		r.Scope.GoOn(context.Background(), func(ctx context.Context) { r.Node.Remote.Holders.KeepAlive(ctx, r.Keys.Prefix) })
 	}
-	return localcache.Instant(r.nextSign.Load())
+	return localcache.Instant(r.nextKeepAlive.Load())
 }
 
 // callLoader returns the loader's result for each key.

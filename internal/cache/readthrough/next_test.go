@@ -25,7 +25,7 @@ func TestNextStep(t *testing.T) {
 	}{
 		"a value":              {facts{reply: l2.Held, usable: true}, [...]step{answer, answer, answer, answer, answer}},
 		"a useless value":      {facts{reply: l2.Held}, [...]step{lease, answer, alone, lease, lease}},
-		"an absence":           {facts{reply: l2.Negative}, [...]step{answer, answer, answer, answer, answer}},
+		"a not-found result":   {facts{reply: l2.Negative}, [...]step{answer, answer, answer, answer, answer}},
 		"another type":         {facts{reply: l2.Refused}, [...]step{answer, answer, answer, answer, answer}},
 		"nothing":              {facts{reply: l2.Missing}, [...]step{lease, answer, alone, answer, lease}},
 		"no Redis":             {facts{reply: l2.NoRedis}, [...]step{alone, answer, alone, answer, notApplicable}},
@@ -70,7 +70,7 @@ func TestWhenAReaderShouldHedge(t *testing.T) {
 		"a larger batch":           {progress{state: loading, keys: keys + 1}, true},
 		"a live node":              {progress{state: awaitingLease, keys: keys}, false},
 		"a live node's larger one": {progress{state: awaitingLease, keys: keys + 1}, true},
-		"a silent node":            {progress{state: awaitingLease, silent: true}, true},
+		"an unresponsive node":     {progress{state: awaitingLease, unresponsive: true}, true},
 		"a write":                  {progress{state: awaitingLease}, false},
 	} {
 		if got := test.shouldHedge(keys, now, hedgeDelay); got != test.want {

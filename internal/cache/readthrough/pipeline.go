@@ -156,15 +156,15 @@ type Pipeline struct {
 	loads   inflight.Loads[sharedResult]
 	// clock is a logical clock that orders flights and loads. A flight reads it when it begins, and a load advances it
 	// before it calls the loader. A load's result may answer the flights that read a lower value.
-	clock        atomic.Uint64
-	readerCounts inflight.ReaderCounts
-	nextSign     atomic.Int64 // when the next keepalive is due: see keepAlive
-	waiters      inflight.Waiters
-	itemSize     send.ItemSize // estimates the size of a value in Redis, to size batches
-	sizes        heapsize.Sizer
-	watch        *readonly.Watch[localcache.Key] // detects readers that modify a value; nil outside nearcachetest
-	names        *names.List                     // the keys in L1, to refetch them after a reconnect; may be nil
-	lag          *LagMarks                       // nil without Config.SourceLag
+	clock         atomic.Uint64
+	readerCounts  inflight.ReaderCounts
+	nextKeepAlive atomic.Int64 // when the next keepalive is due: see keepAlive
+	waiters       inflight.Waiters
+	itemSize      send.ItemSize // estimates the size of a value in Redis, to size batches
+	sizes         heapsize.Sizer
+	watch         *readonly.Watch[localcache.Key] // detects readers that modify a value; nil outside nearcachetest
+	names         *names.List                     // the keys in L1, to refetch them after a reconnect; may be nil
+	lag           *LagMarks                       // nil without Config.SourceLag
 
 	// spareReads holds *read values for reuse, which saves most misses an allocation. It is a pointer, because the
 	// runtime's list of pools would otherwise keep the whole pipeline alive.

@@ -310,12 +310,13 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 	}
 	holder := l2.HolderOf(r.Keys.Full(fs.key), fs.reply.Data)
 	publish := func() {
-		p.keys, p.silent, p.dead = holder.Keys, fs.leases.silent, fs.leases.silent && holder.Named()
+		p.keys, p.unresponsive = holder.Keys, fs.leases.unresponsive
+		p.dead = p.unresponsive && holder.Named()
 		fs.status.set(p)
 	}
 	publish()
 	var until localcache.Instant
-	fs.leases.silent, until = r.Node.Remote.Holders.Silent(ctx, holder, &fs.reply)
+	fs.leases.unresponsive, until = r.Node.Remote.Holders.Silent(ctx, holder, &fs.reply)
 	publish()
 	if until == localcache.Never {
 		return 0

@@ -29,8 +29,8 @@ type progress struct {
 
 	regroups bool // queued: the flight waits for other keys of its batch; see regroup.go
 
-	keys   int  // loading, awaitingLease: the number of keys in the loader call, or 0 for a write
-	silent bool // awaitingLease: the node that holds the lease sends no keepalive
+	keys         int  // loading, awaitingLease: the number of keys in the loader call, or 0 for a write
+	unresponsive bool // awaitingLease: the node that holds the lease sends no keepalive
 	// awaitingLease: that node is unresponsive, and is not an older version of nearcache that never sends keepalives.
 	dead   bool
 	marker string // loading, storing: the flight's lease, if it has one
@@ -51,7 +51,7 @@ func (p progress) shouldHedge(keys int, now localcache.Instant, hedgeDelay time.
 	case fetching, leasing, storing:
 		return now.Sub(p.since) >= hedgeDelay
 	case awaitingLease, loading:
-		return p.silent || p.keys > keys
+		return p.unresponsive || p.keys > keys
 	}
 	return false
 }

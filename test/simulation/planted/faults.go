@@ -36,7 +36,7 @@ var faults = []fault{
 		"!pl.Bounded && (!pl.Nested", "(PLANTED || !pl.Bounded) && (!pl.Nested"},
 
 	// The contract of loads, by its lines.
-	{"contract 1: a slow node gives no sign of life", pipeline + "load.go",
+	{"contract 1: a slow node sends no keepalive", pipeline + "load.go",
 		"if leased != 0 {", "if leased != 0 && !PLANTED {"},
 	{"contract 2: a failed hedged load fails its reader", pipeline + "hedge.go",
 		"s.hedge != nil && r.succeeded(s.hedge)",
