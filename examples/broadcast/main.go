@@ -10,7 +10,7 @@
 // Without its variable, a transport connects to the broker's usual port on 127.0.0.1.
 //
 // node.go and transport.go are what each process of a service would have. The exit code is 0 only if every node has
-// read every update, and the bound has held.
+// read every update, and the staleness bound has held.
 package main
 
 import (

@@ -91,7 +91,7 @@ func (a *api) putAirport(w http.ResponseWriter, r *http.Request) {
 }
 
 // airportCode returns the code in the path, in upper case. Only a valid code becomes a key. Otherwise anybody could
-// fill Redis with cached absences.
+// fill Redis with cached not-found results.
 func airportCode(w http.ResponseWriter, r *http.Request) (code string, ok bool) {
 	code = strings.ToUpper(r.PathValue("code"))
 	if len(code) != 3 || strings.Trim(code, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {

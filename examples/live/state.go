@@ -50,7 +50,7 @@ type cellState string
 const (
 	empty  cellState = "empty"  // memory does not hold it
 	held   cellState = "held"   // memory serves it, and it is the newest
-	older  cellState = "older"  // memory serves it within the bound, and somebody has overwritten it meanwhile
+	older  cellState = "older"  // memory serves it within the staleness bound, and somebody has overwritten it meanwhile
 	bypass cellState = "bypass" // memory does not serve it, because of the link; the version is what the node read elsewhere
 )
 

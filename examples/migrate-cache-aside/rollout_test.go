@@ -106,7 +106,7 @@ func TestRolloutAndRollback(t *testing.T) {
 		step("the first deployment again", noMarkers)
 		step("the second deployment", withMarkers)
 		step("its rollback", noMarkers)
-		time.Sleep(time.Minute) // NegativeTTL: the last absence marker expires
+		time.Sleep(time.Minute) // NegativeTTL: the last not-found marker expires
 		step("back to cache-aside", old)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// A wire simulates a network that falls silent. A service needs nothing of this file.
+// A wire simulates a network that stops responding. A service needs nothing of this file.
 type wire struct {
 	silent atomic.Bool
 

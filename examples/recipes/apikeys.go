@@ -77,7 +77,8 @@ func (a *Auth) Check(ctx context.Context, token, permission string) (string, err
 	return key.User, nil
 }
 
-// Revoke revokes one key. The bound starts when it returns nil, so repeat it after any error, including ErrPending.
+// Revoke revokes one key. The staleness bound starts when it returns nil, so repeat it after any error, including
+// ErrPending.
 func (a *Auth) Revoke(ctx context.Context, hash string) error {
 	if err := a.db.DeleteKey(ctx, hash); err != nil {
 		return err

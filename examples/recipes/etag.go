@@ -54,7 +54,7 @@ func NewProductHandler(client *nearcache.Client, names, prices *nearcache.Cache[
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		default:
 			w.Header().Set("Content-Type", "application/json")
-			w.Header().Set("Cache-Control", "no-cache") // clients must revalidate, or they would exceed the bound
+			w.Header().Set("Cache-Control", "no-cache") // clients must revalidate, or they would exceed the staleness bound
 			w.Header().Set("ETag", found.etag)
 			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(found.body)) // answers If-None-Match with 304
 		}

@@ -19,7 +19,8 @@ import (
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
-// In the topology "bus", a node's link wire leads to the broker. So the faults of onNetwork make its bus lag, fall silent and disconnect.
+// In the topology "bus", a node's link wire leads to the broker. So the faults of onNetwork make its bus lag, stop
+// responding and disconnect.
 // Only nodes write, and L2 loses nothing: a bus announces neither the writes of other programs nor a loss.
 
 // losslessFaults are the faults of onServer that befall L2.

@@ -102,7 +102,7 @@ func newPicker(seed, stream uint64) *picker {
 // hot picks as readers do.
 func (p *picker) hot(c class) int { return c.first() + int(p.zipf[c].Uint64()) }
 
-// any picks all keys alike, half of the time: what is read often is then not written too often to be kept.
+// any picks all keys alike, half of the time: what is read often is then not written too often to be cached.
 func (p *picker) any(c class) int {
 	if p.rng.IntN(2) == 0 {
 		return p.hot(c)

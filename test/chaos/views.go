@@ -58,7 +58,8 @@ func (n *node) readViews(ctx context.Context, seed uint64, c court) {
 		{demand: oracle.Tighter, bound: tighter, options: []nearcache.ReadOption{nearcache.MaxStaleness(tighter)}, burst: 4},
 		{demand: oracle.Fresh, options: []nearcache.ReadOption{nearcache.Fresh()}, burst: 1},
 	} {
-		// A page may wait for Redis. The mirror has its own reader, which goes on meanwhile and sees the end of the bound.
+		// A page may wait for Redis. The mirror has its own reader, which goes on meanwhile and sees the end of the
+		// staleness bound.
 		reads := []func(context.Context, *picker, jury) error{
 			func(ctx context.Context, pick *picker, j jury) error {
 				return n.readPage(ctx, pick.rng.IntN(pageCount), j, r.options...)

@@ -92,7 +92,7 @@ func serveFiber(contextOf func(*fiber.Ctx, features) context.Context) func(*test
 		app.Post("/:tenant/:endpoint/:id/:round", func(c *fiber.Ctx) error {
 			ctx := contextOf(c, s.features)
 			if patience, _ := time.ParseDuration(c.Get(patienceHeader)); patience > 0 {
-				// It is no deadline, because FailSafe may answer beyond the bound shortly before one.
+				// It is no deadline, because FailSafe may answer beyond the staleness bound shortly before one.
 				impatient, cancel := context.WithCancel(ctx)
 				cancel = sync.OnceFunc(cancel) // cancel reads the request, so the handler must wait for the timer's call
 				defer cancel()

@@ -17,14 +17,15 @@ type exchange struct {
 // A history holds the exchanges of both services. Those of one tenant are in the order of their rounds.
 //
 // An uncached exchange spans its whole round, in which the cached service gets the same write. So the cached service
-// may show a new answer from the exchange's beginning, and must show it once the bound has passed after its end.
+// may show a new answer from the exchange's beginning, and must show it once the staleness bound has passed after its
+// end.
 type history struct{ uncached, cached []exchange }
 
 type faultKind string
 
 const (
 	wrongAnswer faultKind = "wrong answer"   // the uncached service had not given it
-	staleAnswer faultKind = "stale answer"   // the uncached service gave it, but before the bound
+	staleAnswer faultKind = "stale answer"   // the uncached service gave it, but before the staleness bound
 	failed      faultKind = "failed request" // its client had not given up
 	unequalRow  faultKind = "unequal row"    // only one of the databases has it
 )

@@ -244,7 +244,7 @@ func (h *history) mayGetNoTombstone(r *read) bool {
 	return hurried || h.affected(r.node, r.began.at, r.ended.at, with(dataStalls, cut)...)
 }
 
-// pushesExceedBound reports whether late pushes may hold a node's watermark beyond the bound during a read.
+// pushesExceedBound reports whether late pushes may hold a node's watermark beyond the staleness bound during a read.
 // A watermark takes two round trips, and ages for a third until the next one arrives.
 func (h *history) pushesExceedBound(r *read) bool {
 	return 3*pushDelay > h.options.MaxStaleness && slices.ContainsFunc(h.events, func(e *event) bool {

@@ -159,7 +159,7 @@ func checkFence(h *history, r *read) string {
 }
 
 // mayBeKept reports whether ServeStale may have answered a plain read with an entry from before a disconnect.
-// Such an entry may precede a fence, and GetItem does not call it stale while it is within the bound.
+// Such an entry may precede a fence, and GetItem does not call it stale while it is within the staleness bound.
 func (h *history) mayBeKept(r *read) bool {
 	applies := h.options.OnDisconnect == nearcache.ServeStale && !r.strict()
 	return applies && slices.ContainsFunc(h.events, func(e *event) bool {
@@ -168,7 +168,8 @@ func (h *history) mayBeKept(r *read) bool {
 	})
 }
 
-// checkSession covers the writes whose response the user had before the request. The bound replaces a slow fence, and says nothing about its last tick.
+// checkSession covers the writes whose response the user had before the request. The staleness bound replaces a slow
+// fence, and says nothing about its last tick.
 func checkSession(h *history, r *read) string {
 	if r.bound != inSession || h.mayBeStale(r) {
 		return ""
@@ -214,8 +215,9 @@ func (h *history) goesBack(r *read, reads []*read, counts func(*read) bool) stri
 	return ""
 }
 
-// checkFill looks for a value that was kept although an invalidation overtook its load. On a healthy network no later read may return it, not even
-// within its bound. After faults the audit judges: by then every invalidation has been delivered, also those that were pending.
+// checkFill looks for a value that was cached although an invalidation overtook its load. On a healthy network no later
+// read may return it, not even within its bound. After faults the audit judges: by then every invalidation has been
+// delivered, also those that were pending.
 func checkFill(h *history, r *read) string {
 	if r.audit {
 		return overwrittenBy(h.missed(r, func(w *write) bool { return w.delivered.before(r.began) }))
@@ -270,7 +272,7 @@ func checkExpiry(h *history, r *read) string {
 		return ""
 	}
 	end = h.afterTouches(r, stored, end)
-	// While a mirror reads a key again, after a gap or a lease, it keeps the previous state within the bound.
+	// While a mirror reads a key again, after a gap or a lease, it keeps the previous state within the staleness bound.
 	rereads := r.cache == mirrored && (h.affected(r.node, end, r.ended.at, freezeLink, cut, cutLink, untrack) || h.mayBeLeased(r.item, r))
 	late := h.degraded() || h.affected(r.node, stored, r.ended.at, delayPushes, lagBus, freezeLink)
 	nextTTL := h.mayHaveNextTTL(r, stored, end)

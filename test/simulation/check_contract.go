@@ -15,13 +15,13 @@ import (
 // These checks cover lines 1 to 4 of the contract in docs/loaders.md.
 
 const (
-	// silentAfter is how long a sign of life counts.
+	// silentAfter is how long a keepalive counts.
 	silentAfter = 500 * ms
 	// minBacklog is how many loads must lose their readers before a source has fallen behind.
 	minBacklog = 4
 )
 
-// slowRoundTrip is how long a round trip takes before it allows a second load.
+// slowRoundTrip is how long a round trip takes before it allows a hedged load.
 func (s *settings) slowRoundTrip() time.Duration { return s.options.RemoteTimeout / 10 }
 
 // halfTime returns when a read has used half its time, or never.
@@ -76,8 +76,8 @@ func (h *history) lostLeases(batch *load) (n int) {
 	return n
 }
 
-// checkExtraAttempt looks for a read that has ended with the failure of its second load, while its first attempt ran,
-// or that has not taken the first success. checkCancellations covers a second load that cancels the first.
+// checkExtraAttempt looks for a read that has ended with the failure of its hedged load, while its first attempt ran,
+// or that has not taken the first success. checkCancellations covers a hedged load that cancels the first.
 func checkExtraAttempt(h *history, r *read) string {
 	if !r.stores() || r.inner || h.onTransaction(r.call) {
 		return ""
@@ -102,8 +102,8 @@ func checkExtraAttempt(h *history, r *read) string {
 	return ""
 }
 
-// firstSuccess returns which has succeeded first: the second load of a single read, or the stored load beside it.
-// It returns nil if that is uncertain. Under RequestScoped, a reader waits for its second load.
+// firstSuccess returns which has succeeded first: the hedged load of a single read, or the stored load beside it.
+// It returns nil if that is uncertain. Under RequestScoped, a reader waits for its hedged load.
 func (h *history) firstSuccess(r *read) *load {
 	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
 		return l.overlaps(r.began.at-h.margin(), r.ended.at)
@@ -119,7 +119,7 @@ func (h *history) firstSuccess(r *read) *load {
 	case !isSecond || !undisturbed:
 		return nil
 	case stored && first.ended.before(second.ended):
-		if r.inTransaction && !h.hadLoaded(r.call) { // the second load might be using that transaction
+		if r.inTransaction && !h.hadLoaded(r.call) { // the hedged load might be using that transaction
 			return nil
 		}
 		return first

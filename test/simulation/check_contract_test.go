@@ -14,7 +14,7 @@ func behindSlowLoad(first step, deadline time.Duration) scenario {
 	}}
 }
 
-// behindSilentNode has a second load fail, while the first one runs on a node that has lost Redis.
+// behindSilentNode has a hedged load fail, while the first one runs on a node that has lost Redis.
 var behindSilentNode = scenario{[]string{"LoadTimeout 2s"}, []step{
 	{do: crawlSource, lasts: 5 * ms},
 	{do: getItem},

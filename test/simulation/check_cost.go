@@ -59,7 +59,7 @@ func (h *history) awaited(r *read) (n int) {
 
 // orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
 // A read waits until such a lease expires or its holder returns, whatever other reads load. With a deadline, it waits
-// only until half its time is over and the holder is silent.
+// only until half its time is over and the holder is unresponsive.
 func (h *history) orphanedLeases(r *read) (leases []span) {
 	if !h.redis {
 		return nil
@@ -455,7 +455,7 @@ func (h *history) heldUntil(r *read) time.Duration {
 		return never.at
 	default:
 		until = never.at
-		for _, l := range h.items[r.item].loads { // any of them may have stored the absence marker
+		for _, l := range h.items[r.item].loads { // any of them may have stored the not-found marker
 			if !l.rows[r.item].exists && l.ended.at+h.config.NegativeTTL+h.margin() > r.began.at {
 				until = min(until, l.ended.at+h.jittered(h.config.NegativeTTL))
 			}
@@ -471,14 +471,14 @@ func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
 	})
 }
 
-// mayOutdateAbsence reports whether a read has found an absence without a registration, which may not last from one
-// time to another. It ends with the bound and with a fence, and a stricter read evicts it.
+// mayOutdateAbsence reports whether a read has found a not-found result without a registration, which may not last from
+// one time to another. It ends with the staleness bound and with a fence, and a stricter read evicts it.
 func (h *history) mayOutdateAbsence(r *read, from, to time.Duration) bool {
 	if r.found || h.sourced() || !h.tracksKeys(r.node) {
 		return false
 	}
 	fetched := from
-	for _, earlier := range h.items[r.item].reads { // L1 may hold the absence since an earlier read
+	for _, earlier := range h.items[r.item].reads { // L1 may hold the not-found result since an earlier read
 		if earlier.node == r.node && earlier.overlaps(from-h.options.MaxStaleness, from) {
 			fetched = min(fetched, earlier.began.at)
 		}
@@ -536,7 +536,7 @@ func checkHit(h *history, r *read) string {
 	if r.began.at < h.keptBy(fetch) || r.ended.at > h.heldUntil(r) || h.mayBeCrowdedOut(r.node, warmup.began.at, r.ended.at) {
 		return ""
 	}
-	// The push of an expiry costs the fill of the absence. Invalidations of other keys may cost a fill, too.
+	// The push of an expiry costs the fill of the not-found result. Invalidations of other keys may cost a fill, too.
 	from := fetch.began.at - h.margin()
 	busy := !r.found && h.mayExpire(r.item, fetch.began.at, fetch.ended.at) ||
 		slices.ContainsFunc(h.loads, func(l *load) bool { return l.overlaps(from, r.ended.at) }) ||

@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// maxComputations is how many computations a cold value takes to settle: the first loads its inputs, and the second is kept.
+// maxComputations is how many computations a cold value takes to settle: the first loads its inputs, and the second is
+// cached.
 const maxComputations = 2
 
 // computationsOf returns the computations of a derived value on the node of a call that readers share.
@@ -43,7 +44,7 @@ func (h *history) mayBeTainted(m *computation) bool {
 		return c.within == m && slices.ContainsFunc(c.reads, func(r *read) bool { return r.stale })
 	})
 	return inherits || readsStale || staleTag || h.degraded() || slices.ContainsFunc(m.input.reads, func(r *read) bool {
-		// An absence is stale if its loader has read a stale value, but a read does not report that.
+		// A not-found result is stale if its loader has read a stale value, but a read does not report that.
 		return h.of(m.key.Cache).mayBeStale(r) || !r.found && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
 			return l.node == r.node && l.staleInput && h.mayShare(r, l)
 		})
@@ -71,7 +72,8 @@ func checkDerivedError(h *history, r *read) string {
 	return ""
 }
 
-// checkNotKept expects a computation for each read on a degraded client, because nothing would invalidate a kept value.
+// checkNotKept expects a computation for each read on a degraded client, because nothing would invalidate a cached
+// value.
 // One read computes a nested value once, so that computation may precede a nested read.
 func checkNotKept(h *history, r *read) string {
 	if !h.degraded() || r.err != nil {
@@ -131,7 +133,7 @@ func checkSettles(h *history, c *call) string {
 	return ""
 }
 
-// undisturbed reports whether the inputs of a series of computations could be kept, and stayed as they were.
+// undisturbed reports whether the inputs of a series of computations could be cached, and stayed as they were.
 func (h *history) undisturbed(series []*computation) bool {
 	first := series[0]
 	from, to := first.began.at, series[len(series)-1].began.at
@@ -169,14 +171,15 @@ func (h *history) undisturbed(series []*computation) bool {
 }
 
 // endedWithReader reports whether a request-scoped computation lasted until its reader's deadline. Its result may then
-// be incomplete, so it is not kept.
+// be incomplete, so it is not cached.
 func (h *history) endedWithReader(m *computation) bool {
 	reader := m.caller.outermost()
 	return h.config.RequestScoped && reader.deadline != 0 && m.ended.at >= reader.began.at+reader.deadline
 }
 
 // mayRememberCold reports whether the outermost read of m had read a lower value before a cold computation ended. A read
-// computes each value once, so m may get that result again. The result was not kept, so that of m is not kept either.
+// computes each value once, so m may get that result again. The result was not cached, so that of m is not cached
+// either.
 func (h *history) mayRememberCold(m, cold *computation) bool {
 	return slices.ContainsFunc(h.calls, func(c *call) bool {
 		lower := c.level > 0 && c.level < m.key.Level
@@ -231,7 +234,7 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 		// A node evicts what it has stored once more at the reply. Without latency, a whole computation can fit between the push and that.
 		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && !l.caller.descendsFrom(first)
 		late := l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin()
-		// L1 keeps the absence of a load without markers for MaxStaleness, and nothing would invalidate it.
+		// L1 keeps the not-found result of a load without markers for MaxStaleness, and nothing would invalidate it.
 		unstored := l.node == r.node && h.unmarked(l.node) && !r.found && l.overlaps(from-h.options.MaxStaleness, until)
 		return unstored || l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || late)
 	})

@@ -109,7 +109,8 @@ func checkFailReads(h *history, r *read) string {
 	return ""
 }
 
-// checkUnconfirmed is checkStaleness without the need for a write. A node that has heard nothing for longer than the bound must not answer from memory.
+// checkUnconfirmed is checkStaleness without the need for a write. A node that has heard nothing for longer than the
+// staleness bound must not answer from memory.
 func checkUnconfirmed(h *history, r *read) string {
 	limit, ok := h.boundOf(r)
 	since := r.began.at - limit - h.margin()

@@ -909,7 +909,7 @@ var nearMisses = []struct {
 		failingUpdate("another Config.Version", step{do: garble})},
 }
 
-// unregisteredAbsence reads an absent item once, and later several times within the bound.
+// unregisteredAbsence reads an absent item once, and later several times within the staleness bound.
 var unregisteredAbsence = scenario{options: []string{"RequireKeyTracking", "no loader", "NegativeTTL"}, steps: []step{
 	{do: remove}, {after: 7000 * ms, do: getItem}, {after: 4000 * ms, do: getItem, repeat: 3, every: 120 * ms},
 }}

@@ -9,7 +9,7 @@
 //  4. A violation fails the test, unless it has the signature of an expected failure (expected_test.go). rapid then shrinks the scenario.
 //
 // A derived value is a copy of what one read returned (derive.go), and a mirror holds a cache whose source is Redis (mirror.go). So the checks of
-// coherence judge their answers like those of a cache, with the bound of the outermost read.
+// coherence judge their answers like those of a cache, with the staleness bound of the outermost read.
 //
 // The contract of loads in docs/loaders.md has its own episodes (generate_loads.go) and checks (check_contract.go,
 // check_requests.go). Their reads may carry a transaction or a dataloader (request.go).

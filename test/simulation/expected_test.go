@@ -26,7 +26,7 @@ var expectedFailures = []expectedFailure{{
 	}},
 }}
 
-// hasExtraLoad reports whether the node of a repetition has finished a second load between its two loads.
+// hasExtraLoad reports whether the node of a repetition has finished a hedged load between its two loads.
 func (h *history) hasExtraLoad(p repetition) bool {
 	return slices.ContainsFunc(h.items[p.item].loads, func(l *load) bool {
 		between := p.first.wanted() <= l.ended.at && l.ended.at <= p.second.began.at

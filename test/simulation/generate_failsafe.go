@@ -21,7 +21,7 @@ func (r race) sourceOutage() []step {
 	return append(steps, step{after: r.lastGoodAge(), do: failSource, lasts: 300 * ms}, read)
 }
 
-// lastGoodAge draws a time just past the bound, past the item's expiry, or past MaxAge.
+// lastGoodAge draws a time just past the staleness bound, past the item's expiry, or past MaxAge.
 func (r race) lastGoodAge() time.Duration {
 	ages := []time.Duration{r.options.MaxStaleness}
 	if _, ttl := r.ttl(); ttl <= tokenTTL {

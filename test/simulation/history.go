@@ -271,7 +271,8 @@ func (c *call) ofLoader() bool { return c.inner && c.within == nil }
 // cannotWait reports whether a read must do with what its node holds.
 func (c *call) cannotWait() bool { return c.bypassed&nearcache.BypassRedis != 0 || c.left }
 
-// ordinary reports whether a read has no options and no bypass. The read of a computation has the bound of that computation's readers.
+// ordinary reports whether a read has no options and no bypass. The read of a computation has the staleness bound of
+// that computation's readers.
 func (c *call) ordinary() bool { return c.bypassed == 0 && !c.strict() && c.within == nil }
 
 // strict reports whether a read has a bound of its own, which no policy may exceed.
@@ -279,7 +280,7 @@ func (c *call) strict() bool {
 	return c.bound == fresh || c.bound == bounded || c.bypass&nearcache.BypassL1 != 0
 }
 
-// mayBeStrict also covers the read of a computation, which may pass on the bound of its caller.
+// mayBeStrict also covers the read of a computation, which may pass on the staleness bound of its caller.
 func (c *call) mayBeStrict() bool {
 	return c.strict() || c.within != nil && c.within.caller.mayBeStrict()
 }

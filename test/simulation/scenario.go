@@ -122,7 +122,7 @@ const (
 	dropPushes     action = "dropPushes" // breaks the guarantees, so only tests of the checker use it
 
 	slowSource  action = "slowSource"
-	crawlSource action = "crawlSource" // a query outlasts the time for which a lease is a sign of life
+	crawlSource action = "crawlSource" // a query outlasts the time for which a lease counts as a keepalive
 	slowBatches action = "slowBatches" // a query takes longer with each key
 	failSource  action = "failSource"
 	failInputs  action = "failInputs" // only the loads for other loaders and for computations fail

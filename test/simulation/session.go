@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/session"
 )
 
-// A user makes all writes of a run with the option "session", and the reads with the bound inSession. It changes only within recorder.record.
+// A user makes all writes of a run with the option "session", and the reads with the staleness bound inSession. It
+// changes only within recorder.record.
 type user struct {
 	token string
 	until time.Duration // when the token expires

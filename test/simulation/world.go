@@ -173,7 +173,8 @@ func (w *world) settle() {
 	})
 }
 
-// audit reads the hot keys and the derived values that were used, on every node, to see what Redis, L1, mirrors and watchers have kept.
+// audit reads the hot keys and the derived values that were used, on every node, to see what Redis, L1, mirrors and
+// watchers have cached.
 func (w *world) audit() {
 	used := map[derivation]bool{}
 	w.record(func(moment) {

@@ -65,7 +65,8 @@ func (n *Network) Recover(t *testing.T, value string) {
 	})
 }
 
-// HoldsBound reads until a read has begun after the bound and has been answered, and fails if such a read is given the old value.
+// HoldsBound reads until a read has begun after the staleness bound and has been answered, and fails if such a read is
+// given the old value.
 func (n *Network) HoldsBound(t *testing.T, overwritten time.Time) {
 	t.Helper()
 	for {

@@ -22,8 +22,8 @@ const ClusterSlots = 16384
 type ClusterConfig struct {
 	// Replicas is how many each primary has. Default 1; negative for none.
 	Replicas int
-	// DetectsFailures makes the nodes take a silent node for down after 2 s, and lets a shard fail over several times in a row. Default: after
-	// 30 s, which a busy machine does not reach.
+	// DetectsFailures makes the nodes take an unresponsive node for down after 2 s, and lets a shard fail over several
+	// times in a row. Default: after 30 s, which a busy machine does not reach.
 	DetectsFailures bool
 	// Server is the configuration of every node.
 	Server Config

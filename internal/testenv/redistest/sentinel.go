@@ -23,7 +23,8 @@ type SentinelConfig struct {
 
 	// Server is the configuration of every data server.
 	Server Config
-	// DetectsFailures makes the sentinels take a silent server for down after 2 s. Default: after 30 s, which a busy machine does not reach.
+	// DetectsFailures makes the sentinels take an unresponsive server for down after 2 s. Default: after 30 s, which a
+	// busy machine does not reach.
 	DetectsFailures bool
 }
 

@@ -34,7 +34,8 @@ const (
 	startTimeout = time.Minute // for a start, when the caller's context sets no deadline; a loaded machine needs seconds
 	portTries    = 20          // ports tried before a start fails
 
-	// failureTimeout is how long a server is silent before a cluster or a sentinel takes it for down, where a test waits for that.
+	// failureTimeout is how long a server is unresponsive before a cluster or a sentinel takes it for down, where a
+	// test waits for that.
 	failureTimeout = 2 * time.Second
 	// steadyTimeout replaces it everywhere else, so that a busy machine causes no failover.
 	steadyTimeout = 30 * time.Second
@@ -71,7 +72,7 @@ type Config struct {
 
 	// watches is what a sentinel watches; set by RunSentinel.
 	watches *Server
-	// downAfter is how long that sentinel waits for a silent server.
+	// downAfter is how long that sentinel waits for an unresponsive server.
 	downAfter time.Duration
 }
 
@@ -392,7 +393,7 @@ func (s *Server) wholeLog() string {
 
 func (s *Server) path(name string) string { return filepath.Join(s.dir, name) }
 
-// Alias returns a new spelling of Addr, with zeros before the port. go-redis clients of different aliases stand for
+// Alias returns a new encoding of Addr, with zeros before the port. go-redis clients of different aliases stand for
 // different processes: a write through one does not evict from the other's L1.
 func (s *Server) Alias() string {
 	host, port, _ := net.SplitHostPort(s.Addr())

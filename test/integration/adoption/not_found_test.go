@@ -197,7 +197,7 @@ func TestNotFoundBesideFailure(t *testing.T) {
 	})
 }
 
-// A joined error explains the absence of one key, but lists the results of several keys.
+// A joined error explains why one key was not found, but lists the results of several keys.
 func TestJoinedNotFoundDependsOnBatchSize(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		joined := errors.Join(errNoRows, errors.New("another error"))

@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// A process that was stopped for longer than the bound, and whose first act is a read, must not trust anything that one of its own
-// timers has not yet had the time to correct.
+// A process that was stopped for longer than the staleness bound, and whose first act is a read, must not trust
+// anything that one of its own timers has not yet had the time to correct.
 func TestPromise1BoundedStalenessOfAFrozenClient(t *testing.T) {
 	t.Parallel()
 	for _, link := range []struct {

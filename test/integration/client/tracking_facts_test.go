@@ -603,7 +603,7 @@ func TestFact10PrefixesAreSentOnce(t *testing.T) {
 	}
 }
 
-// NOLOOP would save the echo of a node's own writes, and lose with it another writer's push in the same turn.
+// NOLOOP would save the push of a node's own writes, and lose with it another writer's push in the same turn.
 func TestFact11NoLoopIsNotUsed(t *testing.T) {
 	t.Parallel()
 	n := StartNetwork(t, func(o *nearcache.Options) {
@@ -653,7 +653,7 @@ func TestFact12AcknowledgementBeforePush(t *testing.T) {
 		Fence(t, n.Client) // the push: what was filled is evicted by it, for it may be another writer's
 		Want(t, n.Cache, "k", value)
 	}
-	Warm(t, n.Cache, "k", "9") // nothing comes after the echo
+	Warm(t, n.Cache, "k", "9") // nothing comes after the node's own push
 }
 
 func TestFact13Rights(t *testing.T) {

@@ -29,7 +29,8 @@ func setCommands(b rueidis.Builder) map[string]rueidis.Cacheable {
 	}
 }
 
-// A reply that depends on members of a set is kept no longer than they live. A server without SPTTL is asked for it once.
+// A reply that depends on members of a set is cached no longer than they live. A server without SPTTL is asked for it
+// once.
 func TestRueidisSetMembersExpire(t *testing.T) {
 	t.Parallel()
 	for name, expire := range map[string]bool{"with SPTTL": true, "without": false} {

@@ -51,7 +51,8 @@ func warmCommand(t testing.TB, client rueidis.Client, build func() rueidis.Cache
 	return result
 }
 
-// Every command that is kept answers from L1 what Redis answers, in a message of the same type, and an outside write to the key ends all of them.
+// Every command that is cached answers from L1 what Redis answers, in a message of the same type, and an outside write
+// to the key ends all of them.
 func TestRueidisCommands(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
@@ -254,7 +255,7 @@ func TestRueidisReadsItsWrites(t *testing.T) {
 						return err
 					}
 				}
-				// It is read in between, by others, and kept: it has not been written yet.
+				// It is read in between, by others, and cached: it has not been written yet.
 				if err := client.DoCache(ctx, b.Get().Key(key).Cache(), time.Hour).Error(); err != nil {
 					return err
 				}
@@ -363,7 +364,7 @@ func TestRueidisSharesRequests(t *testing.T) {
 	}
 }
 
-// A reply that was on its way when the key was written, and its push came, is not kept.
+// A reply that was on its way when the key was written, and its push came, is not cached.
 func TestRueidisKeepsNothingOvertaken(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
@@ -497,7 +498,7 @@ func sharePinned(t *testing.T, client rueidis.Client, kept, passed rueidis.Cache
 	working.Wait()
 }
 
-// A key that ends in thousands of years is kept as one that does not.
+// A key that ends in thousands of years is cached as one that does not.
 func TestRueidisKeepsWhatEndsLate(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})

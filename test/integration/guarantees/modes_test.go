@@ -248,8 +248,8 @@ func (f *fleet) change(t *testing.T, value string) {
 	Check(t, f.peerCache.Delete(Bounded(t), "k"))
 }
 
-// converges follows a change. It reads until the mode's bound has passed. Reads may return "old" within the bound, but not after the first
-// one that returned want. The result is how long "old" was served.
+// converges follows a change. It reads until the mode's bound has passed. Reads may return "old" within the staleness
+// bound, but not after the first one that returned want. The result is how long "old" was served.
 func (f *fleet) converges(t *testing.T, want string) (served time.Duration) {
 	t.Helper()
 	changed, seen := time.Now(), false

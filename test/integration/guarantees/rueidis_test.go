@@ -46,7 +46,8 @@ func wantReply(t *testing.T, result rueidis.RedisResult, want string) {
 	}
 }
 
-// Neither an overwritten nor a deleted value outlives the bound on a half-open tracking connection, or returns afterwards.
+// Neither an overwritten nor a deleted value outlives the staleness bound on a half-open tracking connection, or
+// returns afterwards.
 func TestRueidisBoundedStaleness(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string][]string{"new": {"SET", key, "new"}, absent: {"DEL", key}} {

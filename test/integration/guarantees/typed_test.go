@@ -159,7 +159,7 @@ func TestDeletedStaysDeleted(t *testing.T) {
 	inEachMode(t, failSafe, func(t *testing.T, f *fleet) {
 		f.warm(t)
 		if !f.busOnly {
-			f.stall() // the deletion marker in Redis needs no push
+			f.stall() // the tombstone in Redis needs no push
 		}
 		f.change(t, absent)
 		f.sourceDown.Store(true)

@@ -76,7 +76,7 @@ func TestShadowComparesAbsences(t *testing.T) {
 		if n := read(); n.Same == 0 || n.Different > 0 {
 			t.Errorf("the source has no such item: %+v", n)
 		}
-		source.Set("k", "") // the zero value is not an absence
+		source.Set("k", "") // the zero value is not a not-found result
 		if n := read(); n.Different != 3 {
 			t.Errorf("three hits after an insert: %+v", n)
 		}

@@ -96,7 +96,7 @@ func TestTelemetryTellsReplicas(t *testing.T) {
 	}
 }
 
-// A degraded server has no watermark, but the alert for a silent server reads the same series.
+// A degraded server has no watermark, but the alert for an unresponsive server reads the same series.
 func TestTelemetryTellsThatADegradedServerIsDown(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server, provider := StartMemory(t), new(Observables)

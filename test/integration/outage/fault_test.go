@@ -18,8 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Redis is gone, in each of the ways in which it can be: the source still serves, once for all who ask, and nothing is kept of what it
-// says, since nobody would tell when that changes.
+// Redis is gone, in each of the ways in which it can be: the source still serves, once for all who ask, and nothing is
+// cached of what it says, since nobody would tell when that changes.
 func TestRedisUnreachable(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []struct {
@@ -101,7 +101,7 @@ func TestRedisUnreachable(t *testing.T) {
 				t.Errorf("GetMany: %v, %v", items, err)
 			}
 
-			// Nothing is kept beyond the bound.
+			// Nothing is cached beyond the staleness bound.
 			n := loads.Load()
 			Want(t, cache, "k", "of k", nearcache.Fresh())
 			if loads.Load() != n+1 {

@@ -79,7 +79,7 @@ func TestServeStale(t *testing.T) {
 		if stale := StatsOf(n.Client).LocalStale; stale != 2 {
 			t.Errorf("%d reads are counted as stale", stale)
 		}
-		// What L1 does not hold comes from Redis, and is not kept.
+		// What L1 does not hold comes from Redis, and is not cached.
 		filled := n.Client.Stats().Local.Fills.Accepted
 		Want(t, n.Cache, "unread", "remote")
 		Want(t, n.Cache, "k", "new", nearcache.Fresh()) // a bound of the caller's own comes before the policy

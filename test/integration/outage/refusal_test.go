@@ -31,7 +31,7 @@ func refuses(t *testing.T, client *nearcache.Client, what, reason string) nearca
 	return found
 }
 
-// Whatever Redis refuses: an item is loaded once for all reads within the bound, and everybody is told.
+// Whatever Redis refuses: an item is loaded once for all reads within the staleness bound, and everybody is told.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []struct {

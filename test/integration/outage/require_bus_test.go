@@ -354,7 +354,7 @@ func TestRequireBusDeletionsReachFailSafe(t *testing.T) {
 		Warm(t, reads, "k", "old")
 		Check(t, writes.Delete(t.Context(), "k"))
 		Fence(t, reader.Client)
-		f.redis.Kill() // so that the deletion marker cannot help
+		f.redis.Kill() // so that the tombstone cannot help
 		failure = errors.New("the source is down")
 		if value, err := reads.Get(t.Context(), "k"); !errors.Is(err, failure) {
 			t.Errorf("Get: %q, %v; want the loader's error", value, err)

@@ -98,7 +98,7 @@ func TestReaderWithoutDeadlineWaitsForASlowRedis(t *testing.T) {
 	})
 }
 
-// The silent node is alive after all, and the source refuses a second query for the key.
+// The unresponsive node is alive after all, and the source refuses a second query for the key.
 func TestReaderWithoutDeadlineGetsTheLoadOfAStalledNode(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)

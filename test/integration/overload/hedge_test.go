@@ -161,7 +161,7 @@ func TestFetchGoesOnBesideAHedgedLoad(t *testing.T) {
 	}
 }
 
-// Earlier loads say nothing about the next item. If that is slow too, its second load is wasted.
+// Earlier loads say nothing about the next item. If that is slow too, its hedged load is wasted.
 func TestSlowLoadPreventsNoHedgedLoad(t *testing.T) {
 	for _, test := range []struct{ took, pause time.Duration }{{100 * ms, 2 * time.Second}, {600 * ms, 900 * ms}} {
 		RunVirtual(t, test.took.String(), func(t *testing.T) {

@@ -66,7 +66,7 @@ func TestReadsThatStoreNothing(t *testing.T) {
 		if InLocal(cache, "a") {
 			t.Error("a read that stores nothing filled L1")
 		}
-		// Both are served from L1, within the bound.
+		// Both are served from L1, within the staleness bound.
 		Warm(t, cache, "a", "of Redis")
 		Want(t, cache, "a", "of Redis", nearcache.BypassRedis)
 		Want(t, cache, "a", "of Redis", nearcache.NoStore)

@@ -119,7 +119,8 @@ func taggedUnder(t *testing.T, client *nearcache.Client, prefix string) *nearcac
 	return tagged
 }
 
-// A load that fails is never cached as an absence, however its error is combined with the ErrNotFound of another key.
+// A load that fails is never cached as a not-found result, however its error is combined with the ErrNotFound of
+// another key.
 func TestFailureIsNotCachedAsAbsent(t *testing.T) {
 	down := errors.New("the source is down")
 	absent, failed := &nearcache.KeyError{Key: "absent", Err: nearcache.ErrNotFound}, &nearcache.KeyError{Key: "ada", Err: down}

@@ -25,7 +25,7 @@ func TestLoaderThatMisbehaves(t *testing.T) {
 		config.Codec = nearcache.String()
 		return server, client, NewCache(t, client, config)
 	}
-	// again checks that a failure is kept nowhere: not as a value, not as a lease that others would wait for.
+	// again checks that a failure is cached nowhere: not as a value, not as a lease that others would wait for.
 	again := func(t *testing.T, server Redis, cache *nearcache.Cache[string]) {
 		t.Helper()
 		if value, ok := Stored(t, server, Prefix+"k"); ok {

@@ -16,7 +16,7 @@ func TestReadsOfANodeAreMonotonic(t *testing.T) {
 		server := StartRedis(t)
 		network := StartProxy(t, server)
 		options := OptionsFor(network)
-		// That the link falls silent is not what this is about.
+		// That the link stops responding is not what this is about.
 		options.MaxStaleness, options.RemoteTimeout = 5*time.Minute, time.Minute
 		client := Open(t, options)
 		slow := NewCheckpoint(t)

@@ -81,7 +81,7 @@ func TestRequestsInTransactionsShareALoaderOnThePool(t *testing.T) {
 	}
 }
 
-// The lease's holder looks silent, and then stores its result while the reader's query runs.
+// The lease's holder looks unresponsive, and then stores its result while the reader's query runs.
 func TestNothingCancelsAQueryOnATransaction(t *testing.T) {
 	for name, config := range map[string]nearcache.Config[string]{
 		"first load":    {},

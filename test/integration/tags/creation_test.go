@@ -211,7 +211,7 @@ func TestGenerationOfAnotherTypeFailsTheRead(t *testing.T) {
 		options := OptionsFor(server)
 		track(&options)
 		tagged := NewTagged(t, Open(t, options), nearcache.Config[string]{Load: new(Versions).Load})
-		for range 2 { // the second read must not find an absence in L1
+		for range 2 { // the second read must not find a not-found result in L1
 			_, err := tagged.Get(t.Context(), "7/1")
 			Mentions(t, err, "hash")
 		}

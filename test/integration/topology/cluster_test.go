@@ -175,7 +175,8 @@ func TestClusterSlotsOnTheMove(t *testing.T) {
 		if InLocal(n.Cache, key) {
 			t.Error("L1 still holds what has left the server that it was read from")
 		}
-		// Half-way, the old owner sends every reader on. What the new one says so early must not be kept under the old one's link.
+		// Half-way, the old owner sends every reader on. What the new one says so early must not be cached under the
+		// old one's link.
 		acknowledged := n.Write(t, key, "half-way")
 		for range 20 {
 			Want(t, n.Cache, key, "half-way", nearcache.Fresh())

@@ -40,7 +40,8 @@ func TestOpenTakesSixRoundTrips(t *testing.T) {
 	})
 }
 
-// Where the link cannot confirm anything within the bound, a fence takes longer than to ask Redis, and the next read needs another one.
+// Where the link cannot confirm anything within the staleness bound, a fence takes longer than to ask Redis, and the
+// next read needs another one.
 func TestReadsOfAFarServerDoNotFence(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		const roundTrip = 100 * time.Millisecond

@@ -124,7 +124,8 @@ func TestReplicaBehind(t *testing.T) {
 	awaitReplicaReads(t, n)
 }
 
-// What is written before a fence is read after it, also where a replica is new enough for the bound and has not applied it.
+// What is written before a fence is read after it, also where a replica is new enough for the staleness bound and has
+// not applied it.
 func TestFenceRefusesAReplicaThatIsBehind(t *testing.T) {
 	t.Parallel()
 	n := StartReplicated(t, 1, func(_ *Replicated, o *nearcache.Options) {

@@ -41,8 +41,9 @@ func (n *sentinelNode) primary(t *testing.T) *redistest.Server {
 	return primary
 }
 
-// hold writes to the primary that the sentinels name, and reads until L1 serves the value. Once the node knows that primary, no read past the bound
-// may return another value. Until then the node is coherent with the former primary, which may live on.
+// hold writes to the primary that the sentinels name, and reads until L1 serves the value. Once the node knows that
+// primary, no read past the staleness bound may return another value. Until then the node is coherent with the former
+// primary, which may live on.
 func (n *sentinelNode) hold(t *testing.T, key, value string) {
 	t.Helper()
 	n.write(t, key, value)
@@ -116,7 +117,7 @@ func TestSentinelsAway(t *testing.T) {
 	Mentions(t, err, "no sentinel", redistest.SentinelMaster, n.Addresses()[0], "Options.Redis.InitAddress")
 }
 
-// The address of a deleted pod is silent. Open does not wait for it while other sentinels answer.
+// The address of a deleted pod is unresponsive. Open does not wait for it while other sentinels answer.
 func TestOpenBesideASilentSentinel(t *testing.T) {
 	t.Parallel()
 	options := sentinelOptions(redistest.StartSentinel(t, redistest.SentinelConfig{}))

@@ -82,7 +82,7 @@ func clearAround(t *testing.T, cache *nearcache.Cache[string], during func()) (r
 	return removed
 }
 
-// step runs one step of a relay's sweep, of one batch for each server.
+// step runs one step of a relay's scan and delete, of one batch for each server.
 func step(t *testing.T, client *nearcache.Client, sweep *relay.Sweep) {
 	t.Helper()
 	sweep.Prefix, sweep.Scopes = Prefix, []string{Prefix}

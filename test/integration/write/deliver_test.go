@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// Redis is the only place that has the values of a cache without a loader: a deletion that was kept must not take what was written after it.
+// Redis is the only place that has the values of a cache without a loader: a deletion that was pending must not take
+// what was written after it.
 func TestKeptDeletionSparesWhatWasWrittenSince(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})

@@ -236,7 +236,8 @@ func TestForget(t *testing.T) {
 	}
 }
 
-// What a loader reads from a database replica that may be behind is served, and kept once the replica must have caught up.
+// What a loader reads from a database replica that may be behind is served, and cached once the replica must have
+// caught up.
 func TestSourceLag(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartRedis(t)
@@ -353,7 +354,8 @@ func TestDeletionOfAllReachesFailSafe(t *testing.T) {
 	}
 }
 
-// What a source that lags still has is kept nowhere, either, without Redis, after everything was invalidated, and by FailSafe.
+// What a source that lags still has is cached nowhere, either, without Redis, after everything was invalidated, and by
+// FailSafe.
 func TestSourceLagElsewhere(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})

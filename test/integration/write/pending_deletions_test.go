@@ -36,7 +36,7 @@ func TestWriteWaitsForARunningDeletionOfItsKey(t *testing.T) {
 	})
 }
 
-// What Client.Rueidis reads and writes comes after the deletions that were kept, too.
+// What Client.Rueidis reads and writes comes after the pending deletions, too.
 func TestRueidisCommandsFollowPendingDeletions(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartRedis(t)
@@ -107,7 +107,8 @@ func TestRueidisCommandsFollowPendingDeletions(t *testing.T) {
 	})
 }
 
-// A deletion is kept while others are on their way, which Redis refuses for want of a right. Close tries it all the same.
+// A deletion is pending while others are on their way, which Redis refuses for want of a right. Close tries it all the
+// same.
 func TestCloseDeliversADeletionQueuedDuringAFailingOne(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})

@@ -214,7 +214,7 @@ func TestUpdateOfWhatDoesNotExist(t *testing.T) {
 		Load: func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }})
 	for _, key := range []string{"k", "l"} {
 		if key == "l" {
-			_, _ = cache.Get(t.Context(), key) // leaves an absence marker
+			_, _ = cache.Get(t.Context(), key) // leaves a not-found marker
 		}
 		value, err := cache.Update(t.Context(), key, func(current string, exists bool) (string, error) {
 			return fmt.Sprintf("%q %v", current, exists), nil

@@ -20,8 +20,8 @@
 //
 // # The rules
 //
-// Each read says how recent it has to be: NotBefore, which is its own beginning for a fresh read, its beginning less the bound for a bounded
-// one, and the beginning of the fence for a read after a fence.
+// Each read says how recent it has to be: NotBefore, which is its own beginning for a fresh read, its beginning less
+// the staleness bound for a bounded one, and the beginning of the fence for a read after a fence.
 //
 //   - BoundedStaleness, FreshRead: no read returns what had been overwritten before its NotBefore. FreshRead is the interval check of
 //     linearizability, which sees every read; the search for an order (package linearizability in the chaos module) sees samples.

@@ -20,5 +20,6 @@ func (f Feature) String() string {
 // monotonic reports whether the feature's reads of a key are ordered on a node.
 func (f Feature) monotonic() bool { return f == Cache || f == MirrorGet || f == MirrorAll }
 
-// expiresLate reports whether an expiry counts as a write, which a read may miss within its bound. A mirror must not report an absence early.
+// expiresLate reports whether an expiry counts as a write, which a read may miss within its bound. A mirror must not
+// report a not-found result early.
 func (f Feature) expiresLate() bool { return f != Cache && f != Derived }

@@ -162,7 +162,7 @@ func TestALateCacheIsAccused(t *testing.T) {
 	const bound = 500 * ms
 	for seed := range uint64(5) {
 		c := simulate(t, seed, bound, 2*bound)
-		delete(c.Violations, MonotonicReads) // a late absence passes for a recent removal, which the next late value then contradicts
+		delete(c.Violations, MonotonicReads) // a late not-found result passes for a recent removal, which the next late value then contradicts
 		if c.Violations[BoundedStaleness] < c.Reads/20 || len(c.Violations) != 1 {
 			t.Errorf("seed %d: %+v", seed, c)
 		}

@@ -46,7 +46,7 @@ type Demand int
 
 // What readers ask for.
 const (
-	Default Demand = iota // the bound of its node
+	Default Demand = iota // the staleness bound of its node
 	Tighter               // a bound below that
 	Looser                // a bound above that
 	Fresh                 // linearizable
