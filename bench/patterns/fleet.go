@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/examples/transports"
+	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 

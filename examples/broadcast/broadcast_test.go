@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/go-nearcache/nearcache/examples/transports"
+	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
 )
 
 func TestMain(m *testing.M) {

@@ -18,7 +18,7 @@ var (
 
 	// notForCopying matches the demonstrations, the fixtures, and the packages that the reference does not show.
 	notForCopying = regexp.MustCompile(
-		`^(examples/(quickstart|live|data|transports)|test|bench|\..+|(.+/)?(internal|testdata))$`)
+		`^(examples/(quickstart|live|data|fixtures)|test|bench|\..+|(.+/)?(internal|testdata))$`)
 )
 
 // A user copies the folder of an example program, or an Example function as the reference shows it.

@@ -13,7 +13,7 @@ import (
 	"os/signal"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/examples/transports"
+	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 )
 
