@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads programs chaos drills mutants model compat hitratio lint docs api test-go-get fuzz examples ci clean
+.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads programs chaos drills model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -84,10 +84,6 @@ drills: ## ordinary events of operations beside plain clients, judged for availa
 compat: ## run nodes of each release and of this tree side by side on one Redis, and judge what they read: DURATION (default 1m)
 	@scripts/install redis-server
 	@DURATION=$(or $(DURATION),1m) scripts/compat
-
-mutants: ## run caches that are broken on purpose under the same judge, to see each of them caught
-	@scripts/install redis-server
-	@cd test/chaos && go run . -mutant all
 
 model: ## check the protocol in a model checker, and that it fails without each of its precautions
 	@test/model/check

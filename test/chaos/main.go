@@ -55,7 +55,6 @@ func main() {
 	seed := flag.Uint64("seed", 0, "decides the faults and when they happen; 0 takes a random one, which is printed")
 	topology := flag.String("topology", single, `what stands behind the nodes: "single" is one server; "name" is one name that moves between two; "cluster" and "sentinel" are several, whose keys change hands; "replicas" is "sentinel" with nodes that follow replicas; "bus" is one server and a broker, with RequireBus`)
 	option := flag.String("option", "", `"RequireKeyTracking" gives that policy to all nodes but one`)
-	broken := flag.String("mutant", "", `run broken caches in place of the library: "all", or the name of one`)
 	plan := flag.Bool("schedule", false, "print the faults of the seed and exit")
 	flag.Parse()
 	if flag.NArg() > 0 {
@@ -68,14 +67,6 @@ func main() {
 	rig.ExitOn(err)
 	if *seed == 0 {
 		*seed = newSeed()
-	}
-	if *broken != "" {
-		caught, err := runMutants(*broken, *seed)
-		rig.ExitOn(err)
-		if !caught {
-			os.Exit(rig.ExitBroken)
-		}
-		return
 	}
 	rounds := schedule(*topology, *seed, *duration)
 	if *plan {

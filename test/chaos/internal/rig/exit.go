@@ -9,7 +9,7 @@ import (
 
 // What the program exits with, besides 0.
 const (
-	ExitBroken  = 1 // a promise was broken, or a mutant not caught
+	ExitBroken  = 1 // a guarantee was broken
 	ExitTrouble = 2 // the run was not what it should have been
 )
 
