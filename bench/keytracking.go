@@ -74,3 +74,42 @@ func missTimes(
 	}
 	return lists.Map(samples(n, reads...), func(all []time.Duration) time.Duration { return percentile(all, 0.5) }), nil
 }
+
+// hitAgainstDefault compares a hit of a client with other options to a hit with the default options.
+func hitAgainstDefault(
+	ctx context.Context, server *redistest.Server, rounds int, what string, other nearcache.Options,
+) (row, error) {
+	const n = 1024 // a power of two, so that picking a key is free
+	data, err := bare(server)
+	if err != nil {
+		return row{}, err
+	}
+	defer data.Close()
+	if _, err := seed(ctx, data, n); err != nil {
+		return row{}, err
+	}
+	ids := make([]string, n)
+	for i := range ids {
+		ids[i] = id(i)
+	}
+	var contenders []contender
+	for name, options := range map[string]nearcache.Options{"default": {}, "other": other} {
+		client, cache, err := openWith(ctx, server, options, nearcache.Config[*product]{})
+		if err != nil {
+			return row{}, err
+		}
+		defer client.Close(ctx)
+		if err := warm(ctx, client, cache, n); err != nil {
+			return row{}, err
+		}
+		contenders = append(contenders, contender{name, func(_, count int) {
+			for i := range count {
+				if p, err := cache.Get(ctx, ids[i&(n-1)]); err != nil || p.Name == "" {
+					panic(err)
+				}
+			}
+		}})
+	}
+	times := race(contenders, 1, rounds)
+	return atMost(what, ratio(times["other"], times["default"]), 1.05, raced(times["other"], times["default"])), nil
+}
