@@ -1,116 +1,197 @@
+# "make help" prints the lines that begin with ##@ (a group) and with ## (the description of the next target).
 .DEFAULT_GOAL := help
-.PHONY: help demo live test test-all matrix test-kafka test-rabbitmq test-go-redis test-versions faults bench patterns incidents services simulate planted loads programs chaos drills model compat hitratio lint docs api test-go-get fuzz examples ci clean
 
-help: ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+##@ Everyday
+.PHONY: demo test test-all lint docs ci
 
-demo: ## three nodes keep their caches coherent: REDIS_ADDR=host:port uses a server that runs, else one is started
+## show three nodes that keep their caches coherent
+## REDIS_ADDR=host:port uses a running server instead of starting one
+demo:
 	@test -n "$(REDIS_ADDR)" || scripts/install redis-server redis-cli
 	@cd examples && go run ./quickstart
 
-live: ## open a page that shows coherence happening; REDIS_ADDR=host:port uses a server that runs, else one is started
+## test the root module, goredis and the simulation
+## RACE=1 adds the race detector; TESTFLAGS go to go test
+test:
+	@scripts/test $(TESTFLAGS)
+
+## test everything with the race detector: all modules, brokers, PostgreSQL, browser, large fleets
+test-all: export RACE = 1
+test-all: test
+	@scripts/test-full $(TESTFLAGS)
+
+## check the formatting, and run go vet and golangci-lint
+lint:
+	@scripts/lint
+
+## regenerate docs/configuration.md from the source
+docs:
+	@go test -vet=off -count=1 ./test/integration/manual -run TestConfigurationPage -update
+
+## run everything that must pass before a merge
+ci:
+	@.ci/run
+
+##@ Examples
+.PHONY: live examples
+
+## open a web page that shows invalidations and outages
+## REDIS_ADDR=host:port uses a running server instead of starting one
+live:
 	@test -n "$(REDIS_ADDR)" || scripts/install redis-server
 	@cd examples && go run ./live -open
 
-test: ## test the root module, goredis and the simulation; RACE=1 adds the race detector; TESTFLAGS go to go test
-	@scripts/test $(TESTFLAGS)
+## build the examples, and run them on servers that are started for them
+## ONLY (names, with spaces)
+examples:
+	@scripts/examples $(ONLY)
 
-test-all: export RACE = 1
-test-all: test ## with the race detector, also test the other modules, brokers, PostgreSQL, the browser and large fleets
-	@scripts/test-full $(TESTFLAGS)
+##@ Guarantees
+.PHONY: model simulate planted chaos services programs fuzz
 
-matrix: ## test on every server version that can be fetched, with and without I/O threads; VERSIONS and RUN narrow it
-	@scripts/matrix
+## model-check the protocol, and check that it fails without each of its precautions
+model:
+	@test/model/check
 
-test-kafka: ## test broadcast/kafka on a real Apache Kafka, which Maven fetches; TESTFLAGS go to go test
-	@scripts/test-kafka $(TESTFLAGS)
+## run generated options, calls and faults in virtual time, and check each run
+## DURATION (default 1m), SEED (the first seed; without DURATION, the only one),
+## OPTION (only seeds with these options; names, with commas)
+simulate:
+	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -option '$(OPTION)' -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
 
-test-rabbitmq: ## test broadcast/rabbitmq on RabbitMQ 4, which micromamba fetches, also with three brokers; TESTFLAGS go to go test
-	@scripts/test-rabbitmq $(TESTFLAGS)
+## measure how soon the simulation finds each fault that is planted in the library
+## DURATION (for each fault, default 2m), RUN (selects faults), SEED, OPTION
+planted:
+	@cd test/simulation && go run ./planted -duration $(or $(DURATION),2m) -seed $(or $(SEED),0) -run '$(RUN)' -option '$(OPTION)'
 
-test-go-redis: ## run go-redis's own tests with and without Attach, on the oldest supported and the newest go-redis; TESTFLAGS go to the tests
-	@scripts/test-go-redis $(TESTFLAGS)
-	@NEARCACHE_GO_REDIS=latest scripts/test-go-redis $(TESTFLAGS)
+## run readers, writers and faults on real servers, and check each read
+## DURATION (default 1m), SEED (default: random), OPTION (RequireKeyTracking),
+## TOPOLOGY (single, name, cluster, sentinel, replicas or bus)
+chaos:
+	@scripts/install redis-server postgres
+	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -option '$(OPTION)' -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
 
-faults: ## put the bus under every fault of every transport with a large fleet: NODES (default 100); TESTFLAGS go to go test
+## compare the responses of a service on Gin, chi, Fiber, GORM and pgx with and without the cache
+## SEEDS (default 20), SEED (the first seed; without SEEDS, the only one); TESTFLAGS go to go test
+services:
+	@scripts/install redis-server postgres
+	@cd test/services && go test -tags nomsgpack -count=1 -v -run '^TestSameAnswers$$' -seed $(or $(SEED),0) -seeds $(or $(SEEDS),$(if $(SEED),1,20)) $(TESTFLAGS)
+
+## compare the drop-in clients with clients without a cache, on generated programs
+## SEEDS (default 200), SEED (the first seed; without SEEDS, the only one)
+programs:
+	@scripts/install redis-server
+	@GOFLAGS="$$(scripts/goflags)" go test -C goredis -vet=off -tags full -count=1 -v -timeout 0 -run '^TestGeneratedPrograms$$' \
+		-program $(or $(SEED),1) -programs $(or $(SEEDS),$(if $(SEED),1,200))
+
+## fuzz each target
+## FUZZTIME (for each target, default 10s)
+fuzz:
+	@scripts/fuzz
+
+##@ Availability
+.PHONY: drills loads faults incidents
+
+## restart, fail over and reshard Redis, and compare availability with clients without a cache
+## EVENT and CLIENT (names, with commas), SEED, TOPOLOGY (single, cluster or sentinel), DRILLFLAGS
+drills:
+	@scripts/install redis-server
+	@cd test/drills && go run . -event '$(EVENT)' -client '$(CLIENT)' -seed $(or $(SEED),0) -topology $(or $(TOPOLOGY),single) $(DRILLFLAGS)
+
+## compare this tree with releases, on generated services with slow, limited and batched databases
+## SEEDS (default 500), SEED (the first seed; without SEEDS, the only one),
+## AGAINST (commits and cache-aside, with commas), SUBJECT (a commit in place of the tree)
+loads:
+	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
+		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
+		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside)"
+
+## test the bus under every fault of every transport, with a large fleet
+## NODES (default 100); TESTFLAGS go to go test
+faults:
 	@scripts/install redis-server rabbitmq-server
 	@for module in broadcast broadcast/gossip broadcast/kafka broadcast/nats broadcast/rabbitmq; do \
 		(cd $$module && NEARCACHE_FAULT_NODES=$(or $(NODES),100) go test -tags full -v -count=1 -parallel 1 -timeout 60m -run 'Conformance|Fault' $(TESTFLAGS) .) || exit 1; \
 	done
 
-bench: ## measure side by side with other caches, and write bench/RESULTS.md and the chart: ONLY (suites with commas), ROUNDS (default 21)
-	@scripts/install redis-server
-	@cd bench && go run . -write -only '$(ONLY)' $(if $(ROUNDS),-rounds $(ROUNDS))
-
-hitratio: ## replay accesses on L1, ristretto, otter and theine: TRACES="file ..." (one key a line) replaces the generated workloads
-	@cd bench && go run ./hitratio $(HITRATIOFLAGS) $(abspath $(TRACES))
-
-patterns: ## compare the transports, check the staleness bound on them, and write the tables of docs/design/bus.md: ONLY (speed or bound)
-	@scripts/install redis-server rabbitmq-server
-	@cd bench/patterns && go run . -only '$(ONLY)' -docs ../../docs/design -details RESULTS.md
-
-incidents: ## cause incidents in real fleets and check the alerts, in four minutes on an idle machine; TESTFLAGS go to go test
+## cause incidents in real fleets and check the alerts; takes four minutes on an idle machine
+## TESTFLAGS go to go test
+incidents:
 	@scripts/install redis-server
 	@go test -C examples/observability/incidents -tags full,incidents -count=1 -v -run TestAllIncidents $(TESTFLAGS)
 
-services: ## a service on Gin, chi, Fiber, GORM and pgx with and without the cache, every response judged: SEEDS (default 20), SEED (the first seed; alone, the only one); TESTFLAGS go to go test
-	@scripts/install redis-server postgres
-	@cd test/services && go test -tags nomsgpack -count=1 -v -run '^TestSameAnswers$$' -seed $(or $(SEED),0) -seeds $(or $(SEEDS),$(if $(SEED),1,20)) $(TESTFLAGS)
+##@ Compatibility
+.PHONY: api compat test-go-get test-versions matrix test-go-redis test-kafka test-rabbitmq
 
-simulate: ## generated options, calls and faults in virtual time, every run judged: DURATION (default 1m), SEED (the first seed; alone, the only one), OPTION (only seeds with these, names with commas)
-	@cd test/simulation && GODEBUG=tracebacklabels=1 go test -v -run '^TestSimulate$$' -timeout 0 -option '$(OPTION)' -duration $(or $(DURATION),$(if $(SEED),0,1m)) -seed $(or $(SEED),0)
+## compare the exported API with each release, and fail if something is removed or changed
+api:
+	@scripts/api
 
-planted: ## how soon the simulation finds each fault that is planted in the library: DURATION (for each, default 2m), RUN (selects faults), SEED, OPTION
-	@cd test/simulation && go run ./planted -duration $(or $(DURATION),2m) -seed $(or $(SEED),0) -run '$(RUN)' -option '$(OPTION)'
-
-loads: ## generated services with slow, limited and batched sources, compared with releases: SEEDS (default 500), SEED (the first seed; alone, the only one), AGAINST (commits and cache-aside, with commas), SUBJECT (a commit in place of the tree)
-	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
-		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
-		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside)"
-
-programs: ## generated programs on the drop-in clients, compared with clients without a cache: SEEDS (default 200), SEED (the first seed; alone, the only one)
-	@scripts/install redis-server
-	@GOFLAGS="$$(scripts/goflags)" go test -C goredis -vet=off -tags full -count=1 -v -timeout 0 -run '^TestGeneratedPrograms$$' \
-		-program $(or $(SEED),1) -programs $(or $(SEEDS),$(if $(SEED),1,200))
-
-chaos: ## readers, writers and faults, every read judged: DURATION (default 1m), SEED (default: a random one), TOPOLOGY (single, name, cluster, sentinel, replicas, bus), OPTION (RequireKeyTracking)
-	@scripts/install redis-server postgres
-	@cd test/chaos && go run . -topology $(or $(TOPOLOGY),single) -option '$(OPTION)' -duration $(or $(DURATION),1m) -seed $(or $(SEED),0)
-
-drills: ## ordinary events of operations beside plain clients, judged for availability: EVENT and CLIENT (names with commas), SEED, TOPOLOGY (single, cluster, sentinel), DRILLFLAGS
-	@scripts/install redis-server
-	@cd test/drills && go run . -event '$(EVENT)' -client '$(CLIENT)' -seed $(or $(SEED),0) -topology $(or $(TOPOLOGY),single) $(DRILLFLAGS)
-
-compat: ## run nodes of each release and of this tree side by side on one Redis, and judge what they read: DURATION (default 1m)
+## run nodes of each release and of this tree on one Redis, and check their reads
+## DURATION (default 1m)
+compat:
 	@scripts/install redis-server
 	@DURATION=$(or $(DURATION),1m) scripts/compat
 
-model: ## check the protocol in a model checker, and that it fails without each of its precautions
-	@test/model/check
-
-lint: ## check format, go vet and golangci-lint
-	@scripts/lint
-
-docs: ## regenerate docs/configuration.md from the source
-	@go test -vet=off -count=1 ./test/integration/manual -run TestConfigurationPage -update
-
-api: ## compare the exported API with each release, and fail on what is gone or changed
-	@scripts/api
-
-test-go-get: ## install every module from a git URL of this repository, and run the program of README.md and copies of the examples
+## install each module from a git URL, and run the README's program and copies of the examples
+test-go-get:
 	@scripts/test-go-get
 
-test-versions: ## test with the oldest and the newest dependencies, and with the newest Go: ONLY (oldest, newest or go), MODULES (folders with spaces; default: those that need only Redis)
+## test with the oldest and the newest dependencies, and with the newest Go
+## ONLY (oldest, newest or go), MODULES (folders, with spaces; default: those that need only Redis)
+test-versions:
 	@scripts/test-versions $(or $(ONLY),all) $(MODULES)
 
-fuzz: ## fuzz each target for FUZZTIME (default 10s)
-	@scripts/fuzz
+## test on each server version that can be fetched, with and without I/O threads
+## VERSIONS and RUN select versions and tests
+matrix:
+	@scripts/matrix
 
-examples: ## build and run the examples, on servers that are started for them: ONLY (names with spaces)
-	@scripts/examples $(ONLY)
+## run go-redis's own tests with and without Attach, on its oldest supported and newest version
+## TESTFLAGS go to the tests
+test-go-redis:
+	@scripts/test-go-redis $(TESTFLAGS)
+	@NEARCACHE_GO_REDIS=latest scripts/test-go-redis $(TESTFLAGS)
 
-ci: ## what the continuous integration runs
-	@.ci/run
+## test broadcast/kafka on Apache Kafka, which Maven fetches
+## TESTFLAGS go to go test
+test-kafka:
+	@scripts/test-kafka $(TESTFLAGS)
 
-clean: ## remove what was built
+## test broadcast/rabbitmq on RabbitMQ 4, which micromamba fetches, also with three brokers
+## TESTFLAGS go to go test
+test-rabbitmq:
+	@scripts/test-rabbitmq $(TESTFLAGS)
+
+##@ Benchmarks
+.PHONY: bench hitratio patterns
+
+## compare with other caches, and write bench/RESULTS.md, the charts and the manual's figures
+## ONLY (suites, with commas), ROUNDS (default 21)
+bench:
+	@scripts/install redis-server
+	@cd bench && go run . -write -only '$(ONLY)' $(if $(ROUNDS),-rounds $(ROUNDS))
+
+## compare the hit ratios of L1, ristretto, otter and theine
+## TRACES="file ..." (one key a line) replaces the generated workloads; HITRATIOFLAGS
+hitratio:
+	@cd bench && go run ./hitratio $(HITRATIOFLAGS) $(abspath $(TRACES))
+
+## compare the transports, check the staleness bound on them, and write the manual's tables
+## ONLY (speed or bound)
+patterns:
+	@scripts/install redis-server rabbitmq-server
+	@cd bench/patterns && go run . -only '$(ONLY)' -docs ../../docs/design -details RESULTS.md
+
+##@ Other
+.PHONY: help clean
+
+## show this list
+help:
+	@awk '/^##@ / { printf "%s%s\n", (groups++ ? "\n" : ""), substr($$0, 5) } \
+		/^## / { text = text (text == "" ? "" : sprintf("\n%23s", "")) substr($$0, 4) } \
+		/^[a-z-]+:/ && text != "" { sub(/:.*/, ""); printf "  make %-13s %s\n", $$0, text; text = "" }' $(MAKEFILE_LIST)
+
+## remove what was built
+clean:
 	@rm -rf bin
