@@ -6,8 +6,8 @@
 //	nearcache explain KEY -nodes …  what does each node hold for a key?
 //	nearcache top -nodes …          which keys are hottest, and which are invalidated most?
 //
-// It exits with 0 if all is well, 1 if it found a problem, 2 on a usage error, and 130 if it was interrupted. The manual is
-// docs/command.md.
+// It exits with 0 if all is well, 1 if it found a problem, 2 on a usage error, and 130 if it was interrupted.
+// "nearcache help COMMAND" describes a command, its flags and its output.
 package main
 
 import (
@@ -42,16 +42,17 @@ func main() {
 // A command is one of those that nearcache has.
 type command struct {
 	name, operands, purpose string
+	help                    string // the description in "nearcache help NAME"
 	run                     func(context.Context, *call) error
 }
 
 func commands() []command {
 	return []command{
-		{"doctor", "URL…", "do the server, the proxy and the ACL user support the library?", doctor},
-		{"prefixes", "URL…", "which prefixes are written, what do they cost, and which are worth tracking?", prefixes},
-		{"watch", "URL…", "show invalidations as they arrive", watch},
-		{"explain", "KEY", "what does each node hold for a key?", explain},
-		{"top", "", "which keys are hottest, and which are invalidated most?", top},
+		{"doctor", "URL…", "do the server, the proxy and the ACL user support the library?", doctorHelp, doctor},
+		{"prefixes", "URL…", "which prefixes are written, what do they cost, and which are worth tracking?", prefixesHelp, prefixes},
+		{"watch", "URL…", "show invalidations as they arrive", watchHelp, watch},
+		{"explain", "KEY", "what does each node hold for a key?", explainHelp, explain},
+		{"top", "", "which keys are hottest, and which are invalidated most?", topHelp, top},
 	}
 }
 
@@ -145,28 +146,6 @@ func (c *call) complain(troubles []string) {
 	for _, trouble := range troubles {
 		fmt.Fprint(c.out, c.out.paint(red, "problem"), "  ")
 		c.out.wrap(len("problem  "), clean(trouble))
-	}
-}
-
-func printUsage(w io.Writer) {
-	fmt.Fprint(w, "nearcache answers questions about Redis and a fleet of nodes with a near cache.\n\n")
-	for _, c := range commands() {
-		fmt.Fprintf(w, "  nearcache %-9s %-5s %s\n", c.name, c.operands, c.purpose)
-	}
-	fmt.Fprint(w, `
-nearcache help COMMAND shows the flags of a command.
-Exit codes: 0 success, 1 a problem was found, 2 usage error, 130 interrupted.
-`)
-}
-
-func (c *call) printHelp(w io.Writer) {
-	fmt.Fprintf(w, "nearcache %s %s: %s\n\n", c.name, c.operands, c.purpose)
-	c.SetOutput(w)
-	c.PrintDefaults()
-	if c.operands == "URL…" {
-		fmt.Fprint(w, urlHelp)
-	} else {
-		fmt.Fprint(w, nodesHelp)
 	}
 }
 

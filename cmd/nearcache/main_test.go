@@ -227,6 +227,16 @@ func TestHelp(t *testing.T) {
 	}
 }
 
+func TestHelpNamesTheEnvironmentOfEachCommand(t *testing.T) {
+	const redis, nodes = "REDISCLI_AUTH", "NEARCACHE_AUTHORIZATION"
+	for name, want := range map[string][]string{
+		"doctor": {redis}, "prefixes": {redis, nodes}, "watch": {redis}, "explain": {nodes}, "top": {nodes},
+	} {
+		_, out, _ := called(t, bounded(t), nil, "help", name)
+		says(t, out, append(want, "-json", "NO_COLOR", "COLUMNS", "Exit codes")...)
+	}
+}
+
 func TestCleanTextDoesNothingToATerminal(t *testing.T) {
 	for text, want := range map[string]string{
 		"user:42 é 日本":      "user:42 é 日本",

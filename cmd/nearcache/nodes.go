@@ -18,14 +18,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
-const nodesHelp = `
-Each URL of -nodes is where a service has mounted nearcache.InspectHandler, such as http://10.0.0.7:9090/nearcache.
-
-Environment:
-  NEARCACHE_AUTHORIZATION   sent to the nodes as the Authorization header, such as "Bearer …"
-  NO_COLOR                  turns colors off
-`
-
 // A node is a service that has mounted nearcache.InspectHandler.
 type node struct {
 	name string // host:port, with the path if several nodes share the host

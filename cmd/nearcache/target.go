@@ -24,19 +24,6 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-const urlHelp = `
-URL is redis://USER:PASSWORD@HOST:PORT, rediss://… for TLS, or unix://PATH. Several URLs, or ?addr=HOST:PORT, name more cluster nodes
-or more sentinels. With ?master_set=NAME the addresses are sentinels. A name alone before @ is the password, or the user if
-REDISCLI_AUTH is set.
-
-Environment:
-  REDIS_URL                     the URL, if none is given
-  REDISCLI_AUTH                 the password, as for redis-cli
-  NEARCACHE_SENTINEL_USER       the user for the sentinels
-  NEARCACHE_SENTINEL_PASSWORD   the password for the sentinels
-  NO_COLOR                      turns colors off
-`
-
 // patience is the timeout of each step. It is long, so that a stall of this machine does not look like a fault of the server.
 const patience = 10 * time.Second
 
