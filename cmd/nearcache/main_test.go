@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -21,7 +22,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-var update = flag.Bool("update", false, "write what commands show into docs/command.md")
+var update = flag.Bool("update", false, "rewrite the examples of output in testdata/examples.md and in the manual")
 
 // commandVariable makes the test binary the command itself.
 const commandVariable = "NEARCACHE_TEST_COMMAND"
@@ -77,33 +78,38 @@ func says(t testing.TB, text string, words ...string) {
 	}
 }
 
-// manualInUse keeps parallel tests from overwriting each other's examples with -update.
-var manualInUse sync.Mutex
+// examplesInUse keeps parallel tests from overwriting each other's examples with -update.
+var examplesInUse sync.Mutex
 
-// shows compares what a command has shown with the example of that name in the manual, which is what it once really showed. What differs from run to run is
-// left out. The flag -update writes the example anew.
+// shows compares a command's output with the example of that name, in testdata/examples.md or on a page of the manual.
+// It ignores the parts that differ between runs. The flag -update rewrites the example.
 func shows(t *testing.T, name, out string, addresses map[string]string, arguments ...string) {
 	t.Helper()
 	text := "$ nearcache " + strings.Join(arguments, " ") + "\n" + out
 	for real, shown := range addresses {
 		text = strings.ReplaceAll(text, real, shown)
 	}
-	const manual = "../../docs/command.md"
-	manualInUse.Lock()
-	defer manualInUse.Unlock()
-	page, err := os.ReadFile(manual)
+	examplesInUse.Lock()
+	defer examplesInUse.Unlock()
+	manual, err := filepath.Glob("../../docs/*.md")
 	check(t, err)
 	begin, end := "<!-- example "+name+" -->\n```console\n", "```\n"
-	before, rest, found := strings.Cut(string(page), begin)
-	example, after, closed := strings.Cut(rest, end)
-	switch {
-	case !found || !closed:
-		t.Fatalf("%s has no example %s", manual, name)
-	case *update:
-		check(t, os.WriteFile(manual, []byte(before+begin+text+end+after), 0o644))
-	case steady(text) != steady(example):
-		t.Errorf("it shows:\n%s\nwant, as in %s:\n%s", text, manual, example)
+	for _, file := range append([]string{"testdata/examples.md"}, manual...) {
+		page, err := os.ReadFile(file)
+		check(t, err)
+		before, rest, _ := strings.Cut(string(page), begin)
+		example, after, found := strings.Cut(rest, end)
+		switch {
+		case !found:
+			continue
+		case *update:
+			check(t, os.WriteFile(file, []byte(before+begin+text+end+after), 0o644))
+		case steady(text) != steady(example):
+			t.Errorf("it shows:\n%s\nwant, as in %s:\n%s", text, file, example)
+		}
+		return
 	}
+	t.Fatalf("no page has the example %s", name)
 }
 
 var variable = []struct {
