@@ -7,9 +7,9 @@
 // with the process. So use it only for a service that runs as one process. Several processes need Redis, or
 // nearcache.Options.Bus without a store.
 //
-// A store beside a bus needs nearcache.RequireBus or Degrade. It deletes the items that other nodes announce, if their
-// cache has a loader. It keeps old values while the bus is late, after a lost message, and after another node's Clear or
-// InvalidatePrefix. So Open logs a warning.
+// A client with both a store and a bus needs nearcache.RequireBus or Degrade. When another node announces a write, the
+// client deletes the item from its store, if the item's cache has a loader. The store keeps old values while the bus is
+// late, after a lost message, and after another node's Clear or InvalidatePrefix. So Open logs a warning.
 //
 // Every nearcache.Config behaves as with Redis, and so do tags, mirrors and derived values. The store knows only the
 // string commands and scripts that those need. It answers other commands of a drop-in client with an error.
@@ -36,7 +36,8 @@ const DefaultMaxBytes = 64 << 20
 const (
 	minBytes = 1 << 20
 
-	// bytesPerTrackedKey limits the tracking table of RequireKeyTracking, which also holds the keys that are absent.
+	// bytesPerTrackedKey sizes the tracking table of RequireKeyTracking: one key for each KiB of MaxBytes. The table
+	// needs its own limit, because it also holds keys that were read but do not exist, which eviction never removes.
 	bytesPerTrackedKey = 1 << 10
 )
 
@@ -45,8 +46,9 @@ type Options struct {
 	// MaxBytes limits the keys, the encoded values and their bookkeeping. L1 has its own budget, nearcache.Options.MaxBytes.
 	// The store's live heap stays within 1.25 times the limit.
 	//
-	// A full store evicts the least recently used keys, including items without a loader. Keys without a TTL go last, and
-	// keys under the prefix of an open mirror never. If that leaves no room, the write fails, as in a full Redis.
+	// A full store evicts the least recently used keys, including items without a loader. Keys without a TTL are
+	// evicted last. Keys under the prefix of an open mirror are never evicted. If that leaves no room, the write fails,
+	// as in a full Redis.
 	// Default 64 MiB; from 1 MiB.
 	MaxBytes int64
 }
@@ -80,7 +82,8 @@ func newStore(maxBytes int64) (dial func() (net.Conn, error)) {
 	}
 }
 
-// A connection tells a node which store it leads to.
+// A connection returns its store from RemoteAddr. That is how a client finds the store, to exempt a mirror's keys from
+// eviction.
 type connection struct {
 	net.Conn
 	store node.EmbeddedStore

@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A command is called with the lock of the server held, and returns the reply. least is the number of its arguments; there may be more if open is set.
+// A command implements one Redis command. do runs with Server.mu held, and returns the reply. least is the number of
+// arguments that the command needs. If open is set, it accepts more.
 type command struct {
 	least int
 	open  bool
@@ -60,7 +61,8 @@ var commands = map[string]command{
 	"EVALSHA": {2, true, evalSHA},
 }
 
-// execute returns the reply to a command. It has sent the pushes that the command causes. The caller holds the lock of the server.
+// execute runs a command, including the invalidations that it causes, and returns the reply. The caller holds
+// Server.mu.
 func (c *connection) execute(words []string) any {
 	name, args := strings.ToUpper(words[0]), words[1:]
 	switch command, ok := commands[name]; {
@@ -80,26 +82,26 @@ func (c *connection) execute(words []string) any {
 	}
 }
 
-// printable keeps a text on the one line that an error has.
+// printable escapes control characters, because a RESP error must be a single line.
 func printable(text string) string { return strings.Trim(strconv.Quote(text), `"`) }
 
 const (
 	syntaxError = failure("ERR syntax error")
 	noInteger   = failure("ERR value is not an integer or out of range")
 	outOfMemory = failure("OOM command not allowed when used memory > 'maxmemory'.")
-	version     = "7.4.0" // of the Redis that this one behaves like
+	version     = "7.4.0" // the Redis version that this server reports and emulates
 )
 
 func (c *connection) place(key string) place { return place{c.database, key} }
 
-// get is a read of a key's value, which registers the key for tracking.
+// get returns a key's value, and registers the key if the connection uses per-key tracking.
 func (c *connection) get(key string) (value string, ok bool) {
 	value, ok = c.server.get(c.place(key))
 	c.server.register(c, key)
 	return value, ok
 }
 
-// left is get for a key's TTL.
+// left returns a key's TTL as PTTL does, and registers the key if the connection uses per-key tracking.
 func (c *connection) left(key string) int64 {
 	left := c.server.left(c.place(key))
 	c.server.register(c, key)
@@ -180,7 +182,7 @@ func quit(c *connection, _ []string) any {
 	return status("OK")
 }
 
-// info returns all sections, whichever the client names.
+// info implements INFO. It returns all sections, even if the client asks for one.
 func info(c *connection, _ []string) any {
 	s := c.server
 	return fmt.Sprintf("# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\nrun_id:%s\r\nserver_time_usec:%d\r\n\r\n"+
@@ -278,7 +280,7 @@ func set(c *connection, args []string) any {
 	return status("OK")
 }
 
-// longestLife is the longest that Redis takes, in milliseconds, but for the time since 1970.
+// longestLife is the longest accepted TTL, in milliseconds. Adding the current time to it cannot overflow an int64.
 const longestLife = int64(1) << 62
 
 func setMany(c *connection, args []string) any {
@@ -334,7 +336,7 @@ func secondsLeft(c *connection, args []string) any {
 	return (left + 500) / 1000 // as Redis rounds
 }
 
-// expire gives a key a life in units of so many milliseconds.
+// expire implements EXPIRE and PEXPIRE. unit is the number of milliseconds in one unit of the TTL argument.
 func expire(c *connection, args []string, unit int64) any {
 	n, err := strconv.ParseInt(args[1], 10, 64)
 	switch {
@@ -358,11 +360,12 @@ func persist(c *connection, args []string) any {
 	return truth(c.server.left(p) >= 0 && c.server.expire(p, 0))
 }
 
-// scanSlots is how many slots one SCAN visits, whatever its COUNT. A test usually gets all keys at once.
+// scanSlots is how many items one SCAN visits, whatever its COUNT. So a test usually gets all keys in one call.
 const scanSlots = 10_000
 
-// scan visits the slots from the last to the first, and its cursor is the number of slots left. A removal moves only the
-// last item, to a lower slot. So a scan misses no key that stays, and may repeat some, as that of Redis does.
+// scan implements SCAN. It walks Server.slots from the end, and its cursor is the number of items still to visit. A
+// deletion moves only the last item, into the freed index. So, as in Redis, a scan may return a key twice, but never
+// misses a key that exists throughout.
 func scan(c *connection, args []string) any {
 	cursor, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -389,7 +392,7 @@ func scan(c *connection, args []string) any {
 	return []any{strconv.Itoa(next), anys(c.keys(pattern, c.server.slots[next:end]))}
 }
 
-// keys returns the keys in some slots that belong to the connection's database and match a pattern.
+// keys returns the keys of those items that are in the connection's database, match the pattern, and have not expired.
 func (c *connection) keys(pattern string, slots []*item) []string {
 	var found []string
 	for _, i := range slots {
@@ -401,7 +404,7 @@ func (c *connection) keys(pattern string, slots []*item) []string {
 	return slices.DeleteFunc(found, func(key string) bool { return c.server.find(c.place(key)) == nil })
 }
 
-// matches knows the patterns of Redis but for classes in brackets, which stand for themselves.
+// matches reports whether a key matches a Redis glob pattern. It supports *, ? and \, but treats [ and ] as literals.
 func matches(pattern, key string) bool {
 	for ; pattern != ""; pattern = pattern[1:] {
 		switch pattern[0] {

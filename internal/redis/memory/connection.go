@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-// A connection is the server's state of one client. The lock of the server guards the fields that change.
+// A connection is the server's state for one client connection. Server.mu guards the fields that change.
 type connection struct {
 	server *Server
 	id     int
@@ -21,7 +21,7 @@ type connection struct {
 	prefixes []string
 
 	answering bool   // a command of this connection is running
-	ownPushes []push // they follow its reply
+	ownPushes []push // invalidations that the running command has caused, to send after its reply
 }
 
 // accept serves a new connection. The caller holds s.mu.
@@ -59,7 +59,7 @@ func (c *connection) answer(command []string) {
 	}
 	c.answering, c.ownPushes = false, nil
 	c.server.trimTracked()
-	c.server.makeRoom(nil) // for the keys that the command has registered
+	c.server.makeRoom(nil) // a tracked read grows the tracking table, which counts toward maxmemory
 }
 
 func (c *connection) close() {
@@ -74,7 +74,8 @@ func (c *connection) send(value any) {
 	c.wire.send(appendValue(nil, value, c.protocol), isPush)
 }
 
-// sendAfterReply sends a push. If the connection's own command has caused the push, the reply comes first.
+// sendAfterReply sends an invalidation. If the connection's own running command has caused it, the command's reply is
+// sent first, as in Redis.
 func (c *connection) sendAfterReply(p push) {
 	if c.answering {
 		c.ownPushes = append(c.ownPushes, p)

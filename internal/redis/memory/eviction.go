@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// itemOverhead is what an item takes besides its key and value: the item itself, and its places in the indexes.
+	// itemOverhead is the estimated heap of an item besides its key and value: the struct and its index entries.
 	itemOverhead = 256
 
-	// trackedOverhead is the same for a key of the tracking table.
+	// trackedOverhead is the estimated heap of an entry of the tracking table, besides its key.
 	trackedOverhead = 128
 )
 
@@ -23,7 +23,8 @@ func sizeOf(key, value string) int64 {
 
 func trackedSize(key string) int64 { return heapsize.OfString(key) + trackedOverhead }
 
-// LimitMemory sets maxmemory. 0 is no limit. A full server evicts the least recently used keys, those without a TTL last.
+// LimitMemory sets maxmemory. 0 is no limit. A full server evicts the least recently used keys with a TTL first, and
+// then keys without a TTL.
 func (s *Server) LimitMemory(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,8 +63,8 @@ func (s *Server) keeps(key string) bool {
 	return false
 }
 
-// evictionQueue returns the queue of an item that is not kept. The first queue has the items with a TTL. Each has the
-// least recently used item first.
+// evictionQueue returns the LRU list for an item that Keep does not exempt. Items with a TTL have their own list,
+// because they are evicted first. Each list begins with its least recently used item.
 func (s *Server) evictionQueue(i *item) *list.List {
 	if i.ends != 0 {
 		return &s.evictable[0]
@@ -71,7 +72,7 @@ func (s *Server) evictionQueue(i *item) *list.List {
 	return &s.evictable[1]
 }
 
-// charge counts an item's size, and makes it the most recently used one.
+// charge adds an item's size to the memory in use, and makes the item the most recently used one.
 func (s *Server) charge(i *item) {
 	size := sizeOf(i.key, i.value)
 	s.bytes += size
@@ -82,7 +83,8 @@ func (s *Server) charge(i *item) {
 	}
 }
 
-// discharge undoes charge. Call it before the item's value or TTL changes.
+// discharge subtracts an item's size from the memory in use, and removes the item from its LRU list. Call it before
+// changing the item's value or TTL, because those determine the size and the list.
 func (s *Server) discharge(i *item) {
 	size := sizeOf(i.key, i.value)
 	s.bytes -= size
@@ -94,7 +96,8 @@ func (s *Server) discharge(i *item) {
 	}
 }
 
-// refusal returns why the server cannot store some values, or "". Keys and values alternate in pairs.
+// refusal returns the OOM error for a write that would not fit even after evicting every evictable key, or "" if the
+// write fits. pairs is key, value, key, value and so on.
 func (s *Server) refusal(database int, pairs ...string) failure {
 	if s.full {
 		return outOfMemory
@@ -114,13 +117,14 @@ func (s *Server) refusal(database int, pairs ...string) failure {
 	return failure(fmt.Sprintf(format, size, s.maxBytes, kept))
 }
 
-// makeRoom evicts items until the server is within its limit, or nothing can go. It spares the item that was just written.
+// makeRoom evicts items until the server is within maxmemory, or no evictable item is left. It never evicts written,
+// the item that was just stored, which may be nil.
 func (s *Server) makeRoom(written *item) {
 	for q := range s.evictable {
 		queue := &s.evictable[q]
 		for s.maxBytes > 0 && s.bytes+s.trackedBytes > s.maxBytes && queue.Len() > 0 {
 			oldest := queue.Front().Value.(*item)
-			if oldest == written { // it is the newest one too
+			if oldest == written { // the item just written is the newest, so the list has no other
 				break
 			}
 			s.remove(oldest.place)
@@ -129,7 +133,8 @@ func (s *Server) makeRoom(written *item) {
 	}
 }
 
-// memoryInfo returns the section of INFO that makes nodes report their hits with TOUCH. It is empty without a limit.
+// memoryInfo returns the Memory section of INFO, or "" if there is no limit. A client that sees the LRU policy there
+// sends TOUCH for its L1 hits, so that the server does not evict the hottest keys.
 func (s *Server) memoryInfo() string {
 	if s.maxBytes == 0 {
 		return ""

@@ -6,7 +6,7 @@ import (
 	"weak"
 )
 
-// expiries is a heap of the items that have an end.
+// expiries is a min-heap of the items that have a TTL, ordered by expiry time.
 type expiries []*item
 
 func (e expiries) Len() int           { return len(e) }
@@ -30,7 +30,7 @@ func (e *expiries) Pop() any {
 	return i
 }
 
-// setEnd changes when an item expires. 0 is never. The caller holds s.mu.
+// setEnd sets an item's expiry time, in Unix milliseconds. 0 means no TTL. The caller holds s.mu.
 func (s *Server) setEnd(i *item, ends int64) {
 	if i.ends != 0 {
 		heap.Remove(&s.expiries, i.rank)
@@ -45,7 +45,8 @@ func (s *Server) setEnd(i *item, ends int64) {
 	}
 }
 
-// setAlarm holds the server only weakly, so a server without users is collected whatever its TTLs are.
+// setAlarm schedules expireDue for a time in Unix milliseconds. The timer has only a weak pointer to the server.
+// Otherwise a long TTL would keep an unused server from being garbage collected.
 func (s *Server) setAlarm(at int64) {
 	wait := time.Until(time.UnixMilli(at))
 	if s.alarm != nil {
@@ -60,7 +61,7 @@ func (s *Server) setAlarm(at int64) {
 	})
 }
 
-// expireBatch limits how long expiries hold up commands.
+// expireBatch is the most keys that expireDue removes under one lock, so that a mass expiry does not block commands.
 const expireBatch = 1000
 
 func (s *Server) expireDue() {

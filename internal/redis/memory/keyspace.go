@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A place is where an item is.
+// A place identifies an item by its database number and its key.
 type place struct {
 	database int
 	key      string
@@ -15,16 +15,16 @@ type place struct {
 type item struct {
 	place
 	value string
-	ends  int64 // in milliseconds since 1970; 0 if it has no end
+	ends  int64 // the expiry time in Unix milliseconds; 0 without a TTL
 
-	slot int           // in Server.slots
-	rank int           // in Server.expiries, if it has an end
-	use  *list.Element // in its eviction queue; nil if the item is kept
+	slot int           // the item's index in Server.slots
+	rank int           // the item's index in Server.expiries, if it has a TTL
+	use  *list.Element // the item's element in its LRU list; nil if Keep exempts it from eviction
 }
 
 // The callers of the methods below hold s.mu.
 
-// get returns the value of a key, and counts as a use of it.
+// get returns the value of a key, and marks the key as recently used.
 func (s *Server) get(p place) (value string, ok bool) {
 	if i := s.find(p); i != nil {
 		if i.use != nil {
@@ -35,7 +35,7 @@ func (s *Server) get(p place) (value string, ok bool) {
 	return "", false
 }
 
-// find returns nil for an item that has ended, although its timer may be late.
+// find returns a key's item, or nil. It removes an expired item itself, because the expiry timer may be late.
 func (s *Server) find(p place) *item {
 	i := s.keys[p]
 	if i != nil && i.ends != 0 && now() >= i.ends {
@@ -45,10 +45,10 @@ func (s *Server) find(p place) *item {
 	return i
 }
 
-// now is the clock by which keys end.
+// now returns the time in Unix milliseconds, the unit of expiry times.
 func now() int64 { return time.Now().UnixMilli() }
 
-// set stores a value. Without an end it stays.
+// set stores a value, and invalidates the key for tracking clients. ends is the expiry time, or 0 for no TTL.
 func (s *Server) set(p place, value string, ends int64) {
 	i := s.keys[p]
 	if i == nil {
@@ -64,7 +64,7 @@ func (s *Server) set(p place, value string, ends int64) {
 	s.makeRoom(i)
 }
 
-// add enters an empty item into the indexes.
+// add creates an item without a value, and inserts it into s.keys and s.slots.
 func (s *Server) add(p place) *item {
 	i := &item{place: p, slot: len(s.slots)}
 	s.slots = append(s.slots, i)
@@ -73,7 +73,7 @@ func (s *Server) add(p place) *item {
 	return i
 }
 
-// remove reports whether there was something.
+// remove deletes a key, and invalidates it for tracking clients. It reports whether the key existed.
 func (s *Server) remove(p place) bool {
 	i := s.keys[p]
 	if i == nil {
@@ -84,7 +84,7 @@ func (s *Server) remove(p place) bool {
 	return true
 }
 
-// drop removes an item without a push.
+// drop deletes an item without sending an invalidation.
 func (s *Server) drop(i *item) {
 	s.discharge(i)
 	s.setEnd(i, 0)
@@ -99,8 +99,8 @@ func (s *Server) drop(i *item) {
 	}
 }
 
-// shrinkIndexes frees the room of removed keys. Maps and slices keep their largest size, so the indexes of many small
-// items would stay beside the few large ones that have replaced them.
+// shrinkIndexes rebuilds the indexes, because Go's maps and slices never shrink. Otherwise, after a few large items
+// have evicted many small ones, the oversized indexes would take memory that maxmemory does not count.
 func (s *Server) shrinkIndexes() {
 	s.slots, s.expiries = slices.Clone(s.slots), slices.Clone(s.expiries)
 	s.keys = make(map[place]*item, len(s.slots))
@@ -110,20 +110,21 @@ func (s *Server) shrinkIndexes() {
 	s.mostKeys = len(s.keys)
 }
 
-// removeExpired counts an expiry, which Redis does not count as a change.
+// removeExpired deletes an expired key. As in Redis, INFO counts that in expired_keys, but not in
+// rdb_changes_since_last_save.
 func (s *Server) removeExpired(p place) {
 	s.remove(p)
 	s.changes--
 	s.expired++
 }
 
-// What stands for the life of a key that does not exist, and of one without an end.
+// The replies of PTTL for a key that does not exist, and for a key without a TTL.
 const (
 	absent  = -2
 	endless = -1
 )
 
-// left returns the milliseconds that a key lives.
+// left returns a key's remaining TTL in milliseconds, as PTTL does: -2 for a missing key, and -1 without a TTL.
 func (s *Server) left(p place) int64 {
 	switch i := s.find(p); {
 	case i == nil:
@@ -135,7 +136,8 @@ func (s *Server) left(p place) int64 {
 	}
 }
 
-// expire gives a key another end. It reports whether there is such a key.
+// expire sets a key's expiry time: 0 removes the TTL, and a past time deletes the key. It reports whether the key
+// existed.
 func (s *Server) expire(p place, ends int64) bool {
 	i := s.find(p)
 	switch {
@@ -148,7 +150,7 @@ func (s *Server) expire(p place, ends int64) bool {
 	return true
 }
 
-// flush forgets everything, or one database.
+// flush deletes the items that concerns selects, for FLUSHALL or FLUSHDB, and notifies all tracking clients.
 func (s *Server) flush(concerns func(place) bool) {
 	for _, i := range slices.Clone(s.slots) {
 		if concerns(i.place) {

@@ -8,15 +8,16 @@ import (
 	"time"
 )
 
-// A lane is one direction of a connection. Writes never block, and bytes arrive in order. The lock of the route guards every field.
+// A lane is one direction of an in-memory connection. Writes never block, and bytes arrive in order. The route's mutex
+// guards every field.
 type lane struct {
 	changed  sync.Cond
 	parcels  []parcel
 	frozen   bool
-	ended    bool  // the reader gets io.EOF after the last parcel
-	broken   error // the reader gets this at once
+	ended    bool  // the writer has closed: Read returns io.EOF after the queued data
+	broken   error // if not nil, Read returns this error at once
 	deadline time.Time
-	alarm    *time.Timer // wakes the reader when a parcel or the deadline is due
+	alarm    *time.Timer // wakes a blocked Read when delayed data or the read deadline is due
 }
 
 type parcel struct {
@@ -36,13 +37,14 @@ func (l *lane) end() {
 	l.changed.Broadcast()
 }
 
-// fail discards what is in transit.
+// fail discards the queued data, and makes every Read return err.
 func (l *lane) fail(err error) {
 	l.parcels, l.broken = nil, err
 	l.changed.Broadcast()
 }
 
-// Read takes the lock itself.
+// Read blocks until data is due, the lane is closed, or the deadline passes. Unlike add, end and fail, it locks the
+// route's mutex itself.
 func (l *lane) Read(b []byte) (int, error) {
 	l.changed.L.Lock()
 	defer l.changed.L.Unlock()
@@ -66,7 +68,7 @@ func (l *lane) Read(b []byte) (int, error) {
 	}
 }
 
-// take moves the bytes that are due into b.
+// take moves the queued bytes whose simulated latency has passed into b.
 func (l *lane) take(b []byte, now time.Time) (n int) {
 	for n < len(b) && len(l.parcels) > 0 && !now.Before(l.parcels[0].due) {
 		first := &l.parcels[0]
@@ -79,7 +81,7 @@ func (l *lane) take(b []byte, now time.Time) (n int) {
 	return n
 }
 
-// waitUntil waits for a change, or until a time that is not zero.
+// waitUntil blocks until the lane's state changes, or until t. A zero t means no time limit.
 func (l *lane) waitUntil(t time.Time) {
 	if !t.IsZero() {
 		if l.alarm == nil {
@@ -98,11 +100,11 @@ func (l *lane) wake() {
 	l.changed.Broadcast()
 }
 
-// A wire is a pair of lanes. It is the net.Conn of the client.
+// A wire is an in-memory connection, with one lane for each direction. It is the net.Conn that the client gets.
 type wire struct {
 	route              *Route
 	toServer, toClient lane
-	kind               Connections // guarded by the lock of the route
+	kind               Connections // Links or Data; guarded by the route's mutex
 }
 
 func (w *wire) Read(b []byte) (int, error) { return w.toClient.Read(b) }

@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
 
-const maxArgument = 512 << 20 // the limit of Redis
+const maxArgument = 512 << 20 // Redis's limit for one bulk string
 
 // ReadCommand reads an array of bulk strings, which is how clients send commands.
 func ReadCommand(from *bufio.Reader) ([]string, error) {

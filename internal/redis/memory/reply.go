@@ -5,11 +5,12 @@ import (
 	"strconv"
 )
 
-// A reply is one of these types, or a string (a bulk string), an int, an int64, nil or a []any.
+// A command returns its reply as one of these RESP types, or as a string (a bulk string), an int, an int64, nil or a
+// []any.
 type (
-	status  string // a simple string
-	failure string // an error
-	pairs   []any  // names and values
+	status  string // a RESP simple string, such as OK
+	failure string // a RESP error
+	pairs   []any  // a RESP3 map, as alternating names and values
 	push    []any
 )
 

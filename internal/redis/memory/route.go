@@ -12,13 +12,14 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A Route is the network between one client and the server. Give each node a route of its own to disturb it alone. Its methods may be called from
-// any goroutine. A fault applies to existing connections and to new ones.
+// A Route is the simulated network between one client and the server. Give each node its own route, to inject faults
+// for that node alone. A fault applies to existing connections and to new ones. The methods may be called from any
+// goroutine.
 type Route struct {
 	server *Server
 
 	mu         sync.Mutex
-	wires      map[*wire]struct{} // until the server has seen their end
+	wires      map[*wire]struct{} // connections that the server has not closed yet
 	latency    time.Duration
 	linkDelay  time.Duration
 	dataDelay  time.Duration
@@ -28,16 +29,16 @@ type Route struct {
 	observe    func(command []string)
 }
 
-// Connections is a set of kinds of connections.
+// Connections selects the connections that a fault applies to: tracking connections, data connections or both.
 type Connections uint8
 
 const (
-	// Links are the connections that have asked for CLIENT TRACKING.
+	// Links are the tracking connections: those that have sent CLIENT TRACKING ON.
 	Links Connections = 1 << iota
-	// Data are all other connections.
+	// Data are the connections without tracking, which carry ordinary commands.
 	Data
 
-	// None is the empty set, which ends a fault.
+	// None selects no connection. Pass it to Freeze or Refuse to end the fault.
 	None Connections = 0
 	// All is every connection.
 	All = Links | Data
@@ -51,7 +52,7 @@ func (r *Route) Option() rueidis.ClientOption {
 	return rueidis.ClientOption{
 		InitAddress:  []string{"memory"},
 		DialCtxFn:    func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return r.Dial() },
-		DisableCache: true, // the cache of rueidis needs another kind of tracking
+		DisableCache: true, // rueidis's own cache needs OPTIN tracking, which this server lacks
 	}
 }
 
@@ -82,13 +83,16 @@ func (r *Route) Dial() (net.Conn, error) {
 // SetLatency delays all bytes by d in each direction.
 func (r *Route) SetLatency(d time.Duration) { r.change(func() { r.latency = d }) }
 
-// DelayLinks adds d to the latency of what the server sends on links. Pushes and replies keep their order, so the guarantees must hold.
+// DelayLinks adds d to the latency of everything that the server sends on tracking connections. Invalidations and
+// heartbeat replies keep their order, so a client can detect the delay, and its guarantees must hold.
 func (r *Route) DelayLinks(d time.Duration) { r.change(func() { r.linkDelay = d }) }
 
-// DelayReplies adds d to the latency of what the server sends on data connections. So a push overtakes the reply of an earlier read.
+// DelayReplies adds d to the latency of replies on data connections. An invalidation on the tracking connection can
+// then overtake the reply to an earlier read of the same key.
 func (r *Route) DelayReplies(d time.Duration) { r.change(func() { r.dataDelay = d }) }
 
-// Freeze stops both directions of these connections and leaves them open. All others go on, and deliver what was held.
+// Freeze stops the traffic in both directions on the selected connections, and leaves them open. It replaces the
+// previous Freeze: connections that are not selected resume, and deliver the bytes that were held.
 func (r *Route) Freeze(kinds Connections) {
 	r.change(func() {
 		r.frozen = kinds
@@ -98,7 +102,7 @@ func (r *Route) Freeze(kinds Connections) {
 	})
 }
 
-// Cut resets these connections. Bytes in transit are lost.
+// Cut resets the selected connections, like a TCP reset. Bytes in transit are lost.
 func (r *Route) Cut(kinds Connections) {
 	r.change(func() {
 		for w := range r.wires {
@@ -109,16 +113,18 @@ func (r *Route) Cut(kinds Connections) {
 	})
 }
 
-// Refuse refuses new connections of these kinds, and accepts all others. Every connection begins as Data. A link is reset when it asks for tracking.
+// Refuse refuses new connections of the selected kinds, and accepts all others. Every connection begins as Data, so
+// refusing Data makes every Dial fail. Refusing Links resets a connection when it sends CLIENT TRACKING ON.
 func (r *Route) Refuse(kinds Connections) { r.change(func() { r.refused = kinds }) }
 
-// DropPushes loses invalidations while replies go on. No real server does that, and no client can notice it: the guarantees do not hold.
+// DropPushes discards invalidations, while replies still arrive. No real server does that, and a client cannot detect
+// it, so the guarantees do not hold.
 func (r *Route) DropPushes(drop bool) { r.change(func() { r.dropPushes = drop }) }
 
-// Observe calls f before the server executes a command from this route. f may block, which holds up that connection alone.
+// Observe calls f before the server executes a command from this route. If f blocks, only that connection waits.
 func (r *Route) Observe(f func(command []string)) { r.change(func() { r.observe = f }) }
 
-// Open returns the number of connections whose end the server has not seen.
+// Open returns the number of this route's connections that are still open on the server's side.
 func (r *Route) Open() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,7 +137,7 @@ func (r *Route) change(do func()) {
 	do()
 }
 
-// classify sets the kind of a connection and applies the faults of that kind. The caller holds r.mu.
+// classify marks a connection as Links or Data, and freezes it if that kind is frozen. The caller holds r.mu.
 func (r *Route) classify(w *wire, kind Connections) {
 	w.kind = kind
 	for _, l := range []*lane{&w.toServer, &w.toClient} {
@@ -140,14 +146,14 @@ func (r *Route) classify(w *wire, kind Connections) {
 	}
 }
 
-// reset needs the lock of the route.
+// reset makes both ends of the connection fail with ECONNRESET. The caller holds the route's mutex.
 func (w *wire) reset() {
 	err := &net.OpError{Op: "read", Net: "memory", Err: syscall.ECONNRESET}
 	w.toServer.fail(err)
 	w.toClient.fail(err)
 }
 
-// The methods below are the server's side of a wire.
+// The server calls the methods below for its end of the connection.
 
 func (w *wire) received(command []string) {
 	w.route.mu.Lock()
@@ -179,7 +185,7 @@ func (w *wire) send(data []byte, isPush bool) {
 	}
 }
 
-// hangUp ends the connection after the replies that are in transit.
+// hangUp closes the server's end of the connection. The client still gets the replies in transit, and then io.EOF.
 func (w *wire) hangUp() {
 	w.route.change(func() {
 		w.toServer.fail(net.ErrClosed)

@@ -12,14 +12,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
 )
 
-// A script is a Lua script of nearcache, imitated in Go. It takes one key.
+// A script emulates one of nearcache's Lua scripts in Go. Each script takes one key.
 type script struct {
 	arguments int
-	optional  int // further arguments
+	optional  int // how many more arguments the script accepts
 	do        func(c *connection, key string, args []string) any
 }
 
-// scripts are found by their exact text.
+// scripts maps the exact text of each Lua script to its emulation. This server cannot run any other Lua.
 var scripts = map[string]script{
 	lua.Replace:      {3, 1, replace},
 	lua.ReplaceDue:   {4, 0, replaceDue},
@@ -37,7 +37,7 @@ func eval(c *connection, args []string) any {
 	if !ok {
 		return failure("ERR this Redis is in the memory of the process and runs the scripts of nearcache alone: take a real server for others")
 	}
-	fips140.WithoutEnforcement(func() { // see lua.NewScript
+	fips140.WithoutEnforcement(func() { // SHA-1 would panic under GODEBUG=fips140=only
 		c.server.scripts[fmt.Sprintf("%x", sha1.Sum([]byte(args[0])))] = s
 	})
 	return s.run(c, args[1:])
@@ -51,7 +51,8 @@ func evalSHA(c *connection, args []string) any {
 	return s.run(c, args[1:])
 }
 
-// run takes the number of keys, the key and the arguments.
+// run checks the number of arguments, and runs the script. args are those of EVAL after the script: the number of keys,
+// the key, and ARGV.
 func (s script) run(c *connection, args []string) any {
 	if extra := len(args) - 2 - s.arguments; extra < 0 || extra > s.optional || args[0] != "1" {
 		return failure(fmt.Sprintf("ERR this script of nearcache takes one key and %d arguments", s.arguments))
@@ -59,7 +60,8 @@ func (s script) run(c *connection, args []string) any {
 	return s.do(c, args[1], args[2:])
 }
 
-// replace stores args[1] for args[2] milliseconds in place of args[0].
+// replace emulates [lua.Replace], a compare-and-set. If the key holds args[0], it stores args[1] with a TTL of args[2]
+// milliseconds. It deletes the key instead if args[0] is the lease of a load that may have read outdated data.
 func replace(c *connection, key string, args []string) any {
 	const lease, lag = "\x00nearcache\x00lease\x00", "\x00nearcache\x00lag"
 	if value, ok := c.get(key); !ok || value != args[0] {
@@ -80,13 +82,13 @@ func replace(c *connection, key string, args []string) any {
 	return store(c, key, args[1], life)
 }
 
-// hasTag reports whether a part of the key alone chooses its slot in a cluster.
+// hasTag reports whether a key has a Redis Cluster hash tag, such as {user}.
 func hasTag(key string) bool {
 	_, rest, _ := strings.Cut(key, "{")
 	return strings.IndexByte(rest, '}') > 0
 }
 
-// replaceDue is replace for a value that lives args[3] milliseconds at most.
+// replaceDue emulates [lua.ReplaceDue]: replace, but only if the key's remaining TTL is at most args[3] milliseconds.
 func replaceDue(c *connection, key string, args []string) any {
 	value, ok := c.get(key)
 	left := c.server.left(c.place(key))
@@ -108,7 +110,8 @@ func store(c *connection, key, value, milliseconds string) any {
 	return 1
 }
 
-// note adds the tagging args[0] to those that a key holds, for args[1] milliseconds at least; args[2] is the time in seconds.
+// note emulates [lua.Note]. The key holds a list of "ENTRY=EXPIRY", which records the tags that an item was stored
+// under. note adds the entry args[0] for at least args[1] milliseconds. args[2] is the caller's Unix time in seconds.
 func note(c *connection, key string, args []string) any {
 	life, err := strconv.ParseInt(args[1], 10, 64)
 	now, failed := strconv.ParseInt(args[2], 10, 64)
@@ -137,7 +140,8 @@ func note(c *connection, key string, args []string) any {
 	return store(c, key, args[0]+"="+strconv.FormatInt(ends+more, 10)+others, strconv.FormatInt(life, 10))
 }
 
-// touch lets a value that does not begin with args[0] live args[1] milliseconds.
+// touch emulates [lua.Touch]. It sets the key's TTL to args[1] milliseconds, unless the value begins with args[0], the
+// prefix of leases and other markers.
 func touch(c *connection, key string, args []string) any {
 	if value, _ := c.get(key); strings.HasPrefix(value, args[0]) {
 		return 0
@@ -145,7 +149,8 @@ func touch(c *connection, key string, args []string) any {
 	return expire(c, []string{key, args[1]}, 1)
 }
 
-// setTombstone stores args[0] for that many milliseconds, even if the server is full.
+// setTombstone emulates [lua.SetTombstone]. It stores args[0] as both the value and the TTL in milliseconds, even if
+// the server is full.
 func setTombstone(c *connection, key string, args []string) any {
 	ttl, err := strconv.ParseInt(args[0], 10, 64)
 	if err != nil {
@@ -156,7 +161,8 @@ func setTombstone(c *connection, key string, args []string) any {
 	return truth(existed)
 }
 
-// probe sets and deletes a key that does not exist.
+// probe emulates [lua.Probe]. It sets and deletes a key that does not exist, so that the caller can check that an
+// invalidation arrives.
 func probe(c *connection, key string, _ []string) any {
 	switch reply := set(c, []string{key, "", "PX", "1", "NX"}).(type) {
 	case failure:
@@ -168,7 +174,8 @@ func probe(c *connection, key string, _ []string) any {
 	return 1
 }
 
-// unregister is probe, even if the server is full.
+// unregister emulates [lua.Unregister]. It sets and deletes a key that does not exist, which removes the key from the
+// tracking table. It works even if the server is full.
 func unregister(c *connection, key string, _ []string) any {
 	if c.left(key) != absent {
 		return 0
@@ -179,7 +186,8 @@ func unregister(c *connection, key string, _ []string) any {
 
 var loggedTTL = regexp.MustCompile(`(\d+)=(\d+)`)
 
-// logTombstoneTTL adds the TTL args[0], and keeps entries for args[1] minutes.
+// logTombstoneTTL emulates [lua.LogTombstoneTTL]. The key lists the TTLs with which nodes write tombstones. The script
+// adds the TTL args[0] to that list, and drops entries that have been unused for args[1] minutes.
 func logTombstoneTTL(c *connection, key string, args []string) any {
 	life, _ := strconv.Atoi(args[1])
 	left := int(math.Ceil(float64(c.left(key)) / 60000))

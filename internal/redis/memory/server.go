@@ -1,6 +1,6 @@
-// Package memory is an in-memory Redis, for package embedded and for tests. It implements what nearcache uses: strings with TTLs,
-// eviction, tracking by prefix and by key, and the scripts of package lua. It opens no socket, so it runs in a testing/synctest bubble.
-// A [Route] injects network faults.
+// Package memory is an in-memory Redis emulator, for package embedded and for tests. It implements what nearcache uses:
+// strings with TTLs, eviction, BCAST and per-key tracking, and the scripts of package lua. It opens no socket, so it
+// runs in a testing/synctest bubble. A [Route] injects network faults.
 //
 // The tests of this package send every command and script to a real server too, and compare replies, pushes and counters.
 package memory
@@ -17,23 +17,23 @@ import (
 
 // A Server is an in-memory Redis. Its methods may be called from any goroutine.
 type Server struct {
-	run     string // the run ID
+	run     string // run_id in INFO, by which clients detect a restart
 	started time.Time
 	running sync.WaitGroup
 
 	mu           sync.Mutex
 	keys         map[place]*item
-	slots        []*item        // see scan
-	mostKeys     int            // since the indexes were last rebuilt
-	evictable    [2]list.List   // of *item: see evictionQueue
-	kept         map[string]int // the prefixes of Keep, with their numbers of callers
+	slots        []*item        // all items; the cursor of SCAN is an index into it
+	mostKeys     int            // the peak of len(keys) since the last shrinkIndexes
+	evictable    [2]list.List   // LRU lists of *item: those with a TTL, and those without
+	kept         map[string]int // prefixes that Keep exempts from eviction, with a reference count
 	keptBytes    int64
 	expiries     expiries
-	alarm        *time.Timer // for the first expiry; nil until there is one
-	bytes        int64       // see sizeOf
+	alarm        *time.Timer // fires when the next key expires; nil until a key has had a TTL
+	bytes        int64       // the estimated heap of all items: see sizeOf
 	maxBytes     int64
 	connections  map[*connection]struct{}
-	scripts      map[string]script // by SHA-1, once EVAL has sent the text
+	scripts      map[string]script // for EVALSHA: the scripts that EVAL has sent, by SHA-1
 	tracked      trackingTable
 	trackedBytes int64
 	maxTracked   int
@@ -55,7 +55,7 @@ func New() *Server {
 	}
 }
 
-// Dial returns a connection over a route without faults.
+// Dial returns a connection to the server that has no latency and no injected faults.
 func (s *Server) Dial() (net.Conn, error) { return s.NewRoute().Dial() }
 
 // Do executes a command in database 0, as another program would. The reply is a string, an int, an int64, nil or a []any.
@@ -73,14 +73,14 @@ func (s *Server) Do(name string, args ...string) (any, error) {
 	}
 }
 
-// SetFull makes the server behave as one that has reached maxmemory under the policy noeviction: it refuses to store values.
+// SetFull makes the server refuse to store values, like a Redis that has reached maxmemory with the policy noeviction.
 func (s *Server) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
 }
 
-// Evict removes a key of database 0, as maxmemory does.
+// Evict removes a key of database 0 and counts an eviction, as if Redis had reached maxmemory.
 func (s *Server) Evict(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,14 +96,16 @@ func (s *Server) NewRun() {
 	s.run = rand.Text()
 }
 
-// SetLoading makes the server behave as one that reads its data after a restart: it accepts connections, and answers other commands with LOADING.
+// SetLoading makes the server behave like a Redis that loads its data after a restart. It accepts connections and
+// answers the handshake, INFO and ROLE. Other commands fail with LOADING.
 func (s *Server) SetLoading(loading bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.loading = loading
 }
 
-// Disable makes commands such as "ROLE" or "CLIENT TRACKING" unknown, as managed services do. It replaces the previous list.
+// Disable makes the server reject commands such as "ROLE" or "CLIENT TRACKING" as unknown, as managed services do. It
+// replaces the previous list.
 func (s *Server) Disable(names ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,19 +7,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A trackingMode says which keys a connection gets pushes for.
+// A trackingMode says for which keys a connection gets invalidations.
 type trackingMode int
 
 const (
 	untracked trackingMode = iota
-	byPrefix               // BCAST
-	byKey                  // the keys that the connection has read, once for each read
+	byPrefix               // BCAST: all keys under the connection's prefixes
+	byKey                  // per-key tracking: each key that the connection has read, until its next change
 )
 
-// A trackingTable has the readers of each key. Like that of Redis, it ignores databases and keeps closed connections.
+// A trackingTable maps each key to the connections that have read it with per-key tracking. Like Redis's table, it
+// ignores database numbers, and does not remove closed connections.
 type trackingTable map[string][]*connection
 
-// track is CLIENT TRACKING.
+// track implements CLIENT TRACKING.
 func track(c *connection, args []string) any {
 	if len(args) == 1 && strings.EqualFold(args[0], "OFF") {
 		c.tracking, c.prefixes = untracked, nil
@@ -50,7 +51,7 @@ func track(c *connection, args []string) any {
 	return status("OK")
 }
 
-// trackingInfo is CLIENT TRACKINGINFO.
+// trackingInfo implements CLIENT TRACKINGINFO.
 func trackingInfo(c *connection) any {
 	flags, redirect := []any{"on"}, 0
 	switch c.tracking {
@@ -70,7 +71,8 @@ func (s *Server) LimitTrackedKeys(limit int) {
 	s.trimTracked()
 }
 
-// Registrations returns tracking_total_items: the readers of all keys, closed connections included.
+// Registrations returns tracking_total_items: the number of (key, connection) pairs in the tracking table, including
+// those of closed connections.
 func (s *Server) Registrations() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +84,8 @@ func (s *Server) Registrations() (n int) {
 
 // The callers of the methods below hold s.mu.
 
-// register notes that a connection has read a key, whether the key exists or not.
+// register records a read by a connection with per-key tracking, so that the key's next change sends it an
+// invalidation. The key need not exist.
 func (s *Server) register(c *connection, key string) {
 	if c.tracking != byKey || slices.Contains(s.tracked[key], c) {
 		return
@@ -93,7 +96,7 @@ func (s *Server) register(c *connection, key string) {
 	s.tracked[key] = append(s.tracked[key], c)
 }
 
-// changed pushes a key to the connections that track it.
+// changed sends an invalidation for a key to each connection that tracks it, with BCAST or per key.
 func (s *Server) changed(key string) {
 	for c := range s.connections {
 		if c.tracking == byPrefix && lists.UnderOneOf(key, c.prefixes) {
@@ -103,7 +106,8 @@ func (s *Server) changed(key string) {
 	s.invalidateReaders(key)
 }
 
-// invalidateReaders pushes a key to its readers, and forgets them.
+// invalidateReaders sends an invalidation to the connections that have read a key with per-key tracking, and removes
+// the key from the tracking table.
 func (s *Server) invalidateReaders(key string) {
 	if s.tracked[key] == nil {
 		return
@@ -126,7 +130,7 @@ func (s *Server) trimTracked() {
 	}
 }
 
-// flushed tells every tracking connection of a flush, which also ends all registrations.
+// flushed sends every tracking connection the invalidation of all keys, and empties the tracking table.
 func (s *Server) flushed() {
 	for c := range s.connections {
 		if c.tracking != untracked {
