@@ -47,7 +47,8 @@ func NewClientOn(t testing.TB, network *broadcast.Network, options nearcache.Opt
 	return open(t, program, options)
 }
 
-// patience bounds waits for what takes no time unless something is broken. It is long because a machine may be busy.
+// patience is the timeout for steps that finish at once unless something is broken. It is long, so that tests pass on a
+// busy machine.
 const patience = 30 * time.Second
 
 func cleanUp(t testing.TB, what string, closeIt func(context.Context) error) {
@@ -60,7 +61,8 @@ func cleanUp(t testing.TB, what string, closeIt func(context.Context) error) {
 	})
 }
 
-// testLog writes to the log of a test. A line that comes when the test is over, or to a testing.TB that has no log, is dropped.
+// testLog is an io.Writer for a test's log. It drops a line if testing.TB.Output panics: after the test has ended, or
+// for a fake TB without a log.
 type testLog struct{ t testing.TB }
 
 func (l testLog) Write(line []byte) (int, error) {

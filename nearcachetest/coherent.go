@@ -27,7 +27,7 @@ func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, w
 		for i, node := range nodes {
 			value, err := node.Get(ctx, key)
 			if ctx.Err() != nil {
-				break // what was cut off says nothing: the round before does
+				break // the timeout interrupted this read, so report the previous round's answers
 			}
 			coherent = coherent && err == nil && reflect.DeepEqual(value, want)
 			answers[i] = describe(value, err)
@@ -46,12 +46,13 @@ func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, w
 	}
 }
 
-// pace is the time between two reads: short for what is watched, and long enough to leave the processor to others.
+// pace returns the pause between two polls: 1 % of the timeout or staleness bound, but from 100 µs to 10 ms. That is
+// frequent enough to see a violation, and leaves CPU time to the code under test.
 func pace(of time.Duration) time.Duration {
 	return min(max(of/100, 100*time.Microsecond), 10*time.Millisecond)
 }
 
-// describe shows the beginning of a value, or an error.
+// describe formats the result of a read for a failure message, cut to 200 characters.
 func describe(value any, err error) string {
 	if err != nil {
 		return fmt.Sprintf("%.200v", err)

@@ -11,19 +11,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A connection joins the client's end of a pipe to a connection to the server. Each direction has a goroutine that reads messages and
-// one that writes them: between the two is the lane, where faults work.
+// A connection is one proxied connection: a net.Pipe to the client, and a connection to the server. In each direction,
+// one goroutine reads messages into a queue (a lane), and another writes them out. Faults act on the queue.
 type connection struct {
 	faults             *Faults
 	client, server     net.Conn
 	toServer, toClient *lane
-	link               bool // under faults.mu
+	link               bool // it has sent CLIENT TRACKING ON; guarded by faults.mu
 
 	once sync.Once
 	done chan struct{}
 }
 
-// attach returns what the client gets in place of its connection to the server.
+// attach starts to proxy a connection to the server, and returns the net.Conn that the client uses instead.
 func (f *Faults) attach(server net.Conn) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	c := &connection{faults: f, client: ours, server: server, done: make(chan struct{})}
@@ -41,7 +41,7 @@ func (f *Faults) attach(server net.Conn) (net.Conn, error) {
 	return &clientEnd{Conn: theirs, local: server.LocalAddr(), remote: server.RemoteAddr()}, nil
 }
 
-// clientEnd is a pipe with the addresses of what it leads to.
+// clientEnd is the client's end of the pipe. It reports the addresses of the proxied connection to the server.
 type clientEnd struct {
 	net.Conn
 	local, remote net.Addr
@@ -50,7 +50,7 @@ type clientEnd struct {
 func (c *clientEnd) LocalAddr() net.Addr  { return c.local }
 func (c *clientEnd) RemoteAddr() net.Addr { return c.remote }
 
-// kind is called under faults.mu.
+// kind reports whether this is a tracking connection or a data connection. The caller holds faults.mu.
 func (c *connection) kind() Connections {
 	if c.link {
 		return Links
@@ -71,7 +71,7 @@ func (c *connection) close() {
 	})
 }
 
-// readCommands ends the connection when the client does.
+// readCommands queues the client's commands for the server. It closes the connection when the client closes its end.
 func (c *connection) readCommands() {
 	defer c.close()
 	for frame := range newFrames(c.client).all {
@@ -81,7 +81,8 @@ func (c *connection) readCommands() {
 	}
 }
 
-// command passes a command on, and reports false if the connection must not live.
+// command queues one command for the server. It returns false if the command turns tracking on while RefuseLinks is
+// active, and the connection must then be closed.
 func (c *connection) command(frame []byte) bool {
 	f := c.faults
 	f.mu.Lock()
@@ -96,7 +97,8 @@ func (c *connection) command(frame []byte) bool {
 	return true
 }
 
-// readReplies passes on the end of the connection to the server in its place: a stalled client does not get to see it.
+// readReplies queues the server's messages for the client. If the server closes the connection, that is queued too. So
+// the client does not see the close while a Stall lasts.
 func (c *connection) readReplies() {
 	for frame := range newFrames(c.server).all {
 		c.reply(frame)
@@ -119,11 +121,14 @@ func (c *connection) reply(frame []byte) {
 	c.toClient.add(parcel{data: frame})
 }
 
-// changes is what a link reads in INFO to find out that it has missed nothing, and can go on after a loss. A link that was lied to would be wrong. So it gets to read notChanges,
-// which has the same length, and L1 begins anew.
+// Once a push has been dropped, held or delayed, the proxy hides Redis's change counter from tracking connections. It
+// renames that field of INFO from changes to notChanges, which has the same length. Otherwise:
+//  1. The proxy drops an invalidation, so L1 holds a stale value.
+//  2. The client reconnects, finds the counter unchanged, and concludes that it has missed nothing.
+//  3. The client keeps L1, so the stale value survives the reconnect.
 var changes, notChanges = []byte("rdb_changes_since_last_save:"), []byte("rdb_changes_since_last_lie_:")
 
-// A lane is one direction of a connection. Its fields are guarded by faults.mu.
+// A lane queues the messages of one direction of a proxied connection. faults.mu guards its fields.
 type lane struct {
 	connection *connection
 	direction  Direction
@@ -131,13 +136,13 @@ type lane struct {
 	wake       background.Signal
 
 	waiting []parcel
-	delayed []parcel // pushes that others may overtake, in the order in which they came
+	delayed []parcel // pushes that DelayPushes holds, in order of arrival; other messages overtake them
 }
 
 type parcel struct {
 	data []byte
-	due  time.Time // zero: now
-	last bool      // the end of the connection
+	due  time.Time // when a delayed push may be forwarded; zero for other messages
+	last bool      // no data: the server has closed the connection
 }
 
 func newLane(c *connection, direction Direction, to net.Conn) *lane {
@@ -154,7 +159,7 @@ func (l *lane) delay(p parcel) {
 	l.wake.Give()
 }
 
-// run writes what may pass.
+// run forwards the queued messages that no fault holds back, until the connection closes.
 func (l *lane) run() {
 	defer l.connection.close()
 	timer := time.NewTimer(0)
@@ -184,7 +189,8 @@ func (l *lane) run() {
 	}
 }
 
-// next takes what may pass now; if there is nothing, wait is the time until there will be, or 0 if that is not known.
+// next dequeues a message that can be forwarded now. If there is none, ok is false, and wait is the time until the next
+// delayed push is due. wait is 0 if no push is delayed, or if the lane is stalled.
 func (l *lane) next() (p parcel, wait time.Duration, ok bool) {
 	f := l.connection.faults
 	f.mu.Lock()
@@ -203,7 +209,7 @@ func (l *lane) next() (p parcel, wait time.Duration, ok bool) {
 	return p, wait, false
 }
 
-// take removes the first, and gives the room back when nothing is left.
+// take dequeues the first message, and frees the slice once the queue is empty.
 func take(parcels *[]parcel) parcel {
 	first := (*parcels)[0]
 	(*parcels)[0] = parcel{}

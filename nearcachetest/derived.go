@@ -11,14 +11,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// AssertInputs reads a derived value, and ends the test unless it is then kept with exactly these inputs. They are Redis keys in any
-// order, as in derived.Explanation. A missing input reveals a read that does not use the context of Compute.
-// An input that ends with "..." stands for one or more keys with that prefix, such as those of a Tagged cache.
+// AssertInputs reads a derived value, and ends the test unless the value is then cached with exactly these inputs. The
+// inputs are Redis keys in any order, as in derived.Explanation. A missing input reveals a read that does not use the
+// context of Compute. An input that ends with "..." stands for one or more keys with that prefix, such as the keys of a
+// Tagged cache.
 //
-// Nothing may write the inputs meanwhile. The value may be absent.
+// Nothing may write the inputs during the call. The derived value may be a not-found result.
 func AssertInputs[K comparable, V any](t testing.TB, cache *derived.Cache[K, V], key K, inputs ...string) {
 	t.Helper()
-	// Fresh reads make the result independent of pushes that are on their way. A cold value needs two computations, and the third read confirms it.
+	// Fresh reads make the result independent of invalidations in transit. If the inputs are not cached yet, loading
+	// them invalidates the first computation. So the second read computes again, and the third confirms the result.
 	for range 3 {
 		if _, err := cache.Get(t.Context(), key, nearcache.Fresh()); errs.Failure(err) != nil {
 			t.Fatalf("nearcachetest: cache %q: read %v: %v", cache.Name(), key, err)

@@ -29,11 +29,11 @@ type Faults struct {
 
 	mu          sync.Mutex
 	connections map[*connection]struct{}
-	changed     chan struct{} // closed, and made anew, when held or dropped grows
+	changed     chan struct{} // closed and replaced when held or dropped grows, to wake await
 	closed      bool
 	running     sync.WaitGroup
 
-	stalled      map[Connections]Direction // by kind
+	stalled      map[Connections]Direction // the stalled directions, for Links and for Data
 	refusing     bool
 	refusesLinks bool
 	drops        drops
@@ -42,10 +42,10 @@ type Faults struct {
 	delay        time.Duration
 	held         []heldPush
 	dropped      []Push
-	lied         bool // a push has been lost or late
+	lied         bool // a push was dropped, held or delayed: see notChanges
 }
 
-// pushRule picks the pushes that a fault is about.
+// A pushRule selects the pushes that a fault applies to: those that name one of the keys, or all if keys is empty.
 type pushRule struct{ keys []string }
 
 func (r *pushRule) covers(p Push) bool { return r != nil && p.concerns(r.keys) }
@@ -81,7 +81,7 @@ const (
 	ToClient
 )
 
-// kinds takes joined kinds apart.
+// kinds splits a set such as Links|Data into its members.
 func (c Connections) kinds() []Connections {
 	return slices.DeleteFunc([]Connections{Links, Data}, func(kind Connections) bool { return c&kind == 0 })
 }
@@ -111,8 +111,9 @@ var (
 	errClosed  = errors.New("nearcachetest: the test has ended")
 )
 
-// Dial connects to a server as rueidis would: over TLS if config is not nil, over a Unix socket if the address is a path. It is a
-// nearcache.Options.Redis.DialCtxFn. In the options of [Redis.NewClient], it connects to that Redis instead.
+// Dial connects to a server through the proxy, as rueidis would: over TLS if config is not nil, and over a Unix socket
+// if the address is a path. Use it as nearcache.Options.Redis.DialCtxFn. In the options of [Redis.NewClient], it
+// connects to that in-memory Redis instead.
 func (f *Faults) Dial(ctx context.Context, address string, dialer *net.Dialer, config *tls.Config) (net.Conn, error) {
 	if server, ok := ctx.Value(inMemory{}).(*memory.Server); ok {
 		return f.connect(address, server.Dial)
@@ -128,11 +129,13 @@ func (f *Faults) Dial(ctx context.Context, address string, dialer *net.Dialer, c
 	return f.connect(address, func() (net.Conn, error) { return dial(ctx, network, address) })
 }
 
-// inMemory is the context key of the server that Dial connects to, in place of its address.
+// inMemory is the context key with which Redis.NewClient tells Dial to connect to an in-memory server, and to ignore
+// the address.
 type inMemory struct{}
 
-// isFaultsDial reports whether dial is the Dial method of a Faults. Method values of one method share their code pointer.
-// No other function may be tried, because it might connect to the program's real servers.
+// isFaultsDial reports whether dial is the Dial method of some Faults. It compares code pointers, which all method
+// values of one method share. Calling dial to find out is unsafe: another dialer might connect to the program's real
+// servers.
 func isFaultsDial(dial func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error)) bool {
 	return reflect.ValueOf(dial).Pointer() == reflect.ValueOf(new(Faults).Dial).Pointer()
 }
@@ -290,7 +293,7 @@ func (f *Faults) Heal() {
 	f.ReleasePushes()
 }
 
-// change makes a change and lets every connection see it.
+// change runs do under f.mu, and then wakes the writers of all connections, so that they apply the changed faults.
 func (f *Faults) change(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -301,7 +304,8 @@ func (f *Faults) change(do func()) {
 	}
 }
 
-// await returns once the condition holds, which is looked at under the lock when pushes have been held or dropped.
+// await blocks until condition is true, and ends the test after a timeout. It evaluates condition under f.mu, again
+// each time a push is held or dropped.
 func (f *Faults) await(what string, condition func() bool) {
 	f.t.Helper()
 	deadline := time.After(patience)
@@ -320,19 +324,19 @@ func (f *Faults) await(what string, condition func() bool) {
 	}
 }
 
-// announce wakes those that await, under the lock.
+// announce wakes the goroutines that are blocked in await. The caller holds f.mu.
 func (f *Faults) announce() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// drop notes a lost push, under the lock.
+// drop records a discarded push for AwaitDropped. The caller holds f.mu.
 func (f *Faults) drop(p Push) {
 	f.dropped = append(f.dropped, p)
 	f.announce()
 }
 
-// judge decides what becomes of a push.
+// judge drops, holds, delays or forwards a push, according to the active faults.
 func (f *Faults) judge(p Push, data []byte, from *connection) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

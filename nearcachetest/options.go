@@ -14,9 +14,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/extension"
 )
 
-// open opens a client that is closed with the test. options are the program's, with the test's own Redis or Bus.
+// open opens a client, and closes it when the test ends. program is the options that the user passed. options is a copy
+// in which the test's Redis or Bus replaces the program's.
 //
-// No list says which options apply. If Open rejects an option here but not for the program, the option does not apply, and open clears it.
+// Some valid options, such as FollowReplicas, cannot work with the test's Redis or Bus. open has no list of them. If
+// Open rejects an option in options but not in program, open clears that option and tries again.
 func open(t testing.TB, program, options nearcache.Options) *nearcache.Client {
 	t.Helper()
 	if options.Logger == nil {
@@ -48,10 +50,11 @@ func logIgnored(t testing.TB, option string) {
 	fmt.Fprintf(testLog{t}, "nearcachetest: Options.%s does not apply to this client and is ignored\n", option)
 }
 
-// validate returns the error of Open for the program's options, without connecting: Open checks the options before the context.
+// validate returns the error of Open for the program's options, without connecting. It passes a canceled context,
+// because Open checks the options before the context.
 func validate(program nearcache.Options) error {
 	if program.Bus == nil || len(program.Redis.InitAddress) > 0 {
-		program.Redis.InitAddress = []string{"nearcachetest.invalid:6379"} // a test need not know the address
+		program.Redis.InitAddress = []string{"nearcachetest.invalid:6379"} // a test may leave the address empty
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

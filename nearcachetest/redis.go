@@ -29,9 +29,10 @@ func NewRedis(t testing.TB) *Redis {
 
 // NewClient returns a client of this Redis that is closed with the test. Each client is a node.
 //
-// Pass the program's options unchanged. Redis and Testing are replaced, except for the Redis.OnInvalidations callback, and a
-// Redis.DialCtxFn that is [Faults.Dial] itself. Bus, RequireBus and the options that need another topology, such as FollowReplicas, are ignored.
-// An invalid value of any other option ends the test. The client logs to the test unless Options.Logger is set.
+// Pass the program's options unchanged. Redis and Testing are replaced, except for the Redis.OnInvalidations callback,
+// and a Redis.DialCtxFn that is [Faults.Dial] itself. Bus, RequireBus and the options that need another topology, such
+// as FollowReplicas, are ignored. An invalid value of any other option ends the test. The client logs to the test
+// unless Options.Logger is set.
 func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Client {
 	t.Helper()
 	program := options
@@ -44,7 +45,8 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 	} else if dial != nil {
 		logIgnored(t, "Redis.DialCtxFn")
 	}
-	if program.Bus != nil && len(program.Redis.InitAddress) == 0 && len(program.Prefixes) == 0 { // optional without Redis
+	// A program with a bus and no Redis may leave Prefixes empty, but a client of Redis needs them.
+	if program.Bus != nil && len(program.Redis.InitAddress) == 0 && len(program.Prefixes) == 0 {
 		options.Prefixes = []string{nearcache.AllKeys}
 	}
 	return open(t, program, options)

@@ -15,16 +15,16 @@ import (
 // one prefix.
 type Push struct {
 	Keys       []string // in the order of the server
-	Everything bool     // FLUSHALL and the like: no keys are named
+	Everything bool     // all keys are invalidated, as after FLUSHALL; Keys is empty
 }
 
-// concerns reports whether the push is one that a fault for these keys is about; without keys it is about every push.
+// concerns reports whether the push names one of the keys. An empty list matches every push.
 func (p Push) concerns(keys []string) bool {
 	return len(keys) == 0 || slices.ContainsFunc(p.Keys, func(key string) bool { return slices.Contains(keys, key) })
 }
 
-// frames cuts what a connection brings into messages. From the first thing that is none on it hands out whatever comes, as it
-// comes: the other side will know what to make of it.
+// frames splits a connection's byte stream into RESP messages. After the first bytes that are not valid RESP, it passes
+// all data through unparsed, and leaves the error to the receiver.
 type frames struct {
 	from    *bufio.Reader
 	foreign bool
@@ -32,7 +32,7 @@ type frames struct {
 
 func newFrames(from io.Reader) *frames { return &frames{from: bufio.NewReader(from)} }
 
-// all yields what the connection brings, until it ends.
+// all yields each message of the connection, until a read fails.
 func (f *frames) all(yield func([]byte) bool) {
 	for {
 		frame, err := f.next()
@@ -42,7 +42,7 @@ func (f *frames) all(yield func([]byte) bool) {
 	}
 }
 
-// next returns bytes, or an error, or both.
+// next returns the next message, or unparsed bytes after invalid RESP. It may return bytes together with an error.
 func (f *frames) next() (frame []byte, err error) {
 	if !f.foreign {
 		if frame, err = resp.ReadFrame(f.from); !errors.Is(err, resp.ErrSyntax) {
@@ -58,7 +58,7 @@ func (f *frames) next() (frame []byte, err error) {
 	return frame, err
 }
 
-// stringsOf returns the strings of a message, however they are nested.
+// stringsOf returns all strings in a RESP message, including those in nested arrays.
 func stringsOf(message []byte) []string {
 	var found []string
 	var collect func(resp.Value)
@@ -75,7 +75,8 @@ func stringsOf(message []byte) []string {
 	return found
 }
 
-// asPush returns the invalidation that a message is, if it is one: ">2 invalidate [key …]" or ">2 invalidate null".
+// asPush parses a RESP3 invalidation: ">2 invalidate [key …]" or ">2 invalidate null". It returns false for any other
+// message.
 func asPush(frame []byte) (Push, bool) {
 	if frame[0] != '>' {
 		return Push{}, false

@@ -41,15 +41,15 @@ type Staleness[V any] struct {
 	bound time.Duration
 	key   string
 
-	ctx     context.Context // of the reads
+	ctx     context.Context // for the polling reads; Stop cancels it
 	cancel  context.CancelFunc
 	reading sync.WaitGroup
-	writing sync.Mutex // held during a write: the order of the writes is known
+	writing sync.Mutex // serializes the calls of Write, so that their order is known
 
 	mu       sync.Mutex
 	writes   []written[V]
 	nodes    []watched
-	progress chan struct{} // closed, and made anew, with each read
+	progress chan struct{} // closed and replaced after each read, to wake Stop
 
 	stopping sync.Once
 	report   StalenessReport
@@ -62,19 +62,19 @@ type StalenessReport struct {
 	Oldest time.Duration // the greatest staleness of any read
 }
 
-// written is a write in the order of the writes.
+// written records one call of Write.
 type written[V any] struct {
 	value V
-	at    time.Time // when it was acknowledged; zero while it is not
-	doubt bool      // it failed: it may happen yet, or have happened
+	at    time.Time // when the write was acknowledged; zero if it is running or has failed
+	doubt bool      // the write returned an error, so it may or may not take effect
 }
 
-// watched is a node and what it answered.
+// watched holds the results of polling one node.
 type watched struct {
 	reads   int
 	stale   int
-	covered time.Time // when the last read that was answered began
-	err     error     // of the last read that failed
+	covered time.Time // the start of the last read that returned a value or ErrNotFound
+	err     error     // the error of the last failed read
 }
 
 // Write calls write, records it, and returns its error. The function must store value where the nodes read it, and
@@ -138,7 +138,8 @@ func (s *Staleness[V]) stop() {
 	}
 }
 
-// readOn waits until every node has answered a read from beyond the bound after the last write.
+// readOn waits until every node has answered a read that began more than the staleness bound after the last write. Only
+// such a read can reveal that the write's invalidation was lost.
 func (s *Staleness[V]) readOn() {
 	s.t.Helper()
 	deadline := time.After(s.bound + patience)
@@ -160,7 +161,8 @@ func (s *Staleness[V]) readOn() {
 	}
 }
 
-// behind returns a node of which it is not known what became of the last write, or -1.
+// behind returns the index of a node that has not yet answered a read that began more than the staleness bound after
+// the last write. It returns -1 if there is no such node.
 func (s *Staleness[V]) behind() int {
 	last, ok := s.lastWrite()
 	if !ok {
@@ -169,7 +171,7 @@ func (s *Staleness[V]) behind() int {
 	return slices.IndexFunc(s.nodes, func(n watched) bool { return n.covered.Sub(last) <= s.bound })
 }
 
-// lastWrite returns when the last write was acknowledged; false if none was.
+// lastWrite returns when the last successful write was acknowledged. ok is false if no write has succeeded.
 func (s *Staleness[V]) lastWrite() (at time.Time, ok bool) {
 	for _, w := range slices.Backward(s.writes) {
 		if !w.at.IsZero() {
@@ -179,7 +181,7 @@ func (s *Staleness[V]) lastWrite() (at time.Time, ok bool) {
 	return at, false
 }
 
-// read reads from one node until the end.
+// read polls one node until the assertion stops.
 func (s *Staleness[V]) read(i int, node Reader[V]) {
 	for {
 		began := time.Now()
@@ -194,7 +196,7 @@ func (s *Staleness[V]) read(i int, node Reader[V]) {
 	}
 }
 
-// judge looks at one answer.
+// judge records the result of one read on node i. It fails the test if the value was staler than the bound allows.
 func (s *Staleness[V]) judge(i int, began time.Time, value V, err error) {
 	s.t.Helper()
 	s.mu.Lock()
@@ -223,7 +225,7 @@ func (s *Staleness[V]) judge(i int, began time.Time, value V, err error) {
 	}
 }
 
-// find returns the place of a value among the writes, or -1.
+// find returns the index in s.writes of the write that stored value, or -1.
 func (s *Staleness[V]) find(value V) int {
 	for i, w := range slices.Backward(s.writes) {
 		if reflect.DeepEqual(w.value, value) {
@@ -233,7 +235,9 @@ func (s *Staleness[V]) find(value V) int {
 	return -1
 }
 
-// overwritten returns for how long a version had been overwritten when a read began, and by which write.
+// overwritten returns how stale a read was: the time from the next acknowledged write until the read began. version is
+// the index in s.writes of the value that was read, or -1 if Write did not store it. by is the index of that next
+// write.
 func (s *Staleness[V]) overwritten(version int, began time.Time) (age time.Duration, by int) {
 	if version >= 0 && s.writes[version].doubt {
 		return 0, by
