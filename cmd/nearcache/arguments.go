@@ -37,7 +37,8 @@ func (c *call) parse() (operands []string, err error) {
 		}
 		operands, rest = append(operands, c.Arg(0)), c.Args()[1:]
 	}
-	// Reports show the values of flags, and Redis receives some. A flag whose value was forgotten takes the URL after it.
+	// If a flag's value was forgotten, the flag takes the URL after it, password included. Reject that, because reports
+	// show the values of flags, and some values are sent to Redis.
 	c.Visit(func(f *flag.Flag) {
 		values := []string{f.Value.String()}
 		if list, ok := f.Value.(*texts); ok {
@@ -57,7 +58,7 @@ var (
 	// flagErrorParts splits an error of package flag around the argument that it repeats.
 	flagErrorParts = regexp.MustCompile(`(?s)^(invalid [a-z ]+)(".*")( for .*)$|^([a-z ]+: )(.*)$`)
 
-	// word matches a mistyped command, flag or value, as opposed to a URL or a password.
+	// word matches an argument that is safe to print: a mistyped command, flag or value, but no URL or password.
 	word = regexp.MustCompile(`^"?-*([a-z]{0,12}|\d{1,4}[a-z]{0,3})"?$`)
 )
 
@@ -69,7 +70,7 @@ func flagError(err error) error {
 	return usageError(parts[1] + parts[4] + wordOrStars(parts[2]+parts[5]) + parts[3])
 }
 
-// wordOrStars returns an argument for an error message.
+// wordOrStars returns an argument for an error message, or "***" if the argument might contain a password.
 func wordOrStars(argument string) string {
 	if word.MatchString(argument) {
 		return argument

@@ -74,7 +74,7 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 		return
 	}
 	f := finding{About: address, Check: "connect", Level: problem, Text: e.secrets.Redact(err).Error()}
-	if link, ok := errors.AsType[*tracking.LinkError](err); ok { // its advice is for programmers
+	if link, ok := errors.AsType[*tracking.LinkError](err); ok { // omit its advice, which names Go options
 		f.Text = fmt.Sprintf("%s: %v", link.Step, e.secrets.Redact(link.Cause))
 	}
 	f.Text = strings.TrimSuffix(f.Text, ".")
@@ -122,10 +122,11 @@ func (e *examination) unreachable(ctx context.Context, address string, err error
 	}
 }
 
-// user returns the name of the user. Show it only after a login has succeeded: until then it may be a misplaced password.
+// user returns the ACL user's name. Print it only after a login has succeeded: until then it may be a misplaced
+// password.
 func (e *examination) user() string { return cmp.Or(e.option.Username, "default") }
 
-// tlsMismatch reports whether the library finds that only one side uses TLS.
+// tlsMismatch reports whether nearcache.Open fails because only one of the client and the server uses TLS.
 func (e *examination) tlsMismatch(ctx context.Context) bool {
 	option := e.option
 	option.Dialer.Timeout = cmp.Or(option.Dialer.Timeout, 2*time.Second) // doctor has already waited once
@@ -165,7 +166,8 @@ func (e *examination) server(ctx context.Context, node tracking.Node) bool {
 	return true
 }
 
-// identities makes several connections, as a node does, and returns the server at the other end of each.
+// identities opens several connections to one address, as a node does, and identifies the server behind each. That
+// reveals a load balancer that leads to several servers.
 func (s *server) identities() (found []conn.ID, err error) {
 	found = make([]conn.ID, 8)
 	for i := range found {

@@ -19,9 +19,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// An explanation is what nearcache.Explanation becomes as JSON.
+// An explanation is a node's nearcache.Explanation, decoded from the JSON of nearcache.InspectHandler.
 type explanation struct {
-	whole json.RawMessage // also what is not looked at here
+	whole json.RawMessage // the complete answer, including unknown fields, for -json
 	Key   keycodec.Text   `json:"key"`
 	Local *struct {
 		Servable bool          `json:"servable"`
@@ -53,12 +53,13 @@ type explanation struct {
 	} `json:"refusals"`
 }
 
-// busDown reports whether the node depends on a bus that is down. A degraded node has the same mode, but no staleness.
+// busDown reports whether the node depends on a bus that is down. A node with Tracking: Degrade also reports the mode
+// "broadcast", but no staleness.
 func (e *explanation) busDown() bool {
 	return e.Link.Mode == "broadcast" && !e.Link.Live && e.Link.Staleness > 0
 }
 
-// UnmarshalJSON refuses what other handlers answer.
+// UnmarshalJSON rejects JSON without a key, which comes from a handler other than nearcache.InspectHandler.
 func (e *explanation) UnmarshalJSON(text []byte) error {
 	type plain explanation
 	e.whole = bytes.Clone(text)
@@ -74,7 +75,7 @@ type occurrence struct {
 	At  time.Time `json:"at"`
 }
 
-// explain asks the nodes of a fleet what they know of a key, and shows it side by side.
+// explain asks each node what it holds for a key, and shows the answers side by side.
 func explain(ctx context.Context, c *call) error {
 	list := c.nodesFlag()
 	cache := c.String("cache", "", "the name of a cache; KEY then has no prefix (default: KEY is the Redis key)")
@@ -129,7 +130,7 @@ func (c *call) explainTable(key string, answers []answer[explanation]) {
 	c.out.columns(labels, columns)
 }
 
-// factsOf is a column of the table.
+// factsOf returns one node's column of the table, in the order of the labels in explainTable.
 func factsOf(a answer[explanation]) []string {
 	e := a.body
 	ago := func(o *occurrence) string {
@@ -191,8 +192,8 @@ func life(d time.Duration) string {
 	return brief(d).String()
 }
 
-// missingCache describes a node's answer that none of its typed caches matches the question. It returns "" for other
-// errors. A wrong path is a 404 too, so only the handler's words tell them apart.
+// missingCache returns a message if the node answered that no typed cache matches the key, and otherwise "". A wrong
+// URL path also gives a 404, so the text of the response decides.
 func missingCache(err error) string {
 	status, ok := errors.AsType[*statusError](err)
 	switch {
@@ -206,9 +207,9 @@ func missingCache(err error) string {
 	return ""
 }
 
-// troublesOf says what is wrong with the nodes.
+// troublesOf returns a message for each problem in the nodes' answers. Any problem sets exit code 1.
 func troublesOf(answers []answer[explanation]) []string {
-	troubles := []string{} // in JSON, none are an empty list
+	troubles := []string{} // not nil, so that JSON has [] instead of null
 	for _, a := range answers {
 		switch e := a.body; {
 		case missingCache(a.err) != "":
@@ -236,13 +237,17 @@ func troublesOf(answers []answer[explanation]) []string {
 	return troubles
 }
 
-// missedBy returns a node that was told of a change which this one must have missed, since it serves what is older, and its watermark is past the change.
-// Times are compared by the clock here, and doubts count for the node. It also works for releases that do not compare L1 with Redis.
+// missedBy reports whether node a has missed an invalidation that another node received, and returns that node's name.
+// That is the case if a serves an entry from before the invalidation, but claims to have applied all writes up to a
+// later time.
+//
+// All times are converted to this machine's clock, and a doubtful case is not reported. The check also works for
+// releases that do not compare L1 with Redis.
 func missedBy(a answer[explanation], others []answer[explanation]) (told string, ok bool) {
 	if a.err != nil || a.body.Local == nil || !a.body.Local.Servable || a.body.Link.Mode != "tracking" {
 		return "", false
 	}
-	const grace = 2 * time.Second // one for a date in whole seconds, and one for the way of the announcement
+	const grace = 2 * time.Second // 1 s for the precision of the Date header, and 1 s for the invalidation's delay
 	filled, watermark := a.came.Add(-a.body.Local.Age), a.sent.Add(-a.body.Link.Staleness)
 	for _, other := range others {
 		last := other.body.LastInvalidation
@@ -256,7 +261,7 @@ func missedBy(a answer[explanation], others []answer[explanation]) (told string,
 	return "", false
 }
 
-// columns writes a column for each node, and as many of them side by side as there is room for.
+// columns prints a column for each node. Columns that do not fit the line width continue in another table below.
 func (s *screen) columns(labels []string, columns [][]string) {
 	width := func(cells []string) (widest int) {
 		for _, cell := range cells {
@@ -270,7 +275,7 @@ func (s *screen) columns(labels []string, columns [][]string) {
 			at += 2 + width(columns[n])
 			n++
 		}
-		narrow := s.width > 0 && at > s.width // even for one column
+		narrow := s.width > 0 && at > s.width // not even one column fits, so wrap its cells
 		for i, label := range labels {
 			if narrow && i > 0 && columns[0][i] != "" {
 				fmt.Fprintf(s, "%-*s  ", width(labels), label)

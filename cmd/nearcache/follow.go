@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A change is what a server announced, or what became of the link to it.
+// A change is an event on a tracking connection: an invalidation, a flush, or a change of the connection's state.
 type change struct {
 	At     time.Time     `json:"at"`
 	Server string        `json:"server"`
@@ -25,26 +25,27 @@ type change struct {
 const (
 	changed = "change" // Key was written or deleted, or has expired
 	flushed = "flush"  // anything may have changed
-	live    = "live"   // changes are announced from now on
-	lost    = "lost"   // none is until the link is live again; Error says why
+	live    = "live"   // the tracking connection is up, and invalidations arrive from now on
+	lost    = "lost"   // the tracking connection is down until the next "live"; Error says why
 )
 
-// relook is how often a cluster or sentinels are asked which servers there are.
+// relook is how often follow asks a cluster or the sentinels for the current primaries.
 const relook = 2 * time.Second
 
-// follow tells of every change under the prefixes, or of all if there is none, on all primaries, until ctx ends. It fails only if a primary has no link
-// in the beginning. Otherwise it calls ready once. tell is called on the goroutines that read the links: it must not block.
+// follow tracks the prefixes on all primaries, and calls tell for each event until ctx ends. Without prefixes it tracks
+// all keys. It calls ready once every primary is tracked, and fails only if that first attempt fails. tell runs on the
+// goroutines that read the tracking connections, so it must not block.
 func (t *target) follow(ctx context.Context, prefixes []string, ready func(), tell func(change)) error {
 	links := make(map[tracking.Node]*tracking.Tracker)
 	defer func() {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		for _, link := range links {
-			_ = link.Close(closing) // what is left of it ends with the program
+			_ = link.Close(closing) // the program is about to exit anyway
 		}
 	}()
 	var known []primary
-	reported := make(map[tracking.Node]bool) // new primaries whose first link has failed
+	reported := make(map[tracking.Node]bool) // new primaries whose failed connection was already reported
 	for first := true; ; first = false {
 		nodes, err := t.primaries(ctx, known...)
 		if err == nil {
@@ -82,7 +83,7 @@ func (t *target) follow(ctx context.Context, prefixes []string, ready func(), te
 		}
 		again := time.After(relook)
 		if t.option.Sentinel.MasterSet == "" && nodes != nil && nodes[0].ID == "" {
-			again = nil // one address, whose link finds the server by itself
+			again = nil // a single server: its tracker reconnects by itself
 		}
 		select {
 		case <-again:
@@ -96,12 +97,12 @@ func (t *target) link(ctx context.Context, node tracking.Node, prefixes []string
 	options := tracking.Options{Redis: t.at(node.Address), Prefixes: prefixes, All: len(prefixes) == 0, Handler: &listener{node.Address, tell}, Node: node.ID}
 	options.Deadline = patience
 	if node.ID != "" {
-		options.Topology = func(tracking.Topology) {} // follow asks by itself
+		options.Topology = func(tracking.Topology) {} // follow polls the topology itself
 	}
 	return tracking.Open(ctx, options)
 }
 
-// A listener passes on what one link learns.
+// A listener is the tracking.Handler of one server. It passes each event to tell.
 type listener struct {
 	server string
 	tell   func(change)

@@ -9,20 +9,21 @@ import (
 	"sync"
 )
 
-// A group counts the changes of keys that begin alike. It is divided where the names of the keys are, at their separators, as long as the parts are few and
-// none looks like the name of an item: "shop:user:42" belongs to "shop:user:".
+// A group counts the changes of the keys with one prefix, and is a node in a tree of prefixes. Keys are split at their
+// separators, as long as a group has few children and the next part does not look like an ID. So "shop:user:42" counts
+// for "shop:user:".
 type group struct {
 	prefix  string
 	changes uint64
-	most    int // parts; past that the group is a whole, unless it is the top
+	most    int // the most children; beyond it, a group other than the root drops all children for good
 	parts   map[string]*group
-	crowded bool // the top has dropped rare parts
+	crowded bool // this is the root, and it has dropped rare children
 }
 
 const (
 	separators = ":/.|"
-	mostGroups = 1000 // at the top
-	mostParts  = 8    // below
+	mostGroups = 1000 // children of the root
+	mostParts  = 8    // children of any other group
 )
 
 func (g *group) add(rest string) {
@@ -48,7 +49,8 @@ func (g *group) add(rest string) {
 	part.add(rest[end:])
 }
 
-// dropRareParts makes room at the top. Keys such as e-mail addresses fill it with parts, which must not hide the real prefixes.
+// dropRareParts removes the less changed half of the root's children. Keys without a prefix, such as e-mail addresses,
+// each create a child, and would otherwise leave no room for the real prefixes.
 func (g *group) dropRareParts() {
 	names := slices.SortedFunc(maps.Keys(g.parts), func(a, b string) int { return cmp.Compare(g.parts[a].changes, g.parts[b].changes) })
 	for _, name := range names[:len(names)/2] {
@@ -65,13 +67,13 @@ func (g *group) isItem(part string) bool {
 	return g.parts[part] == nil && strings.ContainsAny(part, "0123456789") && (g.prefix != "" || !numberedName.MatchString(part))
 }
 
-// leaves returns the smallest groups that hold everything between them and do not overlap.
+// leaves returns the longest prefixes that together cover all changes of g, without overlap.
 func (g *group) leaves() []*group {
 	within := uint64(0)
 	var all []*group
 	for _, part := range g.parts {
 		if g.crowded && part.changes*mostGroups < g.changes {
-			continue // as rare as those that were dropped
+			continue // too rare to be a real prefix
 		}
 		within += part.changes
 		all = append(all, part.leaves()...)
@@ -85,7 +87,7 @@ func (g *group) leaves() []*group {
 	return all
 }
 
-// groups are those under some prefixes, or under none in particular.
+// groups counts changed keys by prefix. It has a tree for each -prefix, or one tree for all keys.
 type groups struct {
 	mu    sync.Mutex
 	roots []*group

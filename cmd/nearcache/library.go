@@ -56,7 +56,7 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 		return
 	}
 	say("pushes", note, text+". The network or the server is slow, and reads will wait for it: raise Options.MaxStaleness")
-	// Doctor's own timeouts are long. Those of a service may not suffice.
+	// doctor's own timeouts are long. The server is slow, so check that Open also succeeds with a service's defaults.
 	if hasty, err := nearcache.Open(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes}); err != nil {
 		say("open", problem, fmt.Sprintf("nearcache.Open fails with the default timeouts: raise Options.RemoteTimeout: %v", e.secrets.Redact(err)))
 	} else {
@@ -67,10 +67,11 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 func closeClient(ctx context.Context, client *nearcache.Client) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = client.Close(ctx) // the rest ends with the program
+	_ = client.Close(ctx) // the program is about to exit anyway
 }
 
-// tryPrefix tries a key on each primary that can own one under the prefix. It returns at least one lag.
+// tryPrefix writes and reads a key on each primary that can own a key under the prefix. It returns how long each write
+// took to become visible. Without an error, lags is not empty.
 func (e *examination) tryPrefix(ctx context.Context, client *nearcache.Client, prefix string, nodes []primary) (lags []time.Duration, err error) {
 	prefix += doctorKeys
 	cache, err := nearcache.New(client, nearcache.Config[string]{Name: rand.Text(), Prefix: prefix, Codec: nearcache.String(), TTL: time.Minute})
@@ -107,7 +108,8 @@ type trial struct {
 	prefix, key string
 }
 
-// A trial times mostSamples writes. On a slow server it stops after sampleTime, once one stall cannot move the median.
+// A trial times mostSamples writes. On a slow server it stops after sampleTime, but not before leastSamples writes, so
+// that one stall cannot decide the median.
 const (
 	leastSamples, mostSamples = 5, 20
 	sampleTime                = 2 * time.Second
@@ -131,7 +133,7 @@ func (t trial) run(ctx context.Context) (lags []time.Duration, err error) {
 		lags = append(lags, time.Since(sent))
 	}
 	if err := t.cache.Delete(ctx, t.key); err != nil {
-		return nil, fmt.Errorf("Delete fails: %w", err) //nolint:staticcheck // the name of a method
+		return nil, fmt.Errorf("Delete fails: %w", err) //nolint:staticcheck // Delete names a method
 	}
 	return lags, nil
 }

@@ -39,7 +39,7 @@ func main() {
 	os.Exit(run(ctx, os.Args[1:], os.Getenv, os.Stdout, os.Stderr))
 }
 
-// A command is one of those that nearcache has.
+// A command is a subcommand of nearcache, such as doctor.
 type command struct {
 	name, operands, purpose string
 	help                    string // the description in "nearcache help NAME"
@@ -56,7 +56,7 @@ func commands() []command {
 	}
 }
 
-// A call is one use of a command.
+// A call is one run of a command, with its flags, environment and output.
 type call struct {
 	command
 	*flag.FlagSet
@@ -65,11 +65,11 @@ type call struct {
 	out       *screen
 	stderr    io.Writer
 	json      bool
-	prefixes  texts         // none: all keys
-	secrets   secret.Keeper // the passwords for Redis
+	prefixes  texts         // the values of -prefix; empty means all keys
+	secrets   secret.Keeper // the Redis passwords, to redact from errors
 }
 
-// errProblem ends a command that has found a problem and said so.
+// errProblem sets exit code 1 without a further message. The command has already printed the problem.
 var errProblem = errors.New("a problem was found")
 
 func run(ctx context.Context, arguments []string, env func(string) string, stdout, stderr io.Writer) int {
@@ -126,7 +126,8 @@ func run(ctx context.Context, arguments []string, env func(string) string, stdou
 	return exitFine
 }
 
-// answer writes what a command has found: as JSON, or as show does it for people, with the troubles behind that.
+// answer prints a command's result: found as JSON with -json, and otherwise the text of show followed by the troubles.
+// It returns errProblem if there are troubles.
 func (c *call) answer(found any, troubles []string, show func()) error {
 	if c.json {
 		if err := c.out.json(found); err != nil {

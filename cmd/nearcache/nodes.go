@@ -74,17 +74,17 @@ func (n node) secrets(authorization string) *secret.Keeper {
 	return secrets
 }
 
-// An answer is what one node says.
+// An answer is one node's response to a query of its nearcache.InspectHandler.
 type answer[T any] struct {
 	node node
 	body T
 	err  error
 
-	sent, came time.Time // by the clock here
-	date       time.Time // by the node's, in whole seconds; zero if it does not tell
+	sent, came time.Time // when the request was sent and the response came, by this machine's clock
+	date       time.Time // the response's Date header: the node's clock in whole seconds; zero if missing
 }
 
-// failure describes err, which is not nil.
+// failure returns the message for a failed query. a.err must not be nil.
 func (a answer[T]) failure() string {
 	if _, hasStatus := errors.AsType[*statusError](a.err); hasStatus || errors.Is(a.err, errNoHandler) {
 		return a.node.name + " gives a wrong answer: " + a.err.Error()

@@ -21,23 +21,23 @@ import (
 // costOfTelling is what it costs the server to tell one client of one change. docs/fleets.md plans with the same figure.
 const costOfTelling = 2 * time.Microsecond
 
-// mostRows is how many prefixes people are shown.
+// mostRows is the most prefixes that the text output lists.
 const mostRows = 20
 
-// A survey is what prefixes has found.
+// A survey is the result of the command prefixes, and its JSON output.
 type survey struct {
 	For       time.Duration   `json:"for_ns"`
 	Changes   uint64          `json:"changes"`
-	Told      *uint64         `json:"clients_told"` // clients that track; null if the user may not ask
+	Told      *uint64         `json:"clients_told"` // tracking clients; null if the user lacks +info
 	Prefixes  []writes        `json:"prefixes"`
-	Caches    []use           `json:"caches,omitempty"`               // of the nodes that were asked
-	Unmatched float64         `json:"unmatched_per_second,omitempty"` // pushes for keys of no cache
+	Caches    []use           `json:"caches,omitempty"`               // the caches of the nodes in -nodes
+	Unmatched float64         `json:"unmatched_per_second,omitempty"` // invalidations for keys that belong to no cache
 	Strange   float64         `json:"strange_per_second,omitempty"`   // Unmatched, for older scripts
 	Choose    []keycodec.Text `json:"choose"`
 	Problems  []string        `json:"problems"`
 
-	asked  bool   // nodes were
-	perKey uint64 // the part of Told that is known to track single keys
+	asked  bool   // -nodes was given
+	perKey uint64 // how many of the tracking clients are known to use per-key tracking
 }
 
 type writes struct {
@@ -46,20 +46,21 @@ type writes struct {
 	Share  float64       `json:"share"`
 }
 
-// A use is what the nodes of a fleet make of one cache.
+// A use is the activity of one cache, summed over the nodes in -nodes.
 type use struct {
 	Prefix     keycodec.Text `json:"prefix"`
 	Nodes      int           `json:"nodes"`
 	Vain       int           `json:"nodes_told_in_vain"` // Unaffected, for older scripts
-	Unaffected int           `json:"nodes_unaffected"`   // they held none of what changed
+	Unaffected int           `json:"nodes_unaffected"`   // nodes that held none of the changed keys
 	Hits       float64       `json:"hits_per_second"`
-	Told       float64       `json:"announced_per_second"` // on all nodes together, as hits are
-	Needed     float64       `json:"needed"`               // the share of the announcements that evicted something
+	Told       float64       `json:"announced_per_second"` // invalidations, summed over the nodes
+	Needed     float64       `json:"needed"`               // the share of invalidations that evicted an entry
 	Loads      float64       `json:"loads_per_second"`
-	Writes     float64       `json:"write_pushes_per_second"` // the part of Told that loads and expiry do not explain
+	Writes     float64       `json:"write_pushes_per_second"` // invalidations not due to loads or expiry
 }
 
-// pushesPerLoad is what one load sends to each node: for the lease, the value, and the value's expiry.
+// pushesPerLoad is how many invalidations one load causes on each node: for setting the lease, for storing the value,
+// and for the value's expiry.
 const pushesPerLoad = 3
 
 // estimateWrites returns the pushes a second that writes cause. A push does not name its cause, so the fleet's loads
@@ -73,7 +74,7 @@ func (s *survey) estimateWrites(u *use, asked int) float64 {
 	return max(u.Told-pushesPerLoad*loads*float64(u.Nodes), evictions)
 }
 
-// prefixes looks at what is written for a while, and says which prefixes are worth following.
+// prefixes samples the changes in Redis, and recommends which prefixes to track.
 func prefixes(ctx context.Context, c *call) error {
 	period := c.Duration("for", 10*time.Second, "how long to sample")
 	list := c.nodesFlag()
@@ -101,8 +102,8 @@ func (c *call) survey(ctx context.Context, t *target, fleet []node, period time.
 	following, stop := context.WithCancel(ctx)
 	defer stop()
 	ready, ended := background.NewSignal(), make(chan error, 1)
-	var losses sync.Map      // a problem for each server
-	var sampling atomic.Bool // every primary is tracked, so each has the same period
+	var losses sync.Map      // for each server whose tracking connection was lost, a message
+	var sampling atomic.Bool // set once every primary is tracked, so that all are sampled equally long
 	go func() {
 		ended <- t.follow(following, c.prefixes, ready.Give, func(c change) {
 			switch c.Event {
@@ -156,9 +157,10 @@ func isLibraryKey(key string) bool {
 	return servers.IsOwnKey(key) || slices.ContainsFunc([]string{l2.ReservedPrefix, "nearcache:bus:"}, func(part string) bool { return strings.Contains(key, part) })
 }
 
-// followers counts the other tracking clients of the server that has most of them. most is nil if no server answers.
+// followers returns the highest number of tracking clients on any primary, not counting this command. perKey is how
+// many of them use per-key tracking. most is nil if no server answers.
 func (t *target) followers(ctx context.Context) (most *uint64, perKey uint64) {
-	nodes, _ := t.primaries(ctx) // who cannot be asked has none
+	nodes, _ := t.primaries(ctx) // after an error there are no nodes, and most stays nil
 	for _, node := range nodes {
 		client, err := t.connect(ctx, t.at(node.Address))
 		if err != nil {
@@ -187,7 +189,9 @@ func countPerKey(clients string) (n uint64) {
 	return n
 }
 
-// judge chooses prefixes: those that nodes read more often than they are written, or, if no node was asked, those that are not written most of the time.
+// judge fills in s.Caches, and chooses the prefixes to recommend: those with at least as many L1 hits as invalidations
+// from writes. Without answers from nodes, it chooses all prefixes except those that cause more than a third of the
+// changes.
 func (s *survey) judge(seen []answer[activity]) {
 	var worth []keycodec.Text
 	uses := make(map[keycodec.Text]*use)
@@ -212,7 +216,7 @@ func (s *survey) judge(seen []answer[activity]) {
 			u.Hits += float64(cache.Hits) / seconds
 			u.Loads += float64(cache.Loads) / seconds
 			u.Told += float64(cache.Announced) / seconds
-			u.Needed += float64(cache.Evicted) / seconds // a share in the end
+			u.Needed += float64(cache.Evicted) / seconds // a rate here; divided by Told below
 		}
 	}
 	for _, u := range slices.SortedFunc(maps.Values(uses), func(a, b *use) int { return cmp.Or(cmp.Compare(b.Told, a.Told), cmp.Compare(a.Prefix, b.Prefix)) }) {
@@ -238,14 +242,15 @@ func (s *survey) judge(seen []answer[activity]) {
 		return // a node uses nearcache.AllKeys, and may need any key
 	}
 	slices.Sort(worth)
-	for _, prefix := range worth { // one that begins with another is covered by it, and sorts behind it
+	for _, prefix := range worth { // skip a prefix that a shorter one covers; the shorter one sorts first
 		if n := len(s.Choose); n == 0 || !strings.HasPrefix(string(prefix), string(s.Choose[n-1])) {
 			s.Choose = append(s.Choose, prefix)
 		}
 	}
 }
 
-// joinTagged makes one cache of the items and the tags of each tagged cache. Hits on tags do not count, because every read has several.
+// joinTagged merges the two caches that a tagged cache reports, one for its items and one for its tags. It leaves out
+// the hits on tags, because every read of an item also hits its tags.
 func joinTagged(caches []cacheActivity) []cacheActivity {
 	byName := make(map[string]*cacheActivity, len(caches))
 	for i := range caches {
@@ -263,7 +268,8 @@ func joinTagged(caches []cacheActivity) []cacheActivity {
 	return slices.DeleteFunc(caches, func(c cacheActivity) bool { return joined[c.Name] })
 }
 
-// dropInPrefixes returns the prefixes that drop-in clients may read: those of their nodes that are not the prefix of a typed cache.
+// dropInPrefixes returns the prefixes that drop-in clients may read: the tracked prefixes of their nodes that belong to
+// no typed cache.
 func dropInPrefixes(seen []answer[activity]) (prefixes []keycodec.Text) {
 	for _, a := range seen {
 		hasCache := func(prefix keycodec.Text) bool {
@@ -278,7 +284,8 @@ func dropInPrefixes(seen []answer[activity]) (prefixes []keycodec.Text) {
 	return prefixes
 }
 
-// worthwhile also holds for an idle cache: its prefix costs nothing, and nearcache.New fails without it.
+// worthwhile reports whether a cache has at least as many L1 hits as invalidations from writes. That includes an idle
+// cache: tracking its prefix costs nothing, and nearcache.New fails without the prefix.
 func (u *use) worthwhile() bool { return u.Hits >= u.Writes }
 
 // chosen reports whether the chosen prefixes cover a prefix.
@@ -286,7 +293,8 @@ func (s *survey) chosen(prefix keycodec.Text) bool {
 	return slices.ContainsFunc(s.Choose, func(outer keycodec.Text) bool { return strings.HasPrefix(string(prefix), string(outer)) })
 }
 
-// dominates reports whether a prefix makes so much of the changes that it has to be read very often to be worth following.
+// dominates reports whether a prefix is one of several, and causes more than a third of all changes. Such a prefix is
+// worth tracking only if it is read very often.
 func (w writes) dominates(groups int) bool { return groups > 1 && w.Share > 1./3 }
 
 func (c *call) show(s *survey) {

@@ -35,7 +35,7 @@ func (p primary) ownsSlot(slot int) bool {
 	return p.slots == nil || slices.ContainsFunc(p.slots, hasSlot)
 }
 
-// An advised error contains its remedy.
+// An advised error already says how to fix the problem, so doctor adds no advice.
 type advised struct{ error }
 
 // primaries returns the only server, the primaries of a cluster, or the primary that sentinels name. It asks the known nodes of
@@ -84,7 +84,7 @@ func primariesOf(topology tracking.Topology) (nodes []primary) {
 	return nodes
 }
 
-// askSentinels returns the address of the primary that the first sentinel names which knows it.
+// askSentinels asks the sentinels in order for the primary's address, and returns the first answer.
 func (t *target) askSentinels(ctx context.Context) (string, error) {
 	var failures []error
 	for _, address := range t.option.InitAddress {
@@ -108,7 +108,7 @@ func adviseOnSentinel(err error) error {
 }
 
 func (t *target) askSentinel(ctx context.Context, address string) (string, error) {
-	ctx, cancel := context.WithCancel(ctx) // with which the connection ends
+	ctx, cancel := context.WithCancel(ctx) // canceling it closes the connection
 	defer cancel()
 	option := t.at(address)
 	login := t.option.Sentinel

@@ -5,29 +5,29 @@ import (
 	"fmt"
 )
 
-// A level is how bad a finding is.
+// A level is the severity of one of doctor's findings.
 type level string
 
 const (
 	fine    level = "ok"
-	note    level = "note"    // it works, and could be better
-	problem level = "problem" // something does not work, or will not
+	note    level = "note"    // advice: the deployment works, but could be better
+	problem level = "problem" // something fails or will fail; sets exit code 1
 )
 
 // A finding is the outcome of one check.
 type finding struct {
-	About string   `json:"about"` // the address of a server, or what else was looked at
+	About string   `json:"about"` // a server's address, or "the library"
 	Check string   `json:"check"`
 	Level level    `json:"level"`
 	Text  string   `json:"text"`
-	Redis []string `json:"redis,omitempty"` // what to type into redis-cli, as an administrator of that server
-	Shell []string `json:"shell,omitempty"` // what to type into a shell
+	Redis []string `json:"redis,omitempty"` // the remedy, as commands for an administrator's redis-cli
+	Shell []string `json:"shell,omitempty"` // the remedy, as shell commands
 }
 
-// labels are shown in place of the names that checks have in JSON.
+// labels renames some checks in the text output. The JSON output keeps the original names, which scripts may use.
 var labels = map[string]string{"rights": "ACL", "pushes": "tracking"}
 
-// A report shows findings as they come, or all at the end as JSON.
+// A report prints doctor's findings one by one as text, or all at the end as JSON.
 type report struct {
 	out      *screen
 	json     bool
@@ -50,7 +50,7 @@ func (r *report) add(f finding) {
 	const column = 2 + 7 + 2 + 9 + 1
 	fmt.Fprintf(r.out, "  %s  %-9s ", r.out.paint(colours[f.Level], fmt.Sprintf("%-7s", f.Level)), cmp.Or(labels[f.Check], f.Check))
 	r.out.wrap(column, clean(f.Text))
-	// These lines are never broken, so that they can be copied.
+	// Commands are not wrapped, so that users can copy them.
 	for _, line := range f.Redis {
 		fmt.Fprintf(r.out, "%*sredis> %s\n", column, "", clean(line))
 	}

@@ -11,13 +11,13 @@ import (
 
 // A right is the ACL permission for a command that the library sends.
 type right struct {
-	name      string // as ACL SETUSER has it
-	command   string // a harmless use of it; KEY stands for a key that nobody has
-	without   string // what comes of it if the user may not
+	name      string // the permission's name in ACL SETUSER, without the +
+	command   string // a harmless command that needs the permission; KEY stands for an unused key
+	without   string // what fails if the user lacks the permission
 	level     level
-	since     [2]int   // the version that has the command; zero for all
-	cluster   bool     // for nodes of a cluster only
-	fallbacks []string // harmless uses of the commands that the library can send in its place
+	since     [2]int   // the first Redis version (major, minor) with the command; zero for all
+	cluster   bool     // needed only in a cluster
+	fallbacks []string // commands that the library can use instead; one that works is enough
 }
 
 const (
@@ -61,18 +61,18 @@ var rights = []right{
 	{name: "client|setinfo", command: "CLIENT SETINFO LIB-NAME rueidis", without: onlyLog, level: note, since: [2]int{7, 2}},
 }
 
-// A barrier is what keeps a user from its work.
+// A barrier lists what an ACL user lacks, or the server does not offer, for running the library.
 type barrier struct {
-	commands map[string]bool // that the user may not run
+	commands map[string]bool // commands that the ACL denies
 	unknown  []string        // commands that the server does not know
-	prefixes []string        // of keys that the user may not use
-	unseen   []string        // prefixes of keys of which nothing is known, because no command with a key may be run
+	prefixes []string        // prefixes whose keys the ACL denies
+	unseen   []string        // prefixes that could not be checked, because every command with a key is denied
 }
 
 // permissions tries each command under each prefix, and reports the ACL rule that grants what is missing.
 func (s *server) permissions() {
 	b := barrier{commands: make(map[string]bool)}
-	unknownLevel := note // without optional commands the library works
+	unknownLevel := note // a missing command is a problem only if the library requires it
 	for _, prefix := range s.prefixes {
 		key := prefix + doctorKeys + rand.Text()
 		barred, seen := false, false
@@ -134,7 +134,7 @@ func (s *server) judge(b barrier) {
 	worst := note
 	rule := []string{"ACL SETUSER", quote(s.user())}
 	var effects []string
-	lacking := make(map[string][]string) // by what comes of it
+	lacking := make(map[string][]string) // the denied commands, grouped by what fails without them
 	for _, r := range rights {
 		if !b.commands[r.name] {
 			continue
@@ -172,7 +172,8 @@ func (s *server) judge(b barrier) {
 	s.say("rights", worst, text, strings.Join(rule, " "))
 }
 
-// keyRule is what ACL SETUSER takes for the keys under a prefix. The server refuses white space and null bytes in a pattern, so any character may stand there.
+// keyRule returns the ACL SETUSER rule that allows the keys under a prefix. Redis refuses white space and null bytes in
+// a key pattern, so they become the wildcard ?.
 func keyRule(prefix string) string {
 	escaped := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`, "]", `\]`).Replace(prefix)
 	for _, refused := range " \t\n\v\f\r\x00" {
@@ -181,7 +182,7 @@ func keyRule(prefix string) string {
 	return quote("~" + escaped + "*")
 }
 
-// quote writes an argument as redis-cli reads it.
+// quote quotes an argument for redis-cli, if it needs quoting.
 func quote(argument string) string {
 	plain := func(b byte) bool { return b > ' ' && b < 0x7f && b != '"' && b != '\'' && b != '\\' }
 	var quoted strings.Builder

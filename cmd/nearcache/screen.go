@@ -11,13 +11,13 @@ import (
 	"unicode/utf8"
 )
 
-// A screen is where a command writes for people.
+// A screen is a command's standard output. It wraps and colors text to suit the terminal.
 type screen struct {
 	io.Writer
 	terminal bool
-	width    int // of a line; 0 if lines may be of any length
+	width    int // the line width in columns; 0 means no wrapping
 	coloured bool
-	failure  error // of the first write that failed
+	failure  error // the error of the first failed write
 }
 
 // Write remembers a failure, so that callers need not check each line.
@@ -41,14 +41,14 @@ func newScreen(w io.Writer, env func(string) string) *screen {
 	return s
 }
 
-// json writes a value for programs.
+// json prints a value as indented JSON.
 func (s *screen) json(value any) error {
 	encoder := json.NewEncoder(s)
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(value)
 }
 
-// Colours of terminals.
+// ANSI codes for colors and bold text.
 const (
 	red    = "31"
 	green  = "32"
@@ -63,7 +63,8 @@ func (s *screen) paint(colour, text string) string {
 	return "\x1b[" + colour + "m" + text + "\x1b[0m"
 }
 
-// clean makes text of others harmless: a terminal would obey its control characters.
+// clean escapes control characters and invalid UTF-8 in untrusted text, such as keys. A terminal would otherwise
+// execute escape sequences in that text.
 func clean(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {
@@ -81,7 +82,8 @@ func clean(text string) string {
 	return b.String()
 }
 
-// wrap writes words behind what stands in the line already. Further lines begin in the same column.
+// wrap prints text, wrapped at the line width. The cursor must be at column, and further lines are indented to that
+// column.
 func (s *screen) wrap(column int, text string) {
 	at := column
 	for i, word := range strings.Fields(text) {
@@ -101,7 +103,7 @@ func (s *screen) wrap(column int, text string) {
 	fmt.Fprintln(s)
 }
 
-// shorten cuts a text to a width, and marks where.
+// shorten truncates text to width characters, the last of which is then "…".
 func shorten(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
 		return text
@@ -110,7 +112,8 @@ func shorten(text string, width int) string {
 	return string(runes[:max(width-1, 0)]) + "…"
 }
 
-// A table has a row for each thing and a column for each fact. The first column is text, and gets what room there is; the others are aligned to the right.
+// A table is rows of cells, with the headings first. The first column is left-aligned, and is truncated if the line is
+// too long. The other columns are right-aligned.
 type table [][]string
 
 func (s *screen) table(rows table) {
@@ -139,7 +142,7 @@ func (s *screen) table(rows table) {
 	}
 }
 
-// count writes a number with commas.
+// count formats a number with thousands separators.
 func count[N int | int64 | uint64](n N) string {
 	digits := strconv.FormatUint(uint64(n), 10)
 	for i := len(digits) - 3; i > 0; i -= 3 {
@@ -148,7 +151,7 @@ func count[N int | int64 | uint64](n N) string {
 	return digits
 }
 
-// plural writes a number of things.
+// plural formats a count with its noun, such as "1 key" or "2,000 keys".
 func plural[N int | int64 | uint64](n N, thing string) string {
 	if n == 1 {
 		return "1 " + thing

@@ -12,24 +12,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A server is one that doctor looks at.
+// A server is one Redis server that doctor checks.
 type server struct {
 	*examination
 	ctx       context.Context
 	client    rueidis.Client
 	address   string
 	clustered bool
-	info      reply.Info // empty if the user may not ask
+	info      reply.Info // the reply to INFO; empty if the ACL denies INFO
 	release   string     // the version number; empty if the server does not tell
 }
 
 func (s *server) say(check string, l level, text string, redis ...string) {
-	if s.ctx.Err() == nil { // else it may be the interruption that speaks
+	if s.ctx.Err() == nil { // after an interrupt, a failed check says nothing about the server
 		s.add(finding{About: s.address, Check: check, Level: l, Text: text, Redis: redis})
 	}
 }
 
-// ask returns the reply of an INFO command, or "".
+// ask returns the text reply of a command such as INFO, or "" if the command fails.
 func (s *server) ask(command ...string) reply.Info {
 	text, _ := do(s.ctx, s.client, command...).ToString()
 	return reply.Info(text)
@@ -104,7 +104,7 @@ func (s *server) memory() {
 
 func (s *server) clients() {
 	if s.info.Field("connected_clients") == "" {
-		return // memory has said why
+		return // the memory check has already reported that INFO is denied
 	}
 	connected, most := s.number("connected_clients"), s.number("maxclients")
 	followers := s.number("tracking_clients")
@@ -122,7 +122,7 @@ func (s *server) clients() {
 // defaultTrackedKeys is the default of tracking-table-max-keys.
 const defaultTrackedKeys = 1_000_000
 
-// The memory of the tracking table. A key includes its first reader.
+// Estimates of the tracking table's memory in Redis: for a key with one reader, and for each further reader.
 const (
 	trackedKeyBytes    = 110
 	furtherReaderBytes = 60
@@ -171,7 +171,8 @@ func (s *server) trackedReaders(keys uint64) {
 
 const untilChanged = "A registration stays until its key changes or expires, so give long-lived keys a shorter TTL"
 
-// failSafe reports what evictions do to FailSafe.
+// failSafe warns if the server has evicted keys. With RequireKeyTracking, FailSafe serves no expired item while Redis
+// evicts.
 func (s *server) failSafe() {
 	if evicted := s.number("evicted_keys"); evicted > 0 {
 		s.say("failsafe", note, "the server has evicted "+plural(evicted, "key")+". While it evicts, FailSafe serves no "+
@@ -179,7 +180,7 @@ func (s *server) failSafe() {
 	}
 }
 
-// roomForPushes is the output buffer that a script over a million keys needs.
+// roomForPushes is the client output buffer that holds the invalidations of a script that changes a million keys.
 const roomForPushes = 64 << 20
 
 // settings checks the limits that would drop tracking connections.
@@ -239,7 +240,8 @@ func (s *server) setting(name string) (string, error) {
 	return "", cmp.Or(err, fmt.Errorf("there is no setting %s", name))
 }
 
-// limitsOf reads "normal 0 0 0 replica 268435456 67108864 60 …".
+// limitsOf returns one client class's limits from the setting client-output-buffer-limit, which has the form "normal 0
+// 0 0 replica 268435456 67108864 60 …".
 func limitsOf(setting, class string) (hard, soft uint64) {
 	fields := strings.Fields(setting)
 	for i := 0; i+3 < len(fields); i += 4 {
@@ -251,7 +253,7 @@ func limitsOf(setting, class string) (hard, soft uint64) {
 	return hard, soft
 }
 
-// size writes a number of bytes.
+// size formats a number of bytes with a unit, such as "1.5 MB".
 func size(n uint64) string {
 	const units = "kMGTP"
 	value, unit := float64(n), ""

@@ -24,10 +24,11 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// patience is the timeout of each step. It is long, so that a stall of this machine does not look like a fault of the server.
+// patience is the timeout of each step. It is long, so that a stall of this machine does not look like a fault of the
+// server.
 const patience = 10 * time.Second
 
-// A target is the Redis that a command is about.
+// A target is the Redis deployment that the command's URLs name, with its credentials.
 type target struct {
 	option  rueidis.ClientOption
 	secrets *secret.Keeper
@@ -43,7 +44,8 @@ type tlsFiles struct {
 	certificate, key string
 }
 
-// target reads the flags and the URLs. The command has defined its own flags before. prefixUsage describes -prefix.
+// target defines the flags for connecting to Redis, and parses all flags and the URLs. So the command must define its
+// own flags first. prefixUsage is the help text of -prefix.
 func (c *call) target(prefixUsage string) (*target, error) {
 	c.Var(&c.prefixes, "prefix", prefixUsage+"; may be repeated")
 	files := new(tlsFiles)
@@ -92,7 +94,7 @@ func (c *call) target(prefixUsage string) (*target, error) {
 	return t, nil
 }
 
-// patternNotes has a text for each prefix that looks like a pattern.
+// patternNotes returns a warning for each prefix that looks like a glob pattern, such as "user:*".
 func patternNotes(prefixes []string) []string {
 	return lists.Map(lists.Filter(prefixes, keycodec.LooksLikePattern), func(prefix string) string {
 		return fmt.Sprintf("the prefix %q is not a pattern, so its * matches only itself: give the literal beginning of the keys", prefix)
@@ -108,8 +110,9 @@ func (c *call) warnOfPatterns() {
 
 var bareName = regexp.MustCompile(`^[^/]*//[^:/]+@`)
 
-// login settles what NAME is in redis://NAME@HOST, if the server at address answers. Without REDISCLI_AUTH, NAME is a password unless the
-// server refuses or needs none and has such a user. That order keeps a valid password out of the server's ACL LOG.
+// login finds out whether NAME in redis://NAME@HOST is a password or a user, by logging in to the server at address.
+// Without REDISCLI_AUTH, it tries NAME as a password first. It tries NAME as a user only if the server refuses that
+// password or needs none. The other order would write a valid password to the server's ACL LOG, as a user name.
 func (t *target) login(ctx context.Context, address string) {
 	if t.bare == "" {
 		return
@@ -168,7 +171,7 @@ func (f *tlsFiles) load(config *tls.Config) error {
 	return nil
 }
 
-// at returns how to connect to one server of the target.
+// at returns the client options for connecting directly to one server of the target.
 func (t *target) at(address string) rueidis.ClientOption {
 	option := t.option
 	option.InitAddress = []string{address}
@@ -178,7 +181,7 @@ func (t *target) at(address string) rueidis.ClientOption {
 	return option
 }
 
-// connect returns a client with one connection, which ends with the context.
+// connect returns a client with a single connection, which is closed when ctx ends.
 func (t *target) connect(ctx context.Context, option rueidis.ClientOption) (rueidis.Client, error) {
 	dialed := option
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
@@ -190,7 +193,7 @@ func (t *target) connect(ctx context.Context, option rueidis.ClientOption) (ruei
 	}
 	option.DisableCache, option.DisableRetry = true, true
 	option.PipelineMultiplex = -1
-	option.AlwaysPipelining = true // commands that come alone would take a connection of their own
+	option.AlwaysPipelining = true // otherwise rueidis opens another connection for a lone command
 	option.ClientSetInfo = rueidis.DisableClientSetInfo
 	client, err := rueidis.NewClient(option)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/hotkeys"
 )
 
-// An activity is what nearcache.InspectHandler answers to the parameter top.
+// An activity is the JSON that nearcache.InspectHandler returns for ?top=N: a node's hits and invalidations during a
+// sample.
 type activity struct {
 	For       time.Duration   `json:"for_ns"`
 	Prefixes  []keycodec.Text `json:"prefixes"`
@@ -34,12 +35,13 @@ type cacheActivity struct {
 	Loads     uint64        `json:"loads"`
 }
 
-// longestLook is how long a node looks on at the most.
+// longestLook is the longest period for which a node samples its keys.
 const longestLook = 30 * time.Second
 
-// lookOn has nodes look on for a time, and returns what those saw that answered.
+// lookOn asks the nodes to sample their activity for a period, and to report their top keys. It returns the answers,
+// and a message for each node that failed.
 func (c *call) lookOn(ctx context.Context, fleet []node, keys int, period time.Duration) (seen []answer[activity], troubles []string) {
-	troubles = []string{} // in JSON, none are an empty list
+	troubles = []string{} // not nil, so that JSON has [] instead of null
 	question := url.Values{"top": {strconv.Itoa(keys)}, "for": {period.String()}}
 	for _, a := range askNodes[activity](ctx, c, fleet, question, period+patience) {
 		switch {
@@ -54,7 +56,7 @@ func (c *call) lookOn(ctx context.Context, fleet []node, keys int, period time.D
 	return seen, troubles
 }
 
-// top shows which keys nodes serve most, and of which they are told most.
+// top shows the keys with the most L1 hits, and the keys with the most invalidations.
 func top(ctx context.Context, c *call) error {
 	list := c.nodesFlag()
 	period := c.Duration("for", 2*time.Second, "how long to sample, up to 30s")
@@ -74,10 +76,10 @@ func top(ctx context.Context, c *call) error {
 	case *most < 1 || *most > 100:
 		return usageError(fmt.Sprintf("-n is %d: it must be from 1 to 100", *most))
 	}
-	// A key may be far down on each node and far up in the sum.
+	// Ask each node for ten times as many keys, because a key may rank low on each node but high in the sum.
 	seen, troubles := c.lookOn(ctx, fleet, 10**most, *period)
 	if ctx.Err() != nil {
-		return ctx.Err() // nobody has answered
+		return ctx.Err() // interrupted before the nodes could answer
 	}
 	hot, announced := make(map[keycodec.Text]*tally), make(map[keycodec.Text]*tally)
 	for _, a := range seen {
@@ -92,14 +94,15 @@ func top(ctx context.Context, c *call) error {
 	})
 }
 
-// A tally is how often a key came.
+// A tally is one key's rate of reads or invalidations, over all nodes.
 type tally struct {
 	Key   keycodec.Text `json:"key"`
 	Rate  float64       `json:"per_second"`
-	Nodes int           `json:"nodes"` // that had it among their first
+	Nodes int           `json:"nodes"` // how many nodes listed the key among their top keys
 }
 
-// add joins what several nodes have counted: reads of one and of another are different reads, and a change is announced to each of them.
+// add merges one node's counts into all. For reads, join adds the rates. For invalidations it takes the maximum,
+// because every node receives the same invalidation.
 func add(all map[keycodec.Text]*tally, counts []hotkeys.Count, period time.Duration, join func(a, b float64) float64) {
 	for _, n := range counts {
 		t := all[n.Key]

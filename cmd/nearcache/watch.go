@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	terminalRate = 20      // lines a second that a reader bears
-	waiting      = 1 << 14 // changes that may wait to be written
-	reserved     = 1 << 10 // of those places, for flushes and the state of connections
+	terminalRate = 20      // lines a second that a person can follow
+	waiting      = 1 << 14 // the capacity of the queue of events to print
+	reserved     = 1 << 10 // queue slots that only flushes and connection events may use
 )
 
 // A watching is a run of watch.
@@ -26,10 +26,10 @@ type watching struct {
 	began   time.Time
 
 	seen     atomic.Uint64
-	overflow atomic.Uint64 // changes that found no room
+	overflow atomic.Uint64 // events that were dropped because the queue was full
 	keys     hotkeys.Counter
 
-	shown, leftOut uint64 // in this second
+	shown, leftOut uint64 // changes printed and skipped in the current second
 	allLeftOut     uint64
 }
 
@@ -87,7 +87,8 @@ func watch(ctx context.Context, c *call) error {
 	}
 }
 
-// hear runs on the goroutine that reads the link.
+// hear counts an event, and queues it for printing. It runs on the goroutine that reads the tracking connection, so it
+// drops the event instead of blocking.
 func (w *watching) hear(c change) {
 	if c.Event == changed {
 		w.seen.Add(1)
@@ -120,7 +121,7 @@ func (w *watching) show(c change) {
 	fmt.Fprint(w.out, c.At.Format(clock))
 	switch c.Event {
 	case changed:
-		fmt.Fprintln(w.out, clean(string(c.Key))) // never broken, so that it can be copied
+		fmt.Fprintln(w.out, clean(string(c.Key))) // not wrapped, so that users can copy the key
 	case flushed:
 		w.out.wrap(len(clock), w.out.paint(yellow, "all keys are invalidated: a flush, or too many keys at once"))
 	case live:
@@ -130,7 +131,7 @@ func (w *watching) show(c change) {
 	}
 }
 
-// endSecond says what was left out.
+// endSecond prints how many changes the past second has skipped, and resets the rate limit.
 func (w *watching) endSecond() {
 	w.leftOut += w.overflow.Swap(0)
 	if w.leftOut > 0 && !w.json {
