@@ -1,15 +1,16 @@
-// Package compress makes a codec of a nearcache cache compress large values:
+// Package compress wraps the codec of a nearcache cache, so that large values are compressed in Redis:
 //
 //	codec, err := compress.Zstd(nearcache.JSON[User](), compress.Options{})
 //
-// A large value becomes a plain zstd frame, which any program can read (zstd -d). Below the threshold, and if compression saves nothing, the
-// value is exactly what the inner codec wrote. So values from before compression was switched on stay readable. Nodes without this codec cannot
-// read compressed values: deploy it to all nodes that read before the first one writes with it.
+// A large value becomes a standard zstd frame, which any program can read (zstd -d). If a value is below the threshold,
+// or compression saves nothing, Redis gets exactly what the inner codec wrote. So values from before compression was
+// switched on stay readable. Nodes without this codec cannot read compressed values: deploy it to all readers before
+// any node writes with it.
 //
-// What comes from Redis may be anything. Cut and forged frames are errors. A frame that would become longer than Options.MaxBytes is refused
-// before it does. The cache counts such values as undecodable and loads them again.
+// The codec does not trust data from Redis. A truncated or malformed frame is an error. Decompression stops with an
+// error if the result would exceed Options.MaxBytes. The cache counts such values as undecodable and loads them again.
 //
-// The package is a module of its own, so only its users depend on the library behind it.
+// The package is a separate module, so only its users depend on the zstd library.
 package compress
 
 import (
@@ -29,30 +30,37 @@ const (
 	DefaultMaxBytes  = 64 << 20
 )
 
-// Repetitions at a longer distance than window are not found. Values of several megabytes become some per cent longer by that.
+// These limit the memory of the encoders. An encoder does not find repetitions that are more than window bytes apart,
+// so values of several megabytes compress a few percent worse.
 const (
 	window       = 1 << 20
 	mostEncoders = 8
 )
 
-// shortWindow is the largest window that the encoder declares for a shorter value. The decoder's memory limit also limits windows.
+// shortWindow is the lowest memory limit for the decoder. That limit also applies to the window that a frame declares,
+// and the encoder declares up to shortWindow even for shorter values. So a tiny MaxBytes would reject our own frames.
 const shortWindow = 2 * zstd.MinWindowSize
 
 // Options configure Zstd. The zero value of each field means its default.
 type Options struct {
-	// Threshold is the length in bytes from which values are compressed. Default 1024. Shorter ones cost more time than they save.
+	// Threshold is the length in bytes from which values are compressed. Default 1024. Compressing shorter values costs
+	// more time than it saves.
 	Threshold int
 
-	// MaxBytes bounds a value before compression and after decompression. Default 64 MiB; up to 512 MiB.
-	// It also bounds the window of a frame, which is often 8 MiB if another program has written it as a stream.
+	// MaxBytes limits the size of a value before compression and after decompression. Default 64 MiB; up to 512 MiB. It
+	// also limits the window that a frame may declare. Frames that other programs write as a stream often declare 8
+	// MiB.
 	MaxBytes int
 }
 
-// frameMagic is what a zstd frame begins with.
+// frameMagic is the first four bytes of every zstd frame.
 var frameMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 
-// Zstd returns a codec that compresses what another one writes. The error names the field that is wrong. A plain value in Redis that
-// happens to begin like a zstd frame is taken for one; no text does. What this codec itself writes is never mistaken.
+// Zstd returns a codec that compresses the output of codec. If an option is invalid, the error names it.
+//
+// Decode treats each value that begins with zstd's magic number as compressed. Text never begins that way, but an
+// uncompressed binary value of another program could. Encode always compresses such a value, so its output is
+// unambiguous.
 func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V], error) {
 	if options.Threshold == 0 {
 		options.Threshold = DefaultThreshold
@@ -68,12 +76,14 @@ func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V],
 	case options.MaxBytes < 0 || options.MaxBytes > 512<<20:
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: Options.MaxBytes is %d: it must be from 1 to 512 MiB", options.MaxBytes)
 	}
-	// Each encoder keeps a history of its window for good, 16 MiB by default, and there is one for each processor.
+	// With zstd's defaults, there is an encoder for each processor, and each holds a history of 16 MiB permanently.
 	encoder, err := zstd.NewWriter(nil, zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true), zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), mostEncoders)))
 	if err != nil {
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: %w", err)
 	}
-	encoder.EncodeAll(nil, nil) // the first call makes a channel, which must not belong to the testing/synctest bubble of the first user
+	// The encoder creates a channel at its first use, so use it now. If that happened inside a testing/synctest bubble,
+	// any later use outside that bubble would crash.
+	encoder.EncodeAll(nil, nil)
 	decoder, err := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(uint64(max(options.MaxBytes, shortWindow))))
 	if err != nil {
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: %w", err)
